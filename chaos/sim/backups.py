@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from itertools import product
 from random import Random
@@ -12,8 +13,8 @@ from chaos.sim.checkers import Violation
 from client.errors import NotYet
 from client.topology import Address
 from gossip.slots import SLOT_COUNT
-from node.backups.manifest import Ranges, slot_set
-from node.backups.primaries import Primary, check_slots
+from node.backups.manifest import Manifest, Ranges, slot_set
+from node.backups.primaries import Primary, check_slots, manifest_of
 from node.backups.restore import BadBackup, ShardRestore
 from node.engine.data.keyspace import Keyspace
 from node.engine.requests.engine import Engine
@@ -103,10 +104,14 @@ class SimulatedBackup:
         cluster.events.trace(f"a backup succeeded at moment {ended}")
         self._close()
         split = self._rng.choice((0, self._rng.randrange(SLOT_COUNT)))
-        files = [(self._primaries[process].ranges, data) for process, data in self._files.items()]
-        listed = sum(primary.number("keys") for primary in self._primaries.values())
+        primaries = [self._primaries[process] for process in self._files]
+        parts = [each.part("file", place="", size_bytes=0, sha256="") for each in primaries]
+        manifest = manifest_of(primaries, parts)
+        if any("all-strays" in process.bugs for process in self._files):
+            manifest = replace(manifest, shards=tuple(parts))
+        files = list(self._files.values())
         try:
-            shards = _restored(files, listed, [((0, split),), ((split + 1, SLOT_COUNT - 1),)])
+            shards = _restored(manifest, files, [((0, split),), ((split + 1, SLOT_COUNT - 1),)])
         except BadBackup as error:
             raise Violation(f"restores: a backup that succeeded is refused: {error}") from None
         for key in self._keys:
@@ -123,16 +128,16 @@ def _read(process: Process, session: Session) -> bytes:
     return b"".join(pieces)
 
 
-def _restored(files: Sequence[tuple[Ranges, bytes]], listed: int, shards: Sequence[Ranges]) -> list[Keyspace]:
+def _restored(manifest: Manifest, files: Sequence[bytes], shards: Sequence[Ranges]) -> list[Keyspace]:
     """As `grapevine restore`: the owners' keys, and then the strays if keys are missing."""
     engines = [Engine(cluster=True, hash_key=bytes(16), clock_ms=0) for _ in shards]
     restores = [ShardRestore(*each) for each in zip(engines, map(sorted, map(slot_set, shards)), strict=True)]
     for strays in (False, True):
-        for restore, (owned, data) in product(restores, files):
-            restore.begin_file("file", owned, strays=strays)
+        for restore, (part, data) in product(restores, zip(manifest.shards, files, strict=True)):
+            restore.begin_file(part.file, part.stray_ranges if strays else part.ranges, strays=strays)
             restore.feed(data)
             restore.end_file()
         taken = sum(each.restored.keys + each.restored.duplicates for each in restores)
-        if taken == listed:
+        if taken == manifest.reachable_keys:
             return [engine.keyspace for engine in engines]
-    raise BadBackup(f"it has {listed} keys, but {taken} were loaded")
+    raise BadBackup(f"it has {manifest.reachable_keys} keys, but {taken} were loaded")

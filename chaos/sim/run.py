@@ -41,6 +41,7 @@ PLANTED: Final[Mapping[str, tuple[str, str]]] = {
     "keep-arrived": ("flush-in-handover", "deleted"),
     "forget-marks": ("reshard", "linearizable"),
     "forget-stored-marks": ("half-moved", "kept"),
+    "all-strays": ("called-off", "deleted"),
     "trust-link": ("old-snapshot", "acknowledged"),
     "serve-unheard": ("tags", "invalidated"),
     "end-early": ("wanted-shape", "one-owner"),

@@ -110,6 +110,16 @@ class DirectoryTarget:
         os.close(self._lock)
 
 
+def unreachable_warnings(manifest: Manifest | None) -> list[str]:
+    """A line for each file with keys that a restore leaves out."""
+    return [
+        f"warning: a restore leaves out {each.unreachable_keys} keys of {each.file}, which no client could"
+        " read: another shard owned their slots, and was not moving them there (docs/operate/backup.md)"
+        for each in (manifest.shards if manifest else ())
+        if each.unreachable_keys
+    ]
+
+
 def describe_backup(manifest: Manifest, place: Location, key_file: str) -> str:
     """A summary of a backup for the user. `key_file`: the keys that encrypt it; '' if it is plain."""
     when = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(manifest.time_ms / 1000))
@@ -122,4 +132,5 @@ def describe_backup(manifest: Manifest, place: Location, key_file: str) -> str:
             if key_file
             else ""
         )
+        + "".join(f"\n{each}" for each in unreachable_warnings(manifest))
     )

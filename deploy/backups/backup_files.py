@@ -79,6 +79,11 @@ class SnapshotFile:
         """The slots that its keys may be in."""
         return ANY_SLOTS if self.known is None else self.known.ranges
 
+    @property
+    def stray_ranges(self) -> Ranges:
+        """The slots that the second pass of a restore takes from it."""
+        return () if self.known is None else self.known.stray_ranges
+
     def pieces(self, most_bytes: int) -> Generator[bytes, None, None]:
         """Its content. The checksum is verified after the last piece, so that one download is enough.
 

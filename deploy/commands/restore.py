@@ -19,13 +19,13 @@ from client.health import SPARES_ALLOWED, find_troubles
 from client.node_view import NodeView
 from client.resp import as_bytes, encode_command
 from client.topology import Address
+from deploy.backups.backup_directory import unreachable_warnings
 from deploy.backups.backup_files import BackupSource, SnapshotFile
 from deploy.backups.log_source import PartlyRestored, open_source
 from deploy.commands.backup import Members, find_primaries
 from deploy.commands.verify import read_source
-from node.backups.manifest import slot_set, write_slots
+from node.backups.manifest import Ranges, slot_set, write_slots
 from node.backups.primaries import Primary, all_learn, check_slots, close_all, first_failure
-from node.backups.restore import slots_to_load
 from node.config.config_file import split_words
 from node.config.s3_url import Location
 from node.version import is_at_least
@@ -138,7 +138,7 @@ async def _fill(
         _check_databases(primaries, source)
         progress = _Progress(reporter, primaries, source)
         await _feed_all(primaries, source, progress, strays=False)
-        if source.manifest is not None and _taken(primaries) < source.manifest.keys:
+        if source.manifest is not None and _taken(primaries) < source.manifest.reachable_keys:
             strays = await _add_strays(primaries, source, progress)
         _check_counts(primaries, source)
         await _adopt_databases(primaries, reporter)
@@ -148,11 +148,13 @@ async def _fill(
         raise Failed(f"{error}. The cluster is empty again: retry the restore") from None
     finally:
         close_all(primaries)
-    if strays:
+    if strays and any(part.known and part.known.imported_slots is None for part in source.parts):
         reporter.note(
-            f"{strays} keys were on a shard that did not own their slot, and are restored as redis-cli"
-            " --cluster fix would move them: one that a client had deleted at the owner is back"
+            f"warning: {strays} keys were on a shard that did not own their slot, and this backup does not"
+            " say whether clients could read them there: one that a client had deleted at the owner is back"
         )
+    for warning in unreachable_warnings(source.manifest):
+        reporter.note(warning)
     for what in _lines_of(primaries, "left-out"):
         reporter.note(f"left out {what}")
     for number in _lines_of(primaries, "doubtful-databases"):
@@ -226,7 +228,7 @@ def _knows_strays(primary: Primary) -> bool:
 async def _feed(primary: Primary, source: BackupSource, progress: _Progress, strays: bool) -> None:
     """Sends a primary the files that may hold keys of its slots."""
     for part in _parts_for(primary, source, strays=strays):
-        slots = ("STRAYS" if strays else "OWNED", write_slots(part.ranges))
+        slots = ("STRAYS" if strays else "OWNED", write_slots(_chosen(part, strays)))
         await primary.ask("BACKUP", "FILE", str(part.path), *(slots if _knows_strays(primary) else ()))
         try:
             # A hung store must not delay a cancellation. The generator closes its file when it is freed.
@@ -252,7 +254,11 @@ async def _write(primary: Primary, pieces: Sequence[bytes]) -> None:
 
 def _parts_for(primary: Primary, source: BackupSource, *, strays: bool = False) -> list[SnapshotFile]:
     mine = slot_set(primary.ranges)
-    return [part for part in source.parts if slots_to_load(mine, part.ranges, strays=strays)]
+    return [part for part in source.parts if mine & slot_set(_chosen(part, strays))]
+
+
+def _chosen(part: SnapshotFile, strays: bool) -> Ranges:
+    return part.stray_ranges if strays else part.ranges
 
 
 def _taken(primaries: Sequence[Primary]) -> int:
@@ -263,10 +269,10 @@ def _taken(primaries: Sequence[Primary]) -> int:
 
 def _check_counts(primaries: Sequence[Primary], source: BackupSource) -> None:
     taken = _taken(primaries)
-    if source.manifest is not None and taken != source.manifest.keys:
+    if source.manifest is not None and taken != source.manifest.reachable_keys:
         raise Failed(
-            f"{source.place} has {source.manifest.keys} keys, but {taken} were loaded: the cluster is empty"
-            " again. See grapevine restore --verify"
+            f"{source.place} has {source.manifest.reachable_keys} keys, but {taken} were loaded: the cluster"
+            " is empty again. See grapevine restore --verify"
         )
 
 

@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final
 
 from client.errors import Failed
+from deploy.backups.backup_directory import unreachable_warnings
 from deploy.backups.backup_files import READ_BYTES, BackupSource, SnapshotFile, check_sum
 from deploy.backups.log_source import open_source
 from deploy.following.left_behind import left_behind_line
@@ -34,6 +35,8 @@ def verify(
     try:
         with open_source(paths, until_s, reporter, key_file) as source:
             read_source(source, reporter, skip_types)
+            for warning in unreachable_warnings(source.manifest):
+                reporter.note(warning)
     except Failed as error:
         reporter.failed(str(error))
         return 1

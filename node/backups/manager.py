@@ -19,8 +19,10 @@ from node.backups.backup_commands import BackupCommands
 from node.backups.dump import DumpStage, ShardDump
 from node.backups.manifest import Ranges, slot_set, write_slots
 from node.backups.restore import BadBackup, ShardRestore
+from node.backups.strays import stray_facts
 from node.cluster.replies import shard_id_of
 from node.config.config import Config
+from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb import SnapshotError
 from node.engine.data.snapshot import SnapshotBusy
 from node.engine.requests.engine import Engine
@@ -32,6 +34,7 @@ from node.persistence.paced_snapshot import PacedSnapshot, take_functions
 from node.replication.feeder import Sessions
 from node.replication.manager import ReplicationManager
 from node.search_hooks import search_service
+from node.slots.databases import filled_slots, slot_size
 from node.slots.slot_marks import role_with_slots
 from node.version import GRAPEVINE_VERSION
 
@@ -67,6 +70,23 @@ def check_keys_placed(role: ShardRole) -> None:
                 f"TRYAGAIN keys of slot {slot} are at a shard without slots, which a backup leaves out:"
                 " finish the move, or run redis-cli --cluster fix"
             )
+
+
+def _check_transit(keyspace: Keyspace, sent_expiries_ms: Mapping[tuple[int, bytes], int]) -> None:
+    """Raises CommandError (TRYAGAIN) if a restore would take a copy from MIGRATE that outlives its key."""
+    for place, sent_ms in sent_expiries_ms.items():
+        if not keyspace.exists(*place):
+            raise CommandError("TRYAGAIN MIGRATE has yet to delete a key at its target")
+        expiry_ms = keyspace.expiry_ms(*place)  # -1: none
+        if expiry_ms >= 0 and not 0 <= sent_ms <= expiry_ms:
+            raise CommandError("TRYAGAIN MIGRATE has yet to shorten the TTL of a key at its target")
+
+
+def _stray_facts(role: ShardRole, owned: Ranges) -> dict[bytes, bytes | int]:
+    keyspace, routes = role.engine.keyspace, role.routes
+    counts = {slot: slot_size(keyspace, slot) for slot in set(filled_slots(keyspace)) - slot_set(owned)}
+    targets = {slot: shard_id_of(role.topology, member) for slot, member in routes.migrating.items()}
+    return stray_facts(counts, routes.importing, targets)
 
 
 class Backups:
@@ -137,18 +157,18 @@ class Backups:
         """BACKUP HOLD: pauses writes until BACKUP BEGIN, for at most `hold_ms`.
 
         Raises:
-            CommandError: TRYAGAIN while another shard has a copy of a key that was deleted here.
+            CommandError: TRYAGAIN while another shard has a copy of a key that outlives it.
         """
-        outgoing, keyspace = self._of(session), self._engine.keyspace
-        if not all(keyspace.exists(*each) for each in self.local.jobs.keys_in_transit):
-            raise CommandError("TRYAGAIN MIGRATE has yet to delete a key at its target")
+        outgoing = self._of(session)
+        _check_transit(self._engine.keyspace, self.local.jobs.keys_in_transit)
         self._engine.pause(outgoing.hold(self._clock_ms(), hold_ms), False, OWNER)
         self._woken.set()
         return OK
 
     def begin(self, session: Session) -> Reply:
         """BACKUP BEGIN: starts the snapshot and resumes writes."""
-        return self._begin(session, self._check_settled)
+        reply, role = self._begin(session, self._check_settled), role_with_slots(self._engine)
+        return reply if role is None else {**reply, **_stray_facts(role, self._current_place().ranges)}
 
     def _check_settled(self) -> Place:
         """Like `_check_place`, and our keys must agree with the slots that it names."""
@@ -176,7 +196,7 @@ class Backups:
         self._of(session).hold(self._clock_ms(), HOLD_MS_MAX)  # no other shard waits for this moment
         return self._begin(session, lambda: place)
 
-    def _begin(self, session: Session, find_place: Callable[[], Place]) -> Reply:
+    def _begin(self, session: Session, find_place: Callable[[], Place]) -> Mapping[bytes, Reply]:
         outgoing = self._of(session)
         try:
             place = find_place()
@@ -252,9 +272,9 @@ class Backups:
         log.info("a backup is being restored, from %s", session.address)
         return self._status(place)
 
-    def begin_file(self, session: Session, name: str, owned: Ranges | None, *, strays: bool) -> Reply:
+    def begin_file(self, session: Session, name: str, chosen: Ranges | None, *, strays: bool) -> Reply:
         """BACKUP FILE: names the file that the following BACKUP WRITE commands carry."""
-        self._fill(session, lambda incoming: incoming.begin_file(name, owned, strays=strays))
+        self._fill(session, lambda incoming: incoming.begin_file(name, chosen, strays=strays))
         return OK
 
     def write(self, session: Session, data: bytes) -> Reply:

@@ -39,6 +39,9 @@ class ShardFile:
         keys: the number of keys, including expired ones.
         rdb_version: the RDB version that the file needs.
         shard, member, epoch, history, offset: the source of the snapshot and its replication position.
+        imported_slots: other shards' slots whose keys in this file clients could reach (strays.py); None if
+            that is unknown.
+        unreachable_keys: those in the remaining slots of other shards. A restore leaves them out.
     """
 
     file: str
@@ -53,10 +56,19 @@ class ShardFile:
     epoch: int
     history: str
     offset: int
+    imported_slots: str | None = None
+    unreachable_keys: int = 0
 
     @property
     def ranges(self) -> Ranges:
         return parse_slots(self.slots)
+
+    @property
+    def stray_ranges(self) -> Ranges:
+        """The other shards' slots that a restore takes from this file. In doubt it takes all."""
+        if self.imported_slots is None:
+            return joined(set(range(SLOT_COUNT)) - slot_set(self.ranges))
+        return parse_slots(self.imported_slots)
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,6 +94,10 @@ class Manifest:
     @property
     def keys(self) -> int:
         return sum(shard.keys for shard in self.shards)
+
+    @property
+    def reachable_keys(self) -> int:
+        return self.keys - sum(shard.unreachable_keys for shard in self.shards)
 
     @property
     def bytes(self) -> int:
@@ -115,6 +131,7 @@ def parse_manifest(text: bytes) -> Manifest:
         for shard in shards:
             _check_name(shard.file)
             parse_slots(shard.slots)
+            parse_slots(shard.imported_slots or "")
     except BadManifest:
         raise
     except (ValueError, KeyError, TypeError, AttributeError) as error:

@@ -19,6 +19,7 @@ from client.resp import ErrorReply, Reply
 from client.topology import Address
 from gossip.slots import SLOT_COUNT
 from node.backups.manifest import Manifest, Ranges, ShardFile, joined, parse_slots, slot_set, write_slots
+from node.backups.strays import judge_strays
 
 TRY_AGAIN: Final = frozenset({"TRYAGAIN", "LOADING", "BUSY", "CLUSTERDOWN", "MASTERDOWN"})
 
@@ -99,7 +100,7 @@ def manifest_of(primaries: Sequence[Primary], parts: Sequence[ShardFile]) -> Man
         grapevine=str(first.facts["version"]),
         cluster_mode=bool(first.number("cluster")),
         databases=1 + max(primary.number("database-max") for primary in primaries),
-        shards=tuple(parts),
+        shards=judge_strays(parts, [primary.facts for primary in primaries]),
         lost_slots=str(first.facts.get("lost-slots", "")),
     )
 

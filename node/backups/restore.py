@@ -4,8 +4,8 @@ The node starts empty and answers LOADING until the end, so no client sees parti
 node is empty again.
 
 A backup that was taken while a slot moved has *strays*: keys in the file of a shard that did not own their
-slot. A stray may be the only copy, or an older copy of what the owner has. So the owners' keys are loaded
-first. If the backup lists more keys than that, a second pass adds the strays that are still missing.
+slot. The owners' keys are loaded first, because a stray may be an older copy of one. If the backup lists more
+keys than that, a second pass adds the strays that clients could reach (strays.py) and that are still missing.
 """
 
 from __future__ import annotations
@@ -39,11 +39,6 @@ class Restored:
     duplicates: int = 0
 
 
-def slots_to_load(ours: set[int], owned: Ranges, *, strays: bool) -> set[int]:
-    """The slots that one pass takes from a file whose shard `owned` these."""
-    return ours - slot_set(owned) if strays else ours & slot_set(owned)
-
-
 class ShardRestore:
     """Fills an empty engine from the files of a backup, one after another.
 
@@ -74,11 +69,11 @@ class ShardRestore:
         self._name = ""
         self._decoder: Decoder | None = None
 
-    def begin_file(self, name: str, owned: Ranges | None = None, *, strays: bool = False) -> None:
+    def begin_file(self, name: str, chosen: Ranges | None = None, *, strays: bool = False) -> None:
         """Begins the next snapshot file.
 
         Args:
-            owned: the slots of the shard that wrote it; None if they are unknown.
+            chosen: the slots that this pass takes from it; None for all.
             strays: this is the second pass.
 
         Raises:
@@ -87,9 +82,8 @@ class ShardRestore:
         self.end_file()
         self._name = name
         slots = self._slots
-        if owned is not None:
-            ours = set(range(SLOT_COUNT) if slots is None else slots)
-            slots = sorted(slots_to_load(ours, owned, strays=strays))
+        if chosen is not None:
+            slots = sorted(slot_set(chosen).intersection(range(SLOT_COUNT) if slots is None else slots))
         self._decoder = Decoder(
             self._engine.keyspace,
             keep_expired=False,

@@ -129,7 +129,8 @@ class BackgroundJobs:
         self._limit = limit
         self._running = 0
         self.lines = MigrateConnections(self)
-        self.keys_in_transit: set[tuple[int, bytes]] = set()  # of MIGRATE, with their databases
+        # The keys of MIGRATE, with their databases, and the expiry of each sent copy; 0 before it is sent.
+        self.keys_in_transit: dict[tuple[int, bytes], int] = {}
         self._on_outcome: dict[Session, Callable[[Reply], None]] = {}  # for the audit log
         self._nursery: trio.Nursery | None = None
         self._send, self._receive = trio.open_memory_channel[_Order](limit + URGENT_MAX)

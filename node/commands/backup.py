@@ -90,11 +90,11 @@ def begin_file(session: Session, args: list[bytes]) -> Reply:
     if len(args) > 3 and (len(args) != 5 or args[3].lower() not in (b"owned", b"strays")):
         raise CommandError(SYNTAX_ERROR)
     try:
-        owned = parse_slots(args[4].decode("latin-1")) if len(args) > 3 else None
+        chosen = parse_slots(args[4].decode("latin-1")) if len(args) > 3 else None
     except ValueError:
         raise CommandError("ERR write the slots as in the manifest, such as 0-5460,7000") from None
-    strays = owned is not None and args[3].lower() == b"strays"
-    return node_of(session).backups.begin_file(session, shown(args[2]), owned, strays=strays)
+    strays = chosen is not None and args[3].lower() == b"strays"
+    return node_of(session).backups.begin_file(session, shown(args[2]), chosen, strays=strays)
 
 
 def write(session: Session, args: list[bytes]) -> Reply:

@@ -173,7 +173,7 @@ class _Move:
             while any((self._database, key) in self._jobs.keys_in_transit for key in keys):
                 await self._jobs.pause(_RETRY_INTERVAL_MS)
             self._in_transit.update(filter(self._exists, keys))
-            self._jobs.keys_in_transit.update((self._database, key) for key in self._in_transit)
+            self._jobs.keys_in_transit.update({(self._database, key): 0 for key in self._in_transit})
         if not any(map(self._exists, keys)):
             return Status(b"NOKEY")
         size = len(keys) if self._order.copy else _BATCH_KEYS  # a copy shows all keys at one instant
@@ -191,7 +191,7 @@ class _Move:
     def _end_transit(self, keys: Sequence[bytes]) -> None:
         for key in self._in_transit.intersection(keys):
             self._in_transit.remove(key)
-            self._jobs.keys_in_transit.remove((self._database, key))
+            del self._jobs.keys_in_transit[self._database, key]
 
     async def _send(self, keys: Sequence[bytes], *, last_dialect: bool) -> list[bytes]:
         """Moves the keys in one dialect. Returns those that need the other one."""
@@ -269,6 +269,8 @@ class _Move:
     def _restore(self, key: bytes, dumped: bytes, *, replace: bool) -> list[bytes]:
         """The RESTORE command for the target. It stays in pieces, since copying a large payload is slow."""
         expires_ms = self._keyspace.expiry_ms(self._database, key)
+        if key in self._in_transit:
+            self._jobs.keys_in_transit[self._database, key] = expires_ms
         ttl_ms = max(1, expires_ms - self._engine.now_ms) if expires_ms >= 0 else 0
         name = b"RESTORE-ASKING" if self._engine.cluster else b"RESTORE"
         options = [b"REPLACE"] if replace else []

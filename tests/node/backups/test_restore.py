@@ -61,8 +61,8 @@ def test_the_owners_key_wins_over_a_stray_and_a_stray_fills_a_gap() -> None:
     ours = Ours()
     restore = ShardRestore(ours.engine, None)
     for strays, moved in ((False, None), (True, b"stray")):
-        for owned, content in files.items():
-            restore.begin_file("dump.rdb", owned, strays=strays)
+        for chosen, content in zip(reversed(files) if strays else files, files.values(), strict=True):
+            restore.begin_file("dump.rdb", chosen, strays=strays)
             restore.feed(content)
         restore.end_file()
         assert ours.value(b"MGET", b"{b}both", b"{b}moved") == [b"owner", moved]

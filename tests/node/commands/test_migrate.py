@@ -108,6 +108,30 @@ async def test_a_key_that_has_moved_is_redirected_while_another_is_in_transit(tm
         assert seen == ["ASK", None]
 
 
+@pytest.mark.parametrize(
+    ("create", "change", "waits"),
+    [
+        ("SET k 1", "DEL k", True),
+        ("SET k 1", "EXPIRE k 5000", True),
+        ("SET k 1 EX 9000", "EXPIRE k 5000", True),
+        ("SET k 1 EX 5000", "EXPIRE k 9000", False),
+        ("SET k 1 EX 5000", "PERSIST k", False),
+    ],
+)
+async def test_a_backup_waits_while_the_copy_of_a_key_outlives_it(
+    nursery, tmp_path, target, create, change, waits
+):
+    _, source = await start_node(nursery, tmp_path)
+    await call(source, create)
+    replies = []
+
+    async def back_up():
+        replies.extend(await pipeline(source, change, "BACKUP PREPARE", "BACKUP HOLD 1"))
+
+    assert await target.migrate(source, ["k"], RESTORE=back_up) == b"OK"
+    assert code_of(replies[-1]) == ("TRYAGAIN" if waits else b"OK")
+
+
 async def test_keys_leave_after_a_pause_and_a_refused_deletion_is_an_error(nursery, tmp_path, target):
     _, source = await start_node(nursery, tmp_path)
     await call(source, "MSET a 1 b 1")
