@@ -114,12 +114,18 @@ def status(address: Address, screen: Screen, *, as_json: bool) -> int:
         )  # fmt: skip
     else:
         screen.table(rows, plain=plain)
+        # Shards and namespaces count what their data would take without compression. Databases do not.
+        heading = (
+            "plain size"
+            if any("compression_enabled" in each.info for each in answered.values())
+            else "memory"
+        )
         if usage:
-            _show_shards(usage, screen)
+            _show_shards(usage, heading, screen)
         if databases:
             _show_databases(databases, screen)
         if namespaces:
-            _show_namespaces(namespaces, screen)
+            _show_namespaces(namespaces, heading, screen)
         if progress is not None:
             show_progress(progress, screen)
         if read_only:
@@ -174,7 +180,7 @@ def _shard_usage(rows: Sequence[Row], views: Mapping[Address, NodeView]) -> list
     return sorted(found, key=lambda each: each["shard"])
 
 
-def _show_shards(usage: Sequence[Mapping[str, int]], screen: Screen) -> None:
+def _show_shards(usage: Sequence[Mapping[str, int]], heading: str, screen: Screen) -> None:
     rows = [
         (
             str(each["shard"]),
@@ -186,7 +192,7 @@ def _show_shards(usage: Sequence[Mapping[str, int]], screen: Screen) -> None:
         )
         for each in usage
     ]
-    screen.rows(("shard", "keys", "memory", "limit"), rows)
+    screen.rows(("shard", "keys", heading, "limit"), rows)
 
 
 def _show_databases(databases: Sequence[Database], screen: Screen) -> None:
@@ -197,7 +203,7 @@ def _show_databases(databases: Sequence[Database], screen: Screen) -> None:
     screen.rows(("database", "kind", "keys", "memory", "shard"), rows)
 
 
-def _show_namespaces(namespaces: Mapping[str, Usage], screen: Screen) -> None:
+def _show_namespaces(namespaces: Mapping[str, Usage], heading: str, screen: Screen) -> None:
     rows = [
         (
             name,
@@ -210,7 +216,7 @@ def _show_namespaces(namespaces: Mapping[str, Usage], screen: Screen) -> None:
         for name, each in namespaces.items()
     ]
     screen.rows(
-        ("namespace", "keys", "memory", "quota", "hits", "evicted", "refused"), rows[:NAMESPACES_SHOWN]
+        ("namespace", "keys", heading, "quota", "hits", "evicted", "refused"), rows[:NAMESPACES_SHOWN]
     )
     if len(rows) > NAMESPACES_SHOWN:
         screen.note(f"the {NAMESPACES_SHOWN} largest of {len(rows)} namespaces: --json lists all")

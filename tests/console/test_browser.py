@@ -538,6 +538,15 @@ def test_an_operator_sees_what_is_on_disk(tmp_path: Path, browser: webdriver.Chr
         browser.get("about:blank")  # the page would report the end of the cluster as an error
 
 
+def test_an_operator_sees_what_compression_gains(tmp_path: Path, browser: webdriver.Chrome) -> None:
+    port = free_ports(2)[0]
+    settings = f"http-port={port}", "value-compression=yes"
+    with running_cluster(tmp_path, shards=1, replicas=0, settings=settings, secured=False):
+        page = BrowserPage(browser, f"http://127.0.0.1:{port + 1}/console")
+        page.wait(".card[data-key=compression]", "1.0 x")
+        browser.get("about:blank")
+
+
 def test_matching_keys_are_deleted_and_the_audit_log_names_the_browser(
     cluster: LocalCluster, browser: webdriver.Chrome
 ) -> None:
