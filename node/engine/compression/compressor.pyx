@@ -134,11 +134,14 @@ cdef class Compressor(BaseCompressor):
     # --- back to plain -----------------------------------------------------------------------------------
 
     cdef Entry *plain_copy(self, const Entry *entry) except NULL:
+        return self._plain_twin(entry, entry_compressed(entry).len_bytes >= VALUE_BYTES_MIN)
+
+    cdef Entry *_plain_twin(self, const Entry *entry, bint is_large) except NULL:
         cdef CompressedWord *word = entry_compressed(entry)
         cdef bint is_item = entry_encoding(entry) == ENCODING_COMPRESSED_ITEM
         cdef int64_t began_ns = _now_ns()
         cdef Entry *twin
-        if word.len_bytes >= VALUE_BYTES_MIN:
+        if is_large:
             twin = self._large_twin(entry)
         else:
             twin = self.keyspace.new_twin(entry, ENCODING_ITEM if is_item else ENCODING_RAW, word.len_bytes)
@@ -198,7 +201,8 @@ cdef class Compressor(BaseCompressor):
 
     cdef Entry *read(self, int database, Key *key, Entry *entry, Entry **copy) except NULL:
         cdef bint stays_plain = copy == NULL or self._keeps_plain()
-        cdef Entry *twin = self.plain_copy(entry)
+        # A brief copy is inline at any length. A reply would pin a large one, and its limit assumes that pins cost no memory.
+        cdef Entry *twin = self.plain_copy(entry) if stays_plain else self._plain_twin(entry, False)
         cdef Heap *heap = self.keyspace.store.heap
         cdef int64_t grown_bytes
         if not stays_plain:

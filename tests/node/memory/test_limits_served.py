@@ -241,6 +241,18 @@ def test_a_sync_whose_replica_does_not_read_gives_way_before_keys(tmp_path):
         assert status_bytes(server, "VmHWM") < 128 * MB
 
 
+def test_large_compressed_values_count_toward_the_limit_of_a_reply(tmp_path):
+    keys = [b"k%d" % number for number in range(2000)]
+    settings = "memory-limit=128mb", "maxmemory=35mb", "value-compression=yes"
+    with node(tmp_path, *settings) as server, Client(server.port) as client, ExitStack() as stack:
+        for key in keys:
+            client.ask([encode_command(b"SET", key, key.ljust(50_000))])
+        link = holding(stack, server.port, encode_command(b"MGET", *keys))
+        assert b"bytes of output exceed what memory-limit leaves" in link.recv(1000)
+        assert status_bytes(server, "VmHWM") < 128 * MB
+        assert client.integer(b"EXISTS", *keys) == len(keys)
+
+
 def test_a_replica_without_room_for_two_copies_syncs_with_one(tmp_path):
     with (
         node(tmp_path / "first") as first,
