@@ -86,6 +86,18 @@ def test_figures_about_one_key_show_its_plain_size(size_bytes):
     assert compressed == plain
 
 
+@pytest.mark.parametrize("size_bytes", [9_000, 20_000])
+def test_a_value_that_has_grown_loses_only_its_spare_room(size_bytes):
+    def usage(node, *writes):
+        node.pipeline(writes)
+        return node.value(b"MEMORY", b"USAGE", b"k")
+
+    value = text(size_bytes)
+    grown = [b"SET", b"k", value[:-10]], [b"APPEND", b"k", value[-10:]]
+    plain, compressed = twins()
+    assert usage(plain, *grown) > usage(compressed, *grown) == usage(Clocked(), [b"SET", b"k", value])
+
+
 def test_a_snapshot_gets_the_plain_values_of_its_moment():
     node, chance, twin = Clocked(*COMPRESSED), random.Random(1), Keyspace()
     keys = [b"k%d" % number for number in range(200)]
