@@ -82,6 +82,7 @@ cdef class Client(Requester):
     cdef bytes pending_error  # the error for its next request, after it has waited too long
     cdef uint64_t routes  # Pool.version when its requests were sent
     cdef uint64_t writes_end  # one more than the number of its last write to a node that has a bypass
+    cdef uint64_t all_writes_end  # the same for any node
     cdef bint read_paused  # reading from its socket is paused
     cdef readonly bint leaves  # it has closed its sending side
     cdef readonly bint was_held  # since then, a pause or a retry has delayed its requests

@@ -144,6 +144,17 @@ cdef bint _may_read_cached(Client client, Command command) except -1:
     return permitted
 
 
+# Whether the client awaits the reply to a write to this slot. Until then, a cached reply or a replica may be older than that write.
+cdef bint _awaits_write(Client client, int slot) noexcept:
+    cdef uint64_t number
+    cdef Request *request
+    for number in range(client.first, client.all_writes_end):
+        request = &client.requests[number & (client.room - 1)]
+        if request.slot == slot and not request.reads:
+            return True
+    return False
+
+
 cdef bint _sets_password(Client client, Command command) except -1:
     cdef int index
     if command.name == "config|set":
@@ -442,6 +453,9 @@ cdef class Client(Requester):
                 request.hot = hash
                 request.writes = hot.writes_to(slot)
             return outcome
+        if _awaits_write(self, slot):
+            return self._send_one(slot, True, raw)
+        hot.answered += 1
         self._begin(slot, True)
         if self.reply_mode == REPLIES_SKIP:
             self.reply_mode = REPLIES_ON
@@ -453,7 +467,7 @@ cdef class Client(Requester):
         cdef Hot hot = self.pool.hot
         cdef uint64_t hash = 0
         cdef uint32_t turn = hot.turn(<void *> self.pool, key, slot, self.engine.monotonic_ms, &hash)
-        cdef Backend helper = None if turn == 0 else self.pool.helper(slot, turn, self)
+        cdef Backend helper = None if turn == 0 or _awaits_write(self, slot) else self.pool.helper(slot, turn, self)
         cdef Request *request
         if helper is None:
             return self._send_one(slot, True, raw)
@@ -527,6 +541,7 @@ cdef class Client(Requester):
         request.muted = self.reply_mode != REPLIES_ON
         if not reads:
             self.written[slot >> 12] |= <uint64_t> 1 << (slot // SLOT_GROUP & 63)
+            self.all_writes_end = self.next + 1
         self.next += 1
         return request
 

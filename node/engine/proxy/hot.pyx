@@ -5,7 +5,7 @@ router forwards one request and answers the others itself.
 
 A client may see a value that is stale by up to the cache time, if it was changed through another route. A client always sees its
 own writes. Each write through this router drops the cached replies of its slot, and prevents caching of replies that were
-requested before it.
+requested before it. Another client's read may pass a write that waits, so the cache does not answer the writer until its reply.
 
 The cache is direct-mapped with PLACES entries. If two hot keys collide, only one is served from it. Replies are cached separately
 for each user and protocol, because users may have different permissions.
@@ -65,7 +65,6 @@ cdef class Hot:
         hash[0] = 0
         if key.hash == found and now_ms < key.until_ms:
             answer[0] = span_of(key.answer.data, key.answer.used_bytes)
-            self.answered += 1
             key.read_count += 1
             return True
         if _count_read(self, key, found, slot, now_ms, self.keep_ms, HOT):

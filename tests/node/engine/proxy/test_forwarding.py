@@ -536,3 +536,33 @@ def test_a_client_keeps_its_order_while_bypasses_come_and_go(nodes: Nodes, seed:
         got += b"".join(serve(at % OWNERS, backend) for at, backend in enumerate(queues))
     assert got == expected
     assert bypassed_count > 0
+
+
+def test_a_read_that_has_passed_a_write_is_not_served_to_the_writer(nodes: Nodes) -> None:
+    writer, reader, [key, *_] = pipelining(nodes), pipelining(nodes), keys_of_all()
+    nodes.pool.hot, bypass, get = Hot(), nodes.connected(), encode_command("GET", key)
+    nodes.pool.hot.keep_ms = 100
+    nodes.engine.set_clock_ms(1_000, 1_000)
+    nodes.pool.connect(nodes.backends, bypasses=[bypass, None, None])
+    writer.feed(encode_command("SET", key, "mine"))
+    reader.feed(get * 20)
+    assert asked_of(nodes, bypass, bulk(b"old")) == 20
+    assert reader.feed(get) == bulk(b"old") * 21
+    writer.feed(get)
+    nodes.tell_all()
+    assert writer.feed(b"") == b"+OK\r\n" + bulk(b"mine")
+
+
+def test_no_replica_answers_a_client_whose_write_waits_for_long(nodes: Nodes) -> None:
+    writer, reader, [key, *_] = pipelining(nodes), pipelining(nodes), keys_of_all()
+    replica, _ = helped(nodes, key)
+    get = encode_command("GET", key)
+    writer.feed(encode_command("SET", key, "mine"))
+    for now_ms in (1_000, 3_000):
+        nodes.engine.set_clock_ms(now_ms, now_ms)
+        reader.feed(get * 100)
+    assert asked_of(nodes, replica, bulk(b"old")) > 0
+    writer.feed(get * 4)
+    asked_of(nodes, replica, bulk(b"old"))
+    nodes.tell_all()
+    assert writer.feed(b"") == b"+OK\r\n" + bulk(b"mine") * 4
