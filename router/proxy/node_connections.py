@@ -430,10 +430,11 @@ class NodeConnections:
         attempts = Attempts(self, math.inf, pauses_ms=RECONNECT_PAUSES_MS)
         try:
             while place in self._wanted():
+                reading, needed = place[1] == "replica", place[1] != "bypass"
                 try:
-                    backend = await self.open(place[0], reading=place[1] == "replica", shared=True)
+                    backend = await self.open(place[0], reading=reading, shared=True, needed=needed)
                 except LoginRefused as error:
-                    if place[1] != "bypass":  # clients are served without it
+                    if needed:
                         self.refusal = error.reply
                     if self.forbidden is not None:  # the node is reachable; only this user is refused
                         self._dialing[place] = self.pool.engine.monotonic_now_ms
@@ -497,6 +498,7 @@ class NodeConnections:
         reading: bool = False,
         shared: bool = False,
         listens: bool = False,
+        needed: bool = True,
         identity: Identity | None = None,
     ) -> Backend | None:
         """Opens and sets up a connection. Returns None if the node cannot be reached.
@@ -505,6 +507,7 @@ class NodeConnections:
             reading: the node may be a replica.
             shared: all clients of this identity use it. Otherwise the caller owns it and must close it.
             listens: it is for subscriptions or MONITOR, whose messages a request's reply must not meet.
+            needed: clients cannot be served without it, so a refused login may close them.
             identity: one to try out in place of its own.
         Raises:
             LoginRefused: the node refused the login.
@@ -520,7 +523,7 @@ class NodeConnections:
             except LoginRefused as error:
                 is_wrong = error.reply.startswith(WRONG_LOGIN)
                 if own.password is None:
-                    if is_wrong or NOT_ACTING.search(error.reply):
+                    if needed and (is_wrong or NOT_ACTING.search(error.reply)):
                         self.on_login_refused(0 if shared else serving.get())
                     raise
                 # Once the router has the new password too, it acts for these clients (client_state.py).

@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from client.ports import free_port
+from node.engine.requests.routers import send_throttle_notices
 from node.replication.write_throttle import Lag
 from router.server import build_parser, make_router
 from tests.node.replication.parts import Client
@@ -117,4 +118,19 @@ async def test_the_bypass_closes_when_the_notices_have_ended(shard):
     assert shard.links.is_throttled(0)
     shard.links.tick(shard.router.engine.monotonic_now_ms + 2 * NO_TIMEOUT_MS, 3 * NO_TIMEOUT_MS)
     assert (shard.links.pool.bypass(0), shard.links.is_throttled(0), bypass.closing) == (None, False, True)
+    assert await client(b"GET", b"k") == b"v"
+
+
+async def test_a_refused_bypass_closes_no_client(shard):
+    """The client outlives its password, and a node in no cluster lets no router act for a user."""
+    client, all_users = await shard.connect(), (shard.node.users, shard.router.users)
+    for users in all_users:
+        users.set_user("app", ["on", ">old", "~*", "+@all"])
+    assert await client(b"AUTH", b"app", b"old") == await client(b"SET", b"k", b"v") == b"OK"
+    for users in all_users:
+        users.set_user("app", ["<old", ">new"])
+    shard.router.proxy.states.review_logins()
+    send_throttle_notices(list(shard.node.pump.sessions.values()))
+    act_as = shard.node.engine.registry.get("grapevine")
+    await until(lambda: act_as.calls >= 2, "the proxy has been refused, and tries again")
     assert await client(b"GET", b"k") == b"v"
