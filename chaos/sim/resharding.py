@@ -167,6 +167,8 @@ class Resharding:
                 self._say(target, lambda moves: moves.mark(IMPORTING, slot, giver.id))
                 stop_after(1)
                 await jobs.pause(self._rng.randint(*STEP_MS))
+                if giver.topology.slot_owner(slot) != source:  # as CLUSTER SETSLOT refuses it
+                    raise CommandError(f"ERR I'm not the owner of hash slot {slot}")
                 self._say(source, lambda moves: moves.mark(MIGRATING, slot, there))
                 stop_after(2)
                 await self._move_keys(giver, giver, taker, slot, only_some=steps in (3, UNDONE))
