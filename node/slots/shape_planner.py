@@ -34,6 +34,7 @@ class PlannedNode:
         spare: it is going to be removed, so it must get no role.
         orphaned: its shard has been dissolved, but it still has a copy of that shard's data.
         promotable: False with `replica-priority 0`.
+        needs_replica: it is a primary that commits nothing without a replica, not even a slot's handover.
     """
 
     name: str
@@ -46,6 +47,7 @@ class PlannedNode:
     spare: bool = False
     orphaned: bool = False
     promotable: bool = True
+    needs_replica: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,6 +113,7 @@ def nodes_in(topology: Topology, spare: Collection[str] = ()) -> list[PlannedNod
                 spare=member.id in spare,
                 orphaned=led is None and shard is not None and not follows,
                 promotable=member.promotable,
+                needs_replica=led is not None and led.quorum and len(led.in_sync) > 1,
             )
         )
     return nodes
@@ -211,6 +214,8 @@ def next_step(nodes: Sequence[PlannedNode], shape: Shape, *, settled: bool = Fal
     busy = {node.id for node in nodes if node.slots and node.id not in leading}
     following, free = _replicas(nodes, primaries, busy, shape.replicas)
     lacking = [node for node in primaries for _ in range(shape.replicas - len(following[node.id]))]
+    followed = {node.primary_id for node in nodes}
+    lacking += [node for node in nodes if node.id in busy and node.needs_replica and node.id not in followed]
     at_hand = [node for node in free if not node.spare]
     if parts := _new_replicas(lacking, at_hand, following):
         return ShapeStep(parts=parts)
@@ -233,7 +238,7 @@ def _new_replicas(
         lacking: each primary once for every replica that it needs.
         following: the present replicas, by their primary's id.
     """
-    zones = {each.id: [each.zone, *(node.zone for node in following[each.id])] for each in lacking}
+    zones = {each.id: [each.zone, *(node.zone for node in following.get(each.id, ()))] for each in lacking}
     waiting = list(free)
     pairs: list[tuple[PlannedNode, str]] = []
     for primary in lacking[: len(free)]:

@@ -126,3 +126,14 @@ def test_a_member_that_has_a_copy_of_a_shard_that_ended_drops_it_before_anything
     model.add(2)
     model.change("n02", orphaned=True)
     assert next_step(list(model.nodes.values()), Shape(3, 0)) == ShapeStep(parts=(("n02", ""),))
+
+
+@pytest.mark.parametrize("needs_replica", [False, True])
+def test_a_surplus_shard_that_cannot_commit_alone_gets_a_replica_first(needs_replica: bool) -> None:
+    model = Model(2, 1)
+    del model.nodes["n03"]
+    model.add(4)
+    model.change("n01", needs_replica=needs_replica)
+    step = next_step(list(model.nodes.values()), Shape(1, 1))
+    assert step.parts == (("n04", "n01"),) * needs_replica
+    assert model.settle(Shape(1, 1), random.Random(1)).done
