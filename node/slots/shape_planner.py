@@ -289,9 +289,9 @@ def _replicas(
             staying.setdefault(node.primary_id, []).append(node)
     for primary in primaries:
         mine = staying.get(primary.id, [])
-        kept[primary.id] = sorted(mine, key=lambda node: (node.zone == primary.zone != "", node.number))[
-            :replicas
-        ]
+        mine.sort(key=lambda node: (node.zone == primary.zone != "", node.number))
+        # Even if the shape has no replicas: a primary that needs one could take no slots without it.
+        kept[primary.id] = mine[: max(replicas, 1) if busy and primary.needs_replica else replicas]
     placed = {node.id for each in kept.values() for node in each} | set(kept) | busy
     return kept, [node for node in nodes if node.id not in placed and node.primary_id not in busy]
 

@@ -137,3 +137,14 @@ def test_a_surplus_shard_that_cannot_commit_alone_gets_a_replica_first(needs_rep
     step = next_step(list(model.nodes.values()), Shape(1, 1))
     assert step.parts == (("n04", "n01"),) * needs_replica
     assert model.settle(Shape(1, 1), random.Random(1)).done
+
+
+def test_a_surplus_shard_does_not_get_the_replica_that_another_cannot_commit_without() -> None:
+    """The replica has the lowest number, so whichever shard has it stays: it would go back and forth."""
+    model = Model(2, 1)
+    del model.nodes["n03"]
+    model.change("n02", number=-1)
+    for each in ("n00", "n01"):
+        model.change(each, needs_replica=True)
+    assert not next_step(list(model.nodes.values()), Shape(1, 0)).parts
+    assert model.settle(Shape(1, 0), random.Random(1)).free == ("n01", "n02")
