@@ -35,7 +35,8 @@ class SimulatedBackup:
     """One attempt. As in `take_moment`, all primaries finish a step before any gets the next.
 
     Args:
-        avoided: the slots in which clients may not find a key. A restored cluster need not find it either.
+        avoided: the slots in which clients may not find a key. A restored cluster need not find it either,
+            unless the slot's owner had it.
     """
 
     def __init__(self, cluster: Cluster, keys: Sequence[Key], avoided: Container[int], rng: Random) -> None:
@@ -43,6 +44,7 @@ class SimulatedBackup:
         self._sessions: dict[Process, Session] = {}
         self._primaries: dict[Process, Primary] = {}
         self._files: dict[Process, bytes] = {}
+        self._at_owner: set[Key] = set()  # at the backup's instant
         self._waiting = 0
         self._began = cluster.moment()
         self._avoided = avoided
@@ -81,6 +83,10 @@ class SimulatedBackup:
                 }
             if STEPS[step] == "begin":
                 self._files[process] = _read(process, session)
+                owned, keyspace = slot_set(self._primaries[process].ranges), process.node.engine.keyspace
+                self._at_owner |= {
+                    key for key in self._keys if key.slot in owned and keyspace.exists(0, key.name)
+                }
             self._waiting -= 1
             if not self._waiting:
                 check_slots(list(self._primaries.values()))
@@ -116,7 +122,7 @@ class SimulatedBackup:
             raise Violation(f"restores: a backup that succeeded is refused: {error}") from None
         for key in self._keys:
             value = shards[key.slot > split].get(0, key.name)
-            if value is not None or key.slot not in self._avoided:
+            if value is not None or key in self._at_owner or key.slot not in self._avoided:
                 cluster.ledger.read(key.name, value, self._began, ended, "a restored backup")
 
 
