@@ -11,6 +11,9 @@ reused address must never cause that by accident.
 An answerer that is itself joining another cluster replies BUSY, because its answer would be outdated a moment
 later. The asker retries.
 
+A removed member is empty and alone too, but only an operator brings it back. The `--join` of a member that
+restarts may still name it, so it replies BUSY to such an automatic meeting in place of adopting.
+
 Keeping the lower id makes two members that meet each other at the same moment choose the same cluster.
 """
 
@@ -33,6 +36,7 @@ class MeetingSide:
         owns_slots: some slot of the cluster is assigned.
         moving: its member is joining another cluster.
         replaced: a recovery has replaced it, so it takes no new members.
+        removed: its only member was removed from another cluster.
     """
 
     cluster: str
@@ -40,6 +44,7 @@ class MeetingSide:
     owns_slots: bool
     moving: bool = False
     replaced: bool = False
+    removed: bool = False
 
     @property
     def free(self) -> bool:
@@ -47,8 +52,12 @@ class MeetingSide:
         return self.alone and not self.owns_slots
 
 
-def judge_meeting(asker: MeetingSide, answerer: MeetingSide) -> tuple[str, str]:
-    """Returns the verdict from the answerer's point of view, and an explanation for operators or ''."""
+def judge_meeting(asker: MeetingSide, answerer: MeetingSide, *, automatic: bool = False) -> tuple[str, str]:
+    """Returns the verdict from the answerer's point of view, and an explanation for operators or ''.
+
+    Args:
+        automatic: the asker is trying its seeds; no operator has asked for this meeting.
+    """
     if asker.cluster == answerer.cluster:
         return SAME, ""
     if answerer.replaced:  # not REFUSED: a joining member must try its other seeds
@@ -59,6 +68,8 @@ def judge_meeting(asker: MeetingSide, answerer: MeetingSide) -> tuple[str, str]:
         return (ADOPT_MINE if answerer.cluster < asker.cluster else ADOPTING_YOURS), ""
     if asker.free:
         return ADOPT_MINE, ""
+    if answerer.free and answerer.removed and automatic:
+        return BUSY, "that member was removed from its cluster: CLUSTER MEET adds it again"
     if answerer.free:
         return ADOPTING_YOURS, ""
     return REFUSED, (

@@ -73,7 +73,7 @@ from gossip.register import Action as RegisterAction
 from gossip.register import Change, Decided, Learned, Promised, ProposalFailed, RegisterError
 from gossip.register import PersistVotes as RegisterPersist
 from gossip.register import SendVote as RegisterSend
-from gossip.removal import dismissal, farewell
+from gossip.removal import LEAP, dismissal, farewell
 from gossip.saved_state import SavedState
 from gossip.timer_alignment import on_beat
 from gossip.topology import SHARD_PREFIX, ShardView, Topology, is_shard_register
@@ -256,7 +256,10 @@ class MemberCore:
         """Our cluster's side of a meeting, from the member list and the slot map alone."""
         alone = all(member.status is MemberStatus.LEFT for member in self.detector.members)
         owns_slots = bool(self.topology.ranges())
-        return meeting.MeetingSide(self.cluster_id, alone, owns_slots, replaced=self.topology.replaced)
+        removed = alone and self.detector.incarnation >= LEAP
+        return meeting.MeetingSide(
+            self.cluster_id, alone, owns_slots, replaced=self.topology.replaced, removed=removed
+        )
 
     # -- events -----------------------------------------------------------------------------------------
 

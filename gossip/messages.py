@@ -288,11 +288,13 @@ class Meet:
     Attributes:
         alone: the sender's cluster has no other member.
         owns_slots: a slot of the sender's cluster is assigned.
+        automatic: the sender is trying its seeds. Senders before 0.8 do not say so.
     """
 
     claim: MemberRecord
     alone: bool
     owns_slots: bool
+    automatic: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -533,7 +535,7 @@ WIRE: Final[dict[int, tuple[type[Any], tuple[_Field, ...]]]] = {
     10: (LeaseRelease, (_TEXT, _INTEGER, _INTEGER)),
     11: (Exchange, (_RECORDS, _REGISTERS, _FLAG)),
     12: (Fetch, (_NAMES,)),
-    13: (Meet, (_RECORD, _FLAG, _FLAG)),
+    13: (Meet, (_RECORD, _FLAG, _FLAG, _FLAG)),
     14: (MeetAnswer, (_TEXT, _LONG_TEXT, _RECORD)),
     15: (Forgot, (_INTEGER,)),
 }

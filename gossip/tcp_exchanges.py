@@ -173,12 +173,16 @@ class TcpExchanges:
 
     # -- asking -----------------------------------------------------------------------------------------
 
-    async def meet(self, address: Address) -> str:
-        """Merges our cluster with that of the member at `address`, and returns its id. See Service.meet."""
+    async def meet(self, address: Address, *, automatic: bool = False) -> str:
+        """Merges our cluster with that of the member at `address`, and returns its id. See Service.meet.
+
+        Args:
+            automatic: `address` is a seed; no operator has asked for this meeting.
+        """
         with trio.fail_after(self._config.frame_timeout_ms / 1000):
             while True:
                 try:
-                    return await self._meet(address)
+                    return await self._meet(address, automatic)
                 except trio.BrokenResourceError as error:
                     raise PeerError("malformed", "connection reset instead of an answer") from error
                 except TryAgain as reason:
@@ -195,7 +199,7 @@ class TcpExchanges:
         while seeds and not has_company():
             for host, bus_port in seeds:
                 try:
-                    await self.meet((await resolve(host), bus_port))
+                    await self.meet((await resolve(host), bus_port), automatic=True)
                 except MeetRefused as error:
                     _log.error("cannot join through %s, bus port %d: %s", host, bus_port, error)
                     return str(error)
@@ -222,7 +226,7 @@ class TcpExchanges:
                 try:
                     address = (await resolve(seed[0]), seed[1])
                     if forming() and not is_member(address):
-                        await self.meet(address)
+                        await self.meet(address, automatic=True)
                 except (MeetRefused, OSError, trio.TooSlowError, PeerError) as error:
                     if pause_ms == JOIN_PAUSE_MAX_MS and seed not in logged:
                         logged.add(seed)
@@ -238,14 +242,14 @@ class TcpExchanges:
             moving=self._moving or self._promised,
         )
 
-    async def _meet(self, address: Address) -> str:
+    async def _meet(self, address: Address, automatic: bool) -> str:
         ours = self._meeting_side()
         if ours.replaced:
             raise MeetRefused(f"this member {meeting.REPLACED}")
         async with await self._connect(address) as stream:
             reader = self._reader(stream)
             mine = self._host.records()[0]
-            await self._send_request(stream, Meet(mine, ours.alone, ours.owns_slots))
+            await self._send_request(stream, Meet(mine, ours.alone, ours.owns_slots, automatic))
             envelope = await _read(reader, self._host.codec, self._config.frame_bytes_max)
             answer, other = envelope.message, envelope.sender
             if not isinstance(answer, MeetAnswer):
@@ -357,7 +361,7 @@ class TcpExchanges:
         self, stream: trio.SocketStream, reader: FrameReader, envelope: Envelope, asked: Meet, source: Address
     ) -> None:
         asker = meeting.MeetingSide(envelope.cluster, asked.alone, asked.owns_slots)
-        verdict, text = meeting.judge_meeting(asker, self._meeting_side())
+        verdict, text = meeting.judge_meeting(asker, self._meeting_side(), automatic=asked.automatic)
         answer = MeetAnswer(verdict, text, self._host.records()[0])
         if verdict == meeting.ADOPT_MINE:
             self._hosting += 1

@@ -1,6 +1,7 @@
 """Real services on real sockets: joining, dying, voting, coming back."""
 
 import itertools
+import logging
 import socket
 import threading
 import time
@@ -17,6 +18,7 @@ from gossip.messages import Codec, Envelope, News, Vitals
 from gossip.removal import was_removed
 from gossip.service import ChangeRefused, MeetRefused, NoMajority, Service
 from gossip.tcp_exchanges import TcpExchanges
+from gossip.topology import SLOTS_REGISTER
 from gossip.transport import send_frame
 from gossip.votes import Plain
 from tests.gossip.village import Village, led_by, settled, status, village
@@ -288,6 +290,26 @@ async def test_a_member_that_was_removed_or_slept_meanwhile_brings_nobody_back(t
             await until(lambda: was_removed(removed.core.saved_state()))  # noqa: B023
             await here.stop(names[3])
         assert {status(each, gone) for each in [*services[:2], late]} == {"left"}
+
+
+async def test_a_member_that_restarts_does_not_bring_back_its_removed_seed(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level(logging.DEBUG, "grapevine.gossip")
+    async with village(tmp_path) as here:
+        seed, other = await here.started(2)
+        seed_name, other_name = here.services
+        await until(lambda: settled(seed, 1) and settled(other, 1))
+        await other.remove(seed.id)
+        await other.propose("shard/s", led_by(other.id))
+        await other.propose(SLOTS_REGISTER, lambda _: ((0, 16383, "s"),))
+        await until(lambda: seed.cluster_id != other.cluster_id)
+        await here.stop(other_name)
+        other = await here.start(other_name, join=seed_name)
+        await until(lambda: "CLUSTER MEET adds it" in caplog.text or seed.cluster_id == other.cluster_id)
+        assert seed.cluster_id != other.cluster_id
+        assert await other.meet("127.0.0.1", seed.bus_port) == seed.id
+        assert seed.cluster_id == other.cluster_id
 
 
 class Needed(MemberRole):
