@@ -12,7 +12,8 @@ An answerer that is itself joining another cluster replies BUSY, because its ans
 later. The asker retries.
 
 A removed member is empty and alone too, but only an operator brings it back. The `--join` of a member that
-restarts may still name it, so it replies BUSY to such an automatic meeting in place of adopting.
+restarts may still name it, so it replies BUSY to such an automatic meeting. An asker that is empty and alone
+may still found a cluster with it.
 
 Keeping the lower id makes two members that meet each other at the same moment choose the same cluster.
 """

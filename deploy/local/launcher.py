@@ -81,6 +81,7 @@ from deploy.local.record import (
 )
 from deploy.local.report import Reporter
 from deploy.local.secret_settings import move_secrets_to_file
+from deploy.local.seed import choose_seed
 from deploy.local.spawn import describe_exit, grapevine_argv, last_line
 from deploy.local.stop_mark import mark_stopping
 from deploy.local.supervision import (
@@ -94,7 +95,6 @@ from deploy.local.supervision import (
 from deploy.local.tls_files import process_settings
 from deploy.stopping import Unsaved, stop_again
 from gossip.pacing import pause_ms
-from gossip.state import STATE_FILE
 from node.cluster.announcement import announced
 from node.config.config import ConfigError, StartError
 
@@ -147,12 +147,6 @@ def process_words(plan: ClusterPlan, process: ProcessPlan) -> list[str]:
 def process_argv(plan: ClusterPlan, process: ProcessPlan) -> list[str]:
     """The command line of a process of the cluster."""
     return grapevine_argv(process_words(plan, process))
-
-
-def _seed_with_state(plan: ClusterPlan) -> int:
-    """Prefers a seed with a state file. Around an empty seed, empty nodes would form a second cluster."""
-    kept = (each.port for each in plan.nodes() if (plan.process_directory(each) / STATE_FILE).exists())
-    return next(kept, plan.seed)
 
 
 async def answering_port(plan: ClusterPlan, ports: Sequence[int] = ()) -> int:
@@ -245,7 +239,7 @@ class Launcher:
         fork_server: ForkServer | None = None,
         fork_later: bool = True,
     ) -> None:
-        self.plan = replace(plan, seed=_seed_with_state(plan))
+        self.plan = replace(plan, seed=choose_seed(plan))
         self.record = record
         self.reporter = reporter
         self._log_bytes_max = log_bytes_max
