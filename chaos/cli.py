@@ -22,7 +22,7 @@ from typing import Any, Final
 import trio
 from rich.console import Console
 
-from chaos.faults.processes import Refused, is_loopback
+from chaos.faults.processes import Refused
 from chaos.lifecycle.cli import main as lifecycle
 from chaos.peers import PeerMissing, PeerOptions, redis_cluster
 from chaos.report import as_json, print_stutter, print_table, stutter_json
@@ -33,7 +33,7 @@ from chaos.soak.cli import main as soak
 from chaos.workloads.history import HistoryFull
 from chaos.workloads.writers import Load
 from client.connection import ConnectionLost, NotConnected
-from client.topology import Address, BadView
+from client.topology import Address, BadView, is_loopback
 from deploy.access import add_credentials, enter, enter_directory, url
 from deploy.common_options import PASSWORD_WARNING, command_parsers
 from node.config.argument_parser import Parser

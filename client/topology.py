@@ -3,6 +3,7 @@
 The replies may come from Redis or Valkey too, so the parsers skip unknown fields and report missing ones.
 """
 
+import ipaddress
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from functools import lru_cache
@@ -40,6 +41,16 @@ class EndpointPorts:
 
     def ports(self) -> tuple[int, int, int]:
         return self.primary, self.reader, self.sentinel
+
+
+def is_loopback(host: str) -> bool:
+    """Whether `host` is a literal loopback address, or the name localhost."""
+    if host == "localhost":
+        return True
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return False
 
 
 def parse_address(text: str) -> Address:

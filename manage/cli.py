@@ -14,13 +14,14 @@ import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from ipaddress import IPv4Network, ip_address
+from ipaddress import IPv4Network
 from pathlib import Path
 from typing import Final
 
 import trio
 
 from client.call import Refused
+from client.topology import is_loopback
 from deploy.local.record import DirectoryLock, RecordError, read_record
 from manage.backup import SAMPLES_FILE, back_up, restore
 from manage.console import ManagedConsole
@@ -347,7 +348,7 @@ def main(argv: Sequence[str]) -> int:
             print(f"{options.backup} has {len(state.groups)} groups and {len(state.snapshots)} snapshots")
             return 0
         secrets_of = read_credentials(options.credentials)
-        if secrets_of is None and not _is_loopback(options.host):
+        if secrets_of is None and not is_loopback(options.host):
             raise StartupError(
                 f"--host {options.host} is reachable from other machines, so it requires --credentials"
             )
@@ -380,10 +381,3 @@ def main(argv: Sequence[str]) -> int:
         return 1
     lock.release()
     return 0
-
-
-def _is_loopback(host: str) -> bool:
-    try:
-        return ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"

@@ -12,7 +12,6 @@ The third is read from /proc: /proc/net/tcp{,6} names the inode of each listenin
 of the process link to `socket:[inode]`.
 """
 
-import ipaddress
 import os
 import signal
 from collections.abc import Iterable
@@ -21,7 +20,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from client.topology import Address
+from client.topology import Address, is_loopback
 
 LISTEN_STATE: Final = "0A"  # TCP_LISTEN in the kernel's table
 
@@ -36,16 +35,6 @@ class Target:
 
     address: Address
     pid: int
-
-
-def is_loopback(host: str) -> bool:
-    """Whether `host` is a literal loopback address, or the name localhost."""
-    if host == "localhost":
-        return True
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return False
 
 
 def listening_inodes(table: str, port: int) -> set[str]:

@@ -14,6 +14,7 @@ from manage.catalogue import CATALOGUE, GIB, EngineVersion
 from manage.groups import members_of, password_hash, plan_of
 from manage.operations.replicas import check_replica_count
 from manage.operations.request import Request, find_in
+from manage.operations.users import find_user_group
 from manage.parameters import CLUSTER, default_groups
 from manage.settings import PLACE_ADDRESSES
 from manage.state import Group, ManagerState, ParameterGroup, SecurityGroup, Snapshot, SubnetGroup
@@ -70,7 +71,7 @@ def replication_group(request: Request, group_id: str) -> Group:
     if group.tls and request.text("TransitEncryptionMode") == "preferred":
         check_mode_changes(request)
         group.tls, group.tls_target = False, "preferred"
-    group.user_groups = [user_group(request, name) for name in request.list("UserGroupIds")]
+    group.user_groups = [find_user_group(request, name).id for name in request.list("UserGroupIds")]
     if group.tokens and group.user_groups:
         raise bad_combination("AuthToken and UserGroupIds cannot be combined: choose one")
     settle_place(request, group)
@@ -267,11 +268,6 @@ def check_token(token: str, group: Group) -> None:
         raise bad_combination("AuthToken is for redis and valkey")
     if not _TOKEN.fullmatch(token) or set(token) & set('/"@%'):
         raise bad_value('AuthToken: 16 to 128 printable characters, none of them / " @ %')
-
-
-def user_group(request: Request, name: str) -> str:
-    """Raises a Fault unless it is there."""
-    return find_in(request.state.user_groups, name.lower(), "UserGroupNotFoundFault", "User group").id
 
 
 def _version(request: Request, source: Snapshot | None) -> EngineVersion:

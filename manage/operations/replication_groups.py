@@ -26,12 +26,12 @@ from manage.operations.creation import (
     replication_group,
     set_multi_az,
     set_options,
-    user_group,
 )
 from manage.operations.datastore_members import check_not_member, secondary_group
 from manage.operations.replicas import check_replica_count, remove_replica
 from manage.operations.request import Handlers, Request, check_available, check_changeable, new_id
 from manage.operations.responses import replication_group as response
+from manage.operations.users import find_user_group
 from manage.parameters import CLUSTER
 from manage.settings import SCALED_NODES_MAX
 from manage.snapshots import new_snapshot
@@ -195,7 +195,7 @@ def change_access(request: Request, group: Group) -> None:
     was_open = group.token_optional or not group.tokens
     if group.user_groups:
         was_open = DEFAULT_USER in users_of(request.state, group)
-    added = [user_group(request, name) for name in request.list("UserGroupIdsToAdd")]
+    added = [find_user_group(request, name).id for name in request.list("UserGroupIdsToAdd")]
     removed = set(map(str.lower, request.list("UserGroupIdsToRemove")))
     if request.flag("RemoveUserGroups"):
         removed |= set(group.user_groups)

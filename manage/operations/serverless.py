@@ -12,11 +12,12 @@ from typing import Any, Final
 
 from manage.catalogue import CATALOGUE
 from manage.groups import READER_OFFSET, plan_of, storage_limits_gb
-from manage.operations.creation import checked_window, replication_group, set_options, user_group
+from manage.operations.creation import checked_window, replication_group, set_options
 from manage.operations.replication_groups import change_engine, end, want_snapshot
 from manage.operations.request import Handlers, Request, check_available, check_changeable, moment, new_id
 from manage.operations.responses import encryption, endpoint
 from manage.operations.snapshots import copy_snapshot, remove_snapshot, want_export
+from manage.operations.users import find_user_group
 from manage.scaling import NODE_GROUPS, SERVERLESS, target_key
 from manage.state import Group, ScalableTarget, Snapshot
 from manage.wire.faults import Fault, bad_value
@@ -157,7 +158,7 @@ def modify(request: Request) -> Values:
     if request.flag("RemoveUserGroup"):
         group.user_groups = []
     if request.text("UserGroupId"):
-        group.user_groups = [user_group(request, request.text("UserGroupId"))]
+        group.user_groups = [find_user_group(request, request.text("UserGroupId")).id]
     _limit(request, group)
     request.reconciler.settle(group)
     return {"ServerlessCache": _describe(request, group)}

@@ -200,9 +200,9 @@ def _describe_group(request: Request, group: UserGroup) -> Values:
     }
 
 
-def _find_group(request: Request) -> UserGroup:
-    name = request.name("UserGroupId")
-    return find_in(request.state.user_groups, name, "UserGroupNotFoundFault", "User group")
+def find_user_group(request: Request, name: str) -> UserGroup:
+    """Raises a Fault if there is none."""
+    return find_in(request.state.user_groups, name.lower(), "UserGroupNotFoundFault", "User group")
 
 
 def _check_users(request: Request, users: Sequence[str], engine: str) -> list[str]:
@@ -227,13 +227,13 @@ def create_group(request: Request) -> Values:
 
 
 def describe_groups(request: Request) -> Values:
-    if request.text("UserGroupId"):
-        return {"UserGroups": [_describe_group(request, _find_group(request))]}
+    if name := request.text("UserGroupId"):
+        return {"UserGroups": [_describe_group(request, find_user_group(request, name))]}
     return {"UserGroups": [_describe_group(request, each) for each in request.state.user_groups.values()]}
 
 
 def modify_group(request: Request) -> Values:
-    group = _find_group(request)
+    group = find_user_group(request, request.text("UserGroupId"))
     group.engine = _engine(request, group.engine)
     removed = [each.lower() for each in request.list("UserIdsToRemove")]
     wanted = [each for each in group.users if each not in removed]
@@ -244,7 +244,7 @@ def modify_group(request: Request) -> Values:
 
 
 def delete_group(request: Request) -> Values:
-    group = _find_group(request)
+    group = find_user_group(request, request.text("UserGroupId"))
     used = [each.id for each in request.state.groups.values() if group.id in each.user_groups]
     if used:
         raise Fault("InvalidUserGroupStateFault", f"{group.id} is used by {', '.join(used)}: detach it first")

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from chaos.faults.processes import Refused, Target, freeze, is_loopback, kill, listening_inodes, prove, thaw
-from client.topology import Address
+from chaos.faults.processes import Refused, Target, freeze, kill, listening_inodes, prove, thaw
+from client.topology import Address, is_loopback
 
 LISTENER = """
 import socket, sys
