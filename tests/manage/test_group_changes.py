@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from unittest.mock import create_autospec
 
 import pytest
 
 from manage.groups import is_open
+from manage.managed_cluster import InProcessApi, ManagedCluster
 from manage.observed_group import ObservedNode
 from manage.steps import Scale, StepOutcome
 from manage.wire.faults import Fault
@@ -231,3 +233,37 @@ def test_a_group_with_its_own_parameters_gets_the_node_groups_of_its_snapshot():
     prod.settle()
     copy = {"ReplicationGroupId": "copy", "ReplicationGroupDescription": "", "SnapshotName": "old"}
     assert len(prod.call("CreateReplicationGroup", **copy, **own)["ReplicationGroup"]["NodeGroups"]) == 3
+
+
+def test_a_parameter_with_which_the_nodes_would_not_start_is_refused():
+    prod, own = Prod(PAIR), {"CacheParameterGroupName": "own"}
+    prod.call("CreateCacheParameterGroup", CacheParameterGroupFamily="redis7", Description="", **own)
+    prod.ask(MODIFY, **own)
+    fsync = {"ParameterName": "write-durability", "ParameterValue": "fsync"}
+    with pytest.raises(Fault, match=r"prod: its nodes would not start: .*needs appendonly yes"):
+        prod.call("ModifyCacheParameterGroup", ParameterNameValues=[fsync], **own)
+    log = {"ParameterName": "appendonly", "ParameterValue": "yes"}
+    prod.call("ModifyCacheParameterGroup", ParameterNameValues=[fsync, log], **own)
+    prod.settle()
+    assert prod.world.clusters["prod"].config.parameters["write-durability"] == "fsync"
+
+
+async def test_the_console_gives_no_cluster_the_parameters_of_a_deleted_one():
+    prod, api = Prod(SINGLE), create_autospec(InProcessApi, instance=True)
+    api.call.side_effect = lambda operation, arguments: prod.call(operation, **arguments)
+
+    async def set_parameter(name, value):
+        action = await ManagedCluster("prod", prod, prod.world, api).plan(
+            "parameter", {"name": name, "value": value}, {}
+        )
+        await action.do(None)
+        prod.settle()
+        return prod.world.clusters["prod"].config.parameters
+
+    assert (await set_parameter("timeout", "77"))["timeout"] == "77"
+    prod.ask(DELETE)
+    prod.settle()
+    prod.ask("CreateReplicationGroup", ReplicationGroupDescription="", CacheNodeType=TYPE, **SINGLE)
+    prod.settle()
+    parameters = await set_parameter("tcp-keepalive", "88")
+    assert (parameters["tcp-keepalive"], parameters.get("timeout")) == ("88", None)

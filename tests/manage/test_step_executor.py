@@ -23,6 +23,7 @@ from manage.platform import Platform, PlatformStatus, Process
 from manage.settings import ManagerSettings
 from manage.state import AppliedConfig, Restart
 from manage.step_executor import StepExecutor
+from tests.manage.groups import SINGLE, Prod
 from tests.support.certificates import Authority
 from tests.support.in_process import TIMEOUT_MS, call, code_of, pipeline, start_node, start_scripted
 from tests.support.views import node_views
@@ -165,6 +166,30 @@ async def test_a_group_is_healthy_only_with_every_replica_in_sync(plan, monkeypa
         ObservedNode(9, "primary", 0, "0-8191"),
         ObservedNode(2, "replica", 0),
     )
+
+
+@pytest.mark.parametrize(
+    ("change", "warnings"),
+    [
+        ({"data_bytes": 9, "data_bytes_max": 10}, 0),
+        ({"data_bytes": 11, "data_bytes_max": 10}, 1),
+        ({"info": {"evicted_keys": "1"}}, 1),
+    ],
+)
+async def test_an_event_says_that_a_restored_snapshot_does_not_fit(plan, monkeypatch, change, warnings):
+    prod = Prod(SINGLE)
+    prod.ask("CreateSnapshot", SnapshotName="last")
+    prod.settle()
+    copy = {"ReplicationGroupId": "copy", "ReplicationGroupDescription": "", "SnapshotName": "last"}
+    prod.call("CreateReplicationGroup", **copy)
+    views = dict(zip(ADDRESSES, node_views(ADDRESSES), strict=True))
+    views[ADDRESSES[1]] = replace(views[ADDRESSES[1]], **change)
+    monkeypatch.setattr("manage.step_executor.observe_all", AsyncMock(return_value=views))
+    observed = await executor_at(plan, *ADDRESSES).observe(plan)
+    prod.reconciler.on_observed(prod.reconciler.state.groups["copy"], observed=observed, now_s=prod.now_s)
+    messages = [each["Message"] for each in prod.call("DescribeEvents")["Events"]]
+    assert "Replication group copy created" in messages
+    assert sum("does not fit into the memory of copy" in each for each in messages) == warnings
 
 
 async def test_memcached_nodes_need_no_cluster(nursery, tmp_path, plan):
