@@ -147,7 +147,7 @@ def test_a_login_lifts_the_limits_for_the_requests_behind_it(site, door):
 @pytest.mark.parametrize("door", [each for each in DOORS if each.is_memcached], ids=str)
 def test_memcacheds_rare_requests_need_permissions(site, door):
     asked = ("lru_crawler metadump all", "stats cachedump 1 0", "stats detail dump", "stats conns")
-    for text in (*asked, "cache_memlimit 8"):
+    for text in (*asked, "stats reset", "cache_memlimit 8"):
         with site.connect(door) as line:
             line.log_in("text", "shop", "pw")
             assert b"_ERROR" in line.text(text), text

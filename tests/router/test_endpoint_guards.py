@@ -113,6 +113,14 @@ async def test_after_a_failover_writers_are_cut_off_and_wait_until_the_new_prima
     assert (await router.leads_to("primary"), await reader(b"WHO")) == ("c", b"b")
 
 
+async def test_the_primary_endpoint_works_for_a_masteruser_that_may_not_send_info(router):
+    refusal = b"-NOPERM this user has no permissions to run the 'info' command\r\n"
+    router.cluster.replies["c"] |= dict.fromkeys(("INFO", "INFO replication"), refusal)
+    router.cluster.change(shards={"s": "cab"})
+    await until(lambda: router.endpoints.watch.primary.member_id == "c" and router.endpoints.watch.serves)
+    assert await router.leads_to("primary") == "c"
+
+
 async def test_readers_spread_over_replicas_with_data_and_use_the_primary_last(router):
     assert [await router.leads_to("reader") for _ in range(3)] == ["b", "c", "b"]
     router.cluster.change(b=DEAD, c={"offset": -1})

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import random
 from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 
 from gossip.topology import ShardView
 from node.cluster.election import Election, ElectionPolicy, Lead, Propose, Replicate
+from node.cluster.shard_role import ShardRole
 from tests.node.cluster.elections import (
     DOWN,
     POLICY,
@@ -221,6 +223,19 @@ def test_a_candidate_keeps_its_proposal_and_a_new_epoch_resets_its_backoff():
     newer = replace(SHARD, primary=X, epoch=2, **QUORUM)
     assert first_proposal(election, newer, member(X, **DEAD), member(Q)) == (Q, 0)
     assert (record.outcome, election.failover_records[-1].accusers) == ("somebody else was decided", {})
+
+
+def test_the_log_leaves_out_a_suspicion_that_the_primary_has_refuted():
+    election = in_state("following")
+    role = Mock(election=election, handing_over=False)
+    suspected = topology(SHARD, member(P, status="suspect"), member(Q), member(R))
+    for now_ms, view, accusers in ((1, suspected, [X]), (2, UP, []), (3, suspected, [R]), (4, DOWN, [])):
+        role.service = Mock(
+            topology=view, **{"accusers.return_value": accusers, "now_ms.return_value": now_ms}
+        )
+        ShardRole.observe(role)
+    election.tick(election.wake_ms)
+    assert election.failover_records[-1].accusers == {R: 3}
 
 
 def test_false_alarms_take_one_place_in_the_log():

@@ -45,6 +45,13 @@ def test_table(ours: Ours, theirs: Wire, line: str, resp: int) -> None:
     compare(ours, theirs, [list(map(str.encode, shlex.split(command))) for command in line.split("|")])
 
 
+def test_lpos_refuses_the_rank_that_has_no_opposite() -> None:
+    ours = Ours()  # redis-server 7.0 takes it for -1, so the table cannot show this
+    ours.call(b"RPUSH", b"k", b"a")
+    assert ours.call(b"LPOS", b"k", b"a", b"RANK", b"%d" % -(2**63)).startswith(b"-ERR value is out of range")
+    assert ours.value(b"LPOS", b"k", b"a", b"RANK", b"%d" % (1 - 2**63)) is None
+
+
 def test_encodings_are_named_as_redis_7_2_names_them() -> None:
     ours = Ours()
 

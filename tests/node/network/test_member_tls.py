@@ -9,10 +9,12 @@ from contextlib import suppress
 import pytest
 import trio
 
+from client.ports import free_port
 from client.tls import present_tls
 from node.config.config import Config, SetError, StartError
 from node.engine.sockets.tls import TlsStream
 from node.network.member_tls import MemberTls, present_context, shake_hands, watch_tls_files
+from tests.node.cluster.parts import members
 from tests.support.certificates import Authority
 
 MEMBER, TLS_ONLY = "cluster-enabled=yes", "port=0 tls-port=1"
@@ -175,3 +177,21 @@ def test_requests_to_a_primary_obey_the_versions_and_ciphers(ca):
     assert [each["name"] for each in offered if each["protocol"] != "TLSv1.3"] == [cipher]
     config.set_many([("tls-protocols", "TLSv1.3")])
     assert tls.to_primary.minimum_version == ssl.TLSVersion.TLSv1_3
+
+
+@pytest.mark.slow
+async def test_a_restart_keeps_the_setting_that_needs_a_key_file_from_config_set(ca, tmp_path):
+    certificate, key = ca.vouch("server")
+    files = [f"tls-cert-file={certificate}", f"tls-key-file={key}", f"tls-ca-cert-file={ca.file}"]
+    keys = tmp_path / "gossip.keys"
+    keys.touch(0o600)
+    keys.write_text("a" * 64)
+    async with members(tmp_path, *files, f"tls-port={free_port()}") as cluster:
+        member = await cluster.add()
+        assert await member.call("CLUSTER", "ADDSLOTSRANGE", "0", "16383") == b"OK"
+        assert await member.call("CONFIG", "SET", "gossip-key-file", str(keys)) == b"OK"
+        assert await member.call("GRAPEVINE", "CONFIG", "SET", "tls-cluster", "yes") == []
+        assert await member.call("CLUSTER", "SAVECONFIG") == b"OK"
+        await member.kill()
+        await cluster.start(member)
+        assert await member.call("CONFIG", "GET", "tls-cluster") == [b"tls-cluster", b"yes"]

@@ -35,12 +35,12 @@ class Cluster:
         self.replies, self.received, self.frozen = {"a": [], "b": []}, [], set()
         self.ports, self._scopes = {}, {}
 
-    async def start(self, nursery, directory):
+    async def start(self, nursery, directory, *more):
         for name in "ab":
             self._scopes[name] = trio.CancelScope()
             self.ports[name] = (await nursery.start(self._serve, name))[0].socket.getsockname()[1]
         port = free_port()
-        settings = ["--set=router-mode=proxy", "--set=router-timeout-ms=1000"]
+        settings = [f"--set={each}" for each in ("router-mode=proxy", "router-timeout-ms=1000", *more)]
         alone = [f"--port={port}", f"--join=127.0.0.1:{port}", f"--dir={directory}"]
         self.router = make_router(build_parser().parse_args([*alone, *settings]))
         await nursery.start(self.router.run)
@@ -276,3 +276,29 @@ async def test_an_invalidation_stays_behind_the_reply_that_it_has_followed(clust
         while b"invalidate\r\n*1\r\n$1\r\nk" not in heard:
             heard += await cluster.client.stream.receive_some()
     assert b"old" in heard.partition(b"invalidate\r\n*1")[0]
+
+
+async def test_a_readers_cache_is_invalidated_when_its_replica_is_given_up(nursery, tmp_path, monkeypatch):
+    def route(**replica):
+        members = {name: {"host": "127.0.0.1", "port": port} for name, port in cluster.ports.items()}
+        members["b"] |= replica
+        cluster.router.proxy.apply_topology(topology_of({"s": "ab"}, [(0, 16_383, "s")], **members))
+
+    monkeypatch.setattr("node.acl.cluster_users.CONFIRM_S", 0)
+    cluster, port = Cluster(), free_port()
+    await cluster.start(nursery, tmp_path, f"router-reader-port={port}", "router-timeout-ms=600000")
+    route()
+    async with cluster.client.stream, await trio.open_tcp_stream("127.0.0.1", port) as stream:
+        reader = Client(stream)
+        await stream.send_all(b"HELLO 3\r\nCLIENT TRACKING ON\r\n")
+        cluster.replies["b"] = [b"+replica\r\n"] * 10
+        with trio.fail_after(60):
+            while (line := await reader.line()) != b"+OK":
+                pass
+            while line != b"+replica":  # the primary answers until the replica is connected
+                await reader.send(b"GET", b"k")
+                while (line := await reader.line()) not in (b":1", b"+replica"):
+                    pass
+            route(status="dead")
+            assert [await reader.line() for _ in range(4)] == [b">2", b"$10", b"invalidate", b"_"]
+    cluster.router.pump.close_all()
