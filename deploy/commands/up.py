@@ -28,7 +28,7 @@ from deploy.commands.restore import fill
 from deploy.harms import RELEVANT, harms_of_files, harms_of_values, present_harms
 from deploy.local.adoption import find_running
 from deploy.local.default_user import Unconfirmed, WantedPassword, password_hint, require_password
-from deploy.local.encryption_key import encryption_key, make_encryption_key
+from deploy.local.encryption_key import key_file_in_use, make_encryption_key
 from deploy.local.endpoint_ports import NOWHERE, choose_endpoints
 from deploy.local.fork_server import ForkServer
 from deploy.local.launcher import Launcher, StartFailed
@@ -291,7 +291,8 @@ def _run(options: UpOptions, reporter: Reporter, stack: contextlib.ExitStack) ->
                 )
             if options.encrypts and not options.dry_run:  # open_source needs the new cluster's key
                 make_encryption_key(options.directory)
-            source = stack.enter_context(open_source(options.restore, None, reporter, _key_file(options)))
+            key_file = key_file_in_use(options.directory, options.settings)
+            source = stack.enter_context(open_source(options.restore, None, reporter, key_file))
             options = _as_saved(options, source)
 
         async def bring() -> None:
@@ -453,13 +454,6 @@ def _is_large(options: UpOptions) -> bool:
     shards = options.shards or (record.shards if record else SHARDS)
     replicas = (record.replicas if record else REPLICAS) if options.replicas is None else options.replicas
     return shards * (1 + replicas) > FORK_ABOVE_NODES
-
-
-def _key_file(options: UpOptions) -> str:
-    """The key file for an encrypted backup: the one that the new cluster's processes use."""
-    own = encryption_key(options.directory)
-    config = shared_config(options.directory, options.settings)
-    return config.text("encryption-key-file") or (str(own) if own.exists() else "")
 
 
 def _make_secrets(options: UpOptions, config: Config, plan: ClusterPlan) -> None:

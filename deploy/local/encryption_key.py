@@ -7,9 +7,11 @@ To store it elsewhere, use --set encryption-key-file=FILE.
 from __future__ import annotations
 
 import secrets
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from deploy.local.password import shared_config
 from node.config.config_file import replace_file
 
 _KEY_BYTES: Final = 32
@@ -18,6 +20,13 @@ _KEY_BYTES: Final = 32
 def encryption_key(directory: Path) -> Path:
     """The path of the key file. The file exists only after --at-rest-encryption."""
     return directory / "encryption.key"
+
+
+def key_file_in_use(directory: Path, settings: Sequence[str]) -> str:
+    """The key file of the cluster's processes; '' if their files are plain. Raises ConfigError."""
+    own = encryption_key(directory)
+    chosen = shared_config(directory, settings).text("encryption-key-file")
+    return chosen or (str(own) if own.exists() else "")
 
 
 def make_encryption_key(directory: Path) -> None:

@@ -2,11 +2,12 @@
 
 from pathlib import Path
 
-from deploy.local.encryption_key import encryption_key
+from deploy.local.encryption_key import key_file_in_use
 from deploy.local.plan import ClusterPlan
 from gossip.removal import was_removed
 from gossip.saved_state import SavedState
 from gossip.state import STATE_FILE, StateError, decode_state
+from node.config.config import ConfigError
 from node.config.key_file import load_keyring
 from node.persistence.file_keys import FileKeys
 
@@ -16,18 +17,17 @@ def choose_seed(plan: ClusterPlan) -> int:
 
     Around an empty or removed seed, empty nodes would form a second cluster.
     """
-    key = encryption_key(plan.directory)
-    members = (each for each in plan.nodes() if _is_member(plan.process_directory(each) / STATE_FILE, key))
+    members = (each for each in plan.nodes() if _is_member(plan, plan.process_directory(each) / STATE_FILE))
     return next((each.port for each in members), plan.seed)
 
 
-def _is_member(state_file: Path, key: Path) -> bool:
+def _is_member(plan: ClusterPlan, state_file: Path) -> bool:
     if not state_file.exists():
         return False
     try:
         content = state_file.read_bytes()
-        if key.exists():
-            content = FileKeys(load_keyring("encryption-key-file", str(key))).open(content)
+        if key_file := key_file_in_use(plan.directory, plan.settings):
+            content = FileKeys(load_keyring("encryption-key-file", key_file)).open(content)
         return not was_removed(SavedState.from_plain(decode_state(content, str(state_file))))
-    except (OSError, ValueError, StateError):
-        return True  # the node may have a key that we lack, and it reports a damaged file itself
+    except (OSError, ValueError, StateError, ConfigError):
+        return True  # the node reports a wrong key or a damaged file itself
