@@ -84,11 +84,12 @@ def test_sources_are_packed_whole_and_the_wheel_has_what_runs(tmp_path: Path) ->
     deeper.mkdir()
     for name in ("__init__.py", "one.pyx", "one.pxd", "one.pyi", "one.c"):
         (deeper / name).touch()
+    # Before the packing, which writes bytecode into the checkout.
+    files = {path.relative_to(checkout) for path in checkout.rglob("*") if path.is_file()}
 
     with tarfile.open(pack("sdist", checkout, tmp_path)) as archive:
         packed = {Path(*Path(name).parts[1:]) for name in archive.getnames()}
         archive.extractall(tmp_path / "unpacked", filter="data")
-    files = {path.relative_to(checkout) for path in checkout.rglob("*") if path.is_file()}
     translated = {path for path in files if path.parts[0] == "node" and path.suffix == ".c"}
     assert Path("node/engine/deeper/one.c") in translated
     left_out = {path for path in files - packed - translated if "egg-info" not in str(path)}
