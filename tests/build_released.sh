@@ -2,7 +2,7 @@
 # Builds the last release from git history below build/, and prints the path of its grapevine command.
 # Prints nothing if the history lacks that commit, as in a shallow clone.
 set -eu
-commit=77f62782  # 0.7.0
+read -r commit _ <tests/last_release.txt
 tree="$PWD/build/released-$commit"
 if ! git cat-file -e "$commit^{commit}" 2>/dev/null; then
     echo "grapevine: the history lacks the release $commit: the upgrade is a rolling restart of this version" >&2

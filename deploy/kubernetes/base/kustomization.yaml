@@ -17,4 +17,4 @@ configMapGenerator:
       - grapevine.conf
 images:
   - name: grapevine
-    newTag: 0.8.0
+    newTag: 0.9.0
