@@ -1,7 +1,8 @@
 """`--long-share REV` runs a part of the `long` tests, small enough for every CI run.
 
-One part is drawn by the commit, so that a row of commits runs them all. The other belongs to the folders
-that differ from REV. Both consist of whole files, because the tests of a file may build on one cluster.
+REV is the commit that the change starts from. It draws one part, so that all commits of a change run the
+same tests, and a row of changes runs them all. The other part belongs to the folders that differ from REV.
+Both consist of whole files, because the tests of a file may build on one cluster.
 Only a file with a large table of cases gives a part of them.
 """
 
@@ -69,7 +70,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if (since := config.getoption("long_share")) is None:
         return
     long = {item.nodeid for item in items if item.get_closest_marker("long")}
-    (commit,) = _git(config, "rev-parse", "HEAD")
+    (commit,) = _git(config, "rev-parse", "--verify", f"{since}^{{commit}}")
     left_out = long - choose(list(long), commit, _git(config, "diff", "--name-only", since, "--"))
     config.hook.pytest_deselected(items=[item for item in items if item.nodeid in left_out])
     items[:] = [item for item in items if item.nodeid not in left_out]

@@ -65,6 +65,24 @@ def test_a_wide_change_is_bounded_and_changed_tests_come_first() -> None:
     assert chosen >= {test for test in TESTS if test.startswith("tests/cluster/test_b.py")}
 
 
+@pytest.mark.slow
+def test_every_commit_of_a_change_draws_the_same_share(tmp_path: Path) -> None:
+    def git(*words: str) -> None:
+        subprocess.run(["git", "-c", "user.name=t", "-c", "user.email=t", *words], cwd=tmp_path, check=True)
+
+    def share_after_a_commit(since: str) -> list[str]:
+        git("commit", "-q", "--allow-empty", "-m", "step")
+        words = ("-p", "tests.plugins.long_share", "--collect-only", f"--long-share={since}")
+        return [line for line in run(tmp_path, files, *words).stdout.splitlines() if "::" in line]
+
+    source = "import pytest\n@pytest.mark.long\ndef test_it(): pass"
+    files = {f"test_{number}.py": source for number in range(3 * DRAWN_ONE_IN)}
+    git("init", "-q")
+    first = share_after_a_commit("HEAD")
+    assert len(first) == 3
+    assert share_after_a_commit("HEAD~1") == first
+
+
 SKIPPING = {
     "test_a.py": """
 import pytest
