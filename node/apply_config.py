@@ -104,12 +104,7 @@ def watch_config(
     scripts = scripts_in(engine)
     watch_setting("busy-reply-threshold", scripts, "busy_after_ms")
     watch_setting("script-memory-limit", scripts, "memory_limit_bytes")
-    evictor = engine.evictor
-    config.on_change("maxmemory", lambda _: evictor.set_limit(config.integer("maxmemory")))
-    config.on_change("maxmemory-policy", lambda _: evictor.set_policy(config.text("maxmemory-policy")))
-    config.on_change("maxmemory-samples", lambda _: evictor.set_samples(config.integer("maxmemory-samples")))
-    frequency = ("lfu-log-factor", "lfu-decay-time")
-    config.watch(frequency, lambda: evictor.set_frequency(*map(config.integer, frequency)))
+    watch_eviction(config, engine)
     config.on_change(
         "cluster-slot-stats-enabled",
         lambda _: engine.measure_slots(config.flag("cluster-slot-stats-enabled")),
@@ -119,6 +114,16 @@ def watch_config(
     config.on_change("import-mode", lambda _: engine.set_import_mode(config.flag("import-mode")))
     watch_setting("close-on-replica-write", engine, "close_on_replica_write")
     watch_setting("cluster-allow-reads-when-down", engine, "reads_when_down")
+
+
+def watch_eviction(config: Config, engine: Engine) -> None:
+    """Applies `maxmemory` and its policy."""
+    evictor = engine.evictor
+    config.on_change("maxmemory", lambda _: evictor.set_limit(config.integer("maxmemory")))
+    config.on_change("maxmemory-policy", lambda _: evictor.set_policy(config.text("maxmemory-policy")))
+    config.on_change("maxmemory-samples", lambda _: evictor.set_samples(config.integer("maxmemory-samples")))
+    frequency = ("lfu-log-factor", "lfu-decay-time")
+    config.watch(frequency, lambda: evictor.set_frequency(*map(config.integer, frequency)))
 
 
 def watch_forecast(config: Config, engine: Engine) -> None:
