@@ -46,6 +46,9 @@ BENCHMARKS: Final = {
         sections.shape_costs,
         "bench.shapes",
     ),
+    "exchanges": _section(
+        "queues, transactions and messages through the proxy", 45, sections.exchange_costs, "bench.exchanges"
+    ),
     "commands": _section("redis-benchmark's default list", 335, sections.command_list),
     "scripts": _section(
         "scripts and functions", 50, partial(sections.command_list, named_cases=scripts.cases)

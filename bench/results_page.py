@@ -13,7 +13,7 @@ from pathlib import Path
 from statistics import mean
 from typing import Any, Final
 
-from bench import shape_tables
+from bench import exchange_tables, shape_tables
 from bench.harness import plots
 from bench.harness.markdown import table
 from bench.harness.paired import Ratio
@@ -93,6 +93,10 @@ def shapes_part(data: Data) -> Part:
     if "costs" not in data:
         return ["These figures have no single rounds. Measure them again with this version.", ""], {}
     return shape_tables.page_lines(data), {}
+
+
+def exchanges_part(data: Data) -> Part:
+    return exchange_tables.page_lines(data), {}
 
 
 def commands_table(data: Data) -> list[str]:
@@ -434,6 +438,7 @@ def outages_part(data: Data) -> Part:
 PARTS: Final[Sequence[tuple[str, str, Callable[[Data], Part]]]] = (
     ("compare", "GET and SET", compare_part),
     ("shapes", "CPU time beside Redis and Valkey", shapes_part),
+    ("exchanges", "Applications through the proxy", exchanges_part),
     ("commands", "redis-benchmark's default list", commands_part),
     ("scripts", "Scripts and functions", scripts_part),
     ("messages", "Pub/sub, client tracking and blocking commands", messages_part),
@@ -515,7 +520,10 @@ def with_figures(readme: str, kept: Path) -> str:
     if "costs" not in data:
         return readme
     before, after = readme[: readme.index(BEGIN)], readme[readme.index(END) :]
-    return "\n".join([before + BEGIN, "", *shape_tables.readme_lines(data), after])
+    lines = shape_tables.readme_lines(data)
+    if (exchanges := kept / "exchanges.json").exists():
+        lines += exchange_tables.readme_lines(json.loads(exchanges.read_text()))
+    return "\n".join([before + BEGIN, "", *lines, after])
 
 
 def main(words: Sequence[str] | None = None) -> int:

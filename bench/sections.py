@@ -11,6 +11,7 @@ from bench import (
     commands,
     compare,
     eviction,
+    exchanges,
     failover,
     mass_expiry,
     memcached,
@@ -92,6 +93,11 @@ def shape_costs(place: Workspace) -> Figures:
     if failed := [text for cost in costs for text in shapes.failures(cost)]:
         raise LoadFailed("; ".join(failed))
     return {"costs": [asdict(cost) for cost in costs]}
+
+
+def exchange_costs(place: Workspace) -> Figures:
+    rounds = 1 if place.quick else exchanges.ROUNDS
+    return {"rows": exchanges.measure(list(exchanges.TITLES), place.directory / "exchanges", rounds)}
 
 
 def command_list(

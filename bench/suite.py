@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from bench import exchanges
 from bench.eviction import TRACE_HELP
 from bench.harness.client import CommandRefused
 from bench.harness.load import PROGRAM, LoadFailed
@@ -91,6 +92,8 @@ def main(words: Sequence[str] | None = None) -> int:
                     used = newest_kinds()
                 if chosen == "shapes":
                     used = compared_kinds()
+                if chosen == "exchanges":
+                    used = exchanges.compared_kinds()
                 if chosen in ("peers", "memcached"):
                     used += filter(None, [memcached_kind()])
                 write_figures(options.out / f"{chosen}.json", {"quick": options.quick, **figures}, used)

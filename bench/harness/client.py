@@ -36,8 +36,17 @@ class Client:
         Raises:
             CommandRefused: one of the replies is an error, or the connection ended.
         """
-        self._socket.sendall(b"".join(commands))
-        return [self._reply() for _ in commands]
+        self.send(commands)
+        return self.receive(len(commands))
+
+    def send(self, commands: Sequence[bytes]) -> None:
+        """The first half of `ask`."""
+        if commands:
+            self._socket.sendall(b"".join(commands))
+
+    def receive(self, count: int) -> list[bytes | None]:
+        """The second half of `ask`: the next replies or messages."""
+        return [self._reply() for _ in range(count)]
 
     def lines(self, commands: Sequence[bytes]) -> list[bytes]:
         """Sends commands together that are answered with a line each, errors too.

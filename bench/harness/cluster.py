@@ -39,10 +39,11 @@ def grapevine_cluster(
         grapevine(["down", "--dir", str(directory)])
 
 
-def grapevine(words: Sequence[str]) -> None:
+def grapevine(words: Sequence[str], program: str | None = None) -> None:
+    """Runs our command, or the `program` of another installation. Raises ServerFailed if it fails."""
     done = subprocess.run(
-        grapevine_argv(words),
-        env=child_environment(),
+        [program, *words] if program else grapevine_argv(words),
+        env=None if program else child_environment(),
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
