@@ -92,6 +92,8 @@ INTERNAL_FLAGS: Final = frozenset(
         "no_deadline",  # its handler moves no task's deadline, so the pump need not return to trio after it
         "while_halted",  # it touches no data, so it runs while another client's long request is halted
         "stoppable",  # a write that computes its whole result first, so it can be stopped until then
+        "batch_write",  # it sets, deletes or expires whole keys: the proxy may split its transaction by slot
+        "has_cursor",  # only the copy that made its cursor can continue it, so hot-key replicas do not get it
         "sets_primary",  # refused in a replication group, where elections choose the primary
         "user_names",  # the audit log shows those of its secret arguments that name a user
         "one_channel",  # for ACL: the first argument is a channel

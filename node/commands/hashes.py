@@ -113,6 +113,7 @@ COMMANDS = (
         keys=_READ, since="2.8.0",
         arguments="key:key cursor:integer [MATCH pattern:pattern] [COUNT count:integer] [NOVALUES]",
         complexity="O(1) a call, O(N) for all fields of a hash", tips="nondeterministic_output",
+        internal_flags="has_cursor",
         summary="Iterates over the fields of a hash, in batches.",
     ),
 )  # fmt: skip

@@ -40,14 +40,14 @@ COMMANDS = (
         "del", -2, "write",
         keys=_REMOVE_ALL, since="1.0.0", arguments="key:key...", tips=_ADDED_UP,
         complexity="O(N) in the number of keys and of the elements they hold",
-        event=BY_ARGUMENTS, retry=True, proxy="split_sum",
+        event=BY_ARGUMENTS, retry=True, proxy="split_sum", internal_flags="batch_write",
         summary="Deletes keys; returns how many there were.",
     ),
     _key(
         "unlink", -2, "write fast",
         keys=_REMOVE_ALL, since="4.0.0", arguments="key:key...", tips=_ADDED_UP,
         complexity=_PER_KEY,
-        event=BY_ARGUMENTS, retry=True, proxy="split_sum",
+        event=BY_ARGUMENTS, retry=True, proxy="split_sum", internal_flags="batch_write",
         summary="Deletes keys and frees large values incrementally.",
     ),
     _key(
@@ -135,6 +135,7 @@ COMMANDS = (
             name, -3, "write fast",
             keys=_UPDATE, since=since, arguments=f"key:key {time} {_CONDITION}",
             event=KeyEvent("g", "expire", del_only=True), retry=UnlessConditional(3),
+            internal_flags="batch_write",
             summary=f"Lets a key expire {when}.",
         )
         for name, since, time, when in (
@@ -147,7 +148,7 @@ COMMANDS = (
     _key(
         "persist", 2, "write fast",
         keys=_UPDATE, since="2.2.0", arguments="key:key",
-        event=KeyEvent("g", "persist"), retry=True,
+        event=KeyEvent("g", "persist"), retry=True, internal_flags="batch_write",
         summary="Removes the expiry of a key.",
     ),
     _key(

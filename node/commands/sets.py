@@ -130,6 +130,7 @@ COMMANDS = (
         keys=_READ, since="2.8.0",
         arguments="key:key cursor:integer [MATCH pattern:pattern] [COUNT count:integer]",
         complexity="O(1) a call, O(N) for all members of a set", tips="nondeterministic_output",
+        internal_flags="has_cursor",
         summary="Iterates over the members of a set, in batches.",
     ),
 )  # fmt: skip

@@ -275,6 +275,7 @@ COMMANDS = (
         keys=_READ, since="2.8.0",
         arguments="key:key cursor:integer [MATCH pattern:pattern] [COUNT count:integer] [NOSCORES]",
         complexity="O(1) a call, O(N) for all members of a set", tips="nondeterministic_output",
+        internal_flags="has_cursor",
         summary="Iterates over the members of a sorted set, in batches.",
     ),
 )  # fmt: skip

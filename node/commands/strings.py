@@ -35,6 +35,7 @@ COMMANDS = (
         f" [expiration=({EXPIRY} | KEEPTTL)]"
         " [STALE stale:integer] [tags=(TAGS numtags:integer tag:string...)] [LEASE lease:string]",
         event=KeyEvent("$", "set", expire="option", no_del=True), retry=UnlessConditional(3),
+        internal_flags="batch_write",
         summary="Stores a value, with optional conditions and expiry.",
     ),
     _string(
@@ -46,13 +47,13 @@ COMMANDS = (
     _string(
         "setex", 4, "write denyoom",
         keys=_REPLACE, since="2.0.0", arguments="key:key seconds:integer value:string",
-        event=KeyEvent("$", "set", expire="always"), retry=True,
+        event=KeyEvent("$", "set", expire="always"), retry=True, internal_flags="batch_write",
         summary="Stores a value that expires after some seconds.",
     ),
     _string(
         "psetex", 4, "write denyoom",
         keys=_REPLACE, since="2.6.0", arguments="key:key milliseconds:integer value:string",
-        event=KeyEvent("$", "set", expire="always"), retry=True,
+        event=KeyEvent("$", "set", expire="always"), retry=True, internal_flags="batch_write",
         summary="Stores a value that expires after some milliseconds.",
     ),
     _string(
@@ -72,7 +73,7 @@ COMMANDS = (
         "delex", -2, "write fast",
         keys=(KeySpec("RW delete variable_flags"),), since="8.4.0", arguments=f"key:key [condition=({_IF})]",
         complexity="O(N) in the length of the value",
-        event=_DELETED, retry=UnlessConditional(2),
+        event=_DELETED, retry=UnlessConditional(2), internal_flags="batch_write",
         summary="Deletes a key if its value or digest meets a condition.",
     ),
     _string(
@@ -110,6 +111,7 @@ COMMANDS = (
         complexity="O(N) in the number of keys",
         tips="request_policy:multi_shard response_policy:all_succeeded",
         event=KeyEvent("$", "set", no_del=True), retry=True, proxy="split_pairs",
+        internal_flags="batch_write",
         summary="Stores several values at once.",
     ),
     _string(
@@ -128,7 +130,7 @@ COMMANDS = (
         complexity="O(N) in the number of keys",
         tips="request_policy:multi_shard response_policy:all_succeeded",
         event=KeyEvent("$", "set", expire="option", no_del=True),
-        retry=UnlessConditional(4), proxy="split_in_python",
+        retry=UnlessConditional(4), proxy="split_in_python", internal_flags="batch_write",
         summary="Stores several values with one expiry; with NX or XX, all of them or none.",
     ),
     _string(

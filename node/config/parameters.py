@@ -628,6 +628,12 @@ ROUTER_PARAMETERS = (
         " slot migrations. After that the client gets an error.",
     ),
     Parameter(
+        "router-split-batches", _YES_NO, True,
+        doc="In a spread database, the proxy splits a transaction by slot if it has only reads, or only"
+        " unconditional sets, deletes and expiries. It is then atomic within each slot. `no`: such a"
+        " transaction fails with `CROSSSLOT`, like any other with keys of several slots.",
+    ),
+    Parameter(
         "router-hot-key-ms", Integer(0, 1000), 0, unit="ms",
         doc="With `router-mode proxy`, how long a router may answer GET of a hot key from its own cache."
         " Reads may be this stale after a write that did not pass through this router. 0: off.",

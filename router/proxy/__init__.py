@@ -2,6 +2,7 @@
 
 attempts               The rule for pauses and timeouts when the proxy tries again.
 audit                  The audit lines of the commands that the proxy passes on.
+batches                Splits a transaction of only reads, or only plain writes, by slot.
 client_state           Owns what a connection remembers: login, subscriptions, tracking and watches.
 client_tracking        Client-side caching (CLIENT TRACKING) through the proxy.
 command_routing        Builds the proxy's routing table from the command table.

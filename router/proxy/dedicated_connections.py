@@ -45,6 +45,7 @@ if TYPE_CHECKING:
     from node.engine.proxy.backends import Backend
     from node.engine.proxy.forwarding import Client
     from node.engine.sockets.pump import Pump
+    from router.proxy.batches import Batches
 
 NO_SLOT, SEVERAL_SLOTS = -1, -2  # as Client.take_transaction returns them
 # Goes ahead of a blocking write, in one piece with it. If only this is answered, the write is waiting at the
@@ -203,9 +204,10 @@ class DedicatedConnections:
         watched, awaited: the keys of each client that watches, or that waits in a blocking command.
     """
 
-    def __init__(self, pump: Pump, retries: Retries) -> None:
+    def __init__(self, pump: Pump, retries: Retries, batches: Batches) -> None:
         self._pump = pump
         self._retries = retries
+        self._batches = batches
         self._watches: dict[Client, Watch] = {}
         self._waits: dict[Client, Wait] = {}
         self.watched: dict[Client, set[bytes]] = {}
@@ -436,7 +438,9 @@ class DedicatedConnections:
             if client.transaction_aborted:
                 client.execute_transaction()  # raises the matching error
             slot, queued = client.take_transaction()
-            if slot == SEVERAL_SLOTS or (watch is not None and slot not in (NO_SLOT, watch.slot)):
+            if watch is None and slot == SEVERAL_SLOTS:
+                return await self._batches.run(client, links, queued)
+            if watch is not None and slot not in (NO_SLOT, watch.slot):
                 raise CommandError(CROSSSLOT)
             if watch is not None:
                 _check_database(watch, links.identity)

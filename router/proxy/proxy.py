@@ -37,6 +37,7 @@ from node.network.boundary import boundary
 from router.proxy import client_tracking, config_set, fan_out, info, namespaces, reports, search
 from router.proxy.attempts import timed_out
 from router.proxy.audit import audited
+from router.proxy.batches import Batches
 from router.proxy.client_state import CHANGES, ClientStates
 from router.proxy.command_routing import OF_A_SLOT, needs_all_shards, routings_of
 from router.proxy.crossslot import CROSSSLOT, CrossSlotErrors
@@ -119,7 +120,8 @@ class Proxy:
         self._start: Callable[..., None] = _not_running
         timeout_ms = partial(config.integer, "router-timeout-ms")
         self._retries = Retries(pump, self._begin_task, timeout_ms)
-        self._dedicated = DedicatedConnections(pump, self._retries)
+        self._batches = Batches(config, self._retries)
+        self._dedicated = DedicatedConnections(pump, self._retries, self._batches)
         self._memcached = WholeCluster(config, self._ask_all)
         self._changers: set[Client] = set()  # they wait for their own change of `spread-databases`
         self.hot = Hot()
@@ -166,6 +168,7 @@ class Proxy:
         yield "grapevine_hot_key_spread", self.hot.spread
         yield "grapevine_node_connections", len(self._pump.sessions) - clients
         yield "grapevine_router_database", self._config.integer("router-database")
+        yield "grapevine_split_batches", self._batches.count
         yield from self._crossslot.info_fields()
 
     # --- clients connect and disconnect ---------------------------------------------------------------

@@ -23,34 +23,49 @@ AskEach = Callable[[Sequence[tuple[int, bytes]]], Awaitable[list[bytes]]]  # req
 
 
 async def split(ask: AskEach, client: Client, spec: CommandSpec, words: list[bytes]) -> bytes:
-    """Runs a command with keys of several slots.
-
-    A read becomes one request per key, and the replies are joined in order. A write becomes one request per
-    slot, and an error in one slot does not undo the others.
-    """
-    if not spec.has_whole_groups(words):
-        raise CommandError(f"ERR wrong number of arguments for '{spec.name}' command")
-    positions = spec.key_positions(words)
+    """Runs a command with keys of several slots. An error in one slot does not undo the others."""
+    check_groups(spec, words)
     if "write" not in spec.flags:
-        reads = [(slot_of(words[at]), encode_command(*spec.part(words, [at]))) for at in positions]
-        return fan_out.concatenated(await ask(reads))
+        return join_of_parts(spec)(await ask(parts_of(spec, words)))
+    positions = spec.key_positions(words)
     for at in positions:  # a node would refuse only that part
         if refusal := name_refusal(client, words[at]):
             raise CommandError(refusal)
-    if spec.key_specs[0].counted and words[spec.key_specs[0].begin].startswith(b"0"):
-        raise CommandError("ERR invalid numkeys value")
     options = words[positions[-1] + spec.key_specs[0].step :]
     if any(word.lower() in (b"nx", b"xx") for word in options):  # no node sees all the keys
         raise CommandError(CROSSSLOT)
     if spec.group == "json" and (error := await _try_documents(ask, client, words, positions)):
         return error
+    writes = parts_of(spec, words)
+    for slot, _ in writes:
+        client.wrote_to(slot)
+    return join_of_parts(spec)(await ask(writes))
+
+
+def check_groups(spec: CommandSpec, words: list[bytes]) -> None:
+    """Raises the CommandError of a malformed command whose parts would look right."""
+    if not spec.has_whole_groups(words):
+        raise CommandError(f"ERR wrong number of arguments for '{spec.name}' command")
+    if spec.key_specs[0].counted and words[spec.key_specs[0].begin].startswith(b"0"):
+        raise CommandError("ERR invalid numkeys value")
+
+
+def parts_of(spec: CommandSpec, words: list[bytes]) -> list[tuple[int, bytes]]:
+    """The requests, each with its slot: one for each slot of a write, or for each key of a read, in order."""
+    positions = spec.key_positions(words)
+    if "write" not in spec.flags:
+        return [(slot_of(words[at]), encode_command(*spec.part(words, [at]))) for at in positions]
     by_slot: dict[int, list[int]] = {}
     for at in positions:
         by_slot.setdefault(slot_of(words[at]), []).append(at)
-    for slot in by_slot:
-        client.wrote_to(slot)
-    writes = [(slot, encode_command(*spec.part(words, chosen))) for slot, chosen in by_slot.items()]
-    return fan_out.all_succeeded(await ask(writes))
+    return [(slot, encode_command(*spec.part(words, chosen))) for slot, chosen in by_slot.items()]
+
+
+def join_of_parts(spec: CommandSpec) -> fan_out.Join:
+    """The function that merges the replies to `parts_of`."""
+    if spec.proxy == "split_sum":
+        return fan_out.total
+    return fan_out.all_succeeded if "write" in spec.flags else fan_out.concatenated
 
 
 async def _try_documents(

@@ -153,7 +153,7 @@ def test_transactions(client: redis.Redis) -> None:
     with client.pipeline() as pipeline:
         pipeline.set("{t}a", 1).incr("{t}a").get("{t}a")
         assert pipeline.execute() == [True, 2, "2"]
-        pipeline.set("a", 1).set("b", 1)
+        pipeline.set("a", 1).incr("b")
         with pytest.raises(redis.ResponseError, match="same slot"):
             pipeline.execute()
     with client.pipeline() as pipeline:

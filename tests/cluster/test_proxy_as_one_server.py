@@ -140,7 +140,7 @@ def test_status_reports_crossslot_errors_with_the_remedy(cluster: LocalCluster) 
         assert say("SELECT 0") == OK
         assert say("EVAL return(redis.call('get','b')) 1 a").startswith(b"-ERR Script attempted")
         assert say("BLPOP a b 1").startswith(b"-CROSSSLOT")
-        assert [say(line) for line in ("MULTI", "GET a", "GET b", "EXEC")][-1].startswith(b"-CROSSSLOT")
+        assert [say(line) for line in ("MULTI", "GET a", "DEL b", "EXEC")][-1].startswith(b"-CROSSSLOT")
         assert say("RENAME a b").startswith(b"-CROSSSLOT")
     shown = grapevine("status", "--json", "--port", str(cluster.router_port))
     assert shown.returncode == 0

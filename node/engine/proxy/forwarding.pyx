@@ -144,6 +144,11 @@ cdef bint _may_read_cached(Client client, Command command) except -1:
     return permitted
 
 
+# Whether any copy of a hot key can answer this read.
+cdef bint _may_go_in_turn(Command command) except -1:
+    return 0 < command.first_key == command.last_key and (command.arity > 0 or "has_cursor" not in command.spec.internal_flags)
+
+
 # Whether the client awaits the reply to a write to this slot. Until then, a cached reply or a replica may be older than that write.
 cdef bint _awaits_write(Client client, int slot) noexcept:
     cdef uint64_t number
@@ -396,7 +401,7 @@ cdef class Client(Requester):
             outcome = self._send_one(slot, reads, raw)
         elif self.pool.hot.keep_ms > 0 and self.argc == 2 and command.name == "get" and _may_read_cached(self, command):
             outcome = self._send_hot(slot, raw)
-        elif self.pool.hot.replica_ms > 0 and 0 < command.first_key == command.last_key:
+        elif self.pool.hot.replica_ms > 0 and _may_go_in_turn(command):
             outcome = self._send_in_turn(slot, self.argv[command.first_key], raw)
         else:
             outcome = self._send_one(slot, reads, raw)
@@ -697,7 +702,7 @@ cdef class Client(Requester):
             self._reject(command, refusal)
             return TAKEN
         slot = self._slot(command)
-        if slot == SEVERAL:
+        if slot == SEVERAL and not command.spec.splits_by_key:  # otherwise EXEC finds out whether it is in a batch
             self._reject(command, self.crossslot_error)
             _report_crossslot(self, command.name)
             return TAKEN
