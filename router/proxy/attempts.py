@@ -57,6 +57,10 @@ class Attempts:
         """Begins the timeout anew, because a node has served the request until now."""
         self._since_ms = self._engine.monotonic_now_ms
 
+    def extend(self, waited_ms: int) -> None:
+        """Leaves out of the timeout a time that the request has waited for its turn."""
+        self._since_ms += waited_ms
+
     async def again(self, why: bytes = b"") -> bool:
         """Records a failed attempt, and waits until the next is due. Returns False at the timeout."""
         was_redirected = self.target is not None

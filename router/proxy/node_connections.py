@@ -34,6 +34,8 @@ from node.engine.sockets.tls import TlsStream
 from node.network.member_tls import present_context, shake_hands
 from node.version import is_at_least
 from router.proxy.attempts import Attempts
+from router.proxy.pacer import Pacer
+from router.proxy.spare_connections import REPLACED, SpareConnections
 from router.proxy.tiering_connections import HELLO_FIELD, UNUSED, UNUSED_MS, Lanes
 from router.relay_sockets import dial
 from router.routes import owners_of
@@ -55,7 +57,6 @@ NOT_ACTING: Final = re.compile(rb"(?i)act.as|'grapevine'")  # in a refusal of GR
 WRONG_LOGIN: Final = (b"-WRONGPASS ", b"-NOAUTH ")
 TOO_LONG: Final = "it did not answer in time"
 BROKEN: Final = frozenset({UNSENT, UNKNOWN, SILENT})  # markers that stand in for a missing reply
-SPARE_MAX: Final = 16  # idle connections kept per node for `borrow`
 RETIRED_MS: Final = 250  # how long a node that lost its slots may take to answer pending requests
 THROTTLED_MS: Final = 10_000  # how long a node counts as throttling after its last notice
 FENCES_FIELD: Final = b"$6\r\nfences\r\n:1\r\n"  # in a node's reply to HELLO
@@ -228,7 +229,11 @@ class LoginRefused(Exception):
 
 
 async def send_and_wait(
-    backend: Backend, request: bytes, replies: int = 1, on_answered: Callable[[], None] | None = None
+    backend: Backend,
+    request: bytes,
+    replies: int = 1,
+    on_answered: Callable[[], None] | None = None,
+    pacer: Pacer | None = None,
 ) -> list[bytes]:
     """Sends requests in one piece, and returns that many encoded replies.
 
@@ -236,6 +241,7 @@ async def send_and_wait(
 
     Args:
         on_answered: called with the last reply, before anything that the node has sent behind it.
+        pacer: delays the return after an error or a break, which may have hit a whole crowd.
     """
     got: list[bytes] = []
     whole = trio.Event()
@@ -243,7 +249,10 @@ async def send_and_wait(
     def on_reply(reply: bytes) -> None:
         got.append(reply)
         if len(got) == replies:
-            whole.set()
+            if pacer is not None and (reply.startswith(b"-") or reply in BROKEN):
+                pacer.soon(whole.set)
+            else:
+                whole.set()
             if on_answered is not None:
                 on_answered()
 
@@ -259,6 +268,7 @@ class NodeConnections:
         start: starts a task that may run as long as the router.
     Attributes:
         pool: the compiled pool through which its clients send.
+        spares: the connections that it lends to single clients.
         refusal: the error reply with which a node refused the login; empty if it is accepted.
         was_accepted: a node has accepted the login.
         on_login_refused: called if a node does not let the router act as the user. The argument is the id of
@@ -277,6 +287,8 @@ class NodeConnections:
     ) -> None:
         self.identity = identity
         self.pool = pool
+        self.pacer = Pacer(start)
+        self.spares = SpareConnections(self, pump)
         self.refusal = b""
         self.invalidates = on_push is not None
         self.is_untracked = self.was_accepted = False
@@ -294,8 +306,6 @@ class NodeConnections:
         self._retired: dict[Backend, int] = {}  # connections no longer in the routes, and since when
         self._others: set[Backend] = set()  # all connections outside `_shared` and `_retired`
         self._passing: dict[Address, Backend] = {}  # those of `_others` that go to ASK targets
-        self._spare: dict[Address, list[Backend]] = {}  # those of `_others` that are idle
-        self._returned: set[Backend] = set()  # given back at least once, so they may track keys
         self._tied: dict[
             Backend, Backend
         ] = {}  # a tracked connection <-> its invalidation connection; they close together
@@ -310,6 +320,7 @@ class NodeConnections:
         new = (routes.owners, routes.ranges) != (self._routes.owners, self._routes.ranges)
         began = not self._routes.owners
         self._routes = routes
+        self.spares.apply_owners(routes.owners)
         wanted = self._wanted()
         for place in self._shared.keys() - wanted:
             self._retired[self._shared.pop(place)] = self.pool.engine.monotonic_now_ms
@@ -655,29 +666,18 @@ class NodeConnections:
         Raises:
             LoginRefused: the node refused the login.
         """
-        spare = self._spare.get(address, [])
-        while spare:
-            backend = spare.pop()
-            if not backend.closing:
-                return backend
-        return await self.open(address)
+        return await self.spares.borrow(address)
 
     def give_back(self, backend: Backend) -> None:
         """Takes back a borrowed connection. It must have no WATCH, subscription or pending reply."""
-        spare = self._spare.setdefault(parse_address(backend.address), [])
-        if len(spare) < SPARE_MAX and not backend.closing:
-            spare.append(backend)
-            self._returned.add(backend)
-        else:
-            self._pump.close(backend, UNUSED)
+        self.spares.give_back(backend)
 
     def _lost(self, session: Session) -> None:
         """Called by the pump when a connection has ended."""
         assert isinstance(session, Backend)
         self._others.discard(session)
         was_retired = self._retired.pop(session, None) is not None
-        if was_retired or session in self._returned or session in self._passing.values():
-            self._returned.discard(session)
+        if self.spares.lost(session) or was_retired or session in self._passing.values():
             self.forget_copies()
         if any(lanes.lost(session) for lanes in list(self._lanes.values())):
             self._connect()  # its holder may be waiting for it
@@ -708,6 +708,7 @@ class NodeConnections:
             if use == "any" and now_ms - max(since_ms, self._paused_ms) > timeout_ms
         }
         self._unavailable_reason()
+        self.spares.tick(now_ms)
         for address, noticed_ms in list(self._throttling.items()):
             if now_ms - noticed_ms > THROTTLED_MS:
                 del self._throttling[address]
@@ -725,7 +726,7 @@ class NodeConnections:
                 now_ms - max(since_ms, backend.heard_ms) > RETIRED_MS
                 and parse_address(backend.address) not in self._routes.owners
             ):
-                self._pump.close(backend, "its node has no slots any more")
+                self._pump.close(backend, REPLACED)
 
     def _is_replica(self, backend: Backend) -> bool:
         address, routes = parse_address(backend.address), self._routes

@@ -44,6 +44,7 @@ cdef class Backend(Session):
     cdef readonly set scripts  # the scripts that were loaded on its node
     cdef Pool pool  # the pool whose clients wait when this connection is full; None: not shared
     cdef public list lanes  # all connections to its node, itself first, if each serves one client at a time; None: it has no others
+    cdef public list idle_list  # where it waits between two borrowers; None: it is not lent
     cdef void *holder  # borrowed, and only compared: the client whose requests this lane carries
     cdef bint is_wanted  # another client waits for a lane, so the holder must let this one become idle
     cdef readonly bint fences  # the node fences the slots of refused requests, and sends notices (requests/routers.pyx)
@@ -65,6 +66,7 @@ cdef class Pool:
     cdef list backends  # by owner, as in Engine.slot_owner: a Backend, or None
     cdef list readers  # like `backends`, for read-only requests; None: use `backends`
     cdef list bypasses  # like `backends`, for reads that must not wait behind throttled writes; None: no node has one
+    cdef public list idle  # by owner: the idle connections that a client may borrow (router/proxy/spare_connections.py)
     cdef public list helpers  # by owner: the replicas that serve hot keys; owners beyond the list have none
     cdef public list unavailable_reasons  # by owner: the error for a node that has been unreachable too long, or None
     cdef readonly uint64_t version  # incremented when the routes change

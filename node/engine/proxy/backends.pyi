@@ -18,6 +18,7 @@ class Backend(Session):
     fences: bool
     on_push: Callable[[bytes], None] | None
     scripts: set[object]
+    idle_list: list[Backend] | None
     lanes: list[Backend] | None
     def join(self, pump: Pump, pool: Pool | None = None) -> None: ...
     def resume(self) -> None: ...
@@ -34,6 +35,7 @@ class Pool:
     """The connections that clients with the same user and protocol share. See backends.pyx."""
 
     engine: Engine
+    idle: list[list[Backend]]
     helpers: list[list[Backend | None]]
     unavailable_reasons: list[bytes | None]
     version: int

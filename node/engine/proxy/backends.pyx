@@ -130,7 +130,7 @@ cdef class Backend(Session):
         return 0
 
     cdef int _grow(self) except -1:
-        cdef uint64_t room = self.room * 2 if self.room else 64
+        cdef uint64_t room = self.room * 2 if self.room else 8
         cdef uint64_t number
         cdef PendingRequest *pending = <PendingRequest *> calloc(room, sizeof(PendingRequest))
         if pending == NULL:
@@ -289,6 +289,7 @@ cdef class Pool:
         self.engine = engine
         self.routings = routings
         self.backends = []
+        self.idle = []
         self.helpers = []
         self.unavailable_reasons = []
         self.waiting = []

@@ -1,0 +1,145 @@
+"""The pool of node connections that serve one client at a time: for blocking commands, WATCH and searches.
+
+The connection that came back last is lent first. So steady work dials nothing, and what a peak has left over
+grows old and is closed. The compiled path takes from the same lists (Pool.idle).
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from dataclasses import dataclass, field
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+if TYPE_CHECKING:
+    from client.topology import Address
+    from node.engine.proxy.backends import Backend
+    from node.engine.sockets.pump import Pump
+    from router.proxy.attempts import Attempts
+    from router.proxy.node_connections import NodeConnections
+
+DIALS_MAX: Final = 16  # to one node at once
+IDLE_MS: Final = 30_000
+REPLACED_MS: Final = 1_500  # a former primary that lives has redirected its waiting commands by then
+REPLACED: Final = "its node has no slots any more"
+
+
+@dataclass(slots=True)
+class _Node:
+    """
+    Attributes:
+        backends: all its connections, lent or idle.
+        served_ms: when a client last left `turns` with a connection.
+        replaced_ms: when it lost its last slot; None if it has slots, or is the target of a migration.
+    """
+
+    backends: set[Backend] = field(default_factory=set)
+    idle: list[Backend] = field(default_factory=list)
+    turns: trio.Semaphore = field(default_factory=partial(trio.Semaphore, DIALS_MAX))
+    served_ms: int = 0
+    replaced_ms: int | None = None
+
+
+class SpareConnections:
+    """The unshared connections of one Identity."""
+
+    def __init__(self, links: NodeConnections, pump: Pump) -> None:
+        self._links, self._pump, self._engine = links, pump, links.pool.engine
+        self._nodes: defaultdict[Address | None, _Node] = defaultdict(_Node)
+        self._node_of: dict[Backend, _Node] = {}
+        self._owners: tuple[Address, ...] = ()
+
+    # --- lending --------------------------------------------------------------------------------------
+
+    async def borrow(self, address: Address) -> Backend | None:
+        """Lends a connection until `give_back`. Returns None if the node is unreachable.
+
+        Raises:
+            LoginRefused: the node refused the login.
+        """
+        if (backend := self._take(address)) is not None:
+            return backend
+        async with self._nodes[address].turns:
+            return self._take(address) or await self._dial(address)
+
+    async def borrow_for(self, slot: int, attempts: Attempts) -> Backend | None:
+        """`borrow` from the node of the next attempt, with retries. Returns None after the timeout."""
+        address = attempts.target or self._links.owner(slot)
+        if (backend := self._take(address)) is not None:
+            return backend
+        node, queued_ms = self._nodes[address], self._engine.monotonic_now_ms
+        async with node.turns:
+            attempts.extend(max(node.served_ms - queued_ms, 0))  # a queue that moves does not time out
+            while True:
+                address = attempts.target or self._links.owner(slot)
+                backend = self._take(address)
+                if backend is None and address is not None and attempts.left_s:
+                    with trio.move_on_after(attempts.left_s):
+                        backend = await self._dial(address)
+                if backend is not None:
+                    node.served_ms = self._engine.monotonic_now_ms
+                    return backend
+                if not await attempts.again():
+                    return None
+
+    def turns(self, address: Address | None) -> trio.Semaphore:
+        """Limits the clients that try to reach this node at once. The others wait at no cost."""
+        return self._nodes[address].turns
+
+    def _take(self, address: Address | None) -> Backend | None:
+        idle = self._nodes[address].idle
+        while idle:
+            if not (backend := idle.pop()).closing:
+                return backend
+        return None
+
+    async def _dial(self, address: Address) -> Backend | None:
+        backend = await self._links.open(address)
+        if backend is not None:
+            self._node_of[backend] = node = self._nodes[address]
+            node.backends.add(backend)
+            backend.idle_list = node.idle
+        return backend
+
+    def give_back(self, backend: Backend) -> None:
+        """Takes back a borrowed connection. It must have no WATCH and no command that waits."""
+        node = self._node_of.get(backend)
+        if node is None or node.replaced_ms is not None:
+            self._pump.close(backend, REPLACED)
+        else:
+            node.idle.append(backend)
+
+    def lost(self, backend: Backend) -> bool:
+        """Forgets a connection that has ended. Returns whether it was one of these."""
+        node = self._node_of.pop(backend, None)
+        if node is not None:
+            node.backends.remove(backend)
+        return node is not None
+
+    # --- upkeep ---------------------------------------------------------------------------------------
+
+    def apply_owners(self, owners: tuple[Address, ...]) -> None:
+        """Adopts the primaries of a new slot map."""
+        for address in set(self._owners).difference(owners):
+            self._nodes[address].replaced_ms = self._engine.monotonic_now_ms
+        for address in owners:
+            self._nodes[address].replaced_ms = None
+        self._owners = owners
+        if not self._links.identity.tracking:  # Python keeps invalidations and replies in order
+            self._links.pool.idle = [self._nodes[address].idle for address in owners]
+
+    def tick(self, now_ms: int) -> None:
+        """Closes the connections that are idle for too long, and those to a primary that was replaced."""
+        for address, node in list(self._nodes.items()):
+            if node.replaced_ms is not None and now_ms - node.replaced_ms > REPLACED_MS:
+                del self._nodes[address]
+                for backend in node.backends:
+                    self._close_soon(backend, REPLACED)
+            elif not self._links.identity.tracking:  # the node would forget the keys that it tracks
+                while node.idle and now_ms - node.idle[0].heard_ms > IDLE_MS:
+                    self._close_soon(node.idle.pop(0), "it was idle")
+
+    def _close_soon(self, backend: Backend, reason: str) -> None:
+        self._links.pacer.soon(partial(self._pump.close, backend, reason))
