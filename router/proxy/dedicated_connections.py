@@ -20,7 +20,7 @@ from client.resp import encode_command
 from client.topology import parse_address
 from gossip.slots import slot_of
 from node.commands import find_command
-from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT
+from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT, Backend
 from node.engine.requests.reply import UNBLOCK_NOTE, UNBLOCKED, CommandError
 from router.proxy.attempts import Attempts, timed_out
 from router.proxy.crossslot import CROSSSLOT
@@ -42,7 +42,6 @@ from router.proxy.scripts import RUN_TEXTS
 from router.proxy.suspect_requests import suspect_error
 
 if TYPE_CHECKING:
-    from node.engine.proxy.backends import Backend
     from node.engine.proxy.forwarding import Client
     from node.engine.sockets.pump import Pump
     from router.proxy.batches import Batches
@@ -136,29 +135,14 @@ async def send_and_watch(
     half_closes: bool = False,
     on_answered: Callable[[], None] | None = None,
 ) -> list[bytes]:
-    """`send_and_wait` that gives up a silent primary once another node has replaced it."""
-    is_owner = not request.startswith((ASKING, RECEIPT + ASKING))  # the target of a move may own no slots yet
-
-    async def watch() -> None:
-        if half_closes:  # this task begins after the request was written
-            backend.half_close()
-        was_gone = False
-        while not backend.closing:
-            await trio.sleep(POLL_INTERVAL_S)
-            gone = is_owner and parse_address(backend.address) not in links.owners
-            if gone and was_gone:  # a node that lives has had time to redirect the command
-                pump.close(backend, "its node has no slots any more")
-            was_gone = gone
-
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(watch)
-        try:
-            got = await send_and_wait(backend, request, replies, on_answered)
-        except trio.Cancelled:  # the client disconnected, so its command must not pop anything
-            pump.close(backend, "its client has gone")
-            raise
-        nursery.cancel_scope.cancel()
-    return got
+    """`send_and_wait` on a borrowed connection. The pool ends it if its primary is replaced."""
+    if half_closes:
+        backend.on_drained = Backend.half_close
+    try:
+        return await send_and_wait(backend, request, replies, on_answered, links.pacer)
+    except trio.Cancelled:  # the client disconnected, so its command must not pop anything
+        pump.close(backend, "its client has gone")
+        raise
 
 
 @dataclass(slots=True)
@@ -352,22 +336,18 @@ class DedicatedConnections:
 
     async def _was_replaced(self, links: NodeConnections, backend: Backend, key: bytes, slot: int) -> bool:
         """Waits until a node serves the key again. Returns whether that is another one than `backend`'s."""
-        await self._retries.ask(links, slot, encode_command("EXISTS", key))
-        return links.owner(slot) != parse_address(backend.address)
+        address, since_ms = parse_address(backend.address), links.pool.engine.monotonic_now_ms
+        async with links.spares.turns(address):
+            if links.owner(slot) in (address, None):
+                await self._retries.ask(links, slot, encode_command("EXISTS", key), since_ms=since_ms)
+        return links.owner(slot) != address
 
     async def _borrow(self, links: NodeConnections, slot: int, attempts: Attempts) -> Backend | bytes:
         """A connection for the next attempt, or an error reply after the timeout or a refused login."""
-        while True:
-            address, backend = attempts.target or links.owner(slot), None
-            try:
-                with trio.move_on_after(attempts.left_s):
-                    backend = None if address is None else await links.borrow(address)
-            except LoginRefused as error:
-                return error.reply
-            if backend is not None:
-                return backend
-            if not await attempts.again():
-                return attempts.timed_out(slot)
+        try:
+            return await links.spares.borrow_for(slot, attempts) or attempts.timed_out(slot)
+        except LoginRefused as error:
+            return error.reply
 
     # --- transactions ---------------------------------------------------------------------------------
 
