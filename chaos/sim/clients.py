@@ -40,6 +40,7 @@ REFUSALS: Final = (
     b"-TRYAGAIN",
     b"-NOREPLICAS",
     b"-MISCONF",
+    b"-OOM",
     b"-READONLY",
 )
 

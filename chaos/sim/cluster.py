@@ -22,11 +22,11 @@ from chaos.sim.clock import Clock
 from chaos.sim.disk import DataDisk
 from chaos.sim.events import Events
 from chaos.sim.histories import Histories, Key, Leadership
-from chaos.sim.network import Network
+from chaos.sim.network import OUTSIDE, Network
 from chaos.sim.operator import Operator
 from chaos.sim.process import CLUSTER_ID, Process
 from chaos.sim.scenario import Options
-from chaos.sim.streams import OUTSIDE, End, Streams
+from chaos.sim.streams import End, Streams
 from chaos.sim.tags import TagClient
 from gossip.member_core import VOTES
 from gossip.messages import Address, Envelope
@@ -167,7 +167,7 @@ class Cluster:
         self._leaderships: dict[tuple[int, str], Leadership] = {}
         self._moving = moving
         self.reshaping = reshaping
-        self._foreign_keys = moving  # whether keys other than `self.keys` may exist
+        self.foreign_keys = moving  # whether keys other than `self.keys` may exist
         self._names: dict[str, str] = {"": "nobody"}
         self._by_address: dict[Address, Machine] = {}
         self._by_client_address: dict[Address, Machine] = {}
@@ -538,10 +538,10 @@ class Cluster:
 
     def start_clients(self, options: Options) -> None:
         """Starts the scenario's number of clients."""
-        self._foreign_keys = self._moving or bool(options.lasts_ms[1]) or options.tagged
+        self.foreign_keys |= bool(options.lasts_ms[1]) or options.tagged
         self.write_gaps.begin(self.shards, options.write_gap_ms_max, self.events.now_ms)
         if options.deletes:
-            self.operator, self._foreign_keys = Operator(self, options), True
+            self.operator, self.foreign_keys = Operator(self, options), True
             self._clients += self.operator.clients
         else:
             kind = TagClient if options.tagged else Client
@@ -581,7 +581,7 @@ class Cluster:
                 value = keyspace.get(0, key.name)
                 if value is not None:
                     found[key.name] = value
-        if len(found) != keyspace.size(0) and not self._foreign_keys:
+        if len(found) != keyspace.size(0) and not self.foreign_keys:
             raise Violation(f"prefix: {keyspace.size(0)} keys, of which {len(found)} were ever written")
         return found
 
@@ -782,16 +782,18 @@ class Cluster:
                 keys = self.contents(node.engine.keyspace, shard)
                 history = node.replication.history.id
                 self.terms.check_copy(process.life, shard, history, node.replication.offset, keys)
-                primary = self.primary_of(shard)
-                if primary is None or primary.process is None:
-                    continue
-                leader = primary.process.node
-                same = (leader.replication.history.id, leader.replication.offset) == (
-                    history,
-                    node.replication.offset,
+        self.check_digests()
+
+    def check_digests(self) -> None:
+        """Raises Violation unless all running copies at one offset of one history are equal."""
+        first_at: dict[tuple[str, int], Process] = {}
+        for process in self.processes():
+            replication = process.node.replication
+            if process.machine.paused or process.node.engine.loading or not replication.in_sync:
+                continue
+            other = first_at.setdefault((replication.history.id, replication.offset), process)
+            if other is not process and other.node.digest != process.node.digest:
+                raise Violation(
+                    f"prefix: {process.life} and {other.life} are both at offset {replication.offset}"
+                    " and their digests differ"
                 )
-                if same and leader.digest != node.digest:
-                    raise Violation(
-                        f"prefix: {process.life} and {primary.process.life} are both at offset"
-                        f" {node.replication.offset} and their digests differ"
-                    )

@@ -18,9 +18,9 @@ from typing import Final
 
 from chaos.sim.checkers import Violation
 from chaos.sim.cluster import Cluster, Machine
+from chaos.sim.network import OUTSIDE
 from chaos.sim.process import Process
 from chaos.sim.scenario import Options
-from chaos.sim.streams import OUTSIDE
 from gossip.recovery_messages import RecoveryOrder, SurvivorReport
 from gossip.recovery_plan import RecoveryPlan, RecoveryRefused, RecoveryUnclear, plan_recovery
 from gossip.recovery_register import generation

@@ -47,6 +47,8 @@
     restart-changed        a process restarts with its AOF off or deleted, or with an older snapshot, or none
     restart-shard          all processes of a shard die at once, and restart one by one
     slow-feed              all replication links carry so little that catching up takes time
+    slow-link, far-link    one machine's connections carry little, or all its packets take long
+    restart-smaller        a process restarts with less memory than its data needs
     overload               clients write more than slow links carry, and replicas have small buffers
     durability             CONFIG SET write-durability on all nodes
     move                   a machine returns with its disk under another address
@@ -67,10 +69,11 @@ from typing import Final
 
 from chaos.sim.cluster import Cluster, Machine
 from chaos.sim.cuts import Cut
+from chaos.sim.network import Uplink
 from chaos.sim.operator import Operator
 from chaos.sim.process import Process
 from chaos.sim.resharding import Resharding
-from chaos.sim.scenario import DURABILITIES, Fault
+from chaos.sim.scenario import DURABILITIES, SMALLER_MAXMEMORY, Fault
 from gossip.config import GossipConfig
 from gossip.register import RegisterError
 from gossip.settings_register import SETTINGS_REGISTER, Settings
@@ -92,10 +95,12 @@ SETTINGS: Final = {
     "lfu-log-factor": ("1", "2", "3"),
 }
 FEED_BYTES: Final = (150, 1_500)
+SLOW_LINK_BYTES_PER_S: Final = (10_000, 100_000)
+FAR_LINK_MS: Final = (20, 120)
 BEHIND_BYTES: Final = 1_500
 POLL_MS: Final = 10
 SNAPSHOT: Final = Path("/dump.rdb")
-CHANGED: Final = ("appendonly", "write-durability")  # the parameters that faults change on single nodes
+CHANGED: Final = ("appendonly", "write-durability", "maxmemory")  # what faults change on single nodes
 OVERLOAD_VALUE_BYTES: Final = 2_000
 OVERLOAD_FEED_BYTES: Final = (100, 600)
 OVERLOAD_SETTINGS: Final = {
@@ -143,7 +148,7 @@ class Faults:
             machine.data.mend()
             self._cluster.resume(machine)
             self._cluster.restart(machine, lose_disk=False)
-        if any(fault.kind in ("restart-changed", "durability") for fault in self._faults):
+        if any(fault.kind in ("restart-changed", "restart-smaller", "durability") for fault in self._faults):
             for process in self._cluster.processes():
                 self._cluster.reset_parameters(process, CHANGED)
         if self._cluster.value_bytes_min:
@@ -623,12 +628,25 @@ class Faults:
         self._events.trace(f"machine {target.number} will start with {target.overrides} and any snapshot")
         self._restart_later(fault, target)
 
+    def _restart_smaller(self, fault: Fault, target: Machine) -> None:
+        target.overrides = (SMALLER_MAXMEMORY,)
+        self._kill(fault, target)
+
     def _restart_shard(self, fault: Fault, target: Machine) -> None:
         self._all_end(fault, [target, *self._cluster.replicas_of(target)], power=False)
 
     def _slow_feed(self, fault: Fault, _target: Machine) -> None:
         self._limit_feeds(self._rng.randint(*FEED_BYTES))
         self._until(fault, partial(self._limit_feeds, 0))
+
+    def _change_uplink(self, fault: Fault, target: Machine) -> None:
+        uplinks = self._cluster.network.uplinks
+        if fault.kind == "far-link":
+            uplinks[target.number] = Uplink(delay_ms=self._rng.randint(*FAR_LINK_MS))
+        else:
+            uplinks[target.number] = Uplink(bytes_per_s=self._rng.randint(*SLOW_LINK_BYTES_PER_S))
+        self._events.trace(f"machine {target.number} has {uplinks[target.number]}")
+        self._until(fault, lambda: uplinks.update({target.number: Uplink()}))
 
     def _overload(self, fault: Fault, _target: Machine) -> None:
         values = {name: self._rng.choice(choices) for name, choices in OVERLOAD_SETTINGS.items()}
@@ -841,6 +859,9 @@ BEGIN: Final[Mapping[str, Callable[[Faults, Fault, Machine], None]]] = {
     "restart-changed": Faults._restart_changed,
     "restart-shard": Faults._restart_shard,
     "slow-feed": Faults._slow_feed,
+    "slow-link": Faults._change_uplink,
+    "far-link": Faults._change_uplink,
+    "restart-smaller": Faults._restart_smaller,
     "overload": Faults._overload,
     "durability": Faults._durability,
     **dict.fromkeys(OPERATIONS, Faults._operate),

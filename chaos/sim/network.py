@@ -15,6 +15,7 @@ from chaos.sim.events import Events
 
 TRAFFIC: Final = ("replication", "votes", "gossip")
 """Connections to client ports; leases and register rounds; the rest of the bus."""
+OUTSIDE: Final = -1  # the clients' machine number, which ordinary cuts do not affect
 LATE_FACTOR: Final = 20
 """A reordered datagram takes up to this many times the longest ordinary delay."""
 
@@ -34,11 +35,32 @@ class Weather:
     late: float = 0.0
 
 
+@dataclass(frozen=True, slots=True)
+class Uplink:
+    """What lies between one machine and all others. Clients are not affected.
+
+    Attributes:
+        delay_ms: added to every packet, in each direction.
+        bytes_per_s: the most that one connection carries in each direction; 0: no limit.
+    """
+
+    delay_ms: int = 0
+    bytes_per_s: int = 0
+
+
+NEAR: Final = Uplink()
+
+
 class Network:
-    """The network between machines, which are identified by number."""
+    """The network between machines, which are identified by number.
+
+    Attributes:
+        uplinks: of the machines that are far away, or behind a slow link.
+    """
 
     def __init__(self, events: Events, weather: Weather) -> None:
         self.weather = weather
+        self.uplinks: dict[int, Uplink] = {}
         self._events = events
         self._rng = events.rng("network")
         self._cuts: dict[tuple[int, int, str], bool] = {}  # True: the cut resets connections
@@ -61,7 +83,16 @@ class Network:
             delay_ms = low_ms + int(rng.random() * (high_ms - low_ms + 1))
             if weather.late and rng.random() < weather.late:
                 delay_ms += rng.randint(0, LATE_FACTOR * weather.delay_ms[1])
+            delay_ms += self.path(source, target).delay_ms
             self._events.at(self._events.now_ms + delay_ms, deliver)
+
+    def path(self, one: int, other: int) -> Uplink:
+        """The uplinks of both machines, taken together."""
+        if not self.uplinks or one == other or OUTSIDE in (one, other):
+            return NEAR
+        both = (self.uplinks.get(one, NEAR), self.uplinks.get(other, NEAR))
+        limits = [each.bytes_per_s for each in both if each.bytes_per_s]
+        return Uplink(sum(each.delay_ms for each in both), min(limits, default=0))
 
     def round_trip_ms(self) -> int:
         """A random round-trip time over a connection."""
@@ -111,7 +142,8 @@ class Network:
                     (self.mend if mend else self.cut)(other, one)
 
     def heal(self) -> None:
-        """No more cuts, loss or other trouble; delays stay as they are."""
+        """No more cuts, loss or other trouble; ordinary delays stay as they are."""
         self._cuts.clear()
         self._firewalls.clear()
+        self.uplinks.clear()
         self.weather = Weather(self.weather.delay_ms)

@@ -21,6 +21,7 @@ from chaos.sim.tasks import Pending, SimulatedJobs
 from gossip.register import RegisterError
 from gossip.shape import Shape, Wish
 from gossip.topology import SLOTS_REGISTER, Topology
+from node.apply_config import watch_eviction
 from node.backups.backup_commands import BackupCommands
 from node.backups.manager import Backups
 from node.cluster.applied_settings import AppliedSettings
@@ -39,6 +40,7 @@ from node.engine.requests.slot_import import arriving_session
 from node.engine_factory import assemble_engine
 from node.follow.manager import FollowManager
 from node.follow.positions import LastCheckpoint
+from node.lifecycle.housekeeping import Housekeeping
 from node.persistence.append_log import EffectsWriter
 from node.persistence.manager import Persistence
 from node.replication.actions import Cause, Position
@@ -408,7 +410,15 @@ class Node:
             work_us=lambda: 0,
         )
         self._settings = AppliedSettings(config)
-        self._loaded = self._persists = False
+        self._loaded = False
+        watch_eviction(config, self.engine)
+        self.housekeeping = Housekeeping(
+            self.engine,
+            now_ms=self.started_ms,
+            work_us=lambda: 0,
+            clock_us=lambda: 0,
+            expiring=lambda: self.active_expiry and not self.replication.loading,
+        )
         self.glue_woken = self.replication_woken = True
         self.cluster.wake = self._wake_glue
         self.replication.wake = self._wake_replication
@@ -507,6 +517,8 @@ class Node:
 
     def _job(self, do: Callable[[], None]) -> None:
         self.update_time()
+        if not self._loaded:  # a real load lasts many beats
+            self.housekeeping.step()
         do()
         self._process.settle()
 
@@ -536,18 +548,19 @@ class Node:
         self.cluster.loaded()
         self._loaded = True
         self.follow_settings()
+        self._beat()
 
     def follow_settings(self) -> None:
         """Applies the cluster's settings, once the data is loaded."""
         if self._loaded:
             self._settings.follow(self._process.topology)
-            if not self._persists and (self.config.flag("appendonly") or self.config.text("save")):
-                self._persists = True
-                self._tick_if_current()
 
-    def _tick_if_current(self) -> None:
+    def _beat(self) -> None:
+        """The periodic work of node/server.py. docs/internals/testing.md lists what is left out."""
         self.persistence.tick()
-        self._later(TICK_INTERVAL_MS, self._tick_if_current)
+        self.housekeeping.tick()
+        self.housekeeping.step()
+        self._later(TICK_INTERVAL_MS, self._beat)
 
     async def _blocking(self, work: Callable[..., Any], /, *args: Any) -> Any:
         if not self._at_once:
@@ -642,18 +655,23 @@ class Node:
         """Whether an executed command's reply has not been sent yet."""
         return bool(self._replies)
 
+    @property
+    def _writes(self) -> int:
+        """Counts the changes that commands make. A read may evict, and is no write."""
+        return self.engine.keyspace.changes - self.engine.keyspace.evicted
+
     def _on_message(self, session: Session, data: bytes) -> None:
         self.update_time()
         if self.sessions.get(session.id) is not session:
             return
-        before = self.engine.keyspace.changes
+        before = self._writes
         reply = self._execute(session, data)
         if session.applied_failure:  # the stream does not fit the replica's data
             raise Violation(f"prefix: {self._process.life}: {session.applied_failure}")
         if session.id not in self.sessions:
             self._process.turn()  # the command closed the session
             return
-        if self.engine.keyspace.changes != before and not session.apply_stream:
+        if self._writes > before and not session.apply_stream:
             self._process.executed(self._ends[session.id])
         if reply and (session.is_replica or session.apply_stream):
             self._ends[session.id].send(reply)  # the last reply of the handshake must precede the stream

@@ -188,7 +188,7 @@ class Operator:
     def take_slot(self) -> None:
         """CLUSTER SETSLOT NODE on another primary, without moving the keys first."""
         slot = self._rng.choice(self.keys).slot
-        if slot not in self.avoided and slot not in self._open_until_ms:
+        if not self.is_divided(slot):
             self.avoid(slot, QUIET_MS)
             self._events.at(self._events.now_ms + QUIET_MS, partial(self._take_slot, slot))
 
@@ -207,6 +207,9 @@ class Operator:
             taker.ask(SLOTS_REGISTER, transfer(slot, source, taker.node.cluster.election.shard.id))
 
     # -- slots that two shards have keys of
+
+    def is_divided(self, slot: int) -> bool:
+        return slot in self.avoided or slot in self._open_until_ms
 
     def avoid(self, slot: int, more_ms: int = 0) -> None:
         """Keeps the clients away from a slot until it has no marks."""

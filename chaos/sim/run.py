@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
+from chaos.sim.cache_workload import CacheWorkload
 from chaos.sim.checkers import Violation
 from chaos.sim.cluster import Cluster
 from chaos.sim.disaster import Disaster
@@ -152,11 +153,15 @@ def _run(
     faults = Faults(cluster, options.faults)
     second = SecondRegion(cluster, options, bugs) if options.follower_shards else None
     switches = Switches(cluster, options, bugs) if options.followers else None
+    cache = CacheWorkload(cluster, flushes="flush" in options.kinds)
     violation, healed_ms, converged_ms = "", 0, -1
     try:
         if not _works_within(events, cluster, SETUP_MS):
             raise Violation(f"liveness: the cluster never began to work: {cluster.trouble()}")
         events.run_until(events.now_ms + SETTLE_MS)
+        if options.cache:
+            cache.start()
+            events.run_until(events.now_ms + SETTLE_MS)  # until every disk has the first keys
         if second is not None:
             second.start()
         network.weather = options.weather
@@ -185,6 +190,7 @@ def _run(
         if cluster.operator is not None:
             cluster.operator.check_served(options.liveness_ms)
         cluster.stop_clients()
+        cache.stop()
         events.run_until(events.now_ms + DRAIN_MS)
         cluster.check_owners()
         cluster.check_copies()

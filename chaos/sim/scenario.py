@@ -26,6 +26,7 @@
     patience_ms = [300, 1500]       # the timeout of an operation
     tagged = true                   # they write keys with tags, and invalidate those
     deletes = 0.5                   # the probability that they also delete, and the ledger checks them
+    cache = 0.5                     # the probability of full nodes, expiry and reads at replicas
     lasts_ms = [500, 5000]          # the TTL of each client's own keys; no such keys when missing
 
     [clocks]                        # drawn for each machine
@@ -80,9 +81,12 @@ KINDS: Final = (
     "data-lies", "rot", "migrate", "reshape", "reshard", "cut", "restart-empty", "slow-processors",
     "setting", "save", "restart-changed", "restart-shard", "slow-feed", "durability", "flush", "backup",
     "reshard-partly", "reshard-undone", "fix", "take-slot", "freeze-in-catch-up", "overload",
+    "slow-link", "far-link", "restart-smaller",
 )  # fmt: skip
 MOVING: Final = frozenset({"migrate", "reshard", "reshape", "reshard-partly", "reshard-undone", "take-slot"})
 NEED_LEDGER: Final = MOVING | {"flush", "backup", "durability"}
+FULL_CACHE: Final = ("maxmemory=32kb", "maxmemory-policy=volatile-lru")  # see cache_workload.py
+SMALLER_MAXMEMORY: Final = "maxmemory=16kb"
 BETWEEN: Final = ("replicas", "others", "everybody", "replicas-from-all")
 TARGETS: Final = ("primary", "replica", "any")
 
@@ -147,6 +151,7 @@ class Options:
     redis_source: bool = False
     recovery: bool = False
     deletes: bool = False
+    cache: bool = False
 
     @property
     def kinds(self) -> frozenset[str]:
@@ -169,6 +174,7 @@ class Options:
             + (f" followers={self.followers} redis_source={self.redis_source}" if self.followers else "")
             + (" recovery" if self.recovery else "")
             + (" deletes" if self.deletes else "")
+            + (" cache" if self.cache else "")
             + (" tagged" if self.tagged else "")
             + f" one_machine={'yes' if self.one_machine else 'no'}"
             f" settings={','.join(self.settings) or 'none'}"
@@ -246,6 +252,10 @@ def draw_from(name: str, content: Mapping[str, object], rng: Random) -> Options:
     if clients.has("deletes"):
         deletes = rng.random() < clients.chance("deletes") or bool(options.kinds & NEED_LEDGER)
         options = replace(options, deletes=deletes)
+    if (
+        clients.has("cache") and rng.random() < clients.chance("cache")
+    ) or "restart-smaller" in options.kinds:
+        options = replace(options, cache=True, settings=(*FULL_CACHE, *options.settings))
     if options.durability == "fsync" and "appendonly=no" in options.settings:
         settings_left = (each for each in options.settings if each != "appendonly=no")
         options = replace(options, settings=(*settings_left, "appendonly=yes"))

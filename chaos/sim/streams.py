@@ -18,7 +18,8 @@ from chaos.sim.network import Network
 
 RETRANSMIT_MS: Final = 200
 FULL_BYTES: Final = 256 << 10  # the most bytes in flight that the kernel accepts
-OUTSIDE: Final = -1  # the clients' machine number, which ordinary cuts do not affect
+SEGMENT_BYTES: Final = 1_460
+SLOW_STEPS_PER_S: Final = 100  # a slow link delivers so many pieces a second, of a segment or more
 
 
 def _deaf(_data: bytes) -> None:
@@ -60,6 +61,7 @@ class End:
         self._flying: deque[tuple[int, bytes | None]] = deque()  # in flight to us; None marks the close
         self._reset = False
         self._due_ms = 0
+        self._sent_until_ms = 0.0  # when a slow link will have carried all that we have sent
         self.timeout_ms = 0
         self._unconfirmed_since_ms = 0  # when our data or its ACK first met a cut
         self.note: object = None
@@ -118,9 +120,20 @@ class Streams:
 
     def fly(self, source: End, target: End, data: bytes | None) -> None:
         """Sends `data`, to arrive after all data that is already in flight."""
+        path, now_ms = self._network.path(source.number, target.number), self._events.now_ms
+        if data is None or not path.bytes_per_s:
+            self._fly(source, target, data, now_ms + path.delay_ms)
+            return
+        piece_bytes = max(SEGMENT_BYTES, path.bytes_per_s // SLOW_STEPS_PER_S)
+        for at in range(0, len(data), piece_bytes):
+            piece = data[at : at + piece_bytes]
+            source._sent_until_ms = max(source._sent_until_ms, now_ms) + 1000 * len(piece) / path.bytes_per_s
+            self._fly(source, target, piece, int(source._sent_until_ms) + path.delay_ms)
+
+    def _fly(self, source: End, target: End, data: bytes | None, from_ms: int) -> None:
         weather = self._network.weather
         low_ms, high_ms = weather.delay_ms
-        due_ms = self._events.now_ms + low_ms + int(self._rng.random() * (high_ms - low_ms + 1))
+        due_ms = from_ms + low_ms + int(self._rng.random() * (high_ms - low_ms + 1))
         if weather.loss and self._rng.random() < weather.loss:
             due_ms += RETRANSMIT_MS
         target._due_ms = due_ms = max(due_ms, target._due_ms)

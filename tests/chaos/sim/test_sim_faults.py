@@ -200,6 +200,11 @@ EFFECTS: Mapping[str, Callable[[Scene], bool]] = {
     "restart-changed": lambda scene: any(machine.overrides for machine in scene.cluster.machines),
     "restart-shard": lambda scene: scene.down() == 2,
     "slow-feed": lambda scene: any(machine.feed_bytes for machine in scene.cluster.machines),
+    "slow-link": lambda scene: any(each.bytes_per_s for each in scene.network.uplinks.values()),
+    "far-link": lambda scene: any(each.delay_ms for each in scene.network.uplinks.values()),
+    "restart-smaller": lambda scene: any(
+        each.node.engine.evictor.limit_bytes for each in scene.cluster.processes()
+    ),
     "overload": lambda scene: scene.cluster.value_bytes_min > 0,
     "durability": lambda scene: any(
         each.node.cluster.election.shard.quorum for each in scene.cluster.processes()

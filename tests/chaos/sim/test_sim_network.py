@@ -1,7 +1,10 @@
 """chaos/sim/events.py and network.py: time, rng, and what happens to a datagram."""
 
+import pytest
+
 from chaos.sim.events import Events
-from chaos.sim.network import Network, Weather
+from chaos.sim.network import OUTSIDE, Network, Uplink, Weather
+from chaos.sim.streams import Streams
 
 
 def arrivals(weather: Weather, count: int = 200) -> list[tuple[int, int]]:
@@ -72,3 +75,17 @@ def test_cuts_have_a_direction_and_heal() -> None:
     network.datagram(0, 2, lambda: came.append("there"))
     events.run_until(2_000)
     assert came == ["there"]
+
+
+@pytest.mark.parametrize(("sender", "first_ms", "last_ms"), [(0, 61, 1_051), (OUTSIDE, 1, 1)])
+def test_an_uplink_delays_and_paces_what_members_send(sender: int, first_ms: int, last_ms: int) -> None:
+    events = Events("seed")
+    network = Network(events, Weather((1, 1)))
+    network.uplinks[1] = Uplink(delay_ms=50, bytes_per_s=200_000)
+    here, there = Streams(events, network).pair(sender, 1)
+    came: dict[int, bytes] = {}
+    there.on_message = lambda data: came.update({events.now_ms - 1_000: data})
+    sent = events.rng("data").randbytes(200_000)
+    here.send(sent)
+    events.run_until(10_000)
+    assert (min(came), max(came), b"".join(came.values())) == (first_ms, last_ms, sent)
