@@ -281,7 +281,7 @@ COMMANDS = (
             _client(
                 "client|caching", 3, _MINE,
                 handler=caching, since="6.0.0", arguments="mode=(YES | NO)",
-                console="terminal",
+                proxy="connection", console="terminal",
                 summary="Makes the next command an exception to how keys are tracked.",
             ),
             _client(
@@ -299,6 +299,7 @@ COMMANDS = (
             _client(
                 "client|getredir", 2, _MINE,
                 handler=getredir, since="6.0.0",
+                proxy="connection",
                 summary="Returns which client gets this one's invalidation messages.",
             ),
             help_row(_client, "client", since="5.0.0"),
@@ -310,7 +311,7 @@ COMMANDS = (
             _client(
                 "client|import-source", 3, _MINE,
                 handler=import_source, since="8.1.0", arguments="enabled=(ON | OFF)",
-                console="terminal",
+                proxy="connection", console="terminal",
                 summary="Lets this connection see expired keys while the node is in import mode.",
             ),
             _client(
@@ -347,11 +348,13 @@ COMMANDS = (
                 "client|no-touch", 3, _MINE,
                 internal_flags="no_deadline while_halted",
                 handler=no_touch, since="7.2.0", arguments="enabled=(ON | OFF)",
+                proxy="connection",
                 summary="Lets reads of this connection leave the recency of keys alone.",
             ),
             _client(
                 "client|pause", -3, _ADMIN,
                 handler=pause, since="2.9.50", arguments="timeout:integer [mode=(WRITE | ALL)]",
+                proxy="all_primaries",
                 summary="Pauses clients for some milliseconds.",
             ),
             _client(
@@ -386,12 +389,13 @@ COMMANDS = (
                 complexity="O(1), and O(N) in the number of prefixes",
                 arguments="status=(ON | OFF) [REDIRECT client-id:integer] [PREFIX prefix:string +...]"
                 " [BCAST] [OPTIN] [OPTOUT] [NOLOOP]",
-                console="terminal",
+                proxy="connection", console="terminal",
                 summary="Notifies this connection when keys in its client-side cache change.",
             ),
             _client(
                 "client|trackinginfo", 2, _MINE,
                 handler=trackinginfo, since="6.2.0",
+                proxy="connection",
                 summary="Returns how keys are tracked for this connection.",
             ),
             _client(
@@ -403,6 +407,7 @@ COMMANDS = (
             _client(
                 "client|unpause", 2, _ADMIN,
                 handler=unpause, since="6.2.0", complexity="O(N) in the number of clients held back",
+                proxy="all_primaries",
                 summary="Ends CLIENT PAUSE.",
             ),
         ),

@@ -766,6 +766,7 @@ _SUBCOMMANDS = (
     _cluster(
         "cluster|countkeysinslot", 3, _READS, handler=countkeysinslot, arguments="slot:integer",
         internal_flags="unprefixed_database",
+        proxy="named_slot",
         summary="Returns the number of keys in a slot.",
     ),
     _cluster(
@@ -802,7 +803,8 @@ _SUBCOMMANDS = (
     _cluster(
         "cluster|getkeysinslot", 4, _READS, handler=getkeysinslot, internal_flags="unprefixed_database",
         arguments="slot:integer count:integer", complexity="O(N) in the number of keys asked for",
-        tips=_ANY_ORDER, summary="Returns names of keys in a slot.",
+        tips=_ANY_ORDER, proxy="named_slot",
+        summary="Returns names of keys in a slot.",
     ),
     help_row(_cluster, "cluster", since="5.0.0"),
     _cluster(
@@ -913,6 +915,7 @@ COMMANDS: tuple[CommandSpec, ...] = (
         "memcached", -2, "noscript fast no_multi may_replicate skip_monitor skip_slowlog",
         group="cluster", since="7.2.0", internal_flags="wraps_request", keys=(KeySpec("not_key", begin=2),),
         arguments="request:string [key:key]", complexity="As of the request",
+        proxy="memcached",
         summary="Runs a memcached client's request that a router forwards.",
     ),
     _cluster(

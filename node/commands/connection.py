@@ -175,7 +175,7 @@ COMMANDS = (
     _connection(
         "select", 2, "fast loading stale",
         since="1.0.0", arguments="index:integer", internal_flags="selects_database while_halted",
-        console="terminal",
+        proxy="select", console="terminal",
         summary="Chooses the database that this connection works in.",
     ),
     _connection(
@@ -191,14 +191,14 @@ COMMANDS = (
         handler=hello, secrets=after_keywords(1, auth=2), since="6.0.0",
         arguments="[arguments=(protover:integer"
         " [AUTH username_password=(username:string password:string)] [SETNAME clientname:string])]",
-        console="terminal",
+        proxy="as_one_server", console="terminal",
         summary="Selects the protocol version and describes the server.",
     ),
     _connection(
         "reset", 1, "noscript loading stale fast no_auth allow_busy",
         internal_flags="while_halted",
         handler=reset, since="6.2.0",
-        console="terminal",
+        proxy="as_one_server", console="terminal",
         summary="Puts the connection back into the state of a fresh one.",
     ),
     _connection(

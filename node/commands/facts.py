@@ -64,8 +64,24 @@ ProxyRule: TypeAlias = Literal[
     "split_sum",  # one request per key; the replies are added
     "split_pairs",  # one request per key and value; OK if all succeed
     "split_in_python",  # router/proxy/split.py makes the parts with `CommandSpec.part`
-    "merge_in_python",  # the result needs all keys together: a branch of `Proxy._reply` computes it
+    "merge_in_python",  # the result needs all keys together: router/proxy/slot_commands.py
     "any_node",  # no keys; forwarded to an arbitrary node
+    "named_slot",  # forwarded to the owner of the slot in its first argument
+    "cursor",  # forwarded to the owner of the slot at which its cursor goes on
+    "written_shards",  # waits at the shards to which the client has written
+    "multi",  # the proxy queues what follows
+    "exec",  # the queued commands go to their node in one piece
+    "watch",  # takes a node connection until the transaction ends
+    "select",  # moves the client to the node connections of that database
+    "connection",  # reads or changes what node connections remember: router/proxy/connection_commands.py
+    "subscription",  # router/proxy/pubsub.py
+    "as_one_server",  # the router answers at once, but not as it answers cluster clients
+    "memcached",  # wraps a memcached client's request; refused from any other client
+    # Other facts of a row imply these.
+    "blocking",  # the flag `blocking`: takes a node connection while it waits
+    "search",  # the group `search`: one primary answers for all shards
+    "all_primaries",  # `fan_out`: router/proxy/all_primaries.py
+    "report",  # a join in router/proxy/reports.py: the router's and the primaries' figures together
 ]
 
 # How the proxy merges the replies of all primaries: a function of router/proxy/fan_out.py.

@@ -202,6 +202,7 @@ COMMANDS = (
         arguments="cursor:integer [MATCH pattern:pattern] [COUNT count:integer] [TYPE type:string]",
         tips="nondeterministic_output request_policy:special response_policy:special",
         complexity="O(1) a call; O(N) for a whole pass",
+        proxy="cursor",
         summary="Iterates over the keys, in batches.",
     ),
     _key(

@@ -41,7 +41,7 @@ COMMANDS = (
     _server(
         "monitor", 1, "admin noscript loading stale",
         handler=monitor, since="1.0.0", complexity="",
-        console="terminal",
+        proxy="connection", console="terminal",
         summary="Shows this connection every command that the node runs.",
     ),
     _server(

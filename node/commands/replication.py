@@ -282,6 +282,7 @@ COMMANDS = (
         "role", 1, "noscript loading stale fast",
         internal_flags="no_deadline while_halted",
         handler=role, since="2.8.12", categories="admin dangerous",
+        proxy="as_one_server",
         summary="Returns this node's role, with its replicas or its primary.",
     ),
     command(
@@ -290,6 +291,7 @@ COMMANDS = (
         group="generic", since="3.0.0", categories="connection",
         arguments="numreplicas:integer timeout:integer",
         tips="request_policy:all_shards response_policy:agg_min",
+        proxy="written_shards",
         summary="Waits until a number of replicas have all earlier writes.",
     ),
     command(
@@ -297,6 +299,7 @@ COMMANDS = (
         group="generic", handler=waitaof, since="7.2.0", categories="connection",
         arguments="numlocal:integer numreplicas:integer timeout:integer",
         tips="request_policy:all_shards response_policy:agg_min",
+        proxy="written_shards",
         summary="Waits until all earlier writes are on a number of disks.",
     ),
 )  # fmt: skip

@@ -173,6 +173,7 @@ COMMANDS = (
         handler=info, categories="dangerous", since="1.0.0", arguments="[section:string...]",
         tips="nondeterministic_output request_policy:all_shards response_policy:special",
         internal_flags="no_deadline on_router while_halted",
+        proxy="report",
         summary="Returns statistics about the node, by section.",
     ),
     _server(
@@ -198,6 +199,7 @@ COMMANDS = (
         "debug", -2, "admin noscript loading stale",
         handler=debug, since="1.0.0", complexity="Depends on the subcommand",
         internal_flags="on_router",
+        proxy="as_one_server",
         summary="Tools for testing servers and clients; off by default.",
     ),
 )  # fmt: skip

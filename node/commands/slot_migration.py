@@ -303,6 +303,7 @@ SUBCOMMANDS = (
         audit=True,
         arguments="slot:integer [flush-type=(ASYNC | SYNC)]", categories="keyspace",
         complexity="O(N) in the number of keys in the slot", internal_flags="all_databases",
+        proxy="named_slot",
         summary="Deletes the keys of a slot in all databases.",
     ),
     _cluster(

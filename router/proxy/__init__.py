@@ -1,11 +1,13 @@
 """Lets any Redis client use the whole cluster as one server.
 
+all_primaries          The commands that go to every primary.
 attempts               The rule for pauses and timeouts when the proxy tries again.
 audit                  The audit lines of the commands that the proxy passes on.
 batches                Splits a transaction of only reads, or only plain writes, by slot.
 client_state           Owns what a connection remembers: login, subscriptions, tracking and watches.
 client_tracking        Client-side caching (CLIENT TRACKING) through the proxy.
 command_routing        Builds the proxy's routing table from the command table.
+connection_commands    The commands that read or change what node connections remember for a client.
 crossslot              Counts the requests that are refused for keys in several slots.
 databases              SELECT and numbered databases through the proxy.
 dedicated_connections  Unshared node connections for blocking commands and WATCH.
@@ -13,18 +15,23 @@ fan_out                Merges the replies to commands that go to every primary.
 info                   INFO with the primaries' data added up.
 info_rules             Where each field of INFO and CLIENT LIST comes from.
 memcached              The proxy's memcached port and its cluster-wide commands.
+monitoring             INFO and the other reports.
 namespaces             Adds up the primaries' figures of each namespace.
 node_connections       Connections to the nodes, shared by clients with the same login and protocol.
 config_set             CONFIG SET at the proxy, which stands for the whole cluster.
+pacer                  Spreads the work for a crowd over many passes of the event loop.
 proxy                  The proxy: serves clients without cluster support inside a router.
 pubsub                 Relays messages, keyspace events and MONITOR output to clients.
 repeats                Decides which unanswered requests may run a second time.
 reports                Joins the reports of the router and the primaries: logs, latencies and memory.
+request                A command that the compiled path has handed to Python.
 retries                Resends requests after a redirect, a refusal or a broken connection.
 scratch                Runs a command on copies of keys that are on several nodes.
 scripts                Caches Lua scripts and loads them on nodes that lack them.
 search                 Forwards FT commands to one primary, which answers for all shards.
 silent_primaries       The primaries that a subscription or CLIENT TRACKING has waited for in vain.
+slot_commands          The commands whose slots Python must find.
+spare_connections      The pool of node connections that serve one client at a time.
 split                  Splits MSETEX and JSON.MSET by slot.
 state_changes          Keeps requests behind the subscriptions that have reached the router before them.
 suspect_requests       Identifies the requests that may have crashed or stalled a node.

@@ -34,6 +34,7 @@ from router.proxy.silent_primaries import SilentPrimaries
 from router.proxy.state_changes import StateChanges
 
 if TYPE_CHECKING:
+    from node.engine.data.database_layout import DatabaseLayout
     from node.engine.proxy.backends import Pool
     from node.engine.requests.engine import Engine
     from node.engine.requests.session import Session
@@ -108,6 +109,23 @@ class ClientStates:
             self._joinable[identity] = self._of[pool] = links
             links.apply_routes(self._routes)
         return links
+
+    def for_no_database(self, links: NodeConnections) -> NodeConnections:
+        """The connections for a command that uses no database. The user may lack the selected one."""
+        return (
+            links
+            if links.forbidden is None
+            else self.links_for(replace(links.identity, database=0, whole=False))
+        )
+
+    def layout_of(self, identity: Identity) -> DatabaseLayout:
+        """The cluster's setting, or else what the older parameters give this client's port."""
+        layout = self._engine.database_layout
+        return layout if layout.isolated or identity.layout is None else identity.layout
+
+    def in_database(self, identity: Identity, number: int) -> Identity:
+        """The identity after SELECT of this database."""
+        return replace(identity, database=number, whole=number not in self.layout_of(identity).spread)
 
     def join(self, client: Client, identity: Identity) -> None:
         """Gives a new client its node connections."""

@@ -9,6 +9,7 @@ from node.commands import find_command
 from node.commands.facts import ProxyRule
 from node.commands.table import CommandSpec
 from router.commands import has_keys, stays
+from router.proxy import fan_out
 from router.proxy.reports import JOINS
 
 if TYPE_CHECKING:
@@ -16,11 +17,11 @@ if TYPE_CHECKING:
 
 OWN, ONE, VALUES, SUM, PAIRS, IN_PYTHON, MERGED, SCRIPT, REFUSED = range(9)  # as in forwarding.pxd
 
-OF_A_SLOT: Final = frozenset({"cluster|flushslot", "cluster|countkeysinslot", "cluster|getkeysinslot"})
-
+# The compiled path hands the commands of all other rules to Python (`Proxy._ways`).
 ROUTINGS: Final[dict[ProxyRule, int]] = {
     "same_slot": ONE,
     "any_node": ONE,
+    "multi": OWN,
     "script": SCRIPT,
     "split_values": VALUES,
     "split_sum": SUM,
@@ -30,23 +31,33 @@ ROUTINGS: Final[dict[ProxyRule, int]] = {
 }
 
 
-def routing_of(spec: CommandSpec, handled_in_python: frozenset[str]) -> int:
-    """A command's routing. `handled_in_python` has the names, such as `client|tracking`, of IN_PYTHON."""
-    if spec.name in handled_in_python or spec.name.partition("|")[0] in handled_in_python:
-        return IN_PYTHON
-    if "wraps_request" in spec.internal_flags:  # refused there: only the router knows what may be inside
-        return IN_PYTHON
+def rule_of(spec: CommandSpec) -> ProxyRule | None:
+    """The rule that a row names or implies. None: the router's own command table answers."""
+    if "blocking" in spec.flags:
+        return "blocking"
     if spec.proxy is not None:
-        return ROUTINGS[spec.proxy]
-    return ONE if has_keys(spec) else OWN
+        return spec.proxy
+    if spec.group == "search":
+        return "search"
+    if spec.name in JOINS:
+        return "report"
+    if spec.name.partition("|")[0] in fan_out.COMMANDS:
+        return "all_primaries"
+    return "same_slot" if has_keys(spec) else None
 
 
-def routings_of(registry: Registry, specs: Iterable[CommandSpec], handled_in_python: frozenset[str]) -> bytes:
+def routing_of(spec: CommandSpec) -> int:
+    """What the compiled path does with a command."""
+    rule = rule_of(spec)
+    return OWN if rule is None else ROUTINGS.get(rule, IN_PYTHON)
+
+
+def routings_of(registry: Registry, specs: Iterable[CommandSpec]) -> bytes:
     """One routing byte for each Command.number of the registry. Commands outside `specs` get OWN."""
     numbers = {}
     for parent in specs:
         for spec in (parent, *parent.subcommands):
-            command, routing = registry.get(spec.name), routing_of(spec, handled_in_python)
+            command, routing = registry.get(spec.name), routing_of(spec)
             if command is not None:
                 numbers[command.number] = REFUSED if routing == OWN and not stays(parent) else routing
     routings = bytearray(max(numbers, default=0) + 1)
@@ -66,4 +77,4 @@ def needs_all_shards(words: Sequence[bytes]) -> bool:
         return False
     if spec.name == "config|set":  # the proxy sends it to the others after EXEC
         return False
-    return spec.fan_out not in (None, "any_primary") or spec.name in JOINS or spec.name in OF_A_SLOT
+    return spec.fan_out not in (None, "any_primary") or spec.name in JOINS or spec.proxy == "named_slot"

@@ -1,14 +1,13 @@
 """The proxy: serves clients without cluster support inside a router.
 
 a request with keys of one slot    forwarding.pyx sends it to the slot's owner
-any other request for data         `Proxy._reply` handles it, in its own task
+any other request for data         a task handles it, in the way that its row names (`Proxy._ways`)
 a request about the connection     the router's own engine answers it
 """
 
 from __future__ import annotations
 
 import logging
-import math
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import replace
 from functools import partial
@@ -16,46 +15,45 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from client.resp import ErrorReply, ReplyParser, encode_command
-from gossip.slots import slot_of
-from node.commands import all_commands, find_command
-from node.commands.arguments import on_or_off, shown
-from node.commands.slot_migration import read_slot
+from node.commands import all_commands, commands_by_name
+from node.commands.arguments import shown
+from node.commands.facts import ProxyRule
 from node.config.config import StartError
-from node.context import process_of
 from node.engine.data.database_layout import DatabaseLayout
-from node.engine.data.whole_databases import home_of
 from node.engine.proxy.backends import Pool
 from node.engine.proxy.forwarding import Client
 from node.engine.proxy.hot import Hot
 from node.engine.proxy.memcached_client import MemcachedClient
 from node.engine.requests.engine import Engine
-from node.engine.requests.reply import POLL_NAME, CommandError, Failure, Reply, Verbatim
+from node.engine.requests.reply import CommandError, Failure
 from node.engine.sockets.pump import Pump
-from node.monitoring.info import LOCAL, collect, format_sections, section_names
 from node.network.boundary import boundary
-from router.proxy import client_tracking, config_set, fan_out, info, namespaces, reports, search
-from router.proxy.attempts import timed_out
+from router.proxy import (
+    client_tracking,
+    config_set,
+    search,
+    slot_commands,
+)
+from router.proxy.all_primaries import AllPrimaries
 from router.proxy.audit import audited
 from router.proxy.batches import Batches
 from router.proxy.client_state import CHANGES, ClientStates
-from router.proxy.command_routing import OF_A_SLOT, needs_all_shards, routings_of
+from router.proxy.command_routing import needs_all_shards, routings_of, rule_of
+from router.proxy.connection_commands import TRACKING_INFO, ConnectionCommands
 from router.proxy.crossslot import CROSSSLOT, CrossSlotErrors
-from router.proxy.databases import WITHIN, check_flush, flush_first, flush_whole, selected
 from router.proxy.dedicated_connections import DedicatedConnections, waits
 from router.proxy.memcached import WholeCluster
+from router.proxy.monitoring import Monitoring
 from router.proxy.node_connections import (
     Identity,
     LoginRefused,
-    NodeConnections,
     routes_of,
     serving,
 )
-from router.proxy.pubsub import COMMANDS, WHILE_SUBSCRIBED, ping
-from router.proxy.retries import NODE_BROKE, Broken, Retries, gather
-from router.proxy.scratch import count_distinct
+from router.proxy.pubsub import WHILE_SUBSCRIBED, ping
+from router.proxy.request import Request, run_here
+from router.proxy.retries import NODE_BROKE, Broken, Retries
 from router.proxy.scripts import Scripts
-from router.proxy.split import split
 
 if TYPE_CHECKING:
     from gossip.topology import Topology
@@ -65,29 +63,15 @@ if TYPE_CHECKING:
 log = logging.getLogger("grapevine.router")
 
 TICK_S: Final = 0.1
-INFO_SECTIONS_MAX: Final = 64  # more arguments than that can only repeat a section
 LOGIN_TICKS: Final = 10
 IDLE_TICKS: Final = 300  # node connections without clients are closed at this interval
 
-# The client's user decides which connections it uses.
-LOGINS: Final = frozenset({"auth", "hello", "reset"})
-BLOCKING: Final = frozenset(spec.name for spec in all_commands() if "blocking" in spec.flags)
-ENDINGS: Final = frozenset({"exec", "discard", "unwatch"})
-COPIES: Final = frozenset({"wait", "waitaof"})  # they count the copies that have the client's writes
-RUN_AT_NODES: Final = frozenset({"exec", "publish", "spublish"})  # besides the data commands
-TRACKING_INFO: Final = frozenset({"client|trackinginfo", "client|getredir"})
-OWN: Final = frozenset({"quit", "discard", "debug"})
-PAUSES: Final = frozenset({"client|pause", "client|unpause"})
+RULES: Final = {name: rule_of(spec) for name, spec in commands_by_name().items()}
 DEBUGS_DATA: Final = (b"audit", b"digest", b"reload", b"set-active-expire")
 ONLY_LISTENS: Final = (
     b"ERR Can't execute '%b': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in"
     b" this context"
 )
-HANDLED_IN_PYTHON: Final = (
-    LOGINS | BLOCKING | ENDINGS | COMMANDS | COPIES | TRACKING_INFO | fan_out.COMMANDS | search.COMMANDS
-    | {"role", "watch", "scan", "select", "monitor", "client|tracking", "client|caching"}
-    | {"client|import-source", "client|no-touch", "debug", "info"} | OF_A_SLOT | PAUSES | set(reports.JOINS)
-)  # fmt: skip
 
 
 class Proxy:
@@ -101,15 +85,13 @@ class Proxy:
             StartError: `router-database` does not fit the other parameters.
         """
         self._engine, self._pump, self._config = engine, pump, config
-        self._routings = routings_of(engine.registry, all_commands(), HANDLED_IN_PYTHON)
+        self._routings = routings_of(engine.registry, all_commands())
         spread = 1 if config.flag("router-prefix-databases") else config.integer("cluster-databases")
         self._unset_layout = DatabaseLayout(
             max(spread, config.integer("databases")), frozenset(range(spread))
         )
         self._first_database = self._checked_first_database()
-        self._reports = info.PrimaryReports(self._begin_task)
-        self._forecasts = info.PrimaryReports(self._begin_task, info.FORECAST_REQUEST)
-        self._data_commands = {
+        data_commands = {
             each.name
             for command in engine.registry.commands()
             for each in (command, *(command.children or {}).values())
@@ -122,13 +104,39 @@ class Proxy:
         self._retries = Retries(pump, self._begin_task, timeout_ms)
         self._batches = Batches(config, self._retries)
         self._dedicated = DedicatedConnections(pump, self._retries, self._batches)
-        self._memcached = WholeCluster(config, self._ask_all)
-        self._changers: set[Client] = set()  # they wait for their own change of `spread-databases`
         self.hot = Hot()
         self._scripts = Scripts()
         self.states = ClientStates(
             engine, pump, self._new_pool, self._begin_task, self._dedicated, timeout_ms
         )
+        self._monitoring = Monitoring(self.states, self._retries, self._begin_task, data_commands)
+        self._primaries = AllPrimaries(
+            pump,
+            self.states,
+            self._retries,
+            self._dedicated,
+            data_commands=data_commands,
+            on_statistics_reset=self._monitoring.reset_statistics,
+        )
+        self._memcached = WholeCluster(config, self._primaries.ask_all)
+        connection = ConnectionCommands(pump, self.states, self._retries)
+        # Each way returns the encoded reply.
+        self._ways: dict[ProxyRule | None, Callable[[Request], Awaitable[bytes]]] = {
+            "all_primaries": self._primaries.reply,
+            "blocking": self._wait,
+            "connection": connection.reply,
+            "cursor": partial(slot_commands.scan, self._retries),
+            "exec": self._execute,
+            "memcached": self._answer_memcached,
+            "merge_in_python": partial(slot_commands.count_merged, self._retries),
+            "named_slot": partial(slot_commands.ask_named_slot, self._retries),
+            "search": self._search,
+            "select": connection.select,
+            "split_in_python": partial(slot_commands.split_by_slot, self._retries),
+            "subscription": self._subscribe,
+            "watch": lambda each: self._dedicated.watch(each.client, each.links, each.words[1:]),
+            "written_shards": lambda each: self._dedicated.count_copies(each.client, each.links, each.words),
+        }
         pump.on_close = self.states.gone
         config.on_change("router-hot-key-ms", lambda _: self._keep_hot(config.integer("router-hot-key-ms")))
         config.on_change("hot-key-replica-ms", partial(setattr, self.hot, "replica_ms"))
@@ -143,17 +151,9 @@ class Proxy:
             )
         return number
 
-    def _layout_of(self, identity: Identity) -> DatabaseLayout:
-        """The cluster's setting, or else what the older parameters give this client's port."""
-        layout = self._engine.database_layout
-        return layout if layout.isolated or identity.layout is None else identity.layout
-
-    def _in_database(self, identity: Identity, number: int) -> Identity:
-        return replace(identity, database=number, whole=number not in self._layout_of(identity).spread)
-
     def _first_identity(self, *, reads: bool, isolated: bool) -> Identity:
         layout = replace(self._unset_layout, isolated=isolated, zero_is_own=self._first_database > 0)
-        return self._in_database(Identity(reads=reads, layout=layout), self._first_database)
+        return self.states.in_database(Identity(reads=reads, layout=layout), self._first_database)
 
     def _keep_hot(self, keep_ms: int) -> None:
         self.hot.keep_ms = keep_ms
@@ -212,14 +212,14 @@ class Proxy:
         conflict = config_set.conflict_of(self._config, "router-proxy-port")
         for client in self.states.clients():
             links = self.states.of(client)
-            identity = self._in_database(links.identity, links.identity.database)
+            identity = self.states.in_database(links.identity, links.identity.database)
             if identity.layout is None:
                 continue
             if conflict:
                 client.close_after_reply(conflict)
             elif identity == links.identity:
                 continue
-            elif client.is_idle or client in self._changers:
+            elif client.is_idle or client in self._primaries.changers:
                 if client.is_watching:
                     client.close_after_reply("its watched keys' database has changed its kind")
                 self.states.move(client, identity)
@@ -288,7 +288,9 @@ class Proxy:
             client.unblock([b"master", 0, []])
         elif name == "ping":
             client.finish(ping(words))
-        elif name in LOGINS | OWN or (name in TRACKING_INFO and not self.states.of(client).identity.tracking):
+        elif RULES[name] in (None, "as_one_server") or (
+            name in TRACKING_INFO and not self.states.of(client).identity.tracking
+        ):
             self._own(client, name, words)
         elif name in CHANGES:
             self.states.begin_change(client, name, words)
@@ -311,17 +313,17 @@ class Proxy:
                     f"ERR DEBUG {shown(words[1]).upper()} needs data, and this is a router, which holds none:"
                     " send it to each primary (CLUSTER SLOTS names them)"
                 )
-            reply = _run_here(client, words)
+            reply = run_here(client, words)
         except CommandError as error:
             return client.unblock(error.failure)
-        if name in LOGINS:
+        if name in ("hello", "reset"):
             self._use_login(client, name)
         if name == "hello" and isinstance(reply, dict):
             reply = {**reply, b"mode": b"standalone"}  # to its clients the proxy is a single server
         return client.unblock(reply)
 
     def _use_login(self, client: Client, name: str) -> None:
-        """Updates the client's identity after AUTH, HELLO or RESET."""
+        """Updates the client's identity after HELLO or RESET."""
         if name == "reset":
             before = self.states.of(client).identity
             isolated = bool(before.layout and before.layout.isolated)
@@ -339,24 +341,24 @@ class Proxy:
         if client.closing:
             return
         links = self.states.of(client)
+        request, rule = Request(client, links, name, words), RULES[name]
         serving.set(client.id)
         links.is_untracked = client_tracking.drop_lead(client, words)
         with (
             trio.CancelScope() as scope,
-            client_tracking.reply_first(client, waits=name in BLOCKING | COPIES and waits(words)),
+            client_tracking.reply_first(
+                client, waits=rule in ("blocking", "written_shards") and waits(words)
+            ),
         ):
             client.on_resume = lambda _: scope.cancel()  # the client has disconnected
             try:
-                if name == "info":
-                    client.unblock(await self._info(client, links, words))
+                if rule == "report":
+                    client.unblock(await self._monitoring.reply(request))
                     return
-                if name in reports.JOINS:
-                    client.unblock(await self._report(client, links, name, words))
-                    return
-                reply = await audited(client, name, words, partial(self._reply, client, links, name, words))
+                reply = await audited(client, name, words, partial(self._ways[rule], request))
             except CommandError as error:
                 text = error.failure.text
-                if text == CROSSSLOT and name not in COMMANDS:  # channels belong to no database
+                if text == CROSSSLOT and rule != "subscription":  # channels belong to no database
                     self._note_crossslot(client, name)
                     text = client.crossslot_error
                 reply = b"-%b\r\n" % text
@@ -372,260 +374,36 @@ class Proxy:
             if links.is_untracked:
                 links.forget_copies()
 
-    def _for_no_database(self, links: NodeConnections) -> NodeConnections:
-        """The connections for a command that uses no database. The user may lack the selected one."""
-        return (
-            links
-            if links.forbidden is None
-            else self.states.links_for(replace(links.identity, database=0, whole=False))
-        )
+    async def _wait(self, request: Request) -> bytes:
+        client, links, name, words = request
+        keys = [words[at] for at in commands_by_name()[name].key_positions(words) if at < len(words)]
+        return await self._dedicated.wait(client, links, keys, words)
 
-    async def _info(self, client: Client, links: NodeConnections, words: list[bytes]) -> Verbatim:
-        names = section_names([shown(word) for word in words[1 : 1 + INFO_SECTIONS_MAX]])
-        layout = self._layout_of(links.identity)
-        summed = LOCAL not in names and not names.isdisjoint(info.SUMMED_SECTIONS)
-        if summed:
-            links = self._for_no_database(links)
-            await self._reports.refresh(links.routes, partial(self._retries.ask, links))
-        sections = collect(process_of(client), names)
-        if LOCAL not in names:
-            self._reports.apply_rules(
-                sections,
-                clients=self.states.figures,
-                layout=layout,
-                forwarded=self._data_commands | RUN_AT_NODES,
-            )
-        elif "replication" in sections:
-            sections["replication"] = list((dict(sections["replication"]) | {"role": "master"}).items())
-        if "hitratio" in names and LOCAL not in names:
-            links = self._for_no_database(links)
-            await self._forecasts.refresh(links.routes, partial(self._retries.ask, links))
-            sections["hitratio"] = self._forecasts.forecast(links.routes)
-        return Verbatim(b"txt", format_sections(sections).encode("utf-8", "surrogateescape"))
+    async def _search(self, request: Request) -> bytes:
+        return await search.forward(self._pump, *request, self._retries.timeout_ms())
 
-    async def _report(self, client: Client, links: NodeConnections, name: str, words: list[bytes]) -> Reply:
-        """A command of reports.JOINS. The router runs it first, and so checks its arguments."""
-        found: dict[str, object] = {}
-        try:
-            own = _run_here(client, words)
-            if client.name == POLL_NAME:  # the console asks each member
-                return own
-            found["router"] = reports.as_resp2(own)
-        except CommandError as error:
-            if not error.failure.text.startswith(reports.NO_SAMPLES.encode()):
-                raise
-        plain = replace(self._for_no_database(links).identity, resp=2, tracking=(), owner=0)
-        links, request = self.states.links_for(plain), encode_command(*words)
-        routes = links.routes
-        changes = name.endswith(("|reset", "|purge")) or words[-1].lower() == b"reset"
+    async def _subscribe(self, request: Request) -> bytes:
+        client, _, _, words = request
+        is_unnamed = client.proxy_layout is not None and client.proxy_layout.zero_is_own
+        return await self.states.subscribe(client, words, self._first_database if is_unnamed else 0)
 
-        async def ask(slot: int) -> bytes:
-            with trio.move_on_after(math.inf if changes else reports.WAIT_S):
-                return await self._retries.ask(links, slot, request)
-            return timed_out(slot, 0)
+    async def _answer_memcached(self, request: Request) -> bytes:
+        client, links, _, words = request
+        if not isinstance(client, MemcachedClient):  # only the router knows what may be inside
+            raise CommandError("ERR MEMCACHED is for routers: memcached clients use the memcached-port")
+        return await self._memcached.answer(client, links, words)
 
-        replies = await gather([partial(ask, slot) for slot in routes.slots])
-        for address, encoded in zip(routes.owners, replies, strict=True):
-            if encoded.startswith(b"-CLUSTERDOWN") and not changes:  # monitoring must work in an outage
-                if reports.JOINS[name] is reports.texts:
-                    found[f"primary {address}"] = b"It does not answer.\n"
-                continue
-            [reply] = ReplyParser().feed(encoded)
-            if not isinstance(reply, ErrorReply):
-                found[f"primary {address}"] = reply
-            elif not reply.text.startswith((reports.NO_SAMPLES, reports.OLDER_NODE)):
-                raise CommandError(encoded[1:-2])
-        return reports.JOINS[name](found, words) if found else _run_here(client, words)
-
-    async def _reply(self, client: Client, links: NodeConnections, name: str, words: list[bytes]) -> bytes:
-        """Executes the command, and returns the encoded reply."""
-        match name:
-            case "exec":
-                return await self._execute(client, links)
-            case "unwatch":
-                self._dedicated.unwatch(client)
-                return b"+OK\r\n"
-            case "watch":
-                return await self._dedicated.watch(client, links, words[1:])
-            case "scan":
-                return await self._scan(links, words)
-            case "select":
-                return await self._select(client, links, words[1])
-            case "cluster|flushslot":
-                slot = read_slot(words[2])
-                client.wrote_to(slot)
-                return await self._retries.ask(links, slot, encode_command(*words))
-            case "cluster|countkeysinslot" | "cluster|getkeysinslot":
-                _run_here(client, words)  # checks the arguments
-                return await self._retries.ask(links, int(words[2]), encode_command(*words))
-            case "client|pause":
-                # The router holds its clients, so that no paused write delays reads on a shared connection.
-                _run_here(client, words)
-                return await self._dedicated.tell_all(self._for_no_database(links), words)
-            case "client|unpause":
-                reply = await self._dedicated.tell_all(self._for_no_database(links), words)
-                _run_here(client, words)
-                return reply
-            case "config|set" if config_set.sets_databases(words):
-                self._changers.add(client)
-                try:
-                    await config_set.set_databases(process_of(client), words)
-                finally:
-                    self._changers.remove(client)
-                return b"+OK\r\n"
-            case "script|kill" | "function|kill":
-                # A busy node would refuse the other commands that set up a connection.
-                login = Identity(links.identity.name, links.identity.password)
-                return await self._dedicated.tell_all(self.states.links_for(login), words)
-            case "auditlog|delete-by-pattern":
-                _run_here(client, words)
-                return b"+OK\r\n"
-            case "client|no-touch":
-                _run_here(client, words)
-                self.states.change(client, no_touch=client.no_touch)
-                return b"+OK\r\n"
-            case "client|tracking":
-                if words[2].lower() == b"off":
-                    _run_here(client, words)  # checks the options
-                    self.states.stop_tracking(client)
-                else:
-                    await self.states.track(client, words)
-                return b"+OK\r\n"
-            case "client|import-source":
-                if imports := on_or_off(words[2]):
-                    await self.states.check_greeting(links, replace(links.identity, imports=True))
-                self.states.change(client, imports=imports)
-                return b"+OK\r\n"
-            case "client|caching":
-                client.lead = client_tracking.lead_of(links.identity, words[2])
-                return b"+OK\r\n"
-            case "memcached" if isinstance(client, MemcachedClient):
-                return await self._memcached.answer(client, links, words)
-            case "memcached":
-                raise CommandError("ERR MEMCACHED is for routers: memcached clients use the memcached-port")
-            case "monitor":
-                return await self.states.monitor(client)
-            case "config|resetstat":
-                reply = await self._ask_everybody(self._for_no_database(links), words)
-                if not reply.startswith(b"-"):
-                    process_of(client).engine.reset_statistics()
-                    process_of(client).meter.reset_statistics()
-                    self._reports.reset()
-                return reply
-            case "pubsub|numpat":
-                reply = await self._ask_everybody(self._for_no_database(links), words)
-                if reply.startswith(b"-"):
-                    return reply
-                return b":%d\r\n" % max(int(reply[1:]) - self.states.repeated_patterns(), 0)
-        if name in BLOCKING:
-            command = self._engine.registry.get(name)
-            assert command is not None
-            keys = [words[at] for at in command.spec.key_positions(words) if at < len(words)]
-            return await self._dedicated.wait(client, links, keys, words)
-        if name in search.COMMANDS:
-            return await search.forward(self._pump, client, links, name, words, self._retries.timeout_ms())
-        if name in COPIES:
-            return await self._dedicated.count_copies(client, links, words)
-        if name in TRACKING_INFO:
-            return await self._tracking_info(client, links, name, words)
-        if name in COMMANDS:
-            is_unnamed = client.proxy_layout is not None and client.proxy_layout.zero_is_own
-            return await self.states.subscribe(client, words, self._first_database if is_unnamed else 0)
-        if name.startswith("script|"):
-            return self._scripts.answer(words, await self._ask_everybody(links, words))
-        if name == "pfcount":
-            return await self._count_distinct(links, words[1:])
-        if name in ("flushall", "flushdb"):
-            check_flush(words)
-            for slot in links.routes.slots:
-                client.wrote_to(slot)
-        if name in WITHIN and (name == "flushdb" or links.identity.whole):
-            return await self._ask_database(links, name, words)
-        if (command := self._engine.registry.get(name)) is not None and command.spec.splits_by_key:
-            return await split(partial(self._retries.ask_each, links), client, command.spec, words)
-        if name not in self._data_commands:
-            links = self._for_no_database(links)
-        if name in namespaces.CHANGES:
-            return await search.forward(self._pump, client, links, name, words, self._retries.timeout_ms())
-        if name == "config|set" and (refusal := await config_set.objection(process_of(client), words)):
-            return refusal
-        reply = await self._ask_everybody(links, words)
-        if name == "config|set" and reply == b"+OK\r\n":
-            await config_set.follow(process_of(client), links.identity, words)
-        return reply
-
-    async def _execute(self, client: Client, links: NodeConnections) -> bytes:
+    async def _execute(self, request: Request) -> bytes:
         """EXEC. A CONFIG SET in the transaction has changed one primary, so it follows for all members."""
+        client, links, _, _ = request
         queued = client.queued
         reply = await self._dedicated.execute(client, links)
         for words in queued if reply.startswith(b"*") and reply != b"*-1\r\n" else ():
             if words[0].lower() == b"config" and words[1].lower() == b"set":
-                spread = await self._reply(client, links, "config|set", words)
+                spread = await self._primaries.reply(Request(client, links, "config|set", words))
                 if spread not in reply:  # the transaction has the same OK or the same error
                     return b"-ERR the transaction has run, but its CONFIG SET failed elsewhere: " + spread[1:]
         return reply
-
-    async def _select(self, client: Client, links: NodeConnections, word: bytes) -> bytes:
-        identity = self._in_database(links.identity, selected(word, self._layout_of(links.identity).count))
-        if identity.layout is not None:
-            identity = replace(identity, layout=replace(identity.layout, zero_is_own=False))
-        if identity.database and not identity.whole:
-            await self.states.check_greeting(links, identity)
-        self.states.change(client, database=identity.database, whole=identity.whole, layout=identity.layout)
-        return b"+OK\r\n"
-
-    async def _ask_database(self, links: NodeConnections, name: str, words: list[bytes]) -> bytes:
-        """Runs a command that applies to all keys of the client's database."""
-        identity, request = links.identity, encode_command(*words)
-        if identity.whole and name == "flushdb":
-            return await flush_whole(self._retries, links, request)
-        if identity.whole:
-            return await self._retries.ask(links, home_of(identity.database), request)
-        if identity.database == 0 and links.routes.slots:
-            spared = self._layout_of(identity).for_flush(self._engine.database_layout)
-            return await flush_first(self._retries, links, spared, request)
-        return await self._ask_everybody(links, words)
-
-    async def _ask_everybody(self, links: NodeConnections, words: list[bytes]) -> bytes:
-        """Sends the command to all primaries, or to one if any can answer it."""
-        request = encode_command(*words)
-        join = fan_out.join_of(words)
-        if join is None and links.routes.slots:
-            return await self._retries.ask(links, links.routes.slots[0], request)
-        return await self._ask_all(links, request, join or fan_out.all_succeeded)
-
-    async def _ask_all(self, links: NodeConnections, request: bytes, join: fan_out.Join) -> bytes:
-        """Sends the request to all primaries, and merges their replies with `join`."""
-        slots = links.routes.slots
-        if not slots:
-            return timed_out(0, 0)
-        return join(await self._retries.ask_each(links, [(slot, request) for slot in slots]))
-
-    async def _count_distinct(self, links: NodeConnections, keys: list[bytes]) -> bytes:
-        """PFCOUNT of keys on several nodes."""
-        values = await self._retries.ask_each(
-            links, [(slot_of(key), encode_command("GET", key)) for key in keys]
-        )
-        return fan_out.first_error(values) or count_distinct(values)
-
-    async def _scan(self, links: NodeConnections, words: list[bytes]) -> bytes:
-        if links.identity.whole:
-            return await self._retries.ask(links, home_of(links.identity.database), encode_command(*words))
-        slot = fan_out.scan_slot(words[1])
-        if slot is None:
-            raise CommandError("ERR invalid cursor")
-        reply = await self._retries.ask(links, slot, encode_command(*words))
-        last = next((last for first, last, _ in links.routes.ranges if first <= slot <= last), slot)
-        return fan_out.scanned(reply, last)
-
-    async def _tracking_info(
-        self, client: Client, links: NodeConnections, name: str, words: list[bytes]
-    ) -> bytes:
-        """CLIENT TRACKINGINFO and CLIENT GETREDIR of a client that is tracked."""
-        if name == "client|getredir":
-            return b":%d\r\n" % client_tracking.redirected_to(links.identity)
-        reply = await self._retries.ask(links, links.routes.slots[0], encode_command(*words))
-        return client_tracking.completed_info(client, links.identity, self._pump, reply)
 
 
 class ProxyPort:
@@ -646,14 +424,6 @@ class ProxyPort:
     def refusal(text: bytes) -> bytes:
         """Formats an error for this port's clients."""
         return text
-
-
-def _run_here(client: Client, words: list[bytes]) -> Reply:
-    """Runs a command on the router alone. Raises CommandError as its handler does."""
-    spec = find_command(words)
-    assert spec is not None
-    assert spec.handler is not None
-    return spec.handler(client, words)
 
 
 def _not_running(*_: object) -> None:

@@ -21,7 +21,6 @@ from router.proxy.dedicated_connections import waits
 from router.proxy.info import FRESH_S
 from router.proxy.info_rules import CLIENT_LIST, INFO, ONE_SERVER, fields_with, rule_of
 from router.proxy.info_rules import JOINS as JOINS_OF_INFO
-from router.proxy.proxy import HANDLED_IN_PYTHON
 from router.proxy.reports import JOINS
 from router.proxy.retries import REFUSALS
 from tests.cluster.local import running_cluster
@@ -32,11 +31,11 @@ pytestmark = pytest.mark.slow
 
 OK = b"+OK\r\n"
 KEYS = ("a", "b")  # one on each shard
-ROUTINGS = {spec.name: command_routing.routing_of(spec, HANDLED_IN_PYTHON) for spec in rows()}
+ROUTINGS = {spec.name: command_routing.routing_of(spec) for spec in rows()}
 # What the router answers alone: about the connection, the router, or what all members know.
 ANSWERED_ALONE = {
-    "acl", "asking", "client", "cluster", "command", "echo", "grapevine", "invalidate", "lolwut",
-    "module", "multi", "ping", "quit", "readonly", "readwrite", "shutdown", "time",
+    "acl", "asking", "auditlog", "auth", "client", "cluster", "command", "echo", "grapevine", "invalidate",
+    "lolwut", "module", "multi", "ping", "quit", "readonly", "readwrite", "shutdown", "time", "unwatch",
 }  # fmt: skip
 
 

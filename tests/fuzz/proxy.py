@@ -13,7 +13,6 @@ from node.engine.proxy.forwarding import Client
 from node.engine.requests.engine import Engine
 from router.commands import router_commands
 from router.proxy.command_routing import routings_of
-from router.proxy.proxy import HANDLED_IN_PYTHON
 from tests.fuzz.blocks import cut, fed
 from tests.fuzz.target import HASH_KEY, NOW_MS, Target, must
 
@@ -40,7 +39,7 @@ class Proxy(Target):
             self._engine.add_command(spec)
         self._engine.set_owners([b"a:1"])
         self._engine.set_slot_range(0, 16_383, 0)
-        self._routings = routings_of(self._engine.registry, all_commands(), HANDLED_IN_PYTHON)
+        self._routings = routings_of(self._engine.registry, all_commands())
 
     def generate(self, chance: random.Random) -> bytes:
         node = chance.random() < 0.6

@@ -33,7 +33,6 @@ from router.commands import router_commands
 from router.proxy.command_routing import routings_of
 from router.proxy.fan_out import Join
 from router.proxy.memcached import WholeCluster
-from router.proxy.proxy import HANDLED_IN_PYTHON
 from tests.support import oracle, preloaded
 from tests.support.waiting import wait_until
 
@@ -227,7 +226,7 @@ class Routed:
         for spec in router_commands(all_commands()):
             self.engine.add_command(spec)
         give_halves(self.engine)
-        self.pool = Pool(self.engine, routings_of(self.engine.registry, all_commands(), HANDLED_IN_PYTHON))
+        self.pool = Pool(self.engine, routings_of(self.engine.registry, all_commands()))
         self.pool.handle_in_python = self._answer
         self.backends = [Backend(self.engine), Backend(self.engine)]
         for backend in self.backends:

@@ -10,7 +10,6 @@ from node.engine.proxy.forwarding import Client
 from node.engine.requests.engine import Engine
 from router.commands import router_commands
 from router.proxy.command_routing import routings_of
-from router.proxy.proxy import HANDLED_IN_PYTHON
 from router.proxy.repeats import commands_of
 from tests.support.protocol import split_replies
 
@@ -29,7 +28,7 @@ class Nodes:
         for owner in range(OWNERS):
             first, last = (16_384 * part // OWNERS for part in (owner, owner + 1))
             self.engine.set_slot_range(first, last - 1, owner)
-        self.pool = Pool(self.engine, routings_of(self.engine.registry, all_commands(), HANDLED_IN_PYTHON))
+        self.pool = Pool(self.engine, routings_of(self.engine.registry, all_commands()))
         self.pool.uses_hot = True
         self.refused: list[Client] = []
         self.aside: list[tuple[str, list[bytes]]] = []

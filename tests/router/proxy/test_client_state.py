@@ -17,7 +17,7 @@ from gossip.service import SelfMeta, Service
 from gossip.topology import SLOTS_REGISTER, ShardView, shard_register
 from node.commands import all_commands
 from router.commands import refuse
-from router.proxy.proxy import HANDLED_IN_PYTHON
+from router.proxy.command_routing import rule_of
 from router.server import build_parser, make_router
 from tests.node.replication.parts import Client
 from tests.support.in_process import HANG_UP, code_of, pipeline, start_node, start_scripted
@@ -157,7 +157,7 @@ async def test_what_the_proxy_refuses_is_refused_inside_a_transaction_too(nurser
         lines = ["CONFIG SET requirepass x", "config set timeout 0 RequirePass x", "CLIENT PREFIX {a}"]
         lines.append("DEBUG SLEEP 0")  # to a node on its machine, the router is a local client
         for spec in all_commands():
-            forwarded = spec.name in HANDLED_IN_PYTHON or spec.proxy is not None
+            forwarded = rule_of(spec) is not None
             if router.engine.registry.get(spec.name).spec.handler is refuse and not forwarded:
                 words = (
                     f"{spec.name} {spec.subcommands[0].name.partition('|')[2]}"

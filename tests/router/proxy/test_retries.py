@@ -11,7 +11,6 @@ import trio
 from bench.harness.samples import rows, sample
 from client.ports import free_port
 from router.proxy import dedicated_connections
-from router.proxy.proxy import BLOCKING
 from router.server import build_parser, make_router
 from tests.node.replication.parts import Client
 from tests.support.views import topology_of
@@ -128,7 +127,7 @@ async def test_a_request_that_breaks_two_connections_gets_an_error(cluster):
 
 
 def blocking_lines(*, writes):
-    specs = [spec for spec in rows() if spec.name in BLOCKING and ("write" in spec.flags) == writes]
+    specs = [spec for spec in rows() if "blocking" in spec.flags and ("write" in spec.flags) == writes]
     lines = [b" ".join(sample(spec)).decode() for spec in specs if spec.key_specs]
     return [line.replace("STREAMS", "BLOCK 0 STREAMS") for line in lines]
 

@@ -1,0 +1,137 @@
+"""The commands that go to every primary. fan_out.py merges their replies."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from client.resp import encode_command
+from node.context import process_of
+from node.engine.data.whole_databases import home_of
+from node.engine.proxy.forwarding import Client
+from node.engine.sockets.pump import Pump
+from router.proxy import config_set, fan_out, namespaces, search
+from router.proxy.attempts import timed_out
+from router.proxy.client_state import ClientStates
+from router.proxy.databases import WITHIN, check_flush, flush_first, flush_whole
+from router.proxy.dedicated_connections import DedicatedConnections
+from router.proxy.node_connections import (
+    Identity,
+    NodeConnections,
+)
+from router.proxy.request import Request, run_here
+from router.proxy.retries import Retries
+
+if TYPE_CHECKING:
+    pass
+
+
+class AllPrimaries:
+    """
+    Args:
+        data_commands: the names of the commands that use a database.
+        on_statistics_reset: called when the primaries have run a client's CONFIG RESETSTAT.
+    Attributes:
+        changers: the clients that wait for their own change of `spread-databases`.
+    """
+
+    def __init__(
+        self,
+        pump: Pump,
+        states: ClientStates,
+        retries: Retries,
+        dedicated: DedicatedConnections,
+        *,
+        data_commands: set[str],
+        on_statistics_reset: Callable[[Client], None],
+    ) -> None:
+        self._pump, self._states, self._retries, self._dedicated = pump, states, retries, dedicated
+        self._data_commands, self._on_statistics_reset = data_commands, on_statistics_reset
+        self.changers: set[Client] = set()
+
+    async def reply(self, request: Request) -> bytes:
+        """The encoded reply to a command with the rule `all_primaries`. Raises CommandError or Broken."""
+        client, links, name, words = request
+        if name in ("script|kill", "function|kill"):
+            # A busy node would refuse the other commands that set up a connection.
+            login = Identity(links.identity.name, links.identity.password)
+            return await self._dedicated.tell_all(self._states.links_for(login), words)
+        if name.startswith("script|"):
+            return links.pool.scripts.answer(words, await self._ask_everybody(links, words))
+        if name in ("flushall", "flushdb"):
+            check_flush(words)
+            for slot in links.routes.slots:
+                client.wrote_to(slot)
+        if name in WITHIN and (name == "flushdb" or links.identity.whole):
+            return await self._ask_database(links, name, words)
+        if name not in self._data_commands:
+            links = self._states.for_no_database(links)
+        return await self._ask_cluster(client, links, name, words)
+
+    async def _ask_cluster(
+        self, client: Client, links: NodeConnections, name: str, words: list[bytes]
+    ) -> bytes:
+        """Runs the command at the primaries, and the router's part of it."""
+        if name in namespaces.CHANGES:
+            return await search.forward(self._pump, client, links, name, words, self._retries.timeout_ms())
+        match name:
+            case "client|pause":
+                # The router holds its clients, so that no paused write delays reads on a shared connection.
+                run_here(client, words)
+                return await self._dedicated.tell_all(links, words)
+            case "client|unpause":
+                reply = await self._dedicated.tell_all(links, words)
+                run_here(client, words)
+                return reply
+            case "config|set":
+                return await self._configure(client, links, words)
+        reply = await self._ask_everybody(links, words)
+        if reply.startswith(b"-"):
+            return reply
+        if name == "config|resetstat":
+            self._on_statistics_reset(client)
+        if name == "pubsub|numpat":
+            return b":%d\r\n" % max(int(reply[1:]) - self._states.repeated_patterns(), 0)
+        return reply
+
+    async def _configure(self, client: Client, links: NodeConnections, words: list[bytes]) -> bytes:
+        if config_set.sets_databases(words):
+            self.changers.add(client)
+            try:
+                await config_set.set_databases(process_of(client), words)
+            finally:
+                self.changers.remove(client)
+            return b"+OK\r\n"
+        if refusal := await config_set.objection(process_of(client), words):
+            return refusal
+        reply = await self._ask_everybody(links, words)
+        if reply == b"+OK\r\n":
+            await config_set.follow(process_of(client), links.identity, words)
+        return reply
+
+    async def _ask_database(self, links: NodeConnections, name: str, words: list[bytes]) -> bytes:
+        """Runs a command that applies to all keys of the client's database."""
+        identity, request = links.identity, encode_command(*words)
+        if identity.whole and name == "flushdb":
+            return await flush_whole(self._retries, links, request)
+        if identity.whole:
+            return await self._retries.ask(links, home_of(identity.database), request)
+        if identity.database == 0 and links.routes.slots:
+            spared = self._states.layout_of(identity).for_flush(links.pool.engine.database_layout)
+            return await flush_first(self._retries, links, spared, request)
+        return await self._ask_everybody(links, words)
+
+    async def _ask_everybody(self, links: NodeConnections, words: list[bytes]) -> bytes:
+        """Sends the command to all primaries, or to one if any can answer it."""
+        request = encode_command(*words)
+        join = fan_out.join_of(words)
+        if join is None and links.routes.slots:
+            return await self._retries.ask(links, links.routes.slots[0], request)
+        return await self.ask_all(links, request, join or fan_out.all_succeeded)
+
+    async def ask_all(self, links: NodeConnections, request: bytes, join: fan_out.Join) -> bytes:
+        """Sends the request to all primaries, and merges their replies with `join`."""
+        slots = links.routes.slots
+        if not slots:
+            return timed_out(0, 0)
+        return join(await self._retries.ask_each(links, [(slot, request) for slot in slots]))

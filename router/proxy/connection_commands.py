@@ -1,0 +1,79 @@
+"""The commands that read or change what node connections remember for a client (client_state.py)."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
+
+from client.resp import encode_command
+from node.commands.arguments import on_or_off
+from node.engine.proxy.forwarding import Client
+from node.engine.sockets.pump import Pump
+from router.proxy import client_tracking
+from router.proxy.client_state import ClientStates
+from router.proxy.databases import selected
+from router.proxy.node_connections import (
+    NodeConnections,
+)
+from router.proxy.request import Request, run_here
+from router.proxy.retries import Retries
+
+if TYPE_CHECKING:
+    pass
+
+
+TRACKING_INFO: Final = frozenset({"client|trackinginfo", "client|getredir"})
+
+
+class ConnectionCommands:
+    """Each method returns the encoded reply, and raises CommandError or LoginRefused."""
+
+    def __init__(self, pump: Pump, states: ClientStates, retries: Retries) -> None:
+        self._pump, self._states, self._retries = pump, states, retries
+
+    async def reply(self, request: Request) -> bytes:
+        """A command with the rule `connection`."""
+        client, links, name, words = request
+        match name:
+            case "monitor":
+                return await self._states.monitor(client)
+            case "client|no-touch":
+                run_here(client, words)
+                self._states.change(client, no_touch=client.no_touch)
+            case "client|tracking" if words[2].lower() == b"off":
+                run_here(client, words)  # checks the options
+                self._states.stop_tracking(client)
+            case "client|tracking":
+                await self._states.track(client, words)
+            case "client|import-source":
+                if imports := on_or_off(words[2]):
+                    await self._states.check_greeting(links, replace(links.identity, imports=True))
+                self._states.change(client, imports=imports)
+            case "client|caching":
+                client.lead = client_tracking.lead_of(links.identity, words[2])
+            case _:
+                assert name in TRACKING_INFO, name
+                return await self._tracking_info(client, links, name, words)
+        return b"+OK\r\n"
+
+    async def select(self, request: Request) -> bytes:
+        """SELECT."""
+        client, links, _, (_, word) = request
+        identity = self._states.in_database(
+            links.identity, selected(word, self._states.layout_of(links.identity).count)
+        )
+        if identity.layout is not None:
+            identity = replace(identity, layout=replace(identity.layout, zero_is_own=False))
+        if identity.database and not identity.whole:
+            await self._states.check_greeting(links, identity)
+        self._states.change(client, database=identity.database, whole=identity.whole, layout=identity.layout)
+        return b"+OK\r\n"
+
+    async def _tracking_info(
+        self, client: Client, links: NodeConnections, name: str, words: list[bytes]
+    ) -> bytes:
+        """CLIENT TRACKINGINFO and CLIENT GETREDIR of a client that is tracked."""
+        if name == "client|getredir":
+            return b":%d\r\n" % client_tracking.redirected_to(links.identity)
+        reply = await self._retries.ask(links, links.routes.slots[0], encode_command(*words))
+        return client_tracking.completed_info(client, links.identity, self._pump, reply)

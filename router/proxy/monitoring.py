@@ -1,0 +1,118 @@
+"""INFO and the other reports, which join the router's figures and those of the primaries."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from client.resp import ErrorReply, ReplyParser, encode_command
+from node.commands.arguments import shown
+from node.context import process_of
+from node.engine.proxy.forwarding import Client
+from node.engine.requests.reply import POLL_NAME, CommandError, Reply, Verbatim
+from node.monitoring.info import LOCAL, collect, format_sections, section_names
+from router.proxy import info, reports
+from router.proxy.attempts import timed_out
+from router.proxy.client_state import ClientStates
+from router.proxy.node_connections import (
+    NodeConnections,
+)
+from router.proxy.request import Request, run_here
+from router.proxy.retries import Retries, gather
+
+if TYPE_CHECKING:
+    pass
+
+
+INFO_SECTIONS_MAX: Final = 64  # more arguments than that can only repeat a section
+RUN_AT_NODES: Final = frozenset({"exec", "publish", "spublish"})  # besides the data commands
+
+
+class Monitoring:
+    """
+    Args:
+        start: starts a task that may run as long as the router.
+        data_commands: the names of the commands that use a database.
+    """
+
+    def __init__(
+        self, states: ClientStates, retries: Retries, start: Callable[..., None], data_commands: set[str]
+    ) -> None:
+        self._states, self._retries, self._data_commands = states, retries, data_commands
+        self._reports = info.PrimaryReports(start)
+        self._forecasts = info.PrimaryReports(start, info.FORECAST_REQUEST)
+
+    async def reply(self, request: Request) -> Reply:
+        """The reply to a command with the rule `report`. Raises CommandError."""
+        client, links, name, words = request
+        if name == "info":
+            return await self._info(client, links, words)
+        return await self._report(client, links, name, words)
+
+    def reset_statistics(self, client: Client) -> None:
+        """The router's part of CONFIG RESETSTAT."""
+        process_of(client).engine.reset_statistics()
+        process_of(client).meter.reset_statistics()
+        self._reports.reset()
+
+    async def _info(self, client: Client, links: NodeConnections, words: list[bytes]) -> Verbatim:
+        names = section_names([shown(word) for word in words[1 : 1 + INFO_SECTIONS_MAX]])
+        layout = self._states.layout_of(links.identity)
+        summed = LOCAL not in names and not names.isdisjoint(info.SUMMED_SECTIONS)
+        if summed:
+            links = self._states.for_no_database(links)
+            await self._reports.refresh(links.routes, partial(self._retries.ask, links))
+        sections = collect(process_of(client), names)
+        if LOCAL not in names:
+            self._reports.apply_rules(
+                sections,
+                clients=self._states.figures,
+                layout=layout,
+                forwarded=self._data_commands | RUN_AT_NODES,
+            )
+        elif "replication" in sections:
+            sections["replication"] = list((dict(sections["replication"]) | {"role": "master"}).items())
+        if "hitratio" in names and LOCAL not in names:
+            links = self._states.for_no_database(links)
+            await self._forecasts.refresh(links.routes, partial(self._retries.ask, links))
+            sections["hitratio"] = self._forecasts.forecast(links.routes)
+        return Verbatim(b"txt", format_sections(sections).encode("utf-8", "surrogateescape"))
+
+    async def _report(self, client: Client, links: NodeConnections, name: str, words: list[bytes]) -> Reply:
+        """A command of reports.JOINS. The router runs it first, and so checks its arguments."""
+        found: dict[str, object] = {}
+        try:
+            own = run_here(client, words)
+            if client.name == POLL_NAME:  # the console asks each member
+                return own
+            found["router"] = reports.as_resp2(own)
+        except CommandError as error:
+            if not error.failure.text.startswith(reports.NO_SAMPLES.encode()):
+                raise
+        plain = replace(self._states.for_no_database(links).identity, resp=2, tracking=(), owner=0)
+        links, request = self._states.links_for(plain), encode_command(*words)
+        routes = links.routes
+        changes = name.endswith(("|reset", "|purge")) or words[-1].lower() == b"reset"
+
+        async def ask(slot: int) -> bytes:
+            with trio.move_on_after(math.inf if changes else reports.WAIT_S):
+                return await self._retries.ask(links, slot, request)
+            return timed_out(slot, 0)
+
+        replies = await gather([partial(ask, slot) for slot in routes.slots])
+        for address, encoded in zip(routes.owners, replies, strict=True):
+            if encoded.startswith(b"-CLUSTERDOWN") and not changes:  # monitoring must work in an outage
+                if reports.JOINS[name] is reports.texts:
+                    found[f"primary {address}"] = b"It does not answer.\n"
+                continue
+            [reply] = ReplyParser().feed(encoded)
+            if not isinstance(reply, ErrorReply):
+                found[f"primary {address}"] = reply
+            elif not reply.text.startswith((reports.NO_SAMPLES, reports.OLDER_NODE)):
+                raise CommandError(encoded[1:-2])
+        return reports.JOINS[name](found, words) if found else run_here(client, words)
