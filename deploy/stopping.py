@@ -29,7 +29,7 @@ class Unsaved(Enum):
     """Why a node has not exited. The first three values are those of `grapevine_shutdown` in INFO."""
 
     SERVING = "no"  # it has not begun to save, as with `shutdown-on-sigterm safe`
-    SAVING = "saving"
+    SAVING = "saving"  # to its disk, or to a replica that lags
     REFUSED = "refused"
     UNKNOWN = "unknown"
 
@@ -89,12 +89,14 @@ async def find_unsaved(address: Address, *, may_save: bool = True, is_orphan: bo
         is_orphan: it is a replica whose primary is gone.
     """
     try:
-        info = parse_info(await call(address, "INFO", "persistence", "replication"), address)
+        info = parse_info(await call(address, "INFO", "server", "persistence", "replication"), address)
     except (NoAnswer, BadView) as error:
         is_serving = isinstance(error, BadView) or "WRONGPASS" in str(error)
         return Unsaved.UNKNOWN if may_save or is_serving else None
     if info.get("role") != "master" and not is_orphan:
         return None
+    if "shutdown_in_milliseconds" in info:
+        return Unsaved.SAVING
     found = next((each for each in Unsaved if each.value == info.get("grapevine_shutdown")), None)
     return None if found is Unsaved.SERVING and not may_save else found
 

@@ -301,8 +301,9 @@ class Members:
             return False
         if claim.meta == listed.meta:
             return False
-        older = replace(claim.meta, promotable=True)
-        return listed.meta in (older, replace(older, tls_port=0))
+        old = replace(claim.meta, last_choice=False)
+        older = replace(old, promotable=True)
+        return listed.meta in (old, older, replace(older, tls_port=0))
 
     def exchanged(self, status: str, claim: Alive, accuser: str, now_ms: int) -> list[Change]:
         """Merges one member's record and status from a state exchange with `accuser`."""

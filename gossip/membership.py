@@ -266,6 +266,7 @@ class Membership(ABC):
         hostname: str | None = None,
         tls_port: int | None = None,
         promotable: bool | None = None,
+        last_choice: bool | None = None,
     ) -> None:
         """Updates this member's announced state. Calls are cheap.
 
@@ -298,6 +299,8 @@ class Membership(ABC):
             meta = replace(meta, tls_port=tls_port)
         if promotable is not None:
             meta = replace(meta, promotable=promotable)
+        if last_choice is not None:
+            meta = replace(meta, last_choice=last_choice)
         if meta != self.core.meta:
             self.core.update_meta(meta, self.now_ms())
             self.carry_out()

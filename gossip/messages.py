@@ -74,6 +74,7 @@ class Meta:
         hostname: a name for redirecting clients to it. '' means none, and is omitted on the wire.
         tls_port: its port for TLS clients; 0 for none. It equals `port` if there is no plain port.
         promotable: if False, only an operator may make it the primary of its shard.
+        last_choice: its disk fails or has failed lately, so any other replica in sync is promoted first.
     """
 
     host: str
@@ -87,6 +88,7 @@ class Meta:
     hostname: str = ""
     tls_port: int = 0
     promotable: bool = True
+    last_choice: bool = False
 
     @property
     def bus_address(self) -> Address:
@@ -432,6 +434,8 @@ def _array(value: Any, least: int) -> tuple[Any, ...]:
 @lru_cache(maxsize=4096)
 def _meta_to_wire(meta: Meta) -> tuple[Any, ...]:
     items = tuple(getattr(meta, field.name) for field in fields(meta))
+    if meta.last_choice:
+        return items
     return items[: 11 if not meta.promotable else 10 if meta.tls_port else 9 if meta.hostname else 8]
 
 
@@ -453,6 +457,7 @@ def _meta(value: Any) -> Meta:
         hostname=_text(items[8]) if len(items) > 8 else "",
         tls_port=_port(items[9]) if len(items) > 9 else 0,
         promotable=len(items) <= 10 or items[10] is not False,
+        last_choice=len(items) > 11 and items[11] is True,
     )
 
 

@@ -52,6 +52,7 @@ class MemberView:
             -1 without any.
         tls_port: its port for TLS clients; 0 for none. It equals `port` if there is no plain port.
         promotable: if False, only an operator may promote it.
+        last_choice: its disk fails or has failed lately, so it may not take writes as a primary.
     """
 
     id: str
@@ -72,6 +73,7 @@ class MemberView:
     stored_offset: int = -1
     tls_port: int = 0
     promotable: bool = True
+    last_choice: bool = False
 
     @property
     def usable(self) -> bool:
@@ -195,6 +197,11 @@ def rules_from_data(data: Plain) -> str:
     if not isinstance(data, str):
         raise MessageError("the register of a user does not hold rules")
     return data
+
+
+def best_successor(candidates: Iterable[MemberView]) -> MemberView:
+    """The replica to hand a shard to, of at least one: with a working disk, then with the most data."""
+    return max(candidates, key=lambda member: (not member.last_choice, member.offset, member.id))
 
 
 def shard_register(shard_id: str) -> str:

@@ -198,6 +198,7 @@ def _view(
         hostname=meta.hostname,
         tls_port=meta.tls_port,
         promotable=meta.promotable,
+        last_choice=meta.last_choice,
         stored_epoch=stored[0],
         stored_offset=stored[1],
     )

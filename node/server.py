@@ -16,6 +16,7 @@ import argparse
 import contextlib
 import gc
 import logging
+import math
 import os
 import random
 import secrets
@@ -77,7 +78,7 @@ from node.halting import STOP_AFTER_MS, despite_halts, hold_during_halts, run_as
 from node.lifecycle.clock_jumps import ClockJumps
 from node.lifecycle.crash_report import crash_fields
 from node.lifecycle.daemon import log_to_stderr, settled
-from node.lifecycle.graceful_shutdown import depart
+from node.lifecycle.graceful_shutdown import Departure
 from node.lifecycle.housekeeping import Housekeeping
 from node.lifecycle.signals import run_to_end, stop_on_signals
 from node.lifecycle.supervisor import report_ready, report_stopping
@@ -106,6 +107,8 @@ from node.version import GRAPEVINE_VERSION, REDIS_VERSION
 from node.write_refusals import Reason, WriteRefusals
 
 IDLE_COMMANDS: Final = 5  # per beat; replicas' acknowledgements and a primary's pings do not count as load
+EXIT_WRITES_LOST: Final = 3
+EARLY_SAVE_S: Final = 2  # a longer wait for a replica saves meanwhile, because a supervisor may kill us
 ABANDON_MS: Final = 1500  # longer than STOP_AFTER_MS, so that a script that can be stopped ends in order
 log = logging.getLogger("grapevine.node")
 
@@ -229,6 +232,7 @@ class Node:
         self.searches = False  # the node discovers its cluster itself, as a pod does; set before `run`
         self._stop = trio.Event()
         self._stop_asked_ms = 0
+        self.exit_status = 0
         self._drain_scope = trio.CancelScope()  # limits the wait for replicas at shutdown
         self._waits_to_stop = False  # inside `_drain_scope`, and not aborted
         self._leaving = trio.CancelScope()
@@ -564,9 +568,7 @@ class Node:
     async def _shut_down(self) -> bool:
         """Returns False if it is aborted, or the data cannot be saved. The process then keeps running."""
         self._waits_to_stop = True
-        self._drain_scope.deadline = trio.current_time() + self.config.integer("shutdown-timeout")
-        with self._drain_scope:
-            await depart(self.replication, None if self.cluster is None else self.cluster.shard_role)
+        departure = await self._depart()
         if not self._waits_to_stop:
             return False
         self._waits_to_stop = False
@@ -577,7 +579,28 @@ class Node:
         self.ports.close()
         self.memcached.close()
         self.pump.close_all()
+        if departure.loss:
+            log.error("a failover may lose acknowledged writes: %s (shutdown-timeout)", departure.loss)
+            self.exit_status = EXIT_WRITES_LOST
         return True
+
+    async def _depart(self) -> Departure:
+        """Waits for the replicas, until none has made progress for `shutdown-timeout`."""
+        scope, save_at_s = self._drain_scope, trio.current_time() + EARLY_SAVE_S
+
+        def allow_more_time() -> None:
+            nonlocal save_at_s
+            scope.deadline = trio.current_time() + self.config.integer("shutdown-timeout")
+            if trio.current_time() >= save_at_s and self.persistence.must_save:
+                save_at_s = math.inf
+                self.persistence.save_soon()
+
+        allow_more_time()
+        role = None if self.cluster is None else self.cluster.shard_role
+        departure = Departure(self.engine, self.replication, role, allow_more_time)
+        with scope:
+            await departure.run()
+        return departure
 
     async def _beat(self) -> None:
         """Runs the periodic checks `hz` times a second, and begins the housekeeping."""
@@ -779,7 +802,9 @@ def _is_redis_form(arguments: argparse.Namespace) -> bool:
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Runs one node. Returns the exit status: 0 after a requested stop, 1 if it could not start."""
+    """Runs one node. Returns the exit status: 0 after a requested stop, 1 if it could not start, and
+    EXIT_WRITES_LOST if it has stopped with writes that no replica of its shard has confirmed.
+    """
     gc.freeze()  # the collection in `serve` would otherwise scan every imported module
     arguments = build_parser().parse_args(argv)
     log_to_stderr(arguments.log_level or "info")
@@ -795,4 +820,4 @@ def main(argv: Sequence[str] | None = None) -> int:
     except (ConfigError, StartError, StateError) as error:
         print(f"grapevine node: {error}", file=sys.stderr)
         return 1
-    return 0
+    return node.exit_status

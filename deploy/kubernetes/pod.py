@@ -156,7 +156,7 @@ def main(argv: Sequence[str], start_console: StartConsole | None = None) -> int:
     except (ConfigError, StartError, StateError, ShapeError, OSError) as error:
         print(f"grapevine pod: {error}", file=sys.stderr)
         return 1
-    return 0
+    return process.exit_status if isinstance(process, Node) else 0
 
 
 def _member_login(password_file: Path, password: str, given: Config) -> list[str]:

@@ -102,9 +102,11 @@ class Durability:
         return self._in_sync.fallen_behind
 
     @property
-    def tick_ms(self) -> int:
-        """The interval at which a primary should call `tick`."""
-        return self._bound_ms // TICKS_PER_BOUND
+    def tick_ms(self) -> int | None:
+        """The time within which a primary should call `tick` again; None if the idle beat is enough."""
+        gate, in_sync = self._engine.gate, self._in_sync
+        is_busy = not gate.settled or (in_sync is not None and in_sync.has_applicants)
+        return self._bound_ms // TICKS_PER_BOUND if gate.closed and is_busy else None
 
     @property
     def _bound_ms(self) -> int:

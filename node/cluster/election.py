@@ -59,9 +59,9 @@ majority of the voters; `grapevine recover` does not.
 
 **Campaigning.** A replica becomes a candidate when gossip declares its primary dead, or when the primary
 refuses connections or reports that it cannot serve. A false alarm is safe, because the voters check the lease
-themselves. Candidates rank by membership in the in-sync set, then highest offset, then lowest id. Rank k
-waits k * `turn_ms`, so they rarely compete. A candidate keeps replicating until a pre-vote shows that it can
-win (gossip/pre_vote.py). Then it stops the stream and proposes itself.
+themselves. Candidates rank by membership in the in-sync set, then a working disk, highest offset and lowest
+id. Rank k waits k * `turn_ms`, so they rarely compete. A candidate keeps replicating until a pre-vote shows
+that it can win (gossip/pre_vote.py). Then it stops the stream and proposes itself.
 
 With `async` the ranking only limits the loss, and a candidate must hold a complete copy of the current epoch.
 An empty replica, or one that missed a whole epoch, would discard far more than the last writes. If no replica
@@ -291,7 +291,7 @@ class Election:
         forced: an operator's CLUSTER FAILOVER FORCE or TAKEOVER is being voted on.
         promotable: False with `replica-priority 0`. Such a replica never campaigns and is never chosen. If it
             has the fullest copy, a returning primary waits for it as for an unreachable member.
-        last_choice: our disk has failed lately. We campaign after all other replicas with a whole copy.
+        last_choice: our disk has failed lately. We campaign after the other replicas that are in sync.
         ending: this process is shutting down. It does not campaign: its files would outrank fuller ones.
         invited: an operator has sent us CLUSTER FAILOVER in this epoch.
         stand_in: we lead, neither promotable nor invited, because a member of an older version chose us.
@@ -504,9 +504,9 @@ class Election:
         """Returns how many usable replicas rank before us, and (id, offset, in sync) for all of them."""
         assert self._topology is not None
         in_sync = self.shard.in_sync
-        mine = (self.member_id not in in_sync, -self.copy.offset, self.member_id)
+        mine = (self.member_id not in in_sync, self.last_choice, -self.copy.offset, self.member_id)
         if not self.copy.is_current:  # replicas that kept their memory rank first
-            mine = (True, 1, self.member_id)
+            mine = (True, True, 1, self.member_id)
         rank = 0
         rivals: list[tuple[str, int, bool]] = []
         for sibling in self._topology.replicas_of(self.shard.id):
@@ -514,9 +514,7 @@ class Election:
                 continue
             rivals.append((sibling.id, sibling.offset, sibling.id in in_sync))
             whole = sibling.offset >= 0 and (sibling.id in in_sync or not self.shard.quorum)
-            if whole and (
-                self.last_choice or (sibling.id not in in_sync, -sibling.offset, sibling.id) < mine
-            ):
+            if whole and (sibling.id not in in_sync, sibling.last_choice, -sibling.offset, sibling.id) < mine:
                 rank += 1
             elif not self.copy.is_current and (_stored(sibling), self.member_id) > (
                 self.copy.stored,
@@ -714,7 +712,7 @@ class Election:
         fuller = [member for member in there if member.offset > enough and (late or member.epoch_seen)]
         successors = [member for member in fuller if member.promotable]
         if successors:
-            successor = min(successors, key=lambda member: (-member.offset, member.id))
+            successor = min(successors, key=lambda member: (-member.offset, member.last_choice, member.id))
             self._propose_successor(
                 step_down_change(self.member_id, successor.id, self.shard, floor=self._floor)
             )

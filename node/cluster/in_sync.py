@@ -11,8 +11,11 @@ needs the members of both.
     late      a member that lacks a write; its timeout is running
     overdue   a member that has timed out: propose to remove it, if enough others remain
 
+Under steady writes, a replica that is farther away than the members never has every committed write. So once
+it lags by less than the timeout, commits wait for it for a moment (it is *awaited*), and it becomes ready.
+
 With `quorum` off (write-durability async) no write waits for acknowledgements. A member then keeps up as long
-as it is connected and has caught up once, and the set only shows which replicas would lose least.
+as it is connected and at most ASYNC_LEAVE_MS behind, and the set shows which replicas would lose little.
 
 The set never shrinks below `copies_min`, so that enough electable copies have every acknowledged write. If
 that rule keeps an overdue member in the set, nothing can be committed and writes are refused (`short`). Only
@@ -31,6 +34,16 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
+
+from node.replication.timeline import Timeline
+
+# Lags with `async`, where replicas acknowledge once a second. The gap keeps the set from flapping.
+ASYNC_JOIN_MS: Final = 2_000
+ASYNC_LEAVE_MS: Final = 4_000
+# In multiples of the timeout with `quorum`.
+NEAR_BOUNDS: Final = 0.9  # the lag of a replica that is worth waiting for
+AWAIT_BOUNDS: Final = 1.5  # how long commits wait for it
+REST_BOUNDS: Final = 4  # before each such wait, so that the lag is measured while writers run freely
 
 OUTSIDE, READY, IN, LATE, OVERDUE = "outside", "ready", "in", "late", "overdue"
 
@@ -111,6 +124,9 @@ class InSync:
     committed: int = 0
     _proposed: frozenset[str] = frozenset()
     _members: dict[str, _Judged] = field(default_factory=dict)
+    _stream: Timeline = field(default_factory=Timeline)
+    _awaited: frozenset[str] = frozenset()
+    _outside_since_ms: dict[str, int] = field(default_factory=dict)  # or since its last wait began
 
     # -- events
 
@@ -120,7 +136,7 @@ class InSync:
         No earlier proposal can take effect after that, even if its outcome was unknown.
         """
         self.decided = tuple(in_sync)
-        self._proposed = frozenset()
+        self._proposed = self._awaited = frozenset()
         for member_id in {*self._members, *self.decided} - {self.member_id}:
             self._members.setdefault(member_id, _Judged(since_ms=now_ms))
             self._happens(member_id, "decided_in" if member_id in self.decided else "decided_out")
@@ -137,12 +153,16 @@ class InSync:
             offset: the end of our stream.
             dead: the members that gossip considers dead or departed.
         """
+        self._stream.note(offset, now_ms, keep_ms=max(ASYNC_LEAVE_MS, self.bound_ms))
         for member_id in {*copies, *self._members} - {self.member_id}:
             judged = self._members.setdefault(member_id, _Judged())
             copy = copies.get(member_id)
             member = judged.state in (IN, LATE, OVERDUE)
-            due = judged.due_offset if member else max(self.committed, self.began_offset)
-            if copy is not None and copy.usable and (not self.quorum or copy.ack_offset >= due):
+            if self.quorum:
+                due = judged.due_offset if member else max(self.committed, self.began_offset)
+            else:
+                due = self._stream.at(now_ms - (ASYNC_LEAVE_MS if member else ASYNC_JOIN_MS))
+            if copy is not None and copy.usable and copy.ack_offset >= due:
                 self._happens(member_id, "keeps_up")
                 judged.due_offset, judged.since_ms, judged.sure = offset, now_ms, True
                 if member and self.quorum and copy.ack_offset < offset:
@@ -154,6 +174,24 @@ class InSync:
                 self._happens(member_id, "time_up")
         for member_id in [name for name, each in self._members.items() if each.state == OUTSIDE]:
             del self._members[member_id]
+        self._await_near_ones(copies if self.quorum else {}, now_ms)
+
+    def _await_near_ones(self, copies: Mapping[str, Copy], now_ms: int) -> None:
+        self._outside_since_ms = since_ms = {
+            name: self._outside_since_ms.get(name, now_ms)
+            for name, copy in copies.items()
+            if copy.usable and name not in self.decided
+        }
+        near_offset = self._stream.at(now_ms - int(NEAR_BOUNDS * self.bound_ms))
+        awaited = set()
+        for name, began_ms in since_ms.items():
+            bounds = (now_ms - began_ms) / self.bound_ms
+            if name in self._awaited and bounds < AWAIT_BOUNDS:
+                awaited.add(name)
+            elif bounds >= REST_BOUNDS and copies[name].ack_offset >= near_offset:
+                awaited.add(name)
+                since_ms[name] = now_ms
+        self._awaited = frozenset(awaited)
 
     def commit(self, acknowledged: Mapping[str, int], offset: int) -> int:
         """Returns the committed offset, which never decreases. Runs on every acknowledgement: keep it cheap.
@@ -176,7 +214,12 @@ class InSync:
     @property
     def required(self) -> frozenset[str]:
         """The replicas that must acknowledge each commit."""
-        return self._proposed.union(self.decided) - {self.member_id}
+        return self._proposed.union(self.decided, self._awaited) - {self.member_id}
+
+    @property
+    def has_applicants(self) -> bool:
+        """Whether a usable replica is outside the set with `quorum`. Its lag needs frequent ticks."""
+        return bool(self._outside_since_ms)
 
     @property
     def settled(self) -> bool:

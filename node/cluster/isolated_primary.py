@@ -14,7 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from gossip.register import ChangeRefused, NoMajority
-from gossip.topology import MemberView, ShardView, shard_register
+from gossip.topology import MemberView, ShardView, best_successor, shard_register
 from node.cluster.shard_register import step_down_change
 
 if TYPE_CHECKING:
@@ -44,7 +44,7 @@ class IsolatedPrimary:
         for member in unlinked:
             node.service.report_broken(member.id)  # starts direct and indirect probes
         if successors:
-            successor = max(successors, key=lambda member: (member.offset, member.id))
+            successor = best_successor(successors)
             self._stepping_down = node.background_jobs.start_own(
                 partial(self._step_down, node.election.shard, successor.id)
             )

@@ -31,7 +31,8 @@ from gossip.member_role import MemberRole
 from gossip.membership import Membership
 from gossip.register import ChangeRefused, NoMajority
 from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
-from gossip.topology import MemberView, ShardView, shard_register
+from gossip.topology import MemberView, ShardView, best_successor, shard_register
+from node.cluster.disk_health import DISTRUST_MAX_MS, DiskHealth
 from node.cluster.durability import Durability
 from node.cluster.election import (
     Action,
@@ -88,9 +89,6 @@ RELEARN_INTERVAL_MS: Final = 500
 RELEARN_INTERVAL_MAX_MS: Final = 8_000
 # After this many lease periods without a lease, a primary lets a replica take over.
 LEASELESS_LEASES: Final = 1
-# A replica reads little, so its failed disk soon looks healthy. Without this memory, two members with failed
-# disks would pass their shard back and forth.
-DISK_DISTRUSTED_MS: Final = 3_600_000
 
 
 class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
@@ -169,8 +167,10 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self._isolation = IsolatedPrimary(self)
         self._probe_due_ms = 0
         self._logged_why_not = ""
-        self._is_disk_failed = False
-        self._disk_distrusted_until_ms = 0
+        self._data_disk = DiskHealth()
+        self._tier_disk = DiskHealth(
+            DISTRUST_MAX_MS
+        )  # a replica reads little, so this one soon looks healthy
         replication.pump.on_lease_check = self._wait_for_late_lease
         # See invariant 4 in election.py.
         replication.feeder.may_be_deposed = lambda: self.election.shard.quorum and not self.has_lease
@@ -212,7 +212,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         """Why data that moved to this node now would not be safe here; '' if it would be."""
         if self.replication.ending:
             return "it is shutting down"
-        return "the disk of its tiering-dir has failed" if self._is_disk_failed else self.files.trouble
+        return self._tier_disk.failure or self.files.trouble
 
     @property
     def successor(self) -> str:
@@ -234,6 +234,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             yield "grapevine_has_lease", int(self.has_lease or self.clients_paused)
         yield "grapevine_in_sync", ",".join(election.shard.in_sync)
         yield "grapevine_promotable", int(election.promotable)
+        yield "grapevine_last_choice", int(election.last_choice)
         yield "grapevine_why_not_electable", election.why_not
         yield from self.durability.info_fields(election.shard)
         yield "grapevine_failovers_told", len(election.failover_records)
@@ -250,6 +251,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
     def tick(self, now_ms: int) -> int:
         """Does the work that is due. Returns the latest time for the next call."""
         self.note_data()
+        self._mind_disks(now_ms)
         self.election.refresh(self.service.topology)
         verdict = self.service.pre_vote(self.election.shard if self.election.is_candidate else None)
         self._act(self.election.pre_voted(verdict, now_ms))
@@ -261,6 +263,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self._publish()
         self.serve_or_not()
         self.manual_moves.pass_on()  # to replicas that have connected since the last tick
+        self._tell_slots()
         self._failover_log.update(now_ms, self.engine.now_ms, serves=self.election.leads and self.has_lease)
         self._tend(now_ms)
         self._mind_lease(now_ms)
@@ -275,8 +278,8 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         shape_ms = self.reconciler.tick(now_ms)
         if shape_ms is not None:
             due_ms = min(due_ms, shape_ms)
-        if self.engine.gate.closed and not self.engine.gate.settled:
-            due_ms = min(due_ms, now_ms + self.durability.tick_ms)
+        if (tick_ms := self.durability.tick_ms) is not None:
+            due_ms = min(due_ms, now_ms + tick_ms)
         return due_ms
 
     def observe(self) -> None:
@@ -364,12 +367,15 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
 
     def note_disk(self, *, failed: bool) -> None:
         """Takes the state of the disk that has our cold values. A primary hands over while it is failed."""
-        now_ms = self.service.now_ms()
-        self._is_disk_failed = failed
-        if failed:
-            self._disk_distrusted_until_ms = now_ms + DISK_DISTRUSTED_MS
-        if self.election.last_choice != (now_ms < self._disk_distrusted_until_ms):
-            self.election.last_choice = not self.election.last_choice
+        self._tier_disk.note(
+            "the disk of its tiering-dir has failed" if failed else "", self.service.now_ms()
+        )
+
+    def _mind_disks(self, now_ms: int) -> None:
+        self._data_disk.note(self.files.failure, now_ms)
+        last_choice = not (self._data_disk.is_trusted(now_ms) and self._tier_disk.is_trusted(now_ms))
+        if self.election.last_choice != last_choice:
+            self.election.last_choice = last_choice
             self._reconsider_promotion()
 
     def _coverage_changed(self, config: Config) -> None:
@@ -380,8 +386,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         config = self._config
         promotable = config.integer("replica-priority") > 0 and not config.flag("cluster-replica-no-failover")
         self.election.promotable = promotable
-        # Members treat a last choice as not promotable. It still campaigns if no other replica can.
-        self.service.update_self(promotable=promotable and not self.election.last_choice)
+        self.service.update_self(promotable=promotable, last_choice=self.election.last_choice)
 
     def _reconsider_promotion(self) -> None:
         self._announce_promotable()
@@ -438,6 +443,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             self.wake()
 
     def replicate(self, action: Replicate) -> None:
+        self.routes.replicated.heard = None  # an older primary would never correct it
         self.route()  # first, so that a deposed primary serves nothing more
         self.durability.step_down(f"shard {action.shard_id} epoch {action.epoch} has another primary")
         self._end_withholding()
@@ -582,8 +588,13 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             self.misplaced_keys.check()
             self.manual_moves.inherited_marks.check()
         self.manual_moves.pass_on()
+        self._tell_slots()
         self.on_route()
         self.serve_or_not()
+
+    def _tell_slots(self) -> None:
+        if self.engine.cluster and self.election.leads and not self.replication.is_replica:
+            self.routes.tell_replicas(self.replication.feeder)
 
     def _apply_role(self) -> None:
         """Makes a non-primary read-only. Without cluster mode there is no slot check to refuse writes."""
@@ -838,22 +849,29 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         if another_set and not self._hands_over and not self._changing_set:
             self._tending_until_ms = now_ms + TEND_PAUSE_MS
             self._changing_set = self.background_jobs.start_own(lambda: self._change_in_sync(shard))
-        elif self._is_disk_failed and not self._hands_over:
-            self._pass_on(shard, now_ms, "the disk of tiering-dir has failed")
-        elif self.election.stand_in and not self.election.promotable and not self._hands_over:
+        elif not self._hands_over and (why := self._why_pass_on(shard, now_ms)):
+            self._pass_on(shard, now_ms, why)
+
+    def _why_pass_on(self, shard: ShardView, now_ms: int) -> str:
+        if self.election.stand_in and not self.election.promotable:
             # An older primary that ignores `replica-priority 0` has handed over to us. Refusing would have
             # lost the writes that only we have.
-            self._pass_on(shard, now_ms, "this node is not to be promoted")
+            return "this node is not to be promoted"
+        # With `fsync`, a successor that needs our disk for its quorum could not take writes either.
+        is_needed = shard.synced and len(shard.in_sync) <= self.durability.copies_min
+        return self._tier_disk.failure or ("" if is_needed else self._data_disk.lasting_failure(now_ms))
 
     def _pass_on(self, shard: ShardView, now_ms: int, why: str) -> None:
-        """Hands over to a promotable replica that is in sync. Without one we keep leading."""
+        """Hands over to a promotable replica in sync whose disks work. Without one we keep leading."""
         copies = [each for each in self.topology.replicas_of(shard.id) if each.id in shard.in_sync]
         successors = [
-            each for each in copies if each.promotable and each.status == "alive" and each.id != self.id
+            each
+            for each in copies
+            if each.promotable and not each.last_choice and each.status == "alive" and each.id != self.id
         ]
         if successors and not self.successor:
             self._tending_until_ms = now_ms + TEND_PAUSE_MS
-            successor = max(successors, key=lambda member: (member.offset, member.id))
+            successor = best_successor(successors)
             self.background_jobs.start_own(partial(self._nominate, shard, successor.id, why))
 
     async def _nominate(self, shard: ShardView, successor: str, why: str) -> None:

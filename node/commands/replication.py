@@ -142,6 +142,8 @@ def replconf(session: Session, args: list[bytes]) -> Reply:
                 search_service(session.engine).apply(args[4])
             case [b"capa", b"namespaces-1"] if len(args) == 5 and not session.engine.loading:
                 node_of(session).namespaces.receive(args[4])
+            case [b"capa", b"slots-1"] if len(args) == 5 and not session.engine.loading:
+                _on_own_slots(session, args[4])
             case [b"getack", *_]:
                 manager.replicator.acknowledge()
             case [b"slots", kind] if len(args) == 5 and node_of(session).cluster is not None:
@@ -193,6 +195,14 @@ def _on_slot_mark(session: Session, kind: bytes, slot: int, member_id: str) -> N
     role = getattr(node_of(session).cluster, "shard_role", None)
     if role is not None and session.engine.cluster:
         role.manual_moves.on_mark(kind, slot, member_id)
+
+
+def _on_own_slots(session: Session, ranges: bytes) -> None:
+    """Our primary names the slots that its stream has reached (node/slots/replicated_slots.py)."""
+    role = getattr(node_of(session).cluster, "shard_role", None)
+    if role is not None and session.engine.cluster:
+        role.routes.replicated.hear(ranges)
+        role.route()
 
 
 def _grapevine(manager: ReplicationManager, session: Session, args: list[bytes]) -> Reply:

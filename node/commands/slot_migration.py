@@ -15,13 +15,14 @@ from node.commands.arguments import SYNTAX_ERROR, integer, shown, wrong_subcomma
 from node.commands.table import command
 from node.context import node_of
 from node.engine.commands.keys import propagate_deletions
+from node.engine.data.hidden_databases import SERVED
 from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.requests.reply import OK, CommandError, Reply
 from node.slots.databases import shift_slots, slot_size, used_databases
 from node.slots.inherited_marks import imports_slot
 from node.slots.move_rules import check_databases
 from node.slots.slot_export import Ranges, SlotExport, slots_in, write_ranges
-from node.slots.slot_import import parse_ranges
+from node.slots.slot_import import QUIET_MS, parse_ranges
 
 if TYPE_CHECKING:
     from node.cluster.shard_role import ShardRole
@@ -162,6 +163,8 @@ def sync_slots(session: Session, args: list[bytes]) -> Reply:
         if not session.apply_stream:
             raise CommandError("ERR CLUSTER SYNCSLOTS SHIFT is only valid in the replication stream")
         shift_slots(session.engine, integer(args[3]), integer(args[4]), map(int, args[5:]))
+        if integer(args[4]) == SERVED and not session.engine.loading:
+            node_of(session).persistence.save_soon(QUIET_MS)  # the source deletes its copy now
         return OK
     role = shard_role_of(session)
     if len(args) < 4:

@@ -2,6 +2,7 @@
 
     a primary with an in-sync replica   hands its shard over, as with CLUSTER FAILOVER; redirects its clients
                                         for a moment, then closes their connections
+    a primary whose replicas all lag    first pauses writes, and waits while a replica comes closer
     any other primary                   pauses writes until its online replicas have caught up
     a replica                           disconnects: its primary continues without it
 
@@ -13,16 +14,22 @@ its primary before its last save (ReplicationManager.freeze), so a handover to i
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from gossip.register import ChangeRefused, NoMajority
-from gossip.topology import ShardView
+from gossip.topology import ShardView, best_successor
+from node.cluster.background_jobs import pause
 from node.cluster.planned_failover import SEEN_MS
-from node.replication.source import SyncStage
+from node.replication.last_writes import LastWrites
+from node.replication.manager import FOREVER_MS
+from node.replication.source import Replica, SyncStage
 
 if TYPE_CHECKING:
     from node.cluster.shard_role import ShardRole
+    from node.engine.requests.engine import Engine
     from node.replication.manager import ReplicationManager
 
 log = logging.getLogger("grapevine.cluster")
@@ -31,24 +38,106 @@ POLL_INTERVAL_MS: Final = 2
 GIVE_AWAY_MS: Final = 3000  # after that, replicas only catch up, and elect a primary once we have exited
 # Time for active clients to get MOVED. The others find their connection closed, and lose nothing.
 REDIRECT_MS: Final = 100
+NEAR_MS: Final = 250  # a replica that catches up in this time gets the shard without an earlier pause
+LAGGING_MS: Final = 1000  # one that disconnects sooner is shutting down with us
 
 
-async def depart(replication: ReplicationManager, shard_role: ShardRole | None) -> None:
-    """Returns when the process may exit. It may never return, so the caller sets a deadline.
+class Departure:
+    """One attempt of a node to leave its work to others.
 
     Args:
         shard_role: None for a stand-alone node.
+        on_progress: called when a replica has come closer to the last write, while none has it.
+
+    Attributes:
+        loss: after `run`, why a failover may lose acknowledged writes of our shard; '' if it does not.
     """
-    replication.ending = True
-    if shard_role is not None and shard_role.election.leads:
-        await hand_over(shard_role)
-    await replication.drain()
+
+    def __init__(
+        self,
+        engine: Engine,
+        replication: ReplicationManager,
+        shard_role: ShardRole | None,
+        on_progress: Callable[[], None] = lambda: None,
+    ) -> None:
+        self.loss = ""
+        self._engine = engine
+        self._replication = replication
+        self._feeder = replication.feeder
+        self._shard_role = shard_role
+        self._on_progress = on_progress
+        self._pause = pause if shard_role is None else shard_role.background_jobs.pause
+
+    async def run(self) -> None:
+        """Returns when the process may exit. It may never return, so the caller sets a deadline."""
+        replication, role = self._replication, self._shard_role
+        replication.ending = True
+        if role is not None and role.election.leads:
+            if not await role.background_jobs.within(NEAR_MS, self._until_safe(self._last_writes())):
+                log.info("no replica has the last writes: new ones wait until one has caught up")
+                await self._pass_writes_on()
+            await hand_over(role, self._resume_writes)
+        if not replication.is_replica:
+            await self._drain()
+
+    def _heirs(self) -> list[Replica]:
+        """The replicas that may lead after us; without any, all that read the stream."""
+        attached = [each for each in self._feeder.source.attached() if not each.plain_sync]
+        members = {} if self._shard_role is None else self._shard_role.topology.members
+        ours = [each for each in attached if each.member_id in members]
+        promotable = [each for each in ours if members[each.member_id].promotable]
+        return promotable or ours or [each for each in attached if each.stage is SyncStage.ONLINE]
+
+    def _last_writes(self) -> LastWrites:
+        self._feeder.ask_offsets()
+        return LastWrites(self._heirs(), self._replication.offset)
+
+    def _has_heir(self, writes: LastWrites) -> bool:
+        return any(each.session_id in self._feeder.source.replicas for each in writes.heirs)
+
+    async def _until_safe(self, writes: LastWrites) -> None:
+        while not writes.are_safe and self._has_heir(writes):
+            if writes.have_advanced(self._feeder.lags()):
+                self._on_progress()
+            await self._pause(POLL_INTERVAL_MS)
+
+    async def _pass_writes_on(self) -> None:
+        """Pauses writes, and waits until one heir has them all."""
+        self._engine.pause(FOREVER_MS, False, "shutdown")
+        writes, role = self._last_writes(), self._shard_role
+        if role is None or role.election.shard.quorum or not any(each.member_id for each in writes.heirs):
+            await self._until_safe(writes)  # no failover follows, or it loses no acknowledged write
+            return
+        began_ms, written_offset = role.service.now_ms(), self._engine.gate.written
+        try:
+            await self._until_safe(writes)
+        finally:
+            if self._has_heir(writes) or role.service.now_ms() - began_ms >= LAGGING_MS:
+                self.loss = writes.loss(written_offset)
+
+    def _resume_writes(self) -> None:
+        """After a handover, the writers that have waited are redirected."""
+        self._engine.unpause("shutdown")
+        self._replication.pump.resume_stalled()
+
+    async def _drain(self) -> None:
+        """Waits until every online replica has all writes. Logs those that are behind at the deadline."""
+        source, offset = self._feeder.source, self._replication.offset
+        try:
+            await self._pass_writes_on()
+            while source.behind(offset):
+                await self._pause(POLL_INTERVAL_MS)
+        finally:
+            for replica in source.behind(offset):
+                where, lacks = f"{replica.address}:{replica.port}", offset - replica.ack_offset
+                log.warning("replica %s has not confirmed the last %d bytes", where, lacks)
 
 
-async def hand_over(shard_role: ShardRole) -> None:
+async def hand_over(shard_role: ShardRole, on_success: Callable[[], None] = lambda: None) -> None:
     """Hands this primary's shard to an in-sync replica, if one takes it within GIVE_AWAY_MS."""
     await shard_role.background_jobs.within(GIVE_AWAY_MS, _GivingAway(shard_role).run())
     if not shard_role.election.leads:
+        on_success()
         await shard_role.background_jobs.pause(REDIRECT_MS)
 
 
@@ -80,7 +169,10 @@ class _GivingAway:
             return bool(copies)  # in a full shutdown, the replicas and the voters are all gone
         successors = [name for name in copies if name in shard.in_sync and name not in self._tried]
         if successors:
-            successor_id = max(successors, key=lambda name: (copies[name], name))
+            members = self._shard_role.topology.members
+            successor_id = best_successor(
+                replace(members[name], offset=copies[name]) for name in successors
+            ).id
             self._tried.add(successor_id)
             self._asking = self._shard_role.background_jobs.start_own(
                 partial(self._nominate, shard, successor_id), urgent=True

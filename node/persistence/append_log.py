@@ -227,6 +227,13 @@ class AppendLog:
         writer = self._writer
         return self._complete and writer is not None and not writer.lost and not self._stream_restarted
 
+    @property
+    def failure(self) -> str:
+        """Why the disk does not take the log; '' if it does. A rewrite that closes a gap is no failure."""
+        if self.trouble not in ("", GAP):
+            return self.trouble
+        return "its rewrite has failed" if self.on and not self._complete and not self._good else ""
+
     def holds(self, offset: int) -> bool:
         """Whether the files have all data up to this stream offset, as safely as a reply requires."""
         writer = self._writer

@@ -7,6 +7,11 @@ class DataFiles:
     """Answers for a node that keeps no data on disk. `Persistence` overrides the methods."""
 
     @property
+    def failure(self) -> str:
+        """Why the files cannot be written, in any role; '' if they can."""
+        return ""
+
+    @property
     def trouble(self) -> str:
         """Why the files cannot take on more data now; '' if they can."""
         return ""

@@ -92,12 +92,16 @@ class _SaveStatus:
     saved_ms: int
     tried_ms: int
     took_s: int = -1
-    good: bool = True
+    trouble: str = ""  # why the last save has failed
     saves: int = 0
     failures: int = 0  # consecutive failures
     loaded_keys: int = 0
     loaded_expired: int = 0
     dropped_bytes: int = 0  # the bytes of a damaged AOF that were not loaded
+
+    @property
+    def good(self) -> bool:
+        return not self.trouble
 
 
 class Persistence(DataFiles):
@@ -206,8 +210,19 @@ class Persistence(DataFiles):
             return b"MISCONF Errors writing to the AOF file: " + self.log.trouble.encode()
         if self._config.text("write-durability") == "fsync" and not self.log.has_all:
             return b"MISCONF write-durability fsync: the log on disk does not have all data yet"
-        refuses = not self._status.good and self._rules and self._config.flag("stop-writes-on-bgsave-error")
-        return MISCONF if refuses else None
+        return MISCONF if self._save_stops_writes else None
+
+    @property
+    def _save_stops_writes(self) -> bool:
+        return (
+            not self._status.good and bool(self._rules) and self._config.flag("stop-writes-on-bgsave-error")
+        )
+
+    @property
+    def failure(self) -> str:
+        if self.log.failure:
+            return f"cannot write the AOF: {self.log.failure}"
+        return self._status.trouble if self._save_stops_writes else ""
 
     @property
     def trouble(self) -> str:
@@ -254,6 +269,8 @@ class Persistence(DataFiles):
         yield "rdb_last_load_keys_expired", status.loaded_expired
         yield "rdb_last_load_keys_loaded", status.loaded_keys
         yield from self.log.info_fields()
+        yield "grapevine_disk_failed", bool(self.failure)
+        yield "grapevine_disk_failure", self.failure
         yield "grapevine_rdb_save_due", self._save_due_ms is not None
         yield "grapevine_aof_dropped_bytes", status.dropped_bytes
         yield "grapevine_shutdown", "saving" if self._ending else "refused" if self._refused_to_end else "no"
@@ -566,6 +583,7 @@ class Persistence(DataFiles):
             return
         now_ms, status = self._clock_ms(), self._status
         is_due = self._save_due_ms is not None and now_ms >= self._save_due_ms
+        is_due = is_due or self._save_stops_writes  # no rule may ever be due while writes are refused
         if is_due and (status.good or now_ms - status.tried_ms >= RETRY_S * 1000):
             self.save_beside()
             return
@@ -660,7 +678,7 @@ class Persistence(DataFiles):
             trouble = f"cannot write {path}: {error}"
         finally:
             self._save = None
-        status.good = not trouble
+        status.trouble = trouble
         status.failures = status.failures + 1 if trouble else 0
         if written is None:
             log.error("%s. The old file, if there is one, is unchanged", trouble)
@@ -701,6 +719,9 @@ class Persistence(DataFiles):
 
     async def _take_snapshot(self) -> PacedSnapshot:
         settings = self._replication.settings
+        if self._replication.copy.is_current:
+            # Without a stream, a member's file would not say whose data it holds, and of which epoch.
+            self._engine.effects.activate()
         while True:
             try:
                 stream_position = self._replication.stream_position

@@ -13,7 +13,7 @@ disconnected before it would receive the first use, and gets the reason whenever
 
 The backlog is a ring. While a replica is in a full sync or reads slowly, the ring grows up to the window (256
 MiB), so that no needed byte is overwritten. This module shrinks it again. A replica that falls behind by more
-than the window is dropped, so replicas cannot exhaust a primary's memory. While it makes progress, writers
+than the window is dropped, so replicas cannot exhaust a primary's memory. If the shard needs it, writers
 are slowed down before that happens (write_throttle.py).
 """
 
@@ -311,14 +311,14 @@ class Feeder:
 
     def ask_offsets(self) -> None:
         """Makes every replica acknowledge at once."""
-        self._append([b"REPLCONF", b"GETACK", b"*"])
+        self.append([b"REPLCONF", b"GETACK", b"*"])
 
     def ask_always(self, always: bool) -> None:
         """Makes Grapevine replicas acknowledge every batch, or only periodically again.
 
         A redis-server ignores the argument, and answers once as for any GETACK.
         """
-        self._append([b"REPLCONF", b"GETACK", b"ALWAYS" if always else b"SELDOM"])
+        self.append([b"REPLCONF", b"GETACK", b"ALWAYS" if always else b"SELDOM"])
 
     def drop_all(self, reason: str) -> None:
         """Disconnects all replicas, so that they send a new PSYNC after our history has changed."""
@@ -383,7 +383,7 @@ class Feeder:
         is_due = self._pinged_ms is None or now_ms >= self._pinged_ms + settings.ping_period_ms
         if pings and is_due and any(True for _ in self.source.attached()):
             self._pinged_ms = now_ms
-            self._append([b"PING"])
+            self.append([b"PING"])
             for replica in self.source.waiting() if self._round is not None else []:  # they may wait long
                 session = self._pump.sessions.get(replica.session_id)
                 if session is not None:
@@ -403,7 +403,7 @@ class Feeder:
             return next_beat_ms(missed_ms, IDLE_BEAT_MS)
         if replica.stage is SyncStage.ONLINE and replica.probed_ms <= replica.heard_ms:
             replica.probed_ms = now_ms
-            self._append([b"PING"])
+            self.append([b"PING"])
         cut_ms = missed_ms + settings.cut_timeout_ms
         if now_ms < cut_ms:
             return cut_ms
@@ -420,17 +420,18 @@ class Feeder:
             session = self._pump.sessions.get(replica.session_id)
             if session is None or replica.rdb_only or replica.stage is SyncStage.WAITING:
                 continue
-            name = f"replica {replica.address}:{replica.port}"
+            name, is_member = f"replica {replica.address}:{replica.port}", bool(replica.member_id)
             if replica.stage is SyncStage.ONLINE:
                 fed_offset = self.fed_offset(session)
-                lags[session.id] = Lag(name, offset - fed_offset, fed_offset)
+                lags[session.id] = Lag(name, offset - fed_offset, fed_offset, is_member=is_member)
                 continue
             buffered_bytes, copied = offset - replica.offset, 1.0
             if sending is not None and replica in sending.taking:
                 # The old values of changed keys have a buffer of their own, with the same limit.
                 buffered_bytes = max(buffered_bytes, sending.snapshot.waiting_bytes)
                 copied = sending.snapshot.progress
-            lags[session.id] = Lag(name, buffered_bytes, session.input_bytes + session.output_bytes, copied)
+            moved_bytes = session.input_bytes + session.output_bytes
+            lags[session.id] = Lag(name, buffered_bytes, moved_bytes, copied, is_member=is_member)
         return lags
 
     def is_drained(self, offset: int, member_id: str, *, on_disk: bool = False) -> bool:
@@ -446,13 +447,14 @@ class Feeder:
             for replica in self.source.attached()
         )
 
-    # --- inside -------------------------------------------------------------------------------------------
-    def _append(self, args: list[bytes]) -> None:
+    def append(self, args: list[bytes]) -> None:
+        """Sends the replicas a command that changes no data."""
         effects = self._engine.effects
         if not self.is_replica():  # a replica only forwards its primary's stream
             effects.append(max(effects.database, 0), args)
             self._pump.interrupt()
 
+    # --- inside -------------------------------------------------------------------------------------------
     def _capabilities(self, replica: Replica) -> Capabilities:
         return capabilities_of(replica, replica.version, self._settings().assumed_rdb_version)
 

@@ -24,7 +24,6 @@ import trio
 
 from gossip.alarm import Alarm
 from node import shard_state
-from node.cluster.background_jobs import pause
 from node.config.config import Config
 from node.engine.commands.slot_writer import SlotWriter
 from node.engine.data.tag_metadata import sweep_again
@@ -150,6 +149,9 @@ class ReplicationManager:
             "client-output-buffer-limit",
             "repl-assumed-version",
             "repl-throttling-enabled",
+            "min-replicas-to-write",
+            "write-durability",
+            "write-quorum",
             "masteruser",
             "masterauth",
         ):
@@ -599,24 +601,6 @@ class ReplicationManager:
         finally:
             self.feeder.close()
 
-    async def drain(self) -> None:
-        """Before a shutdown: pauses writes, and waits until every online replica has all of them.
-
-        The caller sets the deadline. Replicas that are still behind then are logged.
-        """
-        if self.is_replica:
-            return
-        self._pause_writes()
-        self.feeder.ask_offsets()
-        offset = self.offset
-        try:
-            while self.feeder.source.behind(offset):
-                await pause(DRAIN_POLL_MS)
-        finally:
-            for replica in self.feeder.source.behind(offset):
-                where, lacks = f"{replica.address}:{replica.port}", offset - replica.ack_offset
-                log.warning("replica %s has not confirmed the last %d bytes", where, lacks)
-
     def freeze(self) -> None:
         """Ends all changes before the last save: no write is acknowledged from now on, in any role.
 
@@ -800,6 +784,7 @@ def _settings_of(config: Config, window_bytes_max: int = 0) -> ReplicationSettin
     limit_bytes = config.output_limits()["slave"].hard_bytes or 1 << 30
     timeout_ms = config.integer("repl-timeout") * 1000
     ping_period_ms = config.integer("repl-ping-replica-period") * 1000
+    copies_min = 1 if config.text("write-durability") == "async" else config.integer("write-quorum")
     # Redis accepts any pair, and then drops idle links. Here both sides speak often enough to keep them.
     return ReplicationSettings(
         timeout_ms=timeout_ms,
@@ -812,4 +797,5 @@ def _settings_of(config: Config, window_bytes_max: int = 0) -> ReplicationSettin
         backlog_bytes=backlog_bytes,
         window_bytes=max(backlog_bytes, min(limit_bytes, window_bytes_max or limit_bytes)),
         throttles=config.flag("repl-throttling-enabled"),
+        replicas_needed=max(1, copies_min - 1, config.integer("min-replicas-to-write")),
     )

@@ -36,6 +36,7 @@ class ReplicationSettings:
         window_bytes: how far the ring may grow for replicas that are slow or in a full sync [the hard limit
             of client-output-buffer-limit replica].
         throttles: writers wait for a reader that nears the window [repl-throttling-enabled].
+        replicas_needed: for how many replicas they wait: one, or as many as a write requires.
         step_us: the processor time of one step of a snapshot. Clients are served between steps.
         step_share: the largest share of the time that these steps take while clients are busy
             (node/lifecycle/throttle.py). A full sync then transfers about 180 MB a second.
@@ -58,6 +59,7 @@ class ReplicationSettings:
     backlog_bytes: int = 1 << 20
     window_bytes: int = 256 << 20
     throttles: bool = True
+    replicas_needed: int = 1
     step_us: int = 100
     step_share: float = 0.2
     pending_bytes: int = 256 << 10

@@ -61,10 +61,21 @@ class Throttling:
         if settings.throttles and not self._feeder.is_replica():
             lags = self._feeder.lags()
             lags.update((move, measure()) for move, measure in self.moves.items())
-        held = throttle.holds
+        held, was_spent = throttle.holds, throttle.is_spent
         throttle.decide(
-            lags, limit_bytes=settings.window_bytes, offset=self._engine.effects.offset, now_ms=now_ms
+            lags,
+            limit_bytes=settings.window_bytes,
+            offset=self._engine.effects.offset,
+            now_ms=now_ms,
+            replicas_needed=settings.replicas_needed,
+            patience_ms=settings.timeout_ms,
         )
+        if throttle.is_spent and not was_spent:
+            log.warning(
+                "writers have waited %d s for replicas (repl-timeout), and go on at full speed. A replica"
+                " that cannot keep up is dropped at client-output-buffer-limit",
+                settings.timeout_ms // 1000,
+            )
         pump.stream_check_offset, pump.throttled = throttle.check_offset, throttle.holds
         if throttle.is_near and now_ms >= self._next_notice_ms:
             self._next_notice_ms = now_ms + NOTICE_INTERVAL_MS

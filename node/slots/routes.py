@@ -18,6 +18,9 @@ from gossip.topology import SLOT_COUNT, ShardView, Topology
 from node.cluster.endpoints import redirection
 from node.cluster.replies import shard_id_of
 from node.engine.requests.engine import Engine
+from node.replication.feeder import Feeder
+from node.replication.source import SyncStage
+from node.slots.replicated_slots import ReplicatedSlots
 
 
 class Routes:
@@ -31,6 +34,7 @@ class Routes:
         unsettled: our slots that a former primary may have given away. They are not served until the owner is
             confirmed.
         own_ranges: the slots of our shard, as installed in the engine.
+        replicated: the slots of our shard according to the replication stream.
         preferred: how redirections name members (node/cluster/endpoints.py).
     """
 
@@ -41,6 +45,7 @@ class Routes:
         self.unsettled: set[int] = set()
         self.own_ranges: tuple[tuple[int, int], ...] = ()
         self.preferred = "ip"
+        self.replicated = ReplicatedSlots()
         self._engine = engine
         self._installed: object = None
         self._marked: set[int] = set()  # the slots that have a migration mark in the engine
@@ -80,7 +85,8 @@ class Routes:
             tuple(sorted(self.importing)),
             tuple(sorted(self.leaving | self.unsettled)),
         )
-        wanted = (ranges, endpoints, secure_endpoints, tuple(index_of), own, leads, follows, moves)
+        heard = self.replicated.heard if follows else None
+        wanted = (ranges, endpoints, secure_endpoints, tuple(index_of), own, leads, follows, moves, heard)
         if wanted == self._installed:
             return False
         self._installed = wanted
@@ -92,9 +98,15 @@ class Routes:
             engine.set_migrating(slot, -1)
             engine.set_importing(slot, False)
         engine.set_slot_range(0, SLOT_COUNT - 1, -1)
+        lacking = list(self.replicated.lacking(self.own_ranges)) if follows else []
+        if lacking:  # our primary once more, as an owner that the engine does not take for our shard
+            endpoints = [*endpoints, endpoints[own]]
+            secure_endpoints = [*secure_endpoints, secure_endpoints[own]]
         engine.set_owners(endpoints, secure_endpoints)
         for first, last, shard_id in ranges:
             engine.set_slot_range(first, last, index_of.get(shard_id, -1))
+        for first, last in lacking:
+            engine.set_slot_range(first, last, len(endpoints) - 1)
         if leads:  # other copies hear of it in the stream, and their topology may lag behind that
             self._end_moves(topology, mine.id)
         else:
@@ -105,6 +117,16 @@ class Routes:
                 self.mark(slot, topology)
         engine.set_self_owner(own, leads)
         return True
+
+    def tell_replicas(self, feeder: Feeder) -> None:
+        """On a primary: names our slots in the stream, if they have changed or a replica is new."""
+        readers = frozenset(
+            each.session_id
+            for each in feeder.source.attached()
+            if each.member_id and each.stage is not SyncStage.WAITING
+        )
+        if words := self.replicated.tell(self.own_ranges, readers):
+            feeder.append(words)
 
     def _end_moves(self, topology: Topology, mine: str) -> None:
         """Removes the marks of slots whose move has ended."""

@@ -137,6 +137,8 @@ class ManualMoves:
         if not 0 <= slot < SLOT_COUNT:
             return
         routes = self._node.routes
+        if not self._node.engine.loading:  # a replica saves when its primary does
+            self._node.files.save_soon(QUIET_MS)
         if kind == STABLE:
             self._sent.pop(slot, None)
         else:  # the other copies have it too, and must hear when it ends

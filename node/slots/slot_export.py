@@ -1,7 +1,7 @@
 """The source's side of one slot migration. Runs as a background job, also in the simulator.
 
     clients served   send our state besides keys (node/shard_state.py), then a snapshot of the slots, then
-                     the changes since, in rounds
+                     the changes since, in rounds; all at the pace of the target's replicas (import_pace.py)
                      record in our shard's register that the slots may leave (ShardView.giving)
                      get the voters' promises for the new slot map
     writes held      send the last changes; wait until the target's replicas have everything
@@ -342,6 +342,7 @@ class SlotExport:
     async def _catch_up(self) -> None:
         self._enter("streaming")
         self._node.replication.throttling.review()
+        await self._send(b"")  # answered when the target's replicas have the snapshot
         for _ in range(ROUNDS_MAX):
             self._check()
             self._collect()

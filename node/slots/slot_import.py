@@ -33,8 +33,10 @@ from node.engine.requests.reply import OK, CommandError, Failure, Reply, Status
 from node.engine.requests.slot_import import arriving_session
 from node.memory.compression import loaded_bytes
 from node.namespaces.statistics import unprotected_bytes
+from node.replication.source import SyncStage
 from node.shard_state import receive_with_slots
 from node.slots.databases import databases_of, filled_slots, shift_slots, used_databases
+from node.slots.import_pace import ImportPace
 from node.slots.move_rules import MIXED_DATABASES, NOT_NOW, check_import, may_import
 from node.slots.slot_export import Ranges, slots_in, write_ranges
 from node.slots.slot_register import confirmed_owners
@@ -47,6 +49,7 @@ log = logging.getLogger("grapevine.cluster")
 
 REPLICAS_MS: Final = 900  # the time for our replicas to catch up, while the source holds its clients
 FLUSH_MS: Final = 250  # the part of it in which we wait for a flush that `appendfsync` does not require
+PACE_MS: Final = 10_000  # the longest wait for them after one piece; a frozen one leaves the set before that
 QUIET_MS: Final = 2_000  # with `save` rules, a snapshot starts when no slots have arrived for this long
 KEYS_PER_SLICE: Final = 200  # how many keys are deleted before other tasks get a turn
 RECHECK_INTERVAL_MS: Final = 1_000
@@ -71,6 +74,7 @@ class SlotImport:
     heard_ms: int
     epoch: int  # our shard's epoch at the start; after a failover, received data may be lost
     source_epoch: int
+    pace: ImportPace
     state: str = "receiving-snapshot"
     message: str = ""
     operation: str = field(default="IMPORT", init=False)
@@ -110,7 +114,7 @@ class SlotImports:
         made = SlotImport(
             name, ranges, source_shard, source.primary, node.id, session,
             arriving_session(node.engine, ARRIVING), frozenset(slots_in(ranges)), now_ms, now_ms, now_ms,
-            node.election.shard.epoch, source.epoch,
+            node.election.shard.epoch, source.epoch, ImportPace(node.engine.effects.offset),
         )  # fmt: skip
         self._live[name] = made
         self._on_begin(made)
@@ -158,7 +162,10 @@ class SlotImports:
         return OK
 
     def take(self, session: Session, name: str, data: bytes) -> Reply:
-        """Applies more of the slots' data. `data` consists of whole commands."""
+        """Applies more of the slots' data. `data` consists of whole commands.
+
+        The reply waits while our replicas are too far behind; for empty `data`, until they have everything.
+        """
         found = self._of(session, name)
         engine = self._node.engine
         limit_bytes = engine.evictor.limit_bytes
@@ -176,7 +183,24 @@ class SlotImports:
             text = found.applier.applied_failure
             self._end(found, text)
             raise CommandError(f"ERR the slots cannot be taken: {text}")
-        return OK
+        return self._pace(found, drains=not data)
+
+    def _pace(self, found: SlotImport, *, drains: bool) -> Reply:
+        node, feeder = self._node, self._node.replication.feeder
+
+        def poll(offset: int) -> tuple[bool, Reply]:
+            shard = node.election.shard
+            offsets = [
+                min(each.ack_offset, each.synced_offset) if shard.synced else each.ack_offset
+                for each in feeder.source.attached()
+                if each.stage is SyncStage.ONLINE and each.member_id in shard.in_sync
+            ]
+            confirmed = min(offsets, default=offset)
+            has_room = found.pace.has_room(offset, confirmed, node.service.now_ms())
+            return confirmed >= offset if drains else has_room, OK
+
+        feeder.ask_offsets()
+        return feeder.wait(found.session, PACE_MS, poll)
 
     def _can_evict(self, used_bytes: int) -> bool:
         """Whether the policy allows evicting any key. Hidden keys count: they can go once they are served."""

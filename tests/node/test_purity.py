@@ -45,6 +45,7 @@ def imported(core: str) -> set[str]:
         *("cluster/election", "cluster/shard_register", "cluster/in_sync"),
         *("cluster/failover_record", "cluster/replica_migration", "cluster/replies"),
         *("cluster/health", "slots/routes", "slots/move_rules", "lifecycle/throttle"),
+        *("cluster/disk_health", "slots/import_pace", "slots/replicated_slots"),
     ],
 )
 def test_cores_do_no_io(core: str) -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.lifecycle.graceful_shutdown import depart
+from node.lifecycle.graceful_shutdown import Departure
 from tests.node.cluster.parts import Member, Members, members
 from tests.node.replication.parts import Client, clients, running
 from tests.support.waiting import until
@@ -17,7 +17,7 @@ async def leave(member: Member) -> None:
     """As node/server.py does at SIGTERM."""
     assert member.node is not None
     with trio.fail_after(5):
-        await depart(member.node.replication, member.cluster.shard_role)
+        await Departure(member.node.engine, member.node.replication, member.cluster.shard_role).run()
     await member.kill()
 
 
@@ -99,7 +99,7 @@ async def test_a_primary_without_a_copy_goes_at_once(tmp_path: Path) -> None:
         assert await alone.call("SET", "k", "v") == b"OK"
         with trio.fail_after(0.2):
             assert alone.node is not None
-            await depart(alone.node.replication, alone.cluster.shard_role)
+            await Departure(alone.node.engine, alone.node.replication, alone.cluster.shard_role).run()
         assert alone.leads
 
 
@@ -110,7 +110,7 @@ async def test_writes_are_held_while_replicas_get_the_last_ones() -> None:
         for number in range(100):
             assert await client(b"SET", b"%d" % number, b"v") == b"OK"
         with trio.fail_after(5):
-            await depart(primary.replication, None)
+            await Departure(primary.engine, primary.replication, None).run()
         assert replica.replication.offset == primary.replication.offset
         await client.send(b"SET", b"late", b"v")
         await until(lambda: any(session.stalled for session in primary.pump.sessions.values()))
@@ -125,7 +125,7 @@ async def test_a_replica_that_has_no_copy_yet_is_not_waited_for() -> None:
         await syncing.send(b"PSYNC", b"?", b"-1")
         await until(lambda: bool(list(primary.replication.feeder.source.attached())))
         with trio.fail_after(1):
-            await depart(primary.replication, None)
+            await Departure(primary.engine, primary.replication, None).run()
 
 
 async def test_whoever_lacks_the_last_writes_at_the_deadline_is_named(
@@ -139,6 +139,6 @@ async def test_whoever_lacks_the_last_writes_at_the_deadline_is_named(
         await until(lambda: len(primary.pump.feeds) == 1)
         assert await client(b"SET", b"k", b"v") == b"OK"
         with trio.move_on_after(0.05) as patience:
-            await depart(primary.replication, None)
+            await Departure(primary.engine, primary.replication, None).run()
         assert patience.cancelled_caught, "it is in sync and has confirmed nothing"
         assert "replica 127.0.0.1:7 has not confirmed the last" in caplog.text

@@ -481,16 +481,6 @@ async def test_a_primary_that_restarted_empty_does_not_empty_its_replica() -> No
         assert replica.replication.complete
 
 
-async def test_drain_waits_for_what_replicas_lack() -> None:
-    async with running(2) as (primary, replica), clients(primary) as (client,):
-        await replica.replicate(primary)
-        await until(lambda: len(primary.pump.feeds) == 1)
-        await fill(client, 100)
-        with trio.fail_after(5):
-            await primary.replication.drain()
-        assert replica.replication.offset == primary.replication.offset
-
-
 async def test_a_replica_without_its_primarys_data_says_so_instead_of_no_such_key() -> None:
     async with running(2) as (primary, replica), clients(primary, replica) as (to_primary, to_replica):
         await fill(to_primary, 10)

@@ -13,12 +13,14 @@ CORES = (
     "capabilities",
     "events",
     "history",
+    "last_writes",
     "link",
     "local_copy",
     "quota",
     "settings",
     "source",
     "standalone_failover",
+    "timeline",
     "write_throttle",
 )
 SHELLS = (

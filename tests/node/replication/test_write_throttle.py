@@ -104,10 +104,38 @@ def test_a_reader_that_only_trickles_does_not_stop_the_writers() -> None:
     assert model.longest_wait_ms == WAIT_MS_MAX
 
 
-def test_the_slowest_reader_decides_until_it_is_gone() -> None:
+@pytest.mark.parametrize(
+    ("good", "slow", "holds"),
+    [
+        ({}, {}, False),
+        ({"is_member": True}, {"is_member": True, "copied": 0.5}, False),
+        ({"is_member": True}, {}, False),
+        ({}, {"is_member": True}, True),
+        ({"copied": 0.5}, {}, True),
+        ({}, {"must_finish": True}, True),
+        ({"must_finish": True}, {}, True),
+    ],
+)
+def test_writers_wait_only_for_a_reader_that_no_other_stands_in_for(good, slow, holds) -> None:
+    throttle = WriteThrottle()
+    lags = {1: Lag("good", 0, 1, **good), 2: Lag("slow", LIMIT_BYTES - 1, 1, **slow)}
+    throttle.decide(lags, limit_bytes=LIMIT_BYTES, offset=5, now_ms=10)
+    assert throttle.holds == throttle.is_near == holds
+
+
+def test_a_replica_gets_a_tenth_of_the_time_however_often_it_reconnects() -> None:
+    throttle, waited_ms = WriteThrottle(), []
+    for now_ms in range(0, 30_000, 10):
+        lags = {now_ms // 700: Lag("slow", LIMIT_BYTES - 1, now_ms)}
+        throttle.decide(lags, limit_bytes=LIMIT_BYTES, offset=now_ms, now_ms=now_ms, patience_ms=1_000)
+        waited_ms.append(throttle.waited_ms)
+    assert waited_ms[400::500] == [1_000, 1_000, 2_000, 2_000, 3_000, 3_000]
+
+
+def test_the_slowest_needed_reader_decides_until_it_is_gone() -> None:
     throttle = WriteThrottle()
     fast, slow = Lag("fast", 0, 1), Lag("slow", LIMIT_BYTES - 1, 1)
-    throttle.decide({1: fast, 2: slow}, limit_bytes=LIMIT_BYTES, offset=5, now_ms=10)
+    throttle.decide({1: fast, 2: slow}, limit_bytes=LIMIT_BYTES, offset=5, now_ms=10, replicas_needed=2)
     assert (throttle.holds, throttle.waits_for(10)) == (True, "slow")
     throttle.decide({1: fast}, limit_bytes=LIMIT_BYTES, offset=5, now_ms=17)
     assert (throttle.holds, throttle.waited_ms, throttle.waits_for(2_000)) == (False, 7, "")

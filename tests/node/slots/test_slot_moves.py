@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import asdict
 from functools import partial
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -81,7 +82,7 @@ async def test_the_move_is_announced_before_it_is_decided(shards, autojump_clock
     shards.at("OWNED", lambda: b"-TRYAGAIN")
     export = await move(shards)
     await assert_moved(shards, export)
-    assert (seen, shards.steps) == ([1, GIVING], [*STEPS[:-1], *STEPS[-2:]])
+    assert (seen, shards.steps) == ([1, GIVING], [*STEPS[:3], "DATA", *STEPS[3:-1], *STEPS[-2:]])
     assert (export.held_ms, export.source_id) == (slot_export.POLL_INTERVAL_MS, "a")
     shards.notify.assert_called_once_with(SLOTS_REGISTER, ["b"])
 
@@ -286,7 +287,7 @@ async def test_another_shards_move_goes_first_for_a_while(shards, autojump_clock
     export = await move(shards, 0.01)
     shards.source.call("SET k new")
     await trio.sleep(0.01)
-    assert (shards.steps, export.remaining_bytes) == ([*STEPS[:3], "DATA"], 0)
+    assert (shards.steps, export.remaining_bytes) == ([*STEPS[:3], "DATA", "DATA"], 0)
     assert shards.source.migrations.leaving() == set()
     autojump_clock.jump(OTHERS_MS / 1000)
     await trio.sleep(0.1)
@@ -351,7 +352,7 @@ async def test_a_move_gives_up_when_clients_write_faster_than_it_sends(shards, a
 
     def write():
         replication.settings = SimpleNamespace(
-            window_bytes=10, backlog_bytes=replication.settings.backlog_bytes, throttles=False
+            **asdict(replication.settings) | {"window_bytes": 10, "throttles": False}
         )
         shards.source.call("SET k old")
 

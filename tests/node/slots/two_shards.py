@@ -109,6 +109,7 @@ class Primary:
     """As much of a ShardRole as slot moves use."""
 
     observe = route = ShardRole.route
+    _tell_slots = ShardRole._tell_slots
 
     def __init__(self, voters, shard):
         self.id, self.service, self.node = SHARDS[shard][0], voters, Ours("cluster-enabled=yes")

@@ -1,0 +1,66 @@
+"""Tells replicas, in the stream, which slots the data at that offset belongs to. No I/O.
+
+A replica learns the slot map from gossip, and the keys from the stream, and either may come first. So it
+answers for a slot only while both say that the slot is its shard's. It redirects the others to its primary.
+Otherwise it would report keys as missing that have not arrived yet, or have just left.
+
+The note is a REPLCONF capa, which older members and redis-server ignore. Without one, the slot map decides.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Final
+
+Ranges = tuple[tuple[int, int], ...]
+
+_NOTE: Final = (b"REPLCONF", b"capa", b"slots-1", b"capa")
+_RANGE: Final = re.compile(rb"(\d{1,5})-(\d{1,5})")
+
+
+class ReplicatedSlots:
+    """Both sides of the note.
+
+    Attributes:
+        heard: the slots that our primary's stream has named last; None if it has named none.
+    """
+
+    def __init__(self) -> None:
+        self.heard: Ranges | None = None
+        self._told: Ranges | None = None
+        self._told_to: frozenset[int] = frozenset()
+
+    def tell(self, own: Ranges, readers: frozenset[int]) -> list[bytes]:
+        """The command that a primary must append to its stream now; empty if there is no news.
+
+        Args:
+            readers: the session ids of the members that will read the stream from here on.
+        """
+        is_news = not readers <= self._told_to or self._told not in (None, own)
+        self._told_to = readers
+        if not is_news:
+            return []
+        self._told = own
+        return [*_NOTE, b",".join(b"%d-%d" % each for each in own)]
+
+    def hear(self, text: bytes) -> None:
+        """Takes the last word of such a command."""
+        self.heard = tuple(sorted((int(first), int(last)) for first, last in _RANGE.findall(text)))
+
+    def lacking(self, own: Ranges) -> Iterator[tuple[int, int]]:
+        """The parts of a replica's slots, in ascending order, for which its data cannot answer."""
+        if self.heard is None:
+            return
+        heard = list(reversed(self.heard))
+        for first, last in own:
+            at = first
+            while at <= last:
+                if heard and heard[-1][1] < at:
+                    heard.pop()
+                elif heard and heard[-1][0] <= at:
+                    at = heard[-1][1] + 1
+                else:
+                    end = min(last, heard[-1][0] - 1) if heard else last
+                    yield at, end
+                    at = end + 1
