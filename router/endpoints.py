@@ -14,8 +14,9 @@ from __future__ import annotations
 
 import ipaddress
 import logging
+import re
 import socket
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Container, Iterable
 from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import partial
@@ -28,10 +29,11 @@ from client.call import call, connect
 from client.connection import NoAnswer
 from client.tls import present_tls
 from client.topology import Address, BadView, parse_info
+from node.engine.proxy.departures import has_left_unread
 from node.engine.sockets.connections import DENIED, NOT_ALLOWED
 from node.network.client_networks import ClientNetworks
 from node.network.listeners import listening
-from router.relay_sockets import accept_clients, dial
+from router.relay_sockets import accept_clients, dial, keep_alive
 from router.single_shard import (
     PrimaryAddress,
     address_of,
@@ -47,7 +49,8 @@ if TYPE_CHECKING:
     from node.acl.users import Users
     from node.cluster.member import ClusterMember
     from node.config.config import Config
-    from node.engine.sockets.pump import Pump
+    from node.engine.proxy.pump import ProxyPump
+    from node.engine.proxy.tcp_relay import Carried
 
 log = logging.getLogger("grapevine.router")
 
@@ -60,6 +63,7 @@ FIRST_BYTE_S: Final = 5.0  # a TLS client sends at once; a plain client in a poo
 LOGIN_S: Final = 10  # a client that has not logged in by then may be evicted for a new one
 EVICT_PAUSE_S: Final = 1.0
 TLS_BEGINS: Final = b"\x16"  # a TLS handshake record; no Redis request starts with this byte
+PORT_AND_COMMAND: Final = re.compile(r" addr=\S*:(\d+) .* cmd=(\S+)")  # in a line of CLIENT LIST
 
 NodeEnd: TypeAlias = socket.socket | ChannelEnd
 
@@ -161,17 +165,20 @@ async def _serves(primary: PrimaryAddress) -> bool:
     return state == "ok" and isinstance(hello, list) and (b"role", b"master") in pairwise(hello)
 
 
+async def _ask(node: PrimaryAddress, *words: str | int) -> object:
+    address = Address(node.host, node.port_for(secure=present_tls() is not None))
+    return await call(address, *words, timeout_ms=PROBE_TIMEOUT_MS)
+
+
 async def _kill_unauthenticated(node: PrimaryAddress) -> None:
     """Asks a node to close the connections that have not logged in."""
-    address = Address(node.host, node.port_for(secure=present_tls() is not None))
-    words = ("CLIENT", "KILL", "AUTHENTICATED", "no", "MAXAGE", LOGIN_S)
     try:
-        reply = await call(address, *words, timeout_ms=PROBE_TIMEOUT_MS)
+        reply = await _ask(node, "CLIENT", "KILL", "AUTHENTICATED", "no", "MAXAGE", LOGIN_S)
     except NoAnswer as error:
         log.info("cannot make room for more clients: %s", error)
         return
     if not isinstance(reply, int):
-        log.info("cannot make room for more clients: %s answers %s", address, reply)
+        log.info("cannot make room for more clients: %s:%d answers %s", node.host, node.port, reply)
 
 
 class Endpoints:
@@ -184,11 +191,12 @@ class Endpoints:
         users: the router's users, which determine protected mode.
     """
 
-    def __init__(self, cluster: ClusterMember, config: Config, pump: Pump, users: Users) -> None:
+    def __init__(self, cluster: ClusterMember, config: Config, pump: ProxyPump, users: Users) -> None:
         self.carrier: TcpRelay[Upstream] = TcpRelay(pump)
         self.watch = PrimaryWatch(cluster)
         self._cluster, self._config = cluster, config
-        self._users = users
+        self._pump, self._users = pump, users
+        self._accepting = trio.CancelScope()
         self._tunnels = NodeTunnels(pump)
         self._held = 0
         self._next_eviction_s = 0.0
@@ -224,9 +232,28 @@ class Endpoints:
                 if doors or self._config.integer("sentinel-port"):
                     nursery.start_soon(self.watch.run)
                     nursery.start_soon(self._watch_topology)
-                for listener, lead in doors:
-                    nursery.start_soon(accept_clients, listener, partial(self._welcome, lead))
                 task_status.started()
+                with self._accepting:
+                    async with trio.open_nursery() as acceptors:
+                        for listener, lead in doors:
+                            acceptors.start_soon(accept_clients, listener, partial(self._welcome, lead))
+                stack.close()
+
+    def refuse_connections(self) -> None:
+        """Closes the ports, and the clients that have no node yet. The relayed ones stay."""
+        self._accepting.cancel()
+
+    async def clients_after(self, commands: Container[str]) -> set[Carried]:
+        """The primary's clients whose running or last command is one of these. Only the primary knows."""
+        if self.watch.primary is None or not self.carrier.count:
+            return set()
+        try:
+            reply = await _ask(self.watch.primary, "CLIENT", "LIST")
+        except NoAnswer as error:
+            log.info("cannot tell workers from other clients: %s", error)
+            return set()
+        listed = PORT_AND_COMMAND.findall(reply.decode("latin-1")) if isinstance(reply, bytes) else []
+        return self.carrier.clients_at({int(port) for port, command in listed if command in commands})
 
     async def _watch_topology(self) -> None:
         version = 0
@@ -269,10 +296,15 @@ class Endpoints:
             return
         self._held += 1
         try:
+            keep_alive(client, self._config.integer("tcp-keepalive"))
             secure = await self._speaks_tls(client)
+            begun_s = trio.current_time()
             with trio.move_on_after(HOLD_S):
                 led, server = await lead(secure)
-                self.carrier.carry(client, server, led)
+                if has_left_unread(client.fileno(), int((trio.current_time() - begun_s) * 1000)):
+                    server.close()  # its retry may have run already
+                else:
+                    self.carrier.carry(client, server, led)
                 return
             await _refuse(client, b"-MASTERDOWN no primary serves just now\r\n")
         except NoUpstream as error:
@@ -283,6 +315,8 @@ class Endpoints:
             self._held -= 1
 
     def _is_full(self) -> bool:
+        if self._pump.spare_descriptors < 2 * (self._held + 1):  # for each client and its way to the node
+            return True
         return self._held + self.carrier.count >= self._config.integer("maxclients")
 
     async def _evict_unauthenticated(self) -> None:

@@ -21,6 +21,11 @@ log = logging.getLogger("grapevine.router")
 NO_ROOM: Final = (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS)
 NO_ROOM_PAUSE_S: Final = 0.1
 UNSENT_BYTES_MAX: Final = 16 * 1024  # in the kernel; the rest waits in the router, where it is counted
+KEEPALIVE_PROBES: Final = 3
+KEEPALIVE_S_MAX: Final = 32_767  # the kernel refuses more
+# A subscriber or a waiting worker cannot notice that its node connection is dead, so the router checks often.
+NODE_KEEPALIVE_S: Final = 15
+NODE_DEADLINE_MS: Final = 30_000  # for the node's machine to acknowledge data or a probe
 
 
 async def accept_clients(
@@ -77,7 +82,7 @@ async def _dial_name(host: str, port: int, timeout_s: float) -> socket.socket:
         stream = await trio.open_tcp_stream(host, port)
     server = socket.socket(fileno=stream.socket.detach())
     server.setblocking(False)
-    _set_options(server)
+    _set_node_options(server)
     return server
 
 
@@ -86,7 +91,7 @@ async def _dial_address(
 ) -> socket.socket:
     server = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
     try:
-        _set_options(server)
+        _set_node_options(server)
         result = server.connect_ex(address)
         if result == errno.EINPROGRESS:  # on the same machine, the outcome is known by now
             result = server.connect_ex(address)
@@ -102,8 +107,22 @@ async def _dial_address(
     return server
 
 
+def keep_alive(sock: socket.socket, idle_s: int) -> None:
+    """Makes the kernel probe the peer after `idle_s`, and give up after twice that time. 0: never."""
+    if idle_s := min(idle_s, KEEPALIVE_S_MAX):
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, idle_s)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, max(idle_s // KEEPALIVE_PROBES, 1))
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, KEEPALIVE_PROBES)
+
+
+def _set_node_options(sock: socket.socket) -> None:
+    _set_options(sock)
+    keep_alive(sock, NODE_KEEPALIVE_S)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, NODE_DEADLINE_MS)
+
+
 def _set_options(sock: socket.socket) -> None:
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     with suppress(OSError):  # sandboxes such as gVisor lack it
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX)

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import socket
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from functools import partial
 from typing import TYPE_CHECKING, Generic, TypeVar
 
-from node.engine.proxy.tcp_relay import Carried
+from node.engine.proxy.tcp_relay import Carried, CarriedNode
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session
@@ -31,7 +31,7 @@ class TcpRelay(Generic[Label]):
     def __init__(self, pump: Pump) -> None:
         self.load: Counter[Label] = Counter()
         self._pump = pump
-        self._pairs: dict[Carried, tuple[Label, Carried]] = {}  # client's end -> (label, node's end)
+        self._pairs: dict[Carried, tuple[Label, CarriedNode]] = {}  # client's end -> (label, node's end)
 
     @property
     def count(self) -> int:
@@ -44,7 +44,8 @@ class TcpRelay(Generic[Label]):
         Raises:
             OSError: the pump cannot watch them. Both are closed.
         """
-        ends = Carried(self._pump.engine, address="carried"), Carried(self._pump.engine, address="carried")
+        engine = self._pump.engine
+        ends = Carried(engine, address="carried"), CarriedNode(engine, address="carried")
         ends[0].pair(self._pump, ends[1])
         self.load[label] += 1
         self._pairs[ends[0]] = label, ends[1]
@@ -60,6 +61,10 @@ class TcpRelay(Generic[Label]):
             self._pump.close(ends[0], "there is no room for it")
             self._ended(ends[0], ends[0])
             raise
+
+    def clients_at(self, ports: Container[int]) -> set[Carried]:
+        """The clients that their nodes know by one of these ports."""
+        return {client for client, (_, node) in self._pairs.items() if node.port in ports}
 
     def cut(self, chosen: Callable[[Label], bool]) -> None:
         """Closes the pairs whose label is `chosen`. Clients still get the replies received so far."""

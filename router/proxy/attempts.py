@@ -9,6 +9,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from client.topology import Address, BadView, parse_address
+from node.engine.proxy.backends import UNSENT
+from node.engine.proxy.departures import HELD_S
 
 if TYPE_CHECKING:
     from router.proxy.node_connections import NodeConnections
@@ -40,7 +42,8 @@ class Attempts:
     ) -> None:
         self._links, self._engine = links, links.pool.engine
         self._timeout_ms, self._pauses_ms = timeout_ms, pauses_ms
-        self._since_ms = since_ms or self._engine.monotonic_now_ms
+        self._begun_ms = self._since_ms = since_ms or self._engine.monotonic_now_ms
+        self._was_sent = why not in (b"", UNSENT)
         self.why, self.target = why, _asked(why)
 
     @property
@@ -53,6 +56,11 @@ class Attempts:
         """The part of the timeout that is left."""
         return max(self._timeout_ms - self.passed_ms, 0) / 1000
 
+    @property
+    def is_late(self) -> bool:
+        """Whether the next attempt is a second one, or comes long after the request."""
+        return self._was_sent or self._engine.monotonic_now_ms - self._begun_ms >= HELD_S * 1000
+
     def restart(self) -> None:
         """Begins the timeout anew, because a node has served the request until now."""
         self._since_ms = self._engine.monotonic_now_ms
@@ -63,6 +71,7 @@ class Attempts:
 
     async def again(self, why: bytes = b"") -> bool:
         """Records a failed attempt, and waits until the next is due. Returns False at the timeout."""
+        self._was_sent |= why not in (b"", UNSENT)
         was_redirected = self.target is not None
         self.why, self.target = why, _asked(why)
         if self._engine.paused:  # so are the primaries

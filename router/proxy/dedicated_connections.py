@@ -271,12 +271,7 @@ class DedicatedConnections:
             if isinstance(backend, bytes):
                 return backend
             target = attempts.target
-            is_late = (
-                client.was_held
-                or (reply and target is None)
-                or trio.current_time() - begun_s > POLL_INTERVAL_S
-            )
-            if client.leaves and takes_from is not None and is_late:  # it would take what came after it left
+            if takes_from is not None and self._retries.is_abandoned(attempts):
                 links.give_back(backend)
                 raise Broken
             if wait.unblocked_with_error:
@@ -375,6 +370,9 @@ class DedicatedConnections:
             backend = await self._borrow(links, slot, attempts)
             if isinstance(backend, bytes):
                 return backend
+            if self._retries.is_abandoned(attempts):  # so is the transaction behind it
+                links.give_back(backend)
+                raise Broken
             target = attempts.target
             commands = [ASKING] * (target is not None) + [request]
             reply = (await send_and_watch(self._pump, links, backend, b"".join(commands), len(commands)))[-1]

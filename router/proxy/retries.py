@@ -1,6 +1,8 @@
 """Resends requests after a redirect, a refusal or a broken connection.
 
-A refused request was not executed, so it is always resent. After a broken connection, only the requests that
+No write is resent once its client has left, because that client may have written again (departures.pyx).
+
+A refused request was not executed, so it can be resent. After a broken connection, only the requests that
 may run twice are resent (repeats.py); any other ends the client's connection, as it would without a router.
 
 A request that may have caused the failure gets an error instead. That is a suspect (suspect_requests.py), or
@@ -19,7 +21,8 @@ import trio
 from client.resp import encode_command
 from node.commands import find_command
 from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT
-from node.engine.proxy.forwarding import after_loss
+from node.engine.proxy.departures import GAVE_UP, has_left
+from node.engine.proxy.forwarding import Client, after_loss
 from node.network.boundary import boundary
 from router.proxy.attempts import PAUSES_MS, Attempts, timed_out
 from router.proxy.node_connections import BROKEN, LoginRefused, NodeConnections, send_and_wait, serving
@@ -29,7 +32,6 @@ from router.proxy.suspect_requests import NOT_RESENT, suspect_error
 if TYPE_CHECKING:
     from client.topology import Address
     from node.engine.proxy.backends import Backend
-    from node.engine.proxy.forwarding import Client
     from node.engine.sockets.pump import Pump
 
 POLL_INTERVAL_S: Final = 1.0
@@ -109,17 +111,13 @@ class Retries:
             after: the owner's refusal, if it has had them already.
             since_ms: when their timeout began, if not now.
         Raises:
-            Broken: they must not run twice, and it is unknown whether they were executed.
+            Broken: they must not run twice, and it is unknown whether they were executed. Or they write,
+                and their client has left.
         """
         attempts = Attempts(links, self.timeout_ms(), why=after, since_ms=since_ms)
         lost_before = may_have_run = False
         while True:
-            if attempts.target is not None:
-                got = await _ask_there(links, attempts.target, request, replies)
-            else:
-                got = await _attempt(
-                    links, _backend_for(links, slot, request), request, replies, again=bool(attempts.why)
-                )
+            got = await self._ask_once(links, slot, request, replies, attempts)
             last = got[-1]
             if last in (UNKNOWN, SILENT):
                 if error := _blame(request, last, lost_before=lost_before):
@@ -135,6 +133,29 @@ class Retries:
                     (links.refusal or timed_out(slot, attempts.passed_ms, why)) if why else final_reply(got)
                 )
                 return after_loss(reply) if may_have_run else reply
+
+    async def _ask_once(
+        self, links: NodeConnections, slot: int, request: bytes, replies: int, attempts: Attempts
+    ) -> list[bytes]:
+        """`_attempt` at the slot's owner, or at the node that an ASK has named."""
+        if attempts.target is None:
+            backend = _backend_for(links, slot, request)
+        else:
+            try:
+                backend = await _backend_at(links, attempts.target)
+            except LoginRefused as error:
+                return [error.reply]
+            request, replies = with_asking(links, request), replies + 1
+        if self.is_abandoned(attempts) and any(map(_may_write, commands_of(request))):
+            raise Broken
+        return await _attempt(links, backend, request, replies, again=bool(attempts.why))
+
+    def is_abandoned(self, attempts: Attempts) -> bool:
+        """Whether this task's client has left, and the next attempt would be a second or a late one."""
+        if not serving.get() or not attempts.is_late:
+            return False
+        client = self._pump.sessions.get(serving.get())
+        return not isinstance(client, Client) or has_left(client)
 
     async def ask_each(self, links: NodeConnections, requests: Sequence[tuple[int, bytes]]) -> list[bytes]:
         """`ask` for each (slot, request), several at a time. Raises Broken as `ask` does."""
@@ -190,8 +211,8 @@ class Retries:
         requests = [each for each in requests if each.slot not in moving]
         if requests and (passed_ms > PAUSES_MS[1] or not any(each.why in BROKEN for each in requests)):
             await attempts.pause()
-            if client.closing:
-                return
+        if client.closing or self._drops(client, requests):
+            return
         sent = []
         for number, slot, reads, request, why in requests:
             links.pool.scripts.ensure_scripts(links.pool.backend(slot, reads, client), request)
@@ -200,6 +221,13 @@ class Retries:
                 lost_before.add(number)
         if sent and not any(sent):  # there is no connection yet
             await attempts.pause()
+
+    def _drops(self, client: Client, requests: Sequence[Unanswered]) -> bool:
+        """Closes a client that has left, unless only reads remain of it. Returns whether it did."""
+        if has_left(client) and (client.query_buffered_bytes or not all(each.reads for each in requests)):
+            self._pump.close(client, GAVE_UP)
+            return True
+        return False
 
     async def _resend_alone(self, client: Client, links: NodeConnections, each: Unanswered) -> bool:
         """Resends a request, and waits for its final reply. Returns whether the client is still there."""
@@ -286,12 +314,12 @@ def _blame(request: bytes, why: bytes, *, lost_before: bool) -> bytes | None:
 def _backend_for(links: NodeConnections, slot: int, request: bytes) -> Backend | None:
     """The connection to the slot's owner, for a request whose client has no other in flight."""
     bypass = links.pool.bypass(slot)
-    if bypass is None or any(map(_is_throttled, commands_of(request))):
+    if bypass is None or any(map(_may_write, commands_of(request))):
         return links.pool.backend(slot)
     return bypass
 
 
-def _is_throttled(words: list[bytes]) -> bool:
+def _may_write(words: list[bytes]) -> bool:
     spec = find_command(words)
     return spec is not None and not {"write", "may_replicate"}.isdisjoint((*spec.flags, *spec.internal_flags))
 
@@ -308,17 +336,14 @@ async def _attempt(
     return await send_and_wait(backend, request, replies)
 
 
-async def _ask_there(links: NodeConnections, address: Address, request: bytes, replies: int) -> list[bytes]:
-    """`_attempt` at the node that an ASK has named."""
+async def _backend_at(links: NodeConnections, address: Address) -> Backend | None:
+    """A shared connection to a node that may own no slot. Raises LoginRefused."""
     backend = links.known(address)
     if backend is None or backend.closing:
-        try:
-            backend = await links.open(address)
-        except LoginRefused as error:
-            return [error.reply]
+        backend = await links.open(address)
         if backend is not None:
             backend = links.remember(address, backend)
-    return await _attempt(links, backend, with_asking(links, request), replies + 1, again=True)
+    return backend
 
 
 def with_asking(links: NodeConnections, request: bytes) -> bytes:
@@ -368,4 +393,4 @@ def final_reply(replies: Sequence[bytes]) -> bytes:
 
 
 class Broken(Exception):
-    """The connection broke after a request that must not be sent twice."""
+    """A request has no reply, and must not be sent again. Its client is closed."""

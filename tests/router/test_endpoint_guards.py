@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import os
 import socket
+import time
 from contextlib import AsyncExitStack
 
 import pytest
 import trio
 
 from client.ports import free_ports
+from node.engine.proxy.pump import ProxyPump
 from node.event_loop import drive_pump
 from router import endpoints as module
 from router.endpoints import Endpoints
@@ -30,6 +32,7 @@ class Router(AsyncExitStack):
             cluster,
             Ours(*(f"router-{kind}-port={port}" for kind, port in self.ports.items())),
         )
+        self.process.pump = ProxyPump(self.process.engine)
         self.endpoints = Endpoints(cluster, self.process.config, self.process.pump, self.process.users)
         self.callback(self.process.pump.close_all)
 
@@ -111,6 +114,35 @@ async def test_after_a_failover_writers_are_cut_off_and_wait_until_the_new_prima
     assert asked <= 1 + (trio.current_time() - began_s) * 1000 / module.RETRY_INTERVAL_MS
     cluster.replies["c"] = cluster.replies["a"]
     assert (await router.leads_to("primary"), await reader(b"WHO")) == ("c", b"b")
+
+
+@pytest.mark.parametrize("value_bytes", [1, 1_000_000])
+async def test_a_client_that_times_out_while_it_waits_for_a_primary_is_not_relayed(
+    router, monkeypatch, value_bytes
+):
+    monkeypatch.setattr(module, "DEAF_S", 60)
+    router.cluster.reaches_majority = False
+    client = await router.connect("primary")
+    await until(lambda: router.clients() == [0, 0, 1])
+    with trio.move_on_after(0.15 if value_bytes == 1 else 1):  # a long request hides the close
+        await client.send(b"SET", b"k", b"v" * value_bytes)
+        await trio.sleep_forever()
+    await client.stream.aclose()
+    router.cluster.reaches_majority = True
+    router.cluster.change()
+    await until(lambda: router.clients() == [0, 0, 0])
+    assert await router.leads_to("primary") == "a"
+    assert not any(command.startswith("SET") for _, command in router.cluster.received)
+
+
+async def test_a_router_that_stood_still_does_not_relay_what_was_given_up(router):
+    client = await router.connect("primary")
+    assert await client(b"WHO") == b"a"
+    with socket.socket(fileno=client.stream.socket.detach()) as sock:
+        sock.sendall(b"*2\r\n$3\r\nDEL\r\n$1\r\nk\r\n")
+        time.sleep(0.15)  # noqa: ASYNC251 - stops the router too
+    await until(lambda: router.clients() == [0, 0, 0])
+    assert ("a", "DEL k") not in router.cluster.received
 
 
 async def test_the_primary_endpoint_works_for_a_masteruser_that_may_not_send_info(router):

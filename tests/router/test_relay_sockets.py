@@ -94,7 +94,7 @@ async def test_clients_are_welcomed_in_order_and_closed_afterwards(listener, nur
         ]
         nursery.start_soon(accept_clients, listener, welcome)
         await until(lambda: len(seen) == len(clients))
-        assert seen == [(each.getsockname(), (False, 1, 1, UNSENT_BYTES_MAX)) for each in clients]
+        assert seen == [(each.getsockname(), (False, 1, 0, UNSENT_BYTES_MAX)) for each in clients]
         assert {each.recv(1) for each in clients} == {b""}
 
 

@@ -8,3 +8,9 @@ class Carried(Session):
     def part(self) -> bool: ...
     @property
     def input_ended(self) -> bool: ...
+
+class CarriedNode(Carried):
+    """The side of a pair that leads to the node."""
+
+    @property
+    def port(self) -> int: ...

@@ -8,12 +8,14 @@ its sender is not read. A half-close is passed on, and replies still flow in the
 The node's side is a socket, or a channel of a tunnel (sockets/tunnels.pyx), which halves the system calls.
 """
 
+import socket
+
 from libc.errno cimport ECONNRESET, EPIPE, errno
 from libc.stdint cimport uint8_t
 
 from node.engine.memory.buf cimport buf_append
 from node.engine.requests.session cimport Session
-from node.engine.sockets.channels cimport socket_end, socket_send
+from node.engine.sockets.channels cimport channel_at, socket_end, socket_send
 from node.engine.sockets.poller cimport EPOLLIN
 from node.engine.sockets.pump cimport Pump
 
@@ -52,6 +54,8 @@ cdef class Carried(Session):
         self.more = False
         if other is None or other.fd < 0:
             return len_bytes
+        if len_bytes > 0:
+            self.has_last_word, other.has_last_word = True, False
         sent = _send_at_once(other, data, len_bytes)
         if sent == len_bytes:
             return len_bytes
@@ -108,6 +112,21 @@ cdef class Carried(Session):
         else:
             self.pump.close(other, "the other side has gone")
         return True
+
+
+cdef class CarriedNode(Carried):
+    """The side of a pair that leads to the node."""
+
+    @property
+    def port(self):
+        """The port by which the node knows this client."""
+        if channel_at(self.fd) != NULL:
+            return channel_at(self.fd).port
+        sock = socket.socket(fileno=self.fd)
+        try:
+            return sock.getsockname()[1]
+        finally:
+            sock.detach()
 
 
 def _drained(Carried session):

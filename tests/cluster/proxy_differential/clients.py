@@ -64,7 +64,8 @@ class Client:
     """
     Args:
         rough: node connections break and primaries fail, so that outcomes may be unknown.
-        moving: slots move, so that a transaction with WATCH may abort.
+        moving: slots move, so that a transaction with WATCH may abort, and the refused requests of a client
+            that has left are dropped.
     """
 
     def __init__(
@@ -144,7 +145,8 @@ class Client:
             list(zip([unit.request for unit in units], replies, strict=True)),
         ]
         self._keys.update(key for unit in units for key in unit.keys)
-        self._judge(prelude, units, replies, was_read=way != "closes")
+        may_drop = self.rough or (self.moving and leaves)
+        self._judge(prelude, units, replies, was_read=way != "closes", may_drop=may_drop)
         if chance.random() < 0.05:
             self.compare_data()
         return None
@@ -157,7 +159,9 @@ class Client:
         self._keys.update(push.keys)
         self.counts["requests"] += 2
 
-    def _ways(self, unit: Unit, replies: list[bytes] | None, *, was_read: bool) -> list[list[Unit]]:
+    def _ways(
+        self, unit: Unit, replies: list[bytes] | None, *, was_read: bool, may_drop: bool
+    ) -> list[list[Unit]]:
         """What may have run of this unit. The unit itself stands for a run with known replies."""
         unseen = Unit(unit.request, unit.names)
         errors = [error for error in map(self.dialect.error_of, replies or ()) if error]
@@ -171,13 +175,13 @@ class Client:
             and replies[-1] in (b"*-1\r\n", b"_\r\n")
         ):
             return [[]]
-        if replies is None and (unit.sets_state or not (was_read or self.rough)):
+        if replies is None and (unit.sets_state or not (was_read or may_drop)):
             return [[unseen]]
-        if replies is not None and not (is_unknown or is_refused or (self.rough and not unit.names)):
+        if replies is not None and not (is_unknown or is_refused or (may_drop and not unit.names)):
             # A pop that was waiting at a primary when that died is sent again.
             repeats = self.rough and unit.names[:1] in (["blpop"], ["blmove"], ["bzpopmin"])
             return [[unit], [unseen, unit]] if repeats and self.has_crashes else [[unit]]
-        assert self.rough, f"{self.name}: no outcome, although nothing broke: {self._history[-1]}"
+        assert may_drop, f"{self.name}: no outcome, although nothing broke: {self._history[-1]}"
         if was_read and unit.names:
             self.counts["refused" if is_refused and not is_unknown else "unknown outcomes"] += 1
         if unit.parts:
@@ -185,8 +189,13 @@ class Client:
             return [[first, second], [], [first], [second]]
         return [[]] if is_refused and not is_unknown and not unit.may_abort else [[unseen], []]
 
-    def _judge(self, prelude: Unit, units: list[Unit], replies: Replies, *, was_read: bool) -> None:
-        ways = [self._ways(unit, got, was_read=was_read) for unit, got in zip(units, replies, strict=True)]
+    def _judge(
+        self, prelude: Unit, units: list[Unit], replies: Replies, *, was_read: bool, may_drop: bool
+    ) -> None:
+        ways = [
+            self._ways(unit, got, was_read=was_read, may_drop=may_drop)
+            for unit, got in zip(units, replies, strict=True)
+        ]
         ours = {id(unit): got for unit, got in zip(units, replies, strict=True)}
 
         def differences(choice: tuple[list[Unit], ...]) -> Iterator[object]:
