@@ -40,12 +40,14 @@ def watch_config(
     members: Callable[[], Iterable[str]] = tuple,
     *,
     holds_keys: bool = True,
+    reserved: int = 0,
 ) -> None:
     """Applies the parameters of the engine and the pump, now and at each CONFIG SET.
 
     Args:
         members: returns the hosts of the cluster's members.
         holds_keys: False on a router. Compaction would only return the pages that its next requests need.
+        reserved: descriptors that clients must leave free, besides those that every process needs.
     """
 
     def output_limits(_value: object) -> None:
@@ -61,10 +63,10 @@ def watch_config(
 
     def check_clients() -> None:
         wanted = config.integer("maxclients")
-        if wanted > pump.max_clients and allow_clients(wanted) < wanted:
+        if wanted > pump.max_clients and allow_clients(wanted, reserved) < wanted:
             raise ValueError(
                 "The operating system is not able to handle the specified number of clients, try with"
-                f" {allow_clients(wanted)}"
+                f" {allow_clients(wanted, reserved)}"
             )
 
     def watch_setting(name: str, target: object, attribute: str) -> None:
@@ -82,7 +84,7 @@ def watch_config(
         "tracking-table-max-keys",
         lambda _: observer.tracking.set_key_count_max(config.integer("tracking-table-max-keys")),
     )
-    pump.max_clients = allow_clients(config.integer("maxclients"))
+    pump.max_clients = allow_clients(config.integer("maxclients"), reserved)
     if pump.max_clients < config.integer("maxclients"):
         log.warning(
             "maxclients %d is more than the system allows: %d clients are accepted; raise the limit on open"

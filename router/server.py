@@ -63,10 +63,11 @@ from node.monitoring.http_port import serve_pages
 from node.network.certificate_expiry import CertificateExpiry
 from node.network.client_networks import guard_bus
 from node.network.client_ports import ClientPorts
-from node.network.listeners import addresses_to_bind, listening
+from node.network.listeners import addresses_to_bind, allow_clients, listening
 from node.network.member_tls import MemberTls, watch_tls_files
 from node.persistence.file_keys import watch_file_keys
 from router.commands import router_commands
+from router.drain import Drain
 from router.endpoints import Endpoints
 from router.proxy.config_set import NOT_FOR_PROXIES, conflict_of
 from router.proxy.memcached import MemcachedProxyPort
@@ -82,6 +83,8 @@ log = logging.getLogger("grapevine.router")
 
 PROXY_PORT: Final = "router-proxy-port"
 FREED_PER_STEP: Final = 2_000  # in entries: about 0.7 MB of pages
+SHARED_DESCRIPTORS: Final = 64  # reserved for the node connections that all clients share
+DESCRIPTORS_MAX: Final = 1_000_000  # a client can need a connection to each primary
 SPREAD_MAX: Final = 1_024  # a router stores nothing, so it has room to spread any database
 
 StartConsole: TypeAlias = Callable[
@@ -153,7 +156,11 @@ class Router:
         self.joined = trio.Event()  # set once `cluster` works
         self.searches = False  # it discovers its cluster by itself, as a pod does; set before `run`
         self._stop = trio.Event()
-        watch_config(config, self.engine, self.pump, self.cluster.hosts, holds_keys=False)
+        self._draining = trio.CancelScope()
+        self.pump.descriptors_max = allow_clients(DESCRIPTORS_MAX, reserved=SHARED_DESCRIPTORS)
+        watch_config(
+            config, self.engine, self.pump, self.cluster.hosts, holds_keys=False, reserved=SHARED_DESCRIPTORS
+        )
         self.users = users_of(self)
         databases = MemberDatabases(config, self.engine)
         self.settings = ClusterSettings(config, service, lambda: self.users.member_login, databases)
@@ -188,8 +195,10 @@ class Router:
         return time.time_ns() // 1_000
 
     def stop(self, *, now: bool = False) -> None:
-        del now  # there is nothing to wait for in either case
+        """Ends `run`, after the clients have got their replies or `now`."""
         self._stop.set()
+        if now:
+            self._draining.cancel()
 
     @property
     def stops_in_ms(self) -> None:
@@ -290,10 +299,10 @@ class Router:
                 report_ready(self.config)
                 await self._stop.wait()
                 report_stopping(self.config)
+                with self._draining:
+                    await Drain(self.pump, self.endpoints).run(self.config.integer("shutdown-timeout"))
                 self.ports.close()
                 memcached.close()
-                for listener, _ in beside:
-                    self.pump.unlisten(listener.fileno())
                 self.pump.close_all()
                 nursery.cancel_scope.cancel("stopped")
 

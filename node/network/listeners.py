@@ -91,16 +91,18 @@ def _listen(address: str, port: int, backlog: int, parameter: str, *, shared: bo
     return listener
 
 
-def allow_clients(wanted: int) -> int:
+def allow_clients(wanted: int, reserved: int = 0) -> int:
     """Raises this process's limit on open files as far as `wanted` clients need and the system allows.
 
+    Args:
+        reserved: descriptors that clients must leave free, besides OWN_DESCRIPTORS.
     Returns:
         The number of clients that the limit allows, at most `wanted`.
     """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft == resource.RLIM_INFINITY:
         return wanted
-    needed = wanted + OWN_DESCRIPTORS
+    needed = wanted + OWN_DESCRIPTORS + reserved
     if soft < needed:
         raised = needed if hard == resource.RLIM_INFINITY else min(needed, hard)
         if raised > soft:
@@ -109,4 +111,4 @@ def allow_clients(wanted: int) -> int:
                 soft = raised
             except (ValueError, OSError) as error:  # some containers refuse even the hard limit
                 log.warning("the limit on open files stays at %d: %s", soft, error)
-    return max(1, min(wanted, soft - OWN_DESCRIPTORS))
+    return max(1, min(wanted, soft - OWN_DESCRIPTORS - reserved))

@@ -1,0 +1,169 @@
+"""Ends a router's clients without losing a reply, and without running a request that gets none.
+
+    1. New connections are refused, and no new blocking pop is taken.
+    2. The pops that still wait are withdrawn. All else is served for a while, because a worker records
+       a job that it has just got, and loses it if that fails.
+    3. Each client is closed in its next pause between requests, because a client repeats its whole pipeline
+       if a part of it is unanswered.
+    4. Nothing more is read. The remaining clients are closed when their requests so far are answered.
+
+A closed socket stays until its client has the replies. Unread input would otherwise reset the connection.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import socket
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, Final, TypeAlias
+
+import trio
+
+from node.commands import all_commands
+from node.engine.proxy.backends import Backend, Pool
+from node.engine.proxy.forwarding import Client
+from node.engine.proxy.pump import undelivered_bytes, unread_bytes
+from node.engine.proxy.tcp_relay import Carried, CarriedNode
+
+if TYPE_CHECKING:
+    from node.engine.proxy.pump import ProxyPump
+    from node.engine.requests.session import Session
+    from router.endpoints import Endpoints
+
+log = logging.getLogger("grapevine.router")
+
+POPS_S: Final = 0.2  # the lengths of the first three steps
+RECORD_S: Final = 0.5
+PAUSE_S: Final = 1.0
+STEP_S: Final = 0.02
+READ_S: Final = 0.2  # for a client that sends on, and that may discard its unread replies at a reset
+STOPPING: Final = "the server is stopping"
+POPS: Final = frozenset(spec.name for spec in all_commands() if {"blocking", "write"} <= set(spec.flags))
+AFTER_WRITES: Final = frozenset({"wait", "waitaof"})  # a retry would repeat the write ahead of them
+
+Holds: TypeAlias = Callable[[Client, str, bool], bool]
+
+
+class Drain:
+    """The stop of one router. The pump and the proxy must run until `run` returns."""
+
+    def __init__(self, pump: ProxyPump, endpoints: Endpoints) -> None:
+        self._pump, self._endpoints = pump, endpoints
+        self._reads = True
+        self._pools: set[Pool] = set()  # they take no pops
+        self._held: set[Client] = set()  # their next request is a pop
+        self._relayed_workers: set[Carried] = set()
+        self._relayed_bytes: dict[Carried, int] = {}  # each relayed client's input at the last look
+        self._hung_up: dict[socket.socket, float] = {}  # and since when
+
+    async def run(self, timeout_s: float) -> None:
+        """Returns when all clients have their replies and are closed, or after `timeout_s`."""
+        self._endpoints.refuse_connections()
+        self._pump.refuse_connections()
+        self._pump.on_hang_up = self._hang_up
+        try:
+            with trio.move_on_after(timeout_s):
+                await self._repeat(self._hold_pops, POPS_S)
+                self._relayed_workers = await self._endpoints.clients_after(POPS)
+                await self._repeat(self._withdraw_pop, RECORD_S)
+                await self._repeat(self._end, PAUSE_S)
+                self._reads = False
+                self._pump.stop_reading_clients()
+                await self._repeat(self._end, math.inf)
+        finally:
+            self._pump.on_hang_up = None
+            if count := len(self._clients()):
+                log.warning("stopping with %d clients that await replies; see shutdown-timeout", count)
+            for sock in self._hung_up:
+                sock.close()
+
+    def _clients(self) -> list[Session]:
+        """The sender of SHUTDOWN is left out: it gets no reply, and its close tells it that all is over."""
+        return [
+            each
+            for each in self._pump.sessions.values()
+            if not isinstance(each, (Backend, CarriedNode))
+            and not (each.blocked and each.last_command == "shutdown")
+        ]
+
+    async def _repeat(self, treat: Callable[[Client | Carried], None], duration_s: float) -> None:
+        """Treats each client again and again, for this time or until none is left."""
+        with trio.move_on_after(duration_s):
+            while (clients := self._clients()) or self._hung_up:
+                for client in (each for each in clients if not each.closing):
+                    if isinstance(client, (Client, Carried)):
+                        treat(client)
+                    else:  # it is only redirected
+                        client.close_after_reply(STOPPING)
+                await trio.sleep(STEP_S)
+                self._close_sockets()
+
+    # --- workers --------------------------------------------------------------------------------------
+
+    def _hold_pops(self, client: Client | Carried) -> None:
+        if isinstance(client, Client) and (pool := client.pool) not in self._pools:
+            self._pools.add(pool)
+            pool.changing = {client: None}  # a pool asks `holds` only while somebody changes
+            pool.holds = partial(self._holds, pool.holds)
+
+    def _holds(self, otherwise: Holds, client: Client, name: str, may_write: bool) -> bool:
+        if name in POPS:
+            self._held.add(client)
+        return name in POPS or otherwise(client, name, may_write)
+
+    def _withdraw_pop(self, client: Client | Carried) -> None:
+        if isinstance(client, Carried):
+            if client in self._relayed_workers and not client.input_ended:
+                self._pump.end_input(client)
+        elif client.last_command in POPS and _is_blocked(client):
+            self._pump.end_input(client)
+
+    # --- all clients ----------------------------------------------------------------------------------
+
+    def _end(self, client: Client | Carried) -> None:
+        if isinstance(client, Carried):
+            self._end_relayed(client)
+        elif _is_blocked(client) and not (self._reads and client.last_command in AFTER_WRITES):
+            self._pump.end_input(client)
+        else:
+            client.on_drained = self._close_in_pause
+            self._close_in_pause(client)
+
+    def _close_in_pause(self, client: Session) -> None:
+        assert isinstance(client, Client)
+        if client in self._held or client.stalled:  # the request that waits has not begun
+            pauses = not (client.in_flight or client.retry_count)
+        else:
+            has_begun = client.in_transaction or client.is_watching or client.query_buffered_bytes
+            goes_on = self._reads and (has_begun or unread_bytes(client.fd))
+            pauses = not (goes_on or self._pump.works_for(client))
+        if pauses:
+            client.close_after_reply(STOPPING)
+
+    def _end_relayed(self, client: Carried) -> None:
+        """The node answers what it has received, withdraws a waiting pop, and closes."""
+        pauses = self._relayed_bytes.get(client) == client.input_bytes and not unread_bytes(client.fd)
+        self._relayed_bytes[client] = client.input_bytes
+        if not client.input_ended and (pauses or not self._reads):
+            self._pump.end_input(client)
+
+    def _hang_up(self, fd: int) -> None:
+        sock = socket.socket(fileno=fd)
+        with suppress(OSError):  # the client has reset the connection
+            sock.shutdown(socket.SHUT_WR)
+        self._hung_up[sock] = trio.current_time()
+
+    def _close_sockets(self) -> None:
+        for sock, since_s in list(self._hung_up.items()):
+            is_reading = unread_bytes(sock.fileno()) and trio.current_time() - since_s < READ_S
+            if not (is_reading or undelivered_bytes(sock.fileno())):
+                del self._hung_up[sock]
+                sock.close()
+
+
+def _is_blocked(client: Client) -> bool:
+    """Whether it is in a blocking command that has not been withdrawn."""
+    return not client.leaves and (state := client.state_at_nodes) is not None and state.is_blocked
