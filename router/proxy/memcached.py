@@ -80,7 +80,11 @@ class WholeCluster:
         if words[1:2] in ([b"cachedump"], [b"metadump"]):
             limited = words[1] == b"cachedump" and len(words) > 3 and words[3].isdigit()
             join = partial(_concatenated, int(words[3][-10:]) if limited else 0)
-        reply = await self._ask_all(links, request, join)
+        try:
+            reply = await self._ask_all(links, request, join)
+        finally:  # also if the client has left, as after `noreply`
+            if words[0] == b"flush_all" and links.pool.hot is not None:
+                links.pool.hot.forget()
         return reply if reply.startswith(b"-") else _inside(reply)
 
 
