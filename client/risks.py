@@ -13,7 +13,7 @@ from urllib.parse import unquote
 
 from client.cluster_view import ClusterView
 from client.crossslot import crossslot_remedy, moved_remedy, recent_crossslot, recent_moved
-from client.databases import crowded_databases, databases_of, layout_of
+from client.databases import crowded_databases, databases_of, held_by, layout_of
 from client.namespace_usage import node_usage
 from client.node_view import NodeView, Views
 from client.placement import MACHINE, failure_domains, shared_domains
@@ -61,6 +61,7 @@ def find_risks(members: Views) -> list[Risk]:
         *_full_namespaces(shards),
         *(Risk(each.what, each.do) for each in crowded_databases(shards)),
         *_hidden_keys(members),
+        *_exposed_databases(clustered),
         *_lost_hits(shards),
         *_throttled_writes(views),
         *(risk for view in views for risk in (*_backups(view), *_certificates(view), *_crossslot(view))),
@@ -271,6 +272,28 @@ def _hidden_keys(members: Views) -> Iterator[Risk]:
                 " client finds them",
                 f"To reach them, run: {layout.command_for(each.number, whole=False)}",
             )
+
+
+def _exposed_databases(views: Sequence[NodeView]) -> Iterator[Risk]:
+    """The whole databases that clearing database 0 can erase. Replicas count, as they may take over."""
+    risks: dict[int, Risk] = {}
+    for view in views:
+        layout = layout_of(view)
+        wholes = [each.number for each in held_by(view) if each.kind == "whole"]
+        for number in () if view.info.get("grapevine_databases_setting") else wholes:
+            command = layout.command_for(number, whole=True)
+            if number in layout.spread:
+                risks[number] = Risk(
+                    f"database {number} is spread at the nodes, but has keys that were stored as whole."
+                    " Database 0 lists them, so clearing it key by key erases them",
+                    f"To keep them apart, run: {command}",
+                )
+            elif view.version.startswith("0.8."):  # older nodes do not report their databases
+                risks[number] = Risk(
+                    f"clearing database 0 at a node of version {view.version} erases database {number} too",
+                    f"Upgrade the nodes, or run: {command}",
+                )
+    return (risks[number] for number in sorted(risks))
 
 
 def _crossslot(view: NodeView) -> Iterator[Risk]:

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable, Collection
+from collections.abc import AsyncGenerator, Callable, Collection, Iterator
 from contextlib import aclosing
 from typing import Final
 
+from client.databases import held_by
 from client.errors import Failed
 from client.node_view import NodeView
-from deploy.following.side import Layout, Side, databases
+from deploy.following.side import Layout, Side, Words, databases
+from node.engine.data.whole_databases import prefix_of
 
 SCAN_KEYS: Final = 2_000  # one SCAN blocks the source for about a millisecond
 
@@ -23,8 +25,8 @@ async def list_left_behind(source: Layout, types: Collection[str], say: Callable
         count = 0
         try:
             for node in source.primaries:
-                for database in databases(node):
-                    async for name in _scan(source.side, node, database, type_name):
+                for database, select in _selections(node):
+                    async for name in _scan(source.side, node, select, type_name):
                         say(left_behind_line(database, name, type_name))
                         count += 1
         except Failed as error:
@@ -42,14 +44,25 @@ async def require_loadable(old: Layout, new: Layout) -> None:
     if old.primaries[0].version or "valkey_version" in old.primaries[0].info:
         return
     for node in new.primaries:
-        for database in databases(node):
-            async with aclosing(_scan(new.side, node, database, "bloomfltr")) as names:
+        for _, select in _selections(node):
+            async with aclosing(_scan(new.side, node, select, "bloomfltr")) as names:
                 async for _ in names:
                     raise Failed(f"{old.side} cannot load the Bloom filters of {new.side}")
 
 
-async def _scan(side: Side, node: NodeView, database: int, type_name: str) -> AsyncGenerator[bytes, None]:
-    cursor, select = b"0", [("SELECT", database)] if database else []
+def _selections(node: NodeView) -> Iterator[tuple[int, list[Words]]]:
+    """Each database of which this node has keys, and the commands that enter it."""
+    for number in databases(node):
+        yield number, [("SELECT", number)] if number else []
+    for each in held_by(node):
+        if each.kind == "whole":
+            yield each.number, [("CLIENT", "PREFIX", prefix_of(each.number))]
+
+
+async def _scan(
+    side: Side, node: NodeView, select: list[Words], type_name: str
+) -> AsyncGenerator[bytes, None]:
+    cursor = b"0"
     while True:
         scan = ("SCAN", cursor, "COUNT", SCAN_KEYS, "TYPE", type_name)
         match (await side.pipeline(node.address, [*select, scan]))[-1]:

@@ -52,14 +52,16 @@ class SampledKey(NamedTuple):
 
 async def choose(source: Layout, count: int) -> list[SampledKey]:
     """Up to about `count` random keys, from every primary and database. Raises Failed."""
-    places = [(node, number) for node in source.primaries for number in _numbers(node)]
+    places = [(node, *each) for node in source.primaries for each in _places(node)]
 
-    async def draw(place: tuple[NodeView, int]) -> list[SampledKey]:
-        node, number = place
-        drawn = await _ask(source, node, number, [("RANDOMKEY",)] * -(-count // len(places)))
+    async def draw(place: tuple[NodeView, int, bytes]) -> list[SampledKey]:
+        node, number, prefix = place
+        enter: list[Words] = [("CLIENT", "PREFIX", prefix)] if prefix else []
+        draws = [("RANDOMKEY",)] * -(-count // len(places))
+        drawn = (await _ask(source, node, number, [*enter, *draws]))[len(enter) :]
         if isinstance(drawn[0], ErrorReply):
             raise Failed(f"{node.address} refuses RANDOMKEY, so no keys can be compared: {drawn[0].text}")
-        names = sorted({name for name in drawn if isinstance(name, bytes)})
+        names = sorted({prefix + name for name in drawn if isinstance(name, bytes)})
         questions = [words for name in names for words in (("TYPE", name), ("MEMORY", "USAGE", name))]
         facts = await _ask(source, node, number, questions)
         keys = [
@@ -77,11 +79,15 @@ async def choose(source: Layout, count: int) -> list[SampledKey]:
     return [key for keys in await for_each(places if count else (), draw) for key in keys]
 
 
-def _numbers(node: NodeView) -> list[int]:
-    """The databases of which this node has keys. With `spread-databases`, database 0 hides the whole ones."""
+def _places(node: NodeView) -> list[tuple[int, bytes]]:
+    """Where this node has keys: a database, and a prefix in it.
+
+    Without `spread-databases`, the other side may know a whole database's keys only by their stored names.
+    """
     if node.info.get(_SETTING):
-        return [each.number for each in held_by(node) if each.kind != "hidden"]
-    return list(databases(node))
+        return [(each.number, b"") for each in held_by(node) if each.kind != "hidden"]
+    wholes = [(0, prefix_of(each.number)) for each in held_by(node) if each.kind == "whole"]
+    return [*((number, b"") for number in databases(node)), *wholes]
 
 
 def _is_whole(node: NodeView, database: int) -> bool:

@@ -21,7 +21,7 @@ from node.commands.table import KeySpec, command
 from node.context import process_of
 from node.engine.data.keyspace import TYPE_NUMBERS
 from node.engine.memory.glob import matches
-from node.engine.requests.databases import hides
+from node.engine.requests.databases import is_listed
 from node.engine.requests.reply import CommandError, Reply
 
 if TYPE_CHECKING:
@@ -72,7 +72,7 @@ def cluster_scan(session: Session, args: list[bytes]) -> Reply:
         name
         for name in names
         if keyspace.slot_of(name) <= end
-        and not hides(session, name)
+        and is_listed(session, name, options.pattern)
         and (options.pattern == b"*" or matches(options.pattern, name))
         and (not options.type or keyspace.type(session.database, name).lower() == options.type)
     ]

@@ -112,14 +112,12 @@ def test_users_keep_to_their_databases(cluster: LocalCluster) -> None:
         assert b"insufficient ACL" in say("SORT x{db2} GET {db2}:*")
         assert say("FT.CREATE all SCHEMA a TAG").startswith(b"-NOPERM")
         assert say("FLUSHDB") == OK
-    replies = set()
     for port in cluster.ports:
         with talking(port) as say:
             assert say("AUTH in0 x") == OK
-            replies.add(say("FLUSHDB")[:7])
+            assert say("FLUSHDB") == OK
             assert [say("AUTH in2 x"), say("CLIENT PREFIX {db2}:")] == [OK, OK]
             assert say("CLUSTER GETKEYSINSLOT 0 1") == NOPERM
-    assert replies == {OK, b"-NOPERM"}
     assert cluster.node(cluster.router_port).get("a") == b"2"
 
 

@@ -308,4 +308,5 @@ async def test_a_whole_database_is_apart_from_database_0(nursery, tmp_path, glob
     ours = await start_ours(nursery, tmp_path, 1)
     await pipeline(ours.address, "SET k v", "SET {db1}:k v", "SET {db2}:k v")
     await Watched(glob, database).delete(ours.address)
-    assert sorted(await call(ours.address, "KEYS *")) == left.encode().split()
+    own, stored = await pipeline(ours.address, "KEYS *", "KEYS {db*")
+    assert sorted(own + stored) == left.encode().split()

@@ -38,7 +38,7 @@ from node.engine.data.keyspace cimport EXPIRY_NONE, Key
 from node.engine.data.tag_metadata cimport attach_tag_meta, is_word, tag_meta_text
 from node.engine.data.lists cimport list_is_quicklist
 from node.engine.data.whole_databases cimport named_database
-from node.engine.requests.databases cimport closed_refusal, hides_keys, is_foreign, layout_of, whole_database
+from node.engine.requests.databases cimport closed_refusal, is_foreign, layout_of, whole_database
 from node.engine.requests.registry cimport FLAG_WRITE, Registry
 from node.engine.commands.scan cimport SCANS_KEYS, Scan, scan_cursor, scan_done, scan_options, scan_reply
 from node.engine.requests.session cimport Session
@@ -47,7 +47,7 @@ from node.engine.memory.table cimport GATHER_MAX, __builtin_prefetch
 
 from node.engine.data.whole_databases import home_of
 from node.engine.memory.checkpoints import in_steps
-from node.engine.requests.databases import is_own_number
+from node.engine.requests.databases import is_listed, is_own_number
 from node.engine.requests.reply import BLOCKED, Failure
 
 from node.engine.data.keyspace import TYPE_NAMES, TYPE_NUMBERS
@@ -114,11 +114,16 @@ cdef int _type(Session s) except -1:
     return s.reply_simple(b"none" if entry == NULL else <bytes> TYPE_WORDS[entry_type(entry)])
 
 
+# Whether whole databases may lie within the node database that this session has selected.
+cdef inline bint _shares_database(Session s) noexcept:
+    return s.database == 0 and (s.engine.cluster or s.proxy_layout is not None)
+
+
 cdef int _dbsize(Session s) except -1:
     if s.key_prefix is not None:
         return s.reply_int64(_own_count(s))
     count = s.keyspace.count(s.database)
-    if count and hides_keys(s):
+    if count and _shares_database(s):
         count -= _whole_count(s, layout_of(s).whole, INT64_MAX)
     return s.reply_int64(count)
 
@@ -498,24 +503,10 @@ cdef int _flushdb(Session s) except -1:
     refusal = None if s.apply_stream else closed_refusal(s, 0)
     if refusal is not None:
         return s.reply_error_bytes(refusal)
-    if s.key_prefix is not None or s.database != 0 or s.apply_stream:
+    if s.key_prefix is not None or s.apply_stream or not _shares_database(s):
         return _flush(s, s.database, s.key_prefix is not None)
-    if s.proxy_layout is not None or hides_keys(s):  # one step, so that no write to another database comes in between
-        return _flush(s, 0, _whole_count(s, layout_of(s).for_flush(s.engine.database_layout).whole, 1) > 0)
-    if s.user.limited and s.engine.cluster and _whole_count(s, _forbidden_databases(s), 1):
-        return s.reply_error(
-            "NOPERM No permissions to access database: database 0 holds the whole databases. Send FLUSHDB to a router"
-        )
-    return _flush(s, 0, False)
-
-
-cdef list _forbidden_databases(Session s):
-    cdef list numbers = []
-    for number in range(1, s.engine.context.config.integer("databases")):
-        checkpoint(LOOKUP_WORK)
-        if s.user.check(s.command, [b"flushdb"], number)[0]:
-            numbers.append(number)
-    return numbers
+    # One step, so that no write to another database comes in between.
+    return _flush(s, 0, _whole_count(s, layout_of(s).for_flush(s.engine.database_layout).whole, 1) > 0)
 
 
 # Counts the keys of these whole databases on this node, and may stop at `enough`.
@@ -628,16 +619,18 @@ cdef uint32_t _walk(Session s, uint64_t *cursor, Entry **found) except? 0xFFFFFF
 
 
 # Whether this stored name is one of the client's keys. If so, it is shortened to the name that the client knows.
-cdef inline bint _is_own(Session s, Span *name) except -1:
-    if named_database(name[0]) >= 0 and whole_database(s) < 0 and is_foreign(s, name[0]):
-        return False
+# `pattern`: what the client searches for, if anything.
+cdef inline bint _is_own(Session s, Span *name, const Span *pattern=NULL) except -1:
+    if named_database(name[0]) >= 0 and whole_database(s) < 0:
+        if not is_listed(s, span_bytes(name[0]), b"*" if pattern == NULL else span_bytes(pattern[0])):
+            return False
     return s.key_prefix is None or s.key_prefix.shows(name)
 
 
 # Sets `name` to the key as this client sees it. False: the key has expired, or belongs to others.
-cdef bint _shown(Session s, Entry *entry, Span *name) except -1:
+cdef bint _shown(Session s, Entry *entry, Span *name, const Span *pattern=NULL) except -1:
     name[0] = entry_key(entry)
-    return _is_own(s, name) and not s.keyspace.is_over(s.keyspace.databases[s.database], entry)
+    return _is_own(s, name, pattern) and not s.keyspace.is_over(s.keyspace.databases[s.database], entry)
 
 
 # Counts the keys of a client with a prefix. Expired keys count until they are deleted.
@@ -666,7 +659,7 @@ cdef int _collect(Session s, Entry **found, uint32_t count, const Span *pattern,
     cdef Span name
     for index in range(count):
         work += LOOKUP_WORK
-        if not _shown(s, found[index], &name) or (type != NULL and entry_type(found[index]) != type[0]):
+        if not _shown(s, found[index], &name, pattern) or (type != NULL and entry_type(found[index]) != type[0]):
             continue
         work += name.len_bytes
         if pattern == NULL or (steps >= 0 and glob_matches_within(pattern[0], name, &steps)):
@@ -796,13 +789,15 @@ cdef int _random_own(Session s) except -1:
 
 
 cdef int _randomkey(Session s) except -1:
+    cdef Span name
     cdef Entry *entry
     if s.key_prefix is not None:
         return _random_own(s)
     entry = s.keyspace.random_entry(s.database)
     if entry == NULL:
         return s.reply_null()
-    return _random_own(s) if is_foreign(s, entry_key(entry)) else s.reply_bulk(entry_key(entry))
+    name = entry_key(entry)
+    return s.reply_bulk(name) if _is_own(s, &name) else _random_own(s)
 
 
 # --- inspecting values -------------------------------------------------------------------------------------

@@ -29,7 +29,8 @@ class DatabaseLayout:
     """
     Attributes:
         count: the number of databases. Those that are not in `spread` are whole.
-        isolated: database 0 neither lists nor reaches the stored names of whole databases.
+        isolated: database 0 refuses the stored names of whole databases. Otherwise it only leaves them out
+            of its listings and flushes.
         zero_is_own: `router-database` has put the client into a database that it takes for 0.
     """
 

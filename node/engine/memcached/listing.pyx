@@ -33,6 +33,8 @@ from node.engine.memory.span cimport span_bytes
 from node.engine.memory.table cimport GATHER_MAX
 from node.engine.structures.recency cimport HEAT_CLOCK, HEAT_TURNOVER, heat_idle
 
+from node.engine.requests.databases import is_listed
+
 cdef enum:
     CLASSES = 64
     CLOCK_MS = 1024  # heat_idle's unit
@@ -40,10 +42,12 @@ cdef enum:
 
 
 cdef bytes _line(MemcachedSession s, Entry *entry, bint detailed):
-    """Formats one item. Returns b"" for a key that this format cannot represent."""
+    """Formats one item. Returns b"" for a key of another database, or one that this format cannot represent."""
     cdef bytes name = span_bytes(entry_key(entry))
     cdef int64_t expiry_ms = entry_expiry_ms(entry), idle_ms = 0
     cdef Entry *copy
+    if not is_listed(s, name, b"*"):
+        return b""
     if not detailed:
         if name.split() != [name]:
             return b""

@@ -4,7 +4,8 @@ A number has two places for keys (data/database_layout.py), and only one of them
 neither a cluster client nor a router with an outdated layout can store a key where nobody finds it. While a database changes its
 kind, both places refuse writes (node/cluster/spread_databases.py).
 
-Whole databases lie within the nodes' database 0. Under an isolated layout, a session there does not see their keys.
+Whole databases lie within the nodes' database 0. A session there neither lists nor flushes their keys. It reaches them by
+their stored names, unless the layout is isolated.
 """
 
 from dataclasses import replace
@@ -13,6 +14,8 @@ from node.engine.data.whole_databases cimport named_database
 from node.engine.memory.span cimport span_of
 from node.engine.requests.key_positions cimport listed_keys
 from node.engine.requests.registry cimport FLAG_ASKING, FLAG_MAY_REPLICATE, FLAG_MOVABLEKEYS, FLAG_PUBSUB, FLAG_WRITE
+
+from node.engine.data.whole_databases import seeks_stored_names
 
 cdef bytes RESERVED = b"ERR this key name is reserved for database %d: select that database, or choose another name"
 
@@ -96,6 +99,17 @@ def layout_for(Call call not None):
 def hides(Call call not None, bytes name not None):
     """Whether this stored name, or any name that begins with it, belongs to another database than the session's."""
     return is_foreign(call, span_of(<const char *> name, len(name)))
+
+
+def is_listed(Call call not None, bytes name not None, bytes pattern not None):
+    """Whether a search of the session's database for this pattern considers this stored name."""
+    cdef int number = named_database(span_of(<const char *> name, len(name)))
+    if number < 0 or call.database != 0 or whole_database(call) >= 0:
+        return True
+    layout = layout_of(call)
+    if not layout.is_whole(number):
+        return True
+    return not layout.isolated and (call.key_prefix is not None or seeks_stored_names(pattern))
 
 
 def name_refusal(Call call not None, bytes name not None):
