@@ -20,7 +20,7 @@ from console.actions import ConfirmedAction
 from console.audit import action_words, list_audit, record
 from console.authentication import HttpRefusal, Json, Work
 from console.clients import clients
-from console.data_connection import database_argument, holders, number_argument
+from console.data_connection import database_argument, holders, home_of_database, number_argument
 from console.history import FROM_HISTOGRAM, KEPT_S, History
 from console.indexes import list_indexes, try_query
 from console.jobs import Jobs
@@ -238,7 +238,7 @@ class ClusterPages:
         return {}
 
     async def _run_line(self, session: LoginSession, arguments: Json) -> Json:
-        """Runs a typed command. `node`: an address, 'primaries', or '' to route by key."""
+        """Runs a typed command in database `db`. `node`: an address, 'primaries', or '' to route by key."""
         try:
             words, spec = command_box.read_line(str(arguments.get("line", "")).encode("utf-8", "replace"))
         except command_box.CannotRun as error:
@@ -246,7 +246,8 @@ class ClusterPages:
         if why := self._cluster.why_not(spec):
             raise HttpRefusal(409, why)
         cached = await self._observe(session)
-        node = str(arguments.get("node", ""))
+        node, database = str(arguments.get("node", "")), database_argument(arguments)
+        home = home_of_database(cached.members, database) if command_box.uses_database(spec) else []
         primaries = actions.primaries(cached.members)
         has_key = spec is not None and spec.accepts(len(words)) and bool(spec.keys_of(words))
         in_cluster = any(isinstance(each, NodeView) and each.cluster for each in cached.members.values())
@@ -257,18 +258,19 @@ class ClusterPages:
         elif node:
             chosen = [each for each in _answering(cached.members) if str(each) == node]
         else:
-            chosen = [*primaries, *_answering(cached.members)][:1]  # it redirects to the key's owner
+            chosen = [*home, *primaries, *_answering(cached.members)][:1]  # it redirects to the key's owner
         if not chosen:
             raise HttpRefusal(409, f"{node or 'nobody'} does not answer")
         echo = {"redacted": line} if (line := command_box.redacted_line(words, spec)) else {}
         if arguments.get("sure") is not True and (why := command_box.why_ask(words, spec)):
             where = "the node that has its key" if has_key and not node else ", ".join(map(str, chosen))
+            where += f", in database {database}" if database and command_box.uses_database(spec) else ""
             return {"ask": f"{why} It goes to {where}.", **echo}
         replies: dict[Address, str] = {}
         results: set[str] = set()
 
         async def ask(address: Address) -> None:
-            reply = await command_box.ask(words, address)
+            reply = await command_box.ask(words, address, database)
             replies[address] = format_reply(reply)
             results.add(
                 result_of(reply.text.encode(errors="replace") if isinstance(reply, ErrorReply) else None)
@@ -280,7 +282,7 @@ class ClusterPages:
         if spec is not None and any(results):
             is_script = spec.console == "script" and bool(spec.key_specs)  # only the node sees what it runs
             if public := [words[0].upper()] if is_script else spec.audited(words):
-                record(self._audit, session, public, 0, "ok" if results == {"ok"} else UNCONFIRMED)
+                record(self._audit, session, public, database, "ok" if results == {"ok"} else UNCONFIRMED)
         return {"replies": [{"node": str(each), "text": replies[each]} for each in chosen], **echo}
 
 

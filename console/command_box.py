@@ -6,7 +6,8 @@ from collections.abc import Sequence
 from typing import Final, TypeGuard
 
 from client.call import connect
-from client.connection import REDIRECTS_MAX, ConnectionLost, NotConnected
+from client.connection import REDIRECTS_MAX, Connection, ConnectionLost, NotConnected
+from client.databases import enter_database
 from client.resp import ErrorReply, Reply, encode_command
 from client.topology import Address, BadView, moved_target
 from client.units import size
@@ -80,6 +81,14 @@ def is_for_all_shards(words: Sequence[bytes], spec: CommandSpec | None) -> bool:
     )
 
 
+def uses_database(spec: CommandSpec | None) -> bool:
+    """Whether the selected database may matter. Other commands need no permission to select it."""
+    if spec is None or spec.first_key or spec.key_specs or spec.group == "search":
+        return True
+    has_flag = not spec.internal_flags.isdisjoint({"selected_database", "unprefixed_database"})
+    return has_flag or not spec.categories.isdisjoint({"keyspace", "read", "write"})
+
+
 def hints() -> list[tuple[str, str, str]]:
     """For completion: name, arguments and purpose of each command that can be typed here."""
     rows = [sub for spec in all_commands() for sub in (spec.subcommands or (spec,))]
@@ -90,7 +99,7 @@ def hints() -> list[tuple[str, str, str]]:
     )
 
 
-async def ask(words: Sequence[bytes], address: Address) -> Reply:
+async def ask(words: Sequence[bytes], address: Address, database: int = 0) -> Reply:
     """The reply, from wherever `address` sends us to. What could not be asked is an error reply too."""
     asking, received_bytes = list[bytes](), 0
     spec = find_command(words)
@@ -108,6 +117,10 @@ async def ask(words: Sequence[bytes], address: Address) -> Reply:
         try:
             async with connect(address, ANSWER_MS) as connection:
                 connection.on_received = count
+                if uses_database(spec) and isinstance(
+                    entered := await _enter(connection, database), ErrorReply
+                ):
+                    return entered
                 commands = [*asking, encode_command(*words)]
                 reply = redirect = (await connection.pipeline(commands, timeout_ms=ANSWER_MS))[-1]
                 if runs_script and _is_redirect(reply):
@@ -121,6 +134,14 @@ async def ask(words: Sequence[bytes], address: Address) -> Reply:
         except (NotConnected, ConnectionLost, BadView) as error:
             return ErrorReply(str(error))
     return ErrorReply(f"still redirected after {REDIRECTS_MAX} nodes: slots are moving")
+
+
+async def _enter(connection: Connection, database: int) -> Reply:
+    hello = await connection.request("HELLO")  # a proxy calls itself standalone, and takes SELECT
+    reply, _ = await enter_database(
+        connection, database, sharded=isinstance(hello, list) and b"cluster" in hello
+    )
+    return reply
 
 
 def _is_redirect(reply: Reply) -> TypeGuard[ErrorReply]:

@@ -8,7 +8,7 @@ from typing import Final, TypeAlias
 
 from client.call import connect
 from client.connection import REDIRECTS_MAX, Connection, NoAnswer
-from client.databases import enter_database, layout_of
+from client.databases import enter_database, layout_of, slot_in
 from client.node_view import NodeView, Views
 from client.resp import ErrorReply, Reply, encode_command
 from client.topology import Address, moved_target
@@ -84,13 +84,29 @@ async def open_member(address: Address) -> AsyncIterator[DataConnection]:
 @asynccontextmanager
 async def open_database(members: Views, address: Address, database: int) -> AsyncIterator[DataConnection]:
     """Connects to a node, and enters a database. Raises as `open_member`, and if the node refuses that."""
-    views = [each for each in members.values() if isinstance(each, NodeView)]
-    sharded = any(each.cluster and not each.plain for each in views)
-    if sharded and database >= max(layout_of(each).count for each in views):
-        raise HttpRefusal(409, "DB index is out of range")
+    sharded = bool(sharded_views(members, database))
     async with open_member(address) as node:
         await node.enter(database, sharded=sharded)
         yield node
+
+
+def sharded_views(members: Views, database: int) -> list[NodeView]:
+    """The members in cluster mode. Raises HttpRefusal if they have no such database."""
+    views = [each for each in members.values() if isinstance(each, NodeView)]
+    sharded = [each for each in views if each.cluster and not each.plain]
+    if sharded and database >= max(layout_of(each).count for each in views):
+        raise HttpRefusal(409, "DB index is out of range")
+    return sharded
+
+
+def home_of_database(members: Views, database: int) -> list[Address]:
+    """The primary of a whole database; empty for any other. Raises as `sharded_views`."""
+    return [
+        view.address
+        for view in sharded_views(members, database)
+        if (slot := slot_in(view, database)) is not None
+        and any(first <= slot <= last for first, last in view.owned)
+    ]
 
 
 def holders(members: Views) -> list[Address]:

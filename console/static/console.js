@@ -467,7 +467,7 @@ const showMatches = () => $("matches").replaceChildren(...matching().map(([name,
 
 async function run(event) {
   event.preventDefault();
-  const what = { line: $("line").value, node: $("where").value };
+  const what = { line: $("line").value, node: $("where").value, db: $("database").value };
   let label = what.line.trim().replace(/\s.*/s, " ..."); // until the server has looked for passwords in it
   let data;
   try {
@@ -482,7 +482,7 @@ async function run(event) {
   } catch (error) {
     data = { replies: [{ node: "", text: error.message }] };
   }
-  $("replies").prepend(make("div", { class: "card" }, make("code", {}, `> ${label}`),
+  $("replies").prepend(make("div", { class: "card" }, make("code", {}, `${Number(what.db) ? `[${what.db}]` : ""}> ${label}`),
     data.replies.map((each) => [data.replies.length > 1 ? make("span", { class: "dim" }, ` ${each.node}`) : null, make("pre", {}, each.text)])));
   while ($("replies").childElementCount > 20) $("replies").lastElementChild.remove();
 }

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -17,6 +18,7 @@ from client.resp import ErrorReply
 from client.topology import Address
 from console import command_box
 from console.actions import ActionFailed, parameters, plan, primaries
+from console.authentication import HttpRefusal
 from console.cluster import ClusterPages
 from console.jobs import Jobs
 from console.pages import RunningCluster
@@ -187,6 +189,26 @@ async def test_a_command_with_a_key_runs_once_wherever_it_is_sent(nursery, tmp_p
     for count, node in enumerate(("", *map(str, ours.addresses), "primaries"), 1):
         found = await run(LoginSession(Login(), ""), {"line": "INCR a", "node": node})
         assert [each["text"] for each in found["replies"]] == [f"(integer) {count}"]
+
+
+@pytest.mark.slow
+async def test_the_command_box_stays_in_its_database(nursery, tmp_path):
+    ours = await start_ours(nursery, tmp_path, 2)
+    handler = ClusterPages(RunningCluster([ours.address]), Jobs()).handlers["run"]
+
+    async def run(db, line):
+        found = await handler(LoginSession(Login(), ""), {"line": line, "db": db, "sure": True})
+        return " ".join(each["text"] for each in found["replies"])
+
+    for db in range(5):
+        assert await run(db, f"RPUSH queue{db} job") == "(integer) 1"
+    assert await run(0, "FLUSHDB") == await run(1, "FLUSHDB") == "OK OK"
+    for db in range(5):
+        for line in ("KEYS *", "SCAN 0 COUNT 20000"):
+            assert re.findall(r"queue\d", await run(db, line)) == [f"queue{db}"] * (db > 1)
+    for wrong in (16, -1, "one"):
+        with pytest.raises(HttpRefusal):
+            await run(wrong, "SET a 1")
 
 
 @pytest.mark.slow
