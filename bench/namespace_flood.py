@@ -101,7 +101,7 @@ class _Cluster:
 
     def shards(self) -> list[tuple[Any, dict[bytes, dict[bytes, int]]]]:
         """Each primary with its NAMESPACE STATS."""
-        ports = {row[2][1] for row in self.proxy.execute_command("CLUSTER", "SLOTS")}
+        ports = {row[2][1] for row in self.proxy.execute_command("GRAPEVINE", "CLUSTER", "SLOTS")}
         return [(each, each.execute_command("NAMESPACE", "STATS")) for each in map(self.client, ports)]
 
     def kill_primary_of_jobs(self) -> None:

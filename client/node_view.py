@@ -11,7 +11,7 @@ from typing import Final
 
 import trio
 
-from client.call import call, connect
+from client.call import connect
 from client.connection import NoAnswer
 from client.placement import Place
 from client.problems import has_link, is_syncing, majority_problem
@@ -34,9 +34,9 @@ from node.engine.requests.reply import POLL_NAME
 COLD_KEY_BYTES = 52  # the RAM for a short key whose value is on disk
 POLL_TIMEOUT_MS: Final = 2_000  # below the default, because one frozen member delays the whole poll
 NO_ENDPOINTS: Final = EndpointPorts()
-# With LOCAL, a proxy reports its own figures and does not ask the primaries.
+# With LOCAL, a proxy reports its own figures, does not ask the primaries, and goes on to name the nodes.
 QUESTIONS = (("INFO", "DEFAULT", "HITRATIO", "DATABASES", "LOCAL"), ("CLUSTER", "INFO"), ("CLUSTER", "NODES"))
-# Goes ahead of the console's questions, and keeps them out of the slow log.
+# Goes ahead of a tool's questions. It keeps them out of the slow log, and a proxy answers them as a member.
 POLLING: Final = encode_command("HELLO", 2, "SETNAME", POLL_NAME)
 
 Commands = Sequence[Sequence[str]]
@@ -303,7 +303,9 @@ def _slot_ranges(owned: tuple[tuple[int, int, Address], ...]) -> tuple[SlotRange
 
 async def client_map(address: Address) -> tuple[SlotRange, ...]:
     """CLUSTER SLOTS of one member, which has the addresses that clients use. Raises as `observe`."""
-    return parse_slots(await call(address, "CLUSTER", "SLOTS"), address)
+    async with connect(address) as connection:
+        _, reply = await connection.pipeline([POLLING, encode_command("CLUSTER", "SLOTS")])
+    return parse_slots(reply, address)
 
 
 async def observe_all(

@@ -24,10 +24,11 @@ from client.connection import Connection, NoAnswer
 from client.databases import enter_database, selection_of
 from client.discovery import explain_no_answer
 from client.errors import Failed
+from client.node_view import POLLING
 from client.resp import ErrorReply, Reply, encode_command
 from client.topology import Address, BadView, NodeFields, NodeLine, parse_nodes, split_node_line
 from gossip.slots import SLOT_COUNT, slot_of
-from node.engine.data.whole_databases import database_of, prefix_of
+from node.engine.data.whole_databases import database_of, seeks_stored_names
 from router.proxy.fan_out import SLOT_BITS
 
 STEP_KEYS: Final = 1_000
@@ -43,7 +44,6 @@ _CLASS_OR_ESCAPE: Final = re.compile(rb"(?P<begin>\[\^?)(?P<members>(?:\\.|[^\]]
 _CLASS_MEMBER: Final = re.compile(
     rb"(?P<first>%b|[^\\])-(?P<last>%b|[^\\])|%b|\\." % (_HEX, _HEX, _HEX), re.DOTALL
 )
-_STORED_NAMES: Final = prefix_of(0).partition(b"0")[0]  # how a pattern for those of whole databases begins
 
 Progress: TypeAlias = Callable[[str, float], None]
 
@@ -120,8 +120,8 @@ class PatternDeletion:
         self.deleted = 0
         self._glob, self._database, self._progress = glob, database, progress
         self._filter = (glob, b"TYPE", kind) if kind else (glob,)
-        # Without `spread-databases`, database 0 lists the keys of whole databases too.
-        self._skips_stored_names = not database and not glob.startswith(_STORED_NAMES)
+        # Without `spread-databases`, database 0 may list the keys of whole databases, as in 0.8.
+        self._skips_stored_names = not database and not seeks_stored_names(glob)
         self._database_count = math.inf  # older servers do not tell it
         self._seeds: list[Address] = []
         self._replicas: dict[Address, int] = {}
@@ -227,7 +227,8 @@ class PatternDeletion:
         """Asks the first seed for the primaries, and each of them about itself."""
         seed = self._seeds[0]
         async with connect(seed) as node:
-            hello, reply = await _hello(node), await node.request("CLUSTER", "NODES")
+            hello = await _hello(node)
+            _, reply = await node.pipeline([POLLING, encode_command("CLUSTER", "NODES")])
         if isinstance(reply, ErrorReply) and reply.code in _FINAL_ERRORS and hello[b"mode"] == b"standalone":
             if hello[b"role"] != b"master":
                 raise Failed(f"{seed} is a replica: use the address of its primary")

@@ -22,6 +22,7 @@ from node.commands.table import CommandSpec
 from node.context import process_of
 from node.engine.proxy.forwarding import Client
 from node.engine.requests.reply import CommandError, Reply
+from router.proxy.slot_map import naming_the_proxy
 from router.redirected_clients import ASK_FOR_SLOTS
 
 if TYPE_CHECKING:
@@ -37,7 +38,8 @@ def router_commands(
     """Derives a router's command table from a node's."""
     for spec in specs:
         if spec.name == "cluster":
-            yield replace(spec, subcommands=tuple(_reported(on_slots_asked, row) for row in spec.subcommands))
+            rows = (_reported(on_slots_asked, naming_the_proxy(row)) for row in spec.subcommands)
+            yield replace(spec, subcommands=tuple(rows))
         elif spec.group == "search":
             yield _answered_by(redirect, spec)
         elif spec.name == "namespace":
@@ -98,8 +100,10 @@ def refuse(session: "Session", args: list[bytes]) -> Reply:
     name = args[0].decode("latin-1").upper()
     if name == "SWAPDB":  # the primaries would refuse it too
         raise CommandError("ERR SWAPDB is not allowed in cluster mode")
-    port = 0 if isinstance(session, Client) else process_of(session).config.integer("router-proxy-port")
+    is_proxy = isinstance(session, Client)
+    question = "GRAPEVINE CLUSTER SLOTS" if is_proxy else "CLUSTER SLOTS"
+    port = 0 if is_proxy else process_of(session).config.integer("router-proxy-port")
     raise CommandError(
         f"ERR {name} needs data, and this is a router, which holds none: "
-        f"send it to each primary (CLUSTER SLOTS names them){f', or to port {port}' if port else ''}"
+        f"send it to each primary ({question} names them){f', or to port {port}' if port else ''}"
     )

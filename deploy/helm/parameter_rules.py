@@ -16,9 +16,11 @@ from node.config.message_parameters import EventClasses
 from node.config.module_parameters import Ratio
 from node.config.namespace_definitions import NamespaceLines
 from node.config.parameter_kinds import (
+    ENDPOINT,
     INT64_MAX,
     Choice,
     DatabaseNumbers,
+    Endpoint,
     HostAndPort,
     Integer,
     Kind,
@@ -101,6 +103,8 @@ def rule_of(kind: Kind) -> dict[str, object]:
         case DatabaseNumbers():
             number = "(0|[1-9][0-9]{0,2}|10[01][0-9]|102[0-3])"
             return _rule(f"none|({number}([ ,]+{number})*)?", "numbers of databases such as 0 2, or none")
+        case Endpoint():
+            return _rule(f"({ENDPOINT})?", "host:port")
         case HostAndPort():
             return _rule("(no one)?", "'no one', because the chart chooses the primaries")
         case NamePairs():

@@ -19,6 +19,7 @@ _UNITS = {
     "g": 1000**3, "gb": 1 << 30,
 }  # fmt: skip
 _MEMORY = re.compile(r"0*([0-9]*)([a-z]*)\Z")
+ENDPOINT = r"([A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\]):[1-9][0-9]{0,4}"
 _INTEGER = re.compile(r"(?:0|-?[1-9][0-9]{0,18})\Z")
 _DECIMAL = re.compile(r"[0-9]{1,9}(\.[0-9]{0,12})?\Z")
 INT64_MAX = (1 << 63) - 1
@@ -225,6 +226,16 @@ class DatabaseNumbers(Kind):
         if not all(_INTEGER.match(word) and 0 <= int(word) < 1024 for word in words):
             raise BadValue('write the numbers of databases, such as 1 or "0 2", or none')
         return " ".join(map(str, sorted(set(map(int, words)))))
+
+
+@dataclass(frozen=True, slots=True)
+class Endpoint(Kind):
+    """`host:port`, or empty."""
+
+    def parse(self, text: str, _before: Value, /) -> Value:
+        if text and not (re.fullmatch(ENDPOINT, text) and int(text.rpartition(":")[2]) < 1 << 16):
+            raise BadValue("write host:port, such as cache.example:6378")
+        return text
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,6 +18,7 @@ from node.config.parameter_kinds import (
     BadValue,
     Choice,
     DatabaseNumbers,
+    Endpoint,
     HostAndPort,
     Integer,
     Kind,
@@ -611,6 +612,12 @@ ROUTER_PARAMETERS = (
         "router-proxy-port", _PORT, 0, runtime=False,
         doc="A second port of a router, which forwards commands in any `router-mode`. Clients without cluster"
         " support see one server there. It uses TLS if the router has no plain `port`. 0: off.",
+    ),
+    Parameter(
+        "router-proxy-address", Endpoint(), "",
+        doc="The `host:port` that the port for plain clients gives as its own in CLUSTER SLOTS, SHARDS and"
+        " NODES, such as that of a load balancer. `router-reader-port` gives the same host. Empty: the"
+        " address at which the connection arrived (docs/reference/proxy.md).",
     ),
     Parameter(
         "router-prefix-databases", _YES_NO, False, runtime=False,

@@ -72,6 +72,7 @@ GRAPEVINE_ONLY: Final = frozenset({
     "write-quorum", "write-quorum-timeout-ms", "zone", "namespace", "hit-ratio-forecast",
     "debug-tiering", "debug-tiering-delay-ms", "tiering-dir", "tiering-max-bytes",
     "debug-compression", "value-compression", "repl-throttling-enabled",
+    "router-proxy-address",
     "router-proxy-port", "router-split-batches", "spread-databases", "spread-databases-limit",
 })  # fmt: skip
 

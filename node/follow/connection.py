@@ -87,6 +87,8 @@ class SourceClient:
         info = info_fields(replies[0]) | info_fields(replies[1])
         if not cluster and info.get("cluster_enabled") == "1":
             return await self.report(pipe, address, cluster=True)
+        if cluster and info.get("grapevine_kind") == "router":  # a proxy names the nodes only to tools
+            _, replies[2] = await self.ask(pipe, ("INFO", "cluster", "local"), commands[2])
         nodes = _text(replies[2], "CLUSTER NODES") if cluster else ""
         try:
             report = read_report(info, nodes, address, by_hostname=self._setting.tls == "system")

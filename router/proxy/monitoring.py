@@ -24,6 +24,7 @@ from router.proxy.node_connections import (
 )
 from router.proxy.request import Request, run_here
 from router.proxy.retries import Retries, gather
+from router.proxy.slot_map import show_members_to
 
 if TYPE_CHECKING:
     pass
@@ -62,6 +63,8 @@ class Monitoring:
 
     async def _info(self, client: Client, links: NodeConnections, words: list[bytes]) -> Verbatim:
         names = section_names([shown(word) for word in words[1 : 1 + INFO_SECTIONS_MAX]])
+        if LOCAL in names:
+            show_members_to(client)
         layout = self._states.layout_of(links.identity)
         summed = LOCAL not in names and not names.isdisjoint(info.SUMMED_SECTIONS)
         if summed:

@@ -56,6 +56,7 @@ PYTHON: Final = Language(
 NODE: Final = Language(
     "npm", (("npm", "install", "--silent", "--no-audit", "--no-fund", "--no-package-lock"),), ("node",)
 )
+GO: Final = Language("go", (("go", "mod", "tidy"), ("go", "build", "-o", "job")), ())
 LANGUAGES: Final = {
     "python": PYTHON,
     "python_old": PYTHON,
@@ -69,7 +70,8 @@ LANGUAGES: Final = {
         (("mvn", "-q", "-B", "clean", "package", "dependency:copy-dependencies", "-DincludeScope=runtime"),),
         ("java", "-cp", "target/classes:target/dependency/*"),
     ),
-    "go": Language("go", (("go", "mod", "tidy"), ("go", "build", "-o", "job")), ()),
+    "go": GO,
+    "go_rueidis": GO,
     "rust": Language("cargo", (("cargo", "build", "--quiet"),), ()),
     "ruby": Language("ruby", (("ruby", "-e", "gem 'sidekiq'"),), ("ruby",)),
     "php": Language("php", (("php", "-r", "exit(extension_loaded('memcached') ? 0 : 1);"),), ("php",)),
@@ -137,6 +139,7 @@ JOBS: Final = {
     "redisson": Job("java", "RedissonJob", ("group", "cluster", "proxy")),
     "spring": Job("java", "SpringJob", ("group", "cluster", "proxy")),
     "go-redis": Job("go", "./job", ("group", "cluster", "proxy")),
+    "rueidis": Job("go_rueidis", "./job", ("group", "cluster", "proxy")),
     "redis-rs": Job("rust", "target/debug/frameworks", ("group", "cluster", "proxy")),
     "sidekiq": Job("ruby", "sidekiq_job.rb", ("group", "proxy")),
     "rails": Job("ruby_rails", "rails_cache.rb", ("group", "proxy")),

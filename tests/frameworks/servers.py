@@ -97,8 +97,8 @@ def serving(mode: str) -> Iterator[int]:
             elif mode == "memcached-cluster":
                 yield stack.enter_context(threaded_cache(directory, 2))
             elif mode == "proxy":
-                carries = running_cluster(directory, settings=("router-mode=proxy", *full), secured=False)
-                yield stack.enter_context(carries).router_port
+                carries = running_cluster(directory, settings=full, secured=False)
+                yield stack.enter_context(carries).proxy_port
             elif mode == "cluster":
                 cluster = running_cluster(
                     directory, settings=("cluster-databases=2", *full), zones=("a", "b"), secured=False
