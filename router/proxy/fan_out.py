@@ -15,6 +15,7 @@ from node.commands.facts import FanOut
 from router.proxy.namespaces import summed_stats
 
 Join = Callable[[Sequence[bytes]], bytes]
+SLOT_BITS: Final = 32  # SCAN's cursor has its slot above these
 
 
 def first_error(replies: Sequence[bytes]) -> bytes | None:
@@ -100,36 +101,3 @@ def join_of(words: Sequence[bytes]) -> Join | None:
     """The function that merges all primaries' replies; None if any one primary can answer."""
     spec = find_command(words)
     return JOINS[spec.fan_out] if spec is not None and spec.fan_out else None
-
-
-# --- SCAN ---------------------------------------------------------------------------------------------------
-
-SLOT_BITS: Final = 32  # a node's cursor is slot << SLOT_BITS | the position within the slot
-
-
-def scan_slot(cursor: bytes) -> int | None:
-    """The slot at which this SCAN cursor continues; None if the cursor is invalid."""
-    text = cursor.strip()
-    if not text.isdigit() or int(text) >> SLOT_BITS >= 16_384:
-        return None
-    return int(text) >> SLOT_BITS
-
-
-def scanned(reply: bytes, last: int) -> bytes:
-    """Adjusts the cursor in a node's SCAN reply, so that the scan visits all slots in order.
-
-    A node scans only its own slots, and skips those between its ranges. So when it leaves the current range,
-    the cursor is set to the next slot, which another node owns.
-
-    Args:
-        last: the last slot of the current range. Keys beyond it may be returned again, as SCAN allows.
-    """
-    if reply.startswith(b"-"):
-        return reply
-    _, _, rest = reply.partition(b"\r\n")
-    length, _, rest = rest.partition(b"\r\n")
-    size = int(length[1:])
-    cursor, keys = int(rest[:size]), rest[size + 2 :]
-    if cursor == 0 or cursor >> SLOT_BITS > last:
-        cursor = (last + 1) << SLOT_BITS if last < 16_383 else 0
-    return encode_array([encode_bulk(b"%d" % cursor), keys])

@@ -6,22 +6,24 @@ Each function returns the encoded reply, and raises CommandError or Broken.
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import Final
 
-from client.resp import encode_command
-from gossip.slots import slot_of
+from client.resp import encode_array, encode_bulk, encode_command
+from gossip.slots import SLOT_COUNT, slot_of
 from node.commands import find_command
 from node.commands.slot_migration import read_slot
 from node.engine.data.whole_databases import home_of
 from node.engine.requests.reply import CommandError
 from router.proxy import fan_out
+from router.proxy.fan_out import SLOT_BITS
 from router.proxy.request import Request, run_here
 from router.proxy.retries import Retries
 from router.proxy.scratch import count_distinct
 from router.proxy.split import split
 
-if TYPE_CHECKING:
-    pass
+# In SCAN's cursor (node/engine/commands/scan.pyx).
+AT_TARGET: Final = 1 << 52  # the slot moves key by key, and its owner sends this cursor on with ASK
+DIGITS_MAX: Final = 20
 
 
 async def ask_named_slot(retries: Retries, request: Request) -> bytes:
@@ -35,16 +37,48 @@ async def ask_named_slot(retries: Retries, request: Request) -> bytes:
 
 
 async def scan(retries: Retries, request: Request) -> bytes:
-    """SCAN."""
-    _, links, _, words = request
+    """One SCAN, at the owner of the cursor's slot. Raises CommandError for an invalid cursor."""
+    links, (name, cursor, *options) = request.links, request.words
+    # With the sign, a node refuses a slot that has left it, and `ask` finds the new owner.
+    signed = encode_command(name, b"+" + cursor if cursor.isdigit() else cursor, *options)
     if links.identity.whole:
-        return await retries.ask(links, home_of(links.identity.database), encode_command(*words))
-    slot = fan_out.scan_slot(words[1])
+        return await retries.ask(links, home_of(links.identity.database), signed)
+    slot = scan_slot(cursor)
     if slot is None:
         raise CommandError("ERR invalid cursor")
-    reply = await retries.ask(links, slot, encode_command(*words))
-    last = next((last for first, last, _ in links.routes.ranges if first <= slot <= last), slot)
-    return fan_out.scanned(reply, last)
+    reply = await retries.ask(links, slot, signed)
+    ends = (last for first, last, _ in links.routes.ranges if first <= slot <= last)
+    return scanned(reply, slot if int(cursor) & AT_TARGET else next(ends, slot))
+
+
+def scan_slot(cursor: bytes) -> int | None:
+    """The slot at which this cursor continues; None if the cursor is invalid."""
+    if not cursor.isdigit() or len(cursor) > DIGITS_MAX:
+        return None
+    slot = _slot_in(int(cursor))
+    return slot if slot < SLOT_COUNT else None
+
+
+def _slot_in(cursor: int) -> int:
+    return (cursor & ~AT_TARGET) >> SLOT_BITS
+
+
+def scanned(reply: bytes, last: int) -> bytes:
+    """Adjusts the cursor in a node's reply, so that the scan visits all slots in order.
+
+    A node of 0.8 skips the slots between its ranges. So when it leaves the current range, the cursor is set
+    to the next slot, which another node owns.
+
+    Args:
+        last: the last slot of the current range. Keys beyond it may be returned again, as SCAN allows.
+    """
+    if reply.startswith(b"-"):
+        return reply
+    _, _, digits, keys = reply.split(b"\r\n", 3)
+    cursor = int(digits)
+    if cursor == 0 or _slot_in(cursor) > last:
+        cursor = (last + 1) % SLOT_COUNT << SLOT_BITS
+    return encode_array([encode_bulk(b"%d" % cursor), keys])
 
 
 async def split_by_slot(retries: Retries, request: Request) -> bytes:

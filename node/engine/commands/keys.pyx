@@ -40,7 +40,7 @@ from node.engine.data.lists cimport list_is_quicklist
 from node.engine.data.whole_databases cimport named_database
 from node.engine.requests.databases cimport closed_refusal, is_foreign, layout_of, whole_database
 from node.engine.requests.registry cimport FLAG_WRITE, Registry
-from node.engine.commands.scan cimport SCANS_KEYS, Scan, scan_cursor, scan_done, scan_options, scan_reply
+from node.engine.commands.scan cimport SCANS_KEYS, Scan, scan_begin_keys, scan_cursor, scan_keys, scan_options, scan_reply
 from node.engine.requests.session cimport Session
 from node.engine.memory.span cimport Span, span_bytes, span_equal, span_is, span_of, span_to_int64
 from node.engine.memory.table cimport GATHER_MAX, __builtin_prefetch
@@ -751,17 +751,15 @@ cdef int _scan(Session s) except -1:
     cdef uint32_t gathered
     cdef int wanted_type = -1
     cdef Scan scan
-    if not scan_cursor(s, 1, &scan) or not scan_options(s, 2, SCANS_KEYS, &scan):
+    if not scan_cursor(s, 1, &scan) or not scan_options(s, 2, SCANS_KEYS, &scan) or not scan_begin_keys(s, &scan):
         return 0
     if not scan.any_type:
         word = span_bytes(scan.type).lower()
         wanted_type = TYPE_NUMBERS.get(word, -1)
     names = []
-    while True:
-        gathered = _walk(s, &scan.cursor, found)
+    while not scan.is_done:
+        gathered = scan_keys(s, &scan, found)
         _collect(s, found, gathered, NULL if scan.any_name else &scan.pattern, NULL if scan.any_type else &wanted_type, names)
-        if scan_done(&scan, gathered):
-            break
     scan_reply(s, &scan, len(names))
     return _write_names(s, names)
 

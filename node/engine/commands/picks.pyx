@@ -10,10 +10,9 @@ from libc.stdlib cimport free, malloc
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.entry cimport Entry, entry_key, entry_run
-from node.engine.structures.members cimport members_walk
 from node.engine.memory.run cimport Item, item_text, run_next, run_skip
 from node.engine.data.sample cimport sample_below, sample_one, sample_several
-from node.engine.commands.scan cimport scan_done, scan_reply, scan_wants
+from node.engine.commands.scan cimport scan_begin_members, scan_members, scan_reply, scan_wants
 from node.engine.memory.table cimport GATHER_MAX
 
 cdef enum:
@@ -27,14 +26,13 @@ cdef int reply_walked(Session s, Members *members, Scan *scan, bint with_values)
     cdef Py_ssize_t index, total
     cdef Buf buf = Buf(NULL, 0, 0)
     try:
-        while True:
+        scan_begin_members(s, scan, members)
+        while not scan.is_done:
             checkpoint(LOOKUP_WORK)
-            count = members_walk(members, &scan.cursor, found)
+            count = scan_members(scan, members, found)
             for which in range(count):
                 if scan_wants(scan, entry_key(found[which])) and not s.keyspace.is_expired(found[which]):
                     buf_append(&buf, &found[which], sizeof(Entry *))
-            if scan_done(scan, count):
-                break
         wanted = <Entry **> buf.data
         total = buf.used_bytes // <Py_ssize_t> sizeof(Entry *)
         scan_reply(s, scan, total * (2 if with_values else 1))

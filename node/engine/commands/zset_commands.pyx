@@ -8,10 +8,9 @@ from libc.stdlib cimport free, malloc
 
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.entry cimport Entry, entry_key
-from node.engine.structures.members cimport members_walk
 from node.engine.commands.picks cimport picks_fit, picks_wanted
 from node.engine.requests.registry cimport Registry
-from node.engine.commands.scan cimport SCANS_ZSET, Scan, scan_cursor, scan_done, scan_options, scan_reply, scan_wants
+from node.engine.commands.scan cimport SCANS_ZSET, Scan, scan_begin_members, scan_cursor, scan_members, scan_options, scan_reply, scan_wants
 from node.engine.memory.scores cimport DOUBLE_TEXT_BYTES, double_to_bytes, double_to_long_bytes
 from node.engine.requests.session cimport Session
 from node.engine.memory.span cimport Span, span_bytes, span_is, span_of
@@ -355,14 +354,13 @@ cdef int _zscan(Session s) except -1:
             if scan_wants(&scan, walk.member):
                 _note_scanned(found, walk.member, walk.score, True)
     else:
-        while True:
+        scan_begin_members(s, &scan, &zset.large.members)
+        while not scan.is_done:
             checkpoint(LOOKUP_WORK)
-            together = members_walk(&zset.large.members, &scan.cursor, gathered)
+            together = scan_members(&scan, &zset.large.members, gathered)
             for at in range(together):
                 if scan_wants(&scan, entry_key(gathered[at])):
                     _note_scanned(found, entry_key(gathered[at]), member_score(gathered[at]), False)
-            if scan_done(&scan, together):
-                break
     if found and scan.names_only:
         found = found[::2]
     scan_reply(s, &scan, len(found))

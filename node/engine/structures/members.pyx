@@ -55,6 +55,7 @@ from node.engine.memory.table cimport (
     word_entry,
     word_replace,
 )
+from node.engine.structures.salt cimport salted
 
 cdef enum:
     LOOKUP_NS = 150
@@ -72,12 +73,10 @@ cdef Members *members_new(Store *store, int type, size_t struct_bytes) noexcept 
     return members
 
 
-# Returns a copy of the store with this collection's salt mixed into the hash key, so that no two collections have the same order.
-# Otherwise, members copied from one collection to another would arrive in hash order, and would all pile up at one end of the
-# growing table.
+# Returns a copy of the store with this collection's hash key.
 cdef inline Store _own(Store *store, const Members *members) noexcept nogil:
     cdef Store own = store[0]
-    own.hash_key.first ^= members.salt * 0x9E3779B97F4A7C15ULL
+    own.hash_key = salted(own.hash_key, members.salt)
     return own
 
 

@@ -7,8 +7,9 @@ import pytest
 from client.topology import Address
 from router.proxy.attempts import redirection
 from router.proxy.dedicated_connections import shortened, waits
-from router.proxy.fan_out import join_of, scan_slot, scanned
+from router.proxy.fan_out import join_of
 from router.proxy.repeats import is_repeatable
+from router.proxy.slot_commands import AT_TARGET, scan_slot, scanned
 
 
 @pytest.mark.parametrize(
@@ -54,7 +55,9 @@ def test_a_walk_takes_the_slots_in_order_and_each_from_its_node() -> None:
 
     assert scan_slot(b"0") == 0
     assert scan_slot(b"%d" % (100 << 32 | 77)) == 100
+    assert scan_slot(b"%d" % (AT_TARGET | 100 << 32)) == 100
     assert scan_slot(b"x") is None
+    assert scan_slot(b"9" * 5_000) is None
     assert scan_slot(b"%d" % (16_384 << 32)) is None
     assert scanned(reply(50 << 32 | 7), 100) == reply(50 << 32 | 7)
     assert scanned(reply(0), 100) == reply(101 << 32)  # the node has no more
