@@ -144,7 +144,8 @@ PROCESS_PARAMETERS = (
     ),
     Parameter(
         "shutdown-timeout", Integer(0), 5, unit="s",
-        doc="How long a node waits at shutdown for its replicas to catch up.",
+        doc="How long a node waits at shutdown for its replicas to catch up, and a router for its clients"
+        " to get their replies.",
     ),
 )  # fmt: skip
 
@@ -152,7 +153,7 @@ CLIENT_PARAMETERS = (
     Parameter(
         "maxclients", Integer(1, 4294967295, taken=(1, INT32_MAX)), 10000, unit="connections",
         doc="Maximum number of connections. Further clients get an error and are disconnected. An idle"
-        " connection costs a file descriptor and a few KB.",
+        " connection costs a file descriptor and a few KB. A router does not count its connections to nodes.",
     ),
     Parameter(
         "timeout", Integer(0), 0, unit="s",
