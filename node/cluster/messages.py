@@ -7,6 +7,9 @@ A link is an ordinary connection to the other member's client port, opened for t
 RELAY commands with replies turned off, so a slow or dead member blocks no publisher. Messages that such a
 member cannot take in time are lost for its subscribers; pub/sub delivers at most once.
 
+The messages of a turn go straight into the sockets at its end. A link's task only connects, and sends what a
+socket has not taken: waking it would cost several times as much as the message.
+
 Rejected: relaying by gossip, which repeats messages and needs them to fit into datagrams. Also rejected:
 exchanging subscriptions. That saves messages if there are few subscribers, but a channel's first subscriber
 would miss some.
@@ -16,12 +19,14 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
 from typing import Final
 
 import trio
 
+from client.host_names import resolving
 from client.resp import encode_command
-from client.tls import Stream, open_stream
 from gossip.service import Service
 from gossip.topology import MemberView, Topology
 from node.cluster.endpoints import member_address
@@ -29,10 +34,14 @@ from node.cluster.member_requests import member_login
 from node.commands.table import command
 from node.config.config import Config
 from node.engine.requests.engine import Engine
+from node.engine.sockets.tls import TlsStream
+from node.network.member_connection import MemberConnection
+from node.network.member_tls import present_context
 
 log = logging.getLogger("grapevine.messages")
 
 WAITING_BYTES_MAX: Final = 32 << 20
+PIECE_BYTES: Final = 256 << 10  # sent in one pass of the event loop
 DIAL_TIMEOUT_S: Final = 2.0
 PAUSE_S: Final = 0.2  # after a link broke
 OLDER_PAUSE_S: Final = 10.0  # after a member refused the login, or turned out not to support RELAY
@@ -66,24 +75,16 @@ class MessageLinks:
         self._engine = engine
         self._pubsub = engine.observer.pubsub
         self._service = service
-        self._published = trio.Event()
         self._links: dict[str, _Link] = {}
 
     async def run(self) -> None:
         """Relays the messages published on this member, until cancelled."""
-        self._pubsub.on_outgoing = self._on_published
-        try:
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._watch_topology)
-                while True:
-                    await self._published.wait()
-                    self._published = trio.Event()
-                    self._pass_on(nursery)
-        finally:
-            self._pubsub.on_outgoing = None
-
-    def _on_published(self) -> None:
-        self._published.set()
+        async with trio.open_nursery() as nursery:
+            self._pubsub.on_outgoing = partial(self._pass_on, nursery)
+            try:
+                await self._watch_topology()
+            finally:
+                self._pubsub.on_outgoing = None
 
     def _pass_on(self, nursery: trio.Nursery) -> None:
         for_members, for_shard = self._pubsub.take_outgoing()
@@ -135,9 +136,16 @@ class _Link:
         self._woken = trio.Event()
         self._scope = trio.CancelScope()
         self._dropping = False
+        self._idle: MemberConnection | None = None  # the connection, while nothing waits to be sent
 
     def send(self, data: bytes) -> None:
-        """Queues the data, or drops it if the queue is full."""
+        """Sends or queues the data, or drops it if the queue is full."""
+        if self._idle is not None:
+            with suppress(OSError):  # the task meets it again, and reports it
+                data = data[self._idle.send_at_once(data) :]
+            if not data:
+                return
+            self._idle = None
         if self._waiting_bytes + len(data) > WAITING_BYTES_MAX and self._waiting:
             if not self._dropping:
                 log.warning(
@@ -159,10 +167,7 @@ class _Link:
                 await self._woken.wait()
                 pause_s = PAUSE_S
                 try:
-                    with trio.fail_after(DIAL_TIMEOUT_S):
-                        stream = await open_stream(*self.address)
-                    async with stream:
-                        pause_s = await self._converse(stream)
+                    pause_s = await self._connect()
                 except* (OSError, trio.BrokenResourceError, trio.TooSlowError) as group:
                     log.info(
                         "cannot relay messages to %s:%d: %s",
@@ -173,16 +178,29 @@ class _Link:
                 await trio.sleep(pause_s)
                 self._take()
 
-    async def _converse(self, stream: Stream) -> float:
+    async def _connect(self) -> float:
+        with trio.fail_after(DIAL_TIMEOUT_S), resolving(self.address.host):
+            plain = (await trio.open_tcp_stream(*self.address)).socket
+        with plain:
+            context = present_context()
+            tls = None if context is None else TlsStream(context, plain.fileno())
+            with MemberConnection(plain, tls) as connection:
+                try:
+                    return await self._converse(connection)
+                finally:
+                    self._idle = None
+
+    async def _converse(self, connection: MemberConnection) -> float:
         """Logs in and sends messages until the link breaks. If refused, returns the seconds to back off."""
         with trio.fail_after(DIAL_TIMEOUT_S):
             greeting = self._greeting()
-            await stream.send_all(greeting)
+            await connection.begin()
+            await connection.send(greeting)
             answer = b""
             while (
                 answer.count(b"\n") < (2 if greeting is _GREETING else 3) and len(answer) < ANSWER_BYTES_MAX
             ):
-                more = await stream.receive_some()
+                more = await connection.receive()
                 if not more:
                     raise trio.BrokenResourceError("it closed the link")
                 answer += more
@@ -194,12 +212,17 @@ class _Link:
             if not answer.endswith(b"+OK\r\n"):
                 log.info("cannot relay messages to %s:%d: its version does not support them", *self.address)
                 return OLDER_PAUSE_S
-            await stream.send_all(_NO_REPLIES)
+            await connection.send(_NO_REPLIES)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(_wait_closed, stream)
+            nursery.start_soon(_wait_closed, connection)
             while True:
                 await self._woken.wait()
-                await stream.send_all(self._take())
+                data = self._take()
+                for at in range(0, len(data), PIECE_BYTES):
+                    await connection.send(data[at : at + PIECE_BYTES])
+                    await trio.lowlevel.checkpoint()
+                if not self._waiting:
+                    self._idle = connection
 
     def _take(self) -> bytes:
         """Empties the queue and returns its data."""
@@ -211,7 +234,7 @@ class _Link:
         return data
 
 
-async def _wait_closed(stream: Stream) -> None:
-    while await stream.receive_some():
+async def _wait_closed(connection: MemberConnection) -> None:
+    while await connection.receive():
         pass
     raise trio.BrokenResourceError("it closed the link")

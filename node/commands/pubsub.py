@@ -9,12 +9,13 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from node.commands.arguments import wrong_subcommand
+from node.commands.arguments import SYNTAX_ERROR, integer, wrong_subcommand
 from node.commands.help import help_row
 from node.commands.table import Handler, KeySpec, command
 from node.engine.memory.checkpoints import with_checkpoints
-from node.engine.requests.pubsub import BY_WORD
-from node.engine.requests.reply import NOTED, Reply
+from node.engine.requests.authorization import forbids_like
+from node.engine.requests.pubsub import BY_WORD, reports_shared
+from node.engine.requests.reply import NOTED, CommandError, Reply
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session
@@ -22,6 +23,9 @@ if TYPE_CHECKING:
 CHANNELS: Final = BY_WORD["channels"]
 PATTERNS: Final = BY_WORD["patterns"]
 SHARD_CHANNELS: Final = BY_WORD["shard channels"]
+SUBSCRIBING: Final = {"subscribe": CHANNELS, "psubscribe": PATTERNS, "ssubscribe": SHARD_CHANNELS}
+UNSUBSCRIBING: Final = {"unsubscribe": CHANNELS, "punsubscribe": PATTERNS, "sunsubscribe": SHARD_CHANNELS}
+SHARERS_MAX: Final = 1 << 24  # the clients of one router
 
 
 def _subscribing(kind: int) -> Handler:
@@ -40,20 +44,61 @@ def _unsubscribing(kind: int) -> Handler:
     return unsubscribe
 
 
+def share(session: Session, words: list[bytes]) -> None:
+    """HELLO ROUTER SUBSCRIBERS. It first comes without arguments, which prepares the connection.
+
+    Args:
+        words: one of SUBSCRIBING, whose permissions apply. Then pairs of a name and its number of clients.
+    Raises:
+        CommandError: the words are wrong, or the user may not subscribe so.
+    """
+    pubsub = session.engine.observer.pubsub
+    if not words:
+        pubsub.begin_sharing(session)
+        return
+    word = words[0].decode("latin-1")
+    if word not in SUBSCRIBING or len(words) % 2 == 0:
+        raise CommandError(SYNTAX_ERROR)
+    counts = {
+        words[at]: integer(words[at + 1], low=0, high=SHARERS_MAX)
+        for at in with_checkpoints(range(1, len(words), 2))
+    }
+    wanted = [name for name, count in counts.items() if count]
+    if wanted and (refusal := forbids_like(session, word, wanted)):
+        raise CommandError(refusal)
+    pubsub.share(session, SUBSCRIBING[word], counts)
+
+
+def _names(session: Session, kind: int, pattern: bytes | None = None) -> list[bytes]:
+    pubsub = session.engine.observer.pubsub
+    return pubsub.names(kind, pattern) + [
+        name
+        for name in with_checkpoints(pubsub.of_routers.names(kind, pattern))
+        if reports_shared(session.engine, kind, name) and not pubsub.receiver_count(kind, name)
+    ]
+
+
+def _subscriber_count(session: Session, kind: int, name: bytes) -> int:
+    pubsub = session.engine.observer.pubsub
+    shared = pubsub.of_routers.receiver_count(kind, name) if reports_shared(session.engine, kind, name) else 0
+    return pubsub.receiver_count(kind, name) + shared
+
+
 def _listing(kind: int) -> Handler:
     def channels(session: Session, args: list[bytes]) -> Reply:
         if len(args) > 3:
             raise wrong_subcommand("PUBSUB", args[1])
-        return session.engine.observer.pubsub.names(kind, args[2] if len(args) == 3 else None)
+        return _names(session, kind, args[2] if len(args) == 3 else None)
 
     return channels
 
 
 def _counting(kind: int) -> Handler:
     def numsub(session: Session, args: list[bytes]) -> Reply:
-        pubsub = session.engine.observer.pubsub
         return [
-            item for name in with_checkpoints(args[2:]) for item in (name, pubsub.receiver_count(kind, name))
+            item
+            for name in with_checkpoints(args[2:])
+            for item in (name, _subscriber_count(session, kind, name))
         ]
 
     return numsub
@@ -61,7 +106,7 @@ def _counting(kind: int) -> Handler:
 
 def numpat(session: Session, _args: list[bytes]) -> Reply:
     """PUBSUB NUMPAT: the number of distinct subscribed patterns."""
-    return session.engine.observer.pubsub.name_count(PATTERNS)
+    return len(_names(session, PATTERNS))
 
 
 _pubsub = partial(command, group="pubsub")

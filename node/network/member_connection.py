@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from typing import Final, Self
 
 import trio
@@ -38,6 +39,15 @@ class MemberConnection:
                 await tls_ready(self.plain, sent)
             else:
                 data = data[sent:]
+
+    def send_at_once(self, data: bytes) -> int:
+        """Sends what the socket takes, and returns how much. The rest must go next. Raises OSError."""
+        if self.tls is not None:
+            return max(self.tls.send(data), 0)
+        try:
+            return os.write(self.plain.fileno(), data)
+        except BlockingIOError:
+            return 0
 
     async def receive(self) -> bytes:
         """Returns the next bytes, or b"" at the end of the stream."""

@@ -6,7 +6,7 @@ from node.engine.memory.span cimport span_is
 from node.engine.structures.effects cimport NOBODY_READS, READER_FEEDS, READER_SYNCS
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.listeners cimport Listeners
-from node.engine.requests.pubsub cimport PubSub
+from node.engine.requests.pubsub cimport PubSub, repeats_primary
 from node.engine.requests.registry cimport Registry
 from node.engine.requests.session cimport Session
 
@@ -16,6 +16,7 @@ cdef int _pass_on(Session s, PubSub pubsub, bint in_shard) except -1:
     cdef Engine engine = s.engine
     cdef int index
     if engine.cluster:
+        engine.observer.due = True
         return pubsub.relay(s.argv[1], s.argv[2], in_shard)
     if s.apply_stream or s.keyspace.replica_mode:
         return 0
@@ -28,9 +29,15 @@ cdef int _pass_on(Session s, PubSub pubsub, bint in_shard) except -1:
     return 0
 
 
+cdef inline bint _routers_listen(Session s, PubSub pubsub) noexcept:
+    return pubsub.of_routers.subscription_count > 0 and not (s.apply_stream and repeats_primary(s.engine))
+
+
 cdef int _publish(Session s) except -1:
     cdef PubSub pubsub = (<Listeners> s.engine.observer).pubsub
     cdef int64_t count = pubsub.publish(s.argv[1], s.argv[2])
+    if _routers_listen(s, pubsub):
+        count += pubsub.of_routers.publish(s.argv[1], s.argv[2])
     _pass_on(s, pubsub, False)
     return s.reply_int64(count)
 
@@ -38,6 +45,8 @@ cdef int _publish(Session s) except -1:
 cdef int _spublish(Session s) except -1:
     cdef PubSub pubsub = (<Listeners> s.engine.observer).pubsub
     cdef int64_t count = pubsub.publish_in_shard(s.argv[1], s.argv[2])
+    if _routers_listen(s, pubsub):
+        count += pubsub.of_routers.publish_in_shard(s.argv[1], s.argv[2])
     _pass_on(s, pubsub, True)
     return s.reply_int64(count)
 

@@ -12,7 +12,7 @@ from node.engine.memory.checkpoints cimport ITEM_WORK, LOOKUP_WORK, checkpoint_q
 from node.engine.memory.span cimport span_bytes, span_of
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.hot_keys cimport HotKeys
-from node.engine.requests.pubsub cimport PubSub
+from node.engine.requests.pubsub cimport PubSub, repeats_primary
 from node.engine.requests.registry cimport FLAG_ADMIN, FLAG_NOSCRIPT, FLAG_PUBSUB, FLAG_READONLY, Command
 from node.engine.requests.replies cimport REPLIES_ON
 from node.engine.requests.session cimport Session
@@ -59,10 +59,25 @@ cdef int _append_quoted(bytearray line, bytes word) except -1:
     return 0
 
 
+cdef inline bint _routers_listen(Listeners listeners) noexcept:
+    return listeners.pubsub.of_routers.subscription_count > 0 and not repeats_primary(listeners.engine)
+
+
+cdef inline bint _has_subscribers(Listeners listeners) noexcept:
+    return listeners.pubsub.subscription_count > 0 or _routers_listen(listeners)
+
+
+cdef int _publish_event(Listeners listeners, bytes channel, bytes payload) except -1:
+    publish_notification(listeners.pubsub, channel, payload)
+    if _routers_listen(listeners):
+        publish_notification(listeners.pubsub.of_routers, channel, payload)
+    return 0
+
+
 cdef class Listeners(HotKeys):
     def __cinit__(self, Engine engine not None):
         self.engine = engine
-        self.pubsub = PubSub()
+        self.pubsub = PubSub(of_routers=PubSub())
         self.tracking = Tracking()
         self.monitors = {}
         self._postponed = {}
@@ -257,7 +272,7 @@ cdef class Listeners(HotKeys):
                     self.tracking.invalidate(key, session.tracking)
                     checkpoint_quietly(2 * LOOKUP_WORK)
             self.due = True
-        if self._classes and self.pubsub.subscription_count > 0:
+        if self._classes and _has_subscribers(self):
             words = session.arguments()
             for first in range(0, max(len(keys), 1), KEYS_PER_BATCH):
                 batch = keys[first : first + KEYS_PER_BATCH]
@@ -293,6 +308,8 @@ cdef class Listeners(HotKeys):
 
     cdef int end_turn(self) except -1:
         self.due = False
+        if (self.pubsub.for_members.used_bytes or self.pubsub.for_shard.used_bytes) and self.pubsub.on_outgoing is not None:
+            self.pubsub.on_outgoing()
         self.tracking.broadcast()
         self.due |= len(self.tracking.changed) > 0
         return 0
@@ -324,7 +341,7 @@ cdef class Listeners(HotKeys):
 
     cdef int _notify(self, str kind, bytes event, bytes key, int database, list fields=None) except -1:
         cdef int whole
-        if kind not in self._classes or self.pubsub.subscription_count == 0:
+        if kind not in self._classes or not _has_subscribers(self):
             return 0
         if database >= self.engine.keyspace.shown_count:  # a hidden database, with the keys of a moving slot
             return 0
@@ -334,10 +351,10 @@ cdef class Listeners(HotKeys):
             if layout.is_whole(whole) if layout.isolated else whole > 0:  # without the setting, only routers know
                 database, key = whole, key.removeprefix(prefix_of(whole))
         if "K" in self.notified:
-            publish_notification(self.pubsub, b"__keyspace@%d__:%b" % (database, key), event)
+            _publish_event(self, b"__keyspace@%d__:%b" % (database, key), event)
         if "E" in self.notified:
-            publish_notification(self.pubsub, b"__keyevent@%d__:%b" % (database, event), key)
+            _publish_event(self, b"__keyevent@%d__:%b" % (database, event), key)
         if fields is not None and not FIELD_CHANNELS.isdisjoint(self.notified):
             for channel, message in field_messages(self.notified, event, key, database, fields):
-                publish_notification(self.pubsub, channel, message)
+                _publish_event(self, channel, message)
         return 0

@@ -6,6 +6,9 @@
 A message is encoded once and copied into each receiver's output (`Session.push`). RESP2 and RESP3 differ only in the first byte.
 Messages for other members are buffered once, as RELAY commands, until the links (node/cluster/messages.py) take them.
 
+A proxy subscribes once for all its clients, at every node (router/proxy/pubsub.py). These *shared* subscriptions have a table of
+their own, which gets only what begins at this node: no relayed message, and no event of a replica.
+
 Source: https://redis.io/docs/latest/develop/interact/pubsub/
 """
 
@@ -15,7 +18,9 @@ from libc.stdint cimport int64_t
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
 from node.engine.memory.checkpoints cimport ITEM_WORK, LOOKUP_WORK, checkpoint_quietly, progress
 from node.engine.memory.glob cimport glob_matches_long, glob_matches_within
+from node.engine.memory.hashing cimport slot_of_span
 from node.engine.memory.span cimport Span, span_of
+from node.engine.requests.engine cimport Engine
 from node.engine.requests.replies cimport REPLIES_ON
 from node.engine.requests.resp cimport resp_bulk, resp_prefixed
 from node.engine.requests.session cimport Session
@@ -27,11 +32,13 @@ cdef enum:
     PATTERN_STEPS = 256  # steps that each pattern may use for a notification, in addition to the shared budget
     SPARSE_BYTES = 512  # a dictionary is rebuilt above this many bytes per entry; a full one uses about 40
     KEPT_BYTES = 65536  # buffers up to this size are kept for the next message
+    SHARED_UNREAD_BYTES = 256 * 1024 * 1024  # up to here, no limit for one subscriber applies to a router
     SUBSCRIPTION_BYTES = 320  # overhead besides the name: two dictionary entries, and a dictionary of receivers
 
 BY_WORD = {"channels": CHANNELS, "patterns": PATTERNS, "shard channels": SHARD_CHANNELS}
 
 cdef str SLOW_PATTERN = "a pattern of PSUBSCRIBE takes too long to match a keyspace notification: use a simpler one"
+cdef str MIXED = "ERR a connection has either its own subscriptions, or shared ones after HELLO ROUTER SUBSCRIBERS"
 cdef tuple BEGUN = ("subscribe", "psubscribe", "ssubscribe")
 cdef tuple ENDED = ("unsubscribe", "punsubscribe", "sunsubscribe")
 
@@ -60,6 +67,12 @@ cdef class Subscriptions:
     def counts(self):
         """How many channels, patterns and shard channels."""
         return tuple(len(names) for names in self.names)
+
+
+cdef Subscriptions _own_subscriptions(Session session):
+    if session.subscriptions is not None and not has_own_subscriptions(session):
+        raise CommandError(MIXED)
+    return session.subscriptions
 
 
 cdef int64_t _send_to_pattern(PubSub pubsub, bytes pattern, object sessions, Span channel, Span payload) except -1:
@@ -113,9 +126,16 @@ def publish_notification(PubSub pubsub not None, bytes channel not None, bytes p
     pubsub._end()
 
 
+def reports_shared(Engine engine not None, int kind, bytes name not None):
+    """Whether PUBSUB shows this shared subscription here. All nodes have it, and a sum over them must count it once."""
+    cdef int slot = <int> slot_of_span(_span(name)) if kind == SHARD_CHANNELS else 0
+    return not repeats_primary(engine) and (not engine.cluster or engine.slot_owner[slot] == engine.self_owner)
+
+
 cdef class PubSub:
-    def __cinit__(self):
+    def __cinit__(self, PubSub of_routers=None):
         self.receivers = ({}, {}, {})
+        self.of_routers = of_routers
 
     def __dealloc__(self):
         buf_free(&self.message)
@@ -133,28 +153,18 @@ cdef class PubSub:
         Raises:
             CommandError: clients already have too many subscriptions in total. Nothing has changed.
         """
-        cdef Subscriptions own = session.subscriptions
-        cdef dict receivers = self.receivers[kind]
-        if self.subscription_count + len(names) > SUBSCRIPTIONS_MAX:
-            raise CommandError(f"ERR clients of this node have {SUBSCRIPTIONS_MAX} subscriptions: try again later")
+        cdef Subscriptions own = _own_subscriptions(session)
+        self._check_room(len(names))
         if own is None:
             session.subscriptions = own = Subscriptions()
         for name in names:
-            if name not in <dict> own.names[kind]:
-                (<dict> own.names[kind])[name] = None
-                sessions = receivers.get(name)
-                if sessions is None:
-                    receivers[name] = {session: None}
-                else:
-                    sessions[session] = None
-                self.subscription_count += 1
-                own.held_bytes += len(name) + SUBSCRIPTION_BYTES
+            self._add(session, kind, name, 1)
             self._confirm(session, BEGUN[kind], name, own.count(kind), True)
             checkpoint_quietly(8 * LOOKUP_WORK)
 
     def unsubscribe(self, Session session not None, int kind, list names not None):
         """Unsubscribes the client of the running command, and writes the replies. Without names, ends all of this kind."""
-        cdef Subscriptions own = session.subscriptions
+        cdef Subscriptions own = _own_subscriptions(session)
         if not names and own is not None:
             names = list(own.names[kind])
         if not names:
@@ -162,6 +172,31 @@ cdef class PubSub:
         for name in names:
             self._remove(session, kind, name)
             self._confirm(session, ENDED[kind], name, 0 if own is None else own.count(kind), True)
+            checkpoint_quietly(8 * LOOKUP_WORK)
+
+    def begin_sharing(self, Session session not None):
+        """Makes a router's connection the subscriber for its clients. From now on its requests wait for the end of a halt."""
+        cdef Subscriptions shared = Subscriptions()
+        if session.subscriptions is not None:
+            raise CommandError(MIXED)
+        shared.are_shared = True
+        session.subscriptions = shared
+
+    def share(self, Session session not None, int kind, dict client_counts not None):
+        """Sets for how many clients a router subscribes to each of these names. 0 ends the subscription.
+
+        Raises:
+            CommandError: there are too many subscriptions, or `begin_sharing` is missing. Nothing has changed.
+        """
+        if session.subscriptions is None or has_own_subscriptions(session):
+            raise CommandError(MIXED)
+        if any(client_counts.values()):
+            self.of_routers._check_room(len(client_counts))
+        for name, count in client_counts.items():
+            if count:
+                self.of_routers._add(session, kind, name, count)
+            else:
+                self.of_routers._remove(session, kind, name)
             checkpoint_quietly(8 * LOOKUP_WORK)
 
     def keep_shard_channels(self, stays):
@@ -184,7 +219,22 @@ cdef class PubSub:
         if own is not None:
             for kind in range(KINDS):
                 for name in list(own.names[kind]):
-                    self._remove(session, kind, name)
+                    (self.of_routers if own.are_shared else self)._remove(session, kind, name)
+            session.subscriptions = None
+        return 0
+
+    cdef int _check_room(self, Py_ssize_t count) except -1:
+        if self.subscription_count + count > SUBSCRIPTIONS_MAX:
+            raise CommandError(f"ERR clients of this node have {SUBSCRIPTIONS_MAX} subscriptions: try again later")
+        return 0
+
+    cdef int _add(self, Session session, int kind, bytes name, object client_count) except -1:
+        cdef Subscriptions own = session.subscriptions
+        (<dict> self.receivers[kind]).setdefault(name, {})[session] = client_count
+        if name not in <dict> own.names[kind]:
+            (<dict> own.names[kind])[name] = None
+            self.subscription_count += 1
+            own.held_bytes += len(name) + SUBSCRIPTION_BYTES
         return 0
 
     cdef int _remove(self, Session session, int kind, bytes name) except -1:
@@ -201,7 +251,7 @@ cdef class PubSub:
                 _shrink(self.receivers[kind])
         self.subscription_count -= 1
         own.held_bytes -= len(name) + SUBSCRIPTION_BYTES
-        if not any(own.names):
+        if not own.are_shared and not any(own.names):
             session.subscriptions = None
         return 0
 
@@ -270,11 +320,15 @@ cdef class PubSub:
     cdef int64_t _send(self, dict sessions) except -1:
         cdef Span message = span_of(self.message.data, self.message.used_bytes)
         cdef Session session
-        for session in sessions:
+        cdef int64_t client_count, total = 0
+        for session, client_count in sessions.items():
             self.message.data[0] = 62 if session.resp >= 3 else 42
+            if self.of_routers is None and session.out.used_bytes - session.out_sent < SHARED_UNREAD_BYTES:
+                session.pushed_bytes = 0
             session.push(message)
+            total += client_count
         progress.work_left -= (ITEM_WORK + message.len_bytes) * len(sessions)
-        return len(sessions)
+        return total
 
     cdef int _end(self) noexcept:
         if self.message.cap_bytes > KEPT_BYTES:
@@ -285,7 +339,6 @@ cdef class PubSub:
 
     cdef int relay(self, Span channel, Span payload, bint in_shard) except -1:
         cdef Buf *out = &self.for_shard if in_shard else &self.for_members
-        cdef bint first = self.for_shard.used_bytes == 0 and self.for_members.used_bytes == 0
         if self.on_outgoing is None:
             return 0
         buf_append(out, b"*4\r\n$5\r\nRELAY\r\n", 15)
@@ -295,8 +348,6 @@ cdef class PubSub:
             buf_append(out, b"$7\r\nPUBLISH\r\n", 13)
         resp_bulk(out, channel)
         resp_bulk(out, payload)
-        if first:
-            self.on_outgoing()
         return 0
 
     def take_outgoing(self):
@@ -312,7 +363,8 @@ cdef class PubSub:
 
     def receiver_count(self, int kind, bytes name not None):
         """The number of clients subscribed to this name."""
-        return len(self.receivers[kind].get(name, ()))
+        sessions = self.receivers[kind].get(name, {})
+        return sum(sessions.values()) if self.of_routers is None else len(sessions)
 
     def name_count(self, int kind):
         """The number of channels or patterns that have a subscriber."""

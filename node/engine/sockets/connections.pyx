@@ -21,6 +21,7 @@ from node.engine.memory.span cimport int64_to_bytes
 from node.engine.requests.engine cimport Engine
 from node.engine.sockets.channels cimport Channel, channel_at, is_channel, socket_close, socket_send
 from node.engine.sockets.poller cimport EPOLLIN, LISTENER_TAG, Poller
+from node.engine.requests.pubsub cimport has_own_subscriptions
 from node.engine.requests.registry cimport FLAG_ADMIN
 from node.engine.requests.session cimport Session
 from node.engine.sockets.ticks cimport CLOCK_BOOTTIME, clock_us
@@ -284,6 +285,8 @@ cdef class Connections:
             self._feeds.append(session)
         if session.closing and self._running:  # close it in this turn, so that later commands no longer see it
             self._queue_replies(session)
+        elif session.subscriptions is not None and self._running and not has_own_subscriptions(session):
+            self._queue_replies(session)  # ahead of the publisher's reply, so that its next message cannot overtake at another node
         if not session.in_ready:
             session.in_ready = True
             (self._ready if session.steps is None else self._unfinished).append(session)

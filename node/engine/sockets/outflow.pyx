@@ -19,6 +19,7 @@ from libc.stdint cimport uint64_t
 from libc.string cimport memset
 
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
+from node.engine.requests.pubsub cimport has_own_subscriptions
 from node.engine.requests.queries cimport query_account
 from node.engine.structures.effects cimport NOBODY_READS, READER_FEEDS
 from node.engine.requests.engine cimport Engine
@@ -313,7 +314,7 @@ cdef class Outflow(Connections):
         """client-output-buffer-limit: closes a client that lets its replies pile up. Returns whether it did."""
         cdef Py_ssize_t left_bytes = _unread_bytes(session)
         cdef double now_s = self.engine.monotonic_ms / 1000.0
-        cdef bint subscribed = session.subscriptions is not None
+        cdef bint subscribed = has_own_subscriptions(session)
         cdef int64_t hard_bytes = self.pubsub_hard_limit_bytes if subscribed else self.output_hard_limit_bytes
         cdef int64_t soft_bytes = self.pubsub_soft_limit_bytes if subscribed else self.output_soft_limit_bytes
         cdef double soft_s = self.pubsub_soft_limit_s if subscribed else self.output_soft_limit_s
