@@ -14,14 +14,16 @@ dedicated_connections  Unshared node connections for blocking commands and WATCH
 fan_out                Merges the replies to commands that go to every primary.
 info                   INFO with the primaries' data added up.
 info_rules             Where each field of INFO and CLIENT LIST comes from.
+key_events             Which subscriptions get keyspace events, and under which names.
 memcached              The proxy's memcached port and its cluster-wide commands.
 monitoring             INFO and the other reports.
+monitor                Relays the MONITOR output of all primaries to a client.
 namespaces             Adds up the primaries' figures of each namespace.
 node_connections       Connections to the nodes, shared by clients with the same login and protocol.
 config_set             CONFIG SET at the proxy, which stands for the whole cluster.
 pacer                  Spreads the work for a crowd over many passes of the event loop.
 proxy                  The proxy: serves clients without cluster support inside a router.
-pubsub                 Relays messages, keyspace events and MONITOR output to clients.
+pubsub                 Subscribes at every node, once for all clients, and passes the messages on.
 repeats                Decides which unanswered requests may run a second time.
 reports                Joins the reports of the router and the primaries: logs, latencies and memory.
 request                A command that the compiled path has handed to Python.
@@ -29,13 +31,14 @@ retries                Resends requests after a redirect, a refusal or a broken 
 scratch                Runs a command on copies of keys that are on several nodes.
 scripts                Caches Lua scripts and loads them on nodes that lack them.
 search                 Forwards FT commands to one primary, which answers for all shards.
-silent_primaries       The primaries that a subscription or CLIENT TRACKING has waited for in vain.
+silent_primaries       The primaries that MONITOR or CLIENT TRACKING has waited for in vain.
 slot_commands          The commands whose slots Python must find.
 spare_connections      The pool of node connections that serve one client at a time.
 split                  Splits MSETEX and JSON.MSET by slot.
 state_changes          Keeps requests behind the subscriptions that have reached the router before them.
 suspect_requests       Identifies the requests that may have crashed or stalled a node.
 tiering_connections    Several connections to a node with data tiering, each for one client at a time.
+uplinks                The connection on which the proxy subscribes at one node.
 
 Ordinary requests take the compiled path: node/engine/proxy/forwarding.pyx.
 """

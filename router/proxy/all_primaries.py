@@ -90,8 +90,6 @@ class AllPrimaries:
             return reply
         if name == "config|resetstat":
             self._on_statistics_reset(client)
-        if name == "pubsub|numpat":
-            return b":%d\r\n" % max(int(reply[1:]) - self._states.repeated_patterns(), 0)
         return reply
 
     async def _configure(self, client: Client, links: NodeConnections, words: list[bytes]) -> bytes:

@@ -24,13 +24,17 @@ from typing import TYPE_CHECKING, Final
 from node.acl.users import DEFAULT
 from node.commands.arguments import shown
 from node.commands.client_filters import ConnectionState
+from node.commands.pubsub import SUBSCRIBING, UNSUBSCRIBING
 from node.engine.data.whole_databases import home_of, prefix_of
 from node.engine.proxy.backends import Backend
 from node.engine.proxy.forwarding import Client
 from router.proxy import client_tracking
+from router.proxy.key_events import gets_events
+from router.proxy.monitor import Monitor
 from router.proxy.node_connections import Identity, NodeConnections, SlotOwners
-from router.proxy.pubsub import ADDS, COMMANDS, KINDS, Listener, gets_events
+from router.proxy.pubsub import COMMANDS, KINDS, SharedSubscriptions
 from router.proxy.silent_primaries import SilentPrimaries
+from router.proxy.spare_connections import IDLE_MS
 from router.proxy.state_changes import StateChanges
 
 if TYPE_CHECKING:
@@ -70,10 +74,11 @@ class ClientStates:
         self.changes = StateChanges(CHANGES, start)
         self._of: dict[Pool, NodeConnections] = {}
         self._joinable: dict[Identity, NodeConnections] = {}  # the others only keep the clients they have
-        self._listeners: dict[Client, Listener] = {}
-        self._monitors: dict[Client, Listener] = {}
+        self._shared: dict[NodeConnections, SharedSubscriptions] = {}
+        self._subscribers: dict[Client, SharedSubscriptions] = {}
+        self._monitors: dict[Client, Monitor] = {}
         self._routes = SlotOwners()
-        self._silent = SilentPrimaries(start, lambda each: each in self._routes.owners, self._check_listeners)
+        self._silent = SilentPrimaries(start, lambda each: each in self._routes.owners, self._check_monitors)
         self._have_users_changed = False
 
     # --- node connections -----------------------------------------------------------------------------
@@ -150,14 +155,14 @@ class ClientStates:
 
     def reset(self, client: Client, first: Identity) -> None:
         """RESET."""
-        self._stop_listening(client, self._listeners, self._monitors)
+        self._stop_listening(client)
         client.lead = None
         self.move(client, first)
 
     def gone(self, session: Session) -> None:
         """Called by the pump when a connection has ended."""
         if isinstance(session, Client):
-            self._stop_listening(session, self._listeners, self._monitors)
+            self._stop_listening(session)
             if self.of(session).identity.owner:
                 self._end(self.of(session))
 
@@ -165,6 +170,8 @@ class ClientStates:
         if self._joinable.get(links.identity) is links:
             del self._joinable[links.identity]
         del self._of[links.pool]
+        if links in self._shared:
+            self._shared.pop(links).end()
         links.end()
         if links.pool.hot is not None:
             links.pool.hot.forget()  # it knows a pool by its address, which the next one may get
@@ -179,8 +186,10 @@ class ClientStates:
         users = defaultdict(list)
         for client in self.clients():
             users[client.pool].append(client)
-        for client, listener in (*self._listeners.items(), *self._monitors.items()):
-            users[listener.links.pool].append(client)
+        for client, shared in self._subscribers.items():
+            users[shared.links.pool].append(client)
+        for client, monitor in self._monitors.items():
+            users[monitor.links.pool].append(client)
         return users
 
     def apply_routes(self, routes: SlotOwners) -> None:
@@ -188,12 +197,17 @@ class ClientStates:
         owners, self._routes = self._routes.owners, routes
         for links in self.all_links():
             links.apply_routes(routes)
+        for shared in [each for each in self._shared.values() if each.routes != routes]:
+            if shared.can_follow(routes):
+                shared.apply_routes(routes)
+            else:
+                self._shared.pop(shared.links).end()
         if owners != routes.owners:
-            self._check_listeners()
+            self._check_monitors()
 
-    def _check_listeners(self) -> None:
-        for listener in (*self._listeners.values(), *self._monitors.values()):
-            listener.check_routes()
+    def _check_monitors(self) -> None:
+        for monitor in list(self._monitors.values()):
+            monitor.check_routes()
 
     async def check_greeting(self, links: NodeConnections, identity: Identity) -> None:
         """Raises LoginRefused if a node refuses a connection with this identity."""
@@ -268,72 +282,77 @@ class ClientStates:
 
     # --- subscriptions and MONITOR --------------------------------------------------------------------
 
-    def begin_change(self, client: Client, name: str, words: list[bytes]) -> None:
-        """The router has taken one of CHANGES. Call `changes.end` when it is answered."""
-        kind = ADDS.get(name.encode())
-        if name == "client|tracking":
-            hears_writes = any(word.lower() == b"bcast" for word in words)
-        else:
-            hears_writes = kind is not None and any(gets_events(kind, each) for each in words[1:])
-        self.changes.begin(client, hears_writes=hears_writes)
-
     def speak(self, client: Client) -> None:
         """The client may have changed its protocol."""
         self._note_listening(client)
         self.change(client, resp=client.resp)
 
-    async def subscribe(self, client: Client, words: list[bytes], unnamed_database: int) -> bytes:
-        """A command that subscribes or unsubscribes. Raises CommandError or LoginRefused."""
-        listener = self._listeners.get(client) or self._listen(client, self._listeners, unnamed_database)
-        try:
-            await listener.send(words)
-        finally:
-            if not any(listener.counts()):
-                self._stop_listening(client, self._listeners)
-        return b""
+    def subscribe(self, client: Client, name: str, words: list[bytes], unnamed_database: int) -> None:
+        """Takes a command that subscribes or unsubscribes. The client stays blocked until its reply."""
+        shared = self._subscribers[client] = self._subscribers.get(client) or self._shared_for(client)
+        client_tracking.drop_lead(client, words)
+        kind, names = SUBSCRIBING.get(name), words[1:]
+        if kind is None:
+            self.changes.begin(client, hears_writes=False)
+            shared.unsubscribe(client, UNSUBSCRIBING[name], names)
+        else:
+            self.changes.begin(client, hears_writes=any(gets_events(kind, each) for each in names))
+            shared.subscribe(client, kind, names, unnamed_database)
+
+    def _shared_for(self, client: Client) -> SharedSubscriptions:
+        links = self._links_to_listen(client)
+        if links not in self._shared:
+            self._shared[links] = SharedSubscriptions(
+                links, self._pump, self._start, on_answered=self._on_subscribed, on_stuck=self.changes.forget
+            )
+        return self._shared[links]
+
+    def _links_to_listen(self, client: Client) -> NodeConnections:
+        """Connections that stay when the client turns tracking off."""
+        links = self.of(client)
+        return (
+            self.links_for(replace(links.identity, tracking=(), owner=0)) if links.identity.owner else links
+        )
+
+    def _on_subscribed(self, client: Client) -> None:
+        if client.subscriptions is None:
+            self._subscribers.pop(client).forget(client)
+        self._note_listening(client)
+        self.changes.end(client)
+
+    def tick(self, now_ms: int) -> None:
+        """Applies the timeouts of subscriptions, and closes their node connections if nobody uses them."""
+        for links, shared in list(self._shared.items()):
+            shared.tick(now_ms, self._timeout_ms())
+            if now_ms - shared.used_ms > IDLE_MS:
+                self._shared.pop(links).end()
 
     async def monitor(self, client: Client) -> bytes:
         """MONITOR. Raises CommandError or LoginRefused."""
+        self._stop_monitor(client)
+        self._monitors[client] = Monitor(client, self._links_to_listen(client), self._pump, self._silent)
+        self._note_listening(client)
         try:
-            return await self._listen(client, self._monitors).monitor()
+            return await self._monitors[client].begin(self._timeout_ms())
         except BaseException:
-            self._stop_listening(client, self._monitors)
+            self._stop_monitor(client)
             raise
 
-    def _listen(self, client: Client, among: dict[Client, Listener], unnamed_database: int = 0) -> Listener:
-        self._stop_listening(client, among)
-        # These connections stay when the client turns tracking off.
-        links = self.links_for(replace(self.of(client).identity, tracking=(), owner=0))
-        among[client] = listener = Listener(
-            client,
-            links,
-            self._pump,
-            self._silent,
-            timeout_ms=self._timeout_ms,
-            on_empty=partial(self._stop_listening, client, among),
-            on_stuck=partial(self.changes.forget, client),
-            unnamed_database=unnamed_database,
-        )
-        self._note_listening(client)
-        return listener
+    def _stop_monitor(self, client: Client) -> None:
+        if client in self._monitors:
+            self._monitors.pop(client).end()
+            self._note_listening(client)
 
-    def _stop_listening(self, client: Client, *amongs: dict[Client, Listener]) -> None:
-        ended = [among.pop(client) for among in amongs if client in among]
-        self._note_listening(client)
-        for listener in ended:
-            listener.end()
+    def _stop_listening(self, client: Client) -> None:
+        self._stop_monitor(client)
+        if client in self._subscribers:
+            self._subscribers.pop(client).forget(client)
+            self.changes.forget(client)
+            self._note_listening(client)
 
     def _note_listening(self, client: Client) -> None:
-        client.subscribed = client.resp == 2 and client in self._listeners
-        client.listens = client in self._listeners or client in self._monitors
-
-    def repeated_patterns(self) -> int:
-        """By how much the primaries' sum of PUBSUB NUMPAT is too high, for this router's clients."""
-        everywhere = {name for name in self._names("patterns") if gets_events("patterns", name)}
-        return len(everywhere) * max(len(self._routes.owners) - 1, 0)
-
-    def _names(self, kind: str) -> set[bytes]:
-        return {name for listener in self._listeners.values() for name in listener.names(kind)}
+        client.subscribed = client.resp == 2 and client in self._subscribers
+        client.listens = client in self._subscribers or client in self._monitors
 
     # --- tracking -------------------------------------------------------------------------------------
 
@@ -370,9 +389,9 @@ class ClientStates:
     # --- what monitoring sees -------------------------------------------------------------------------
 
     def _state_of(self, client: Client) -> ConnectionState:
-        identity, listener = self.of(client).identity, self._listeners.get(client)
+        identity = self.of(client).identity
         return ConnectionState(
-            subscriptions=(0, 0, 0) if listener is None else listener.counts(),
+            subscriptions=(0, 0, 0) if client.subscriptions is None else client.subscriptions.counts(),
             monitors=client in self._monitors,
             watched_count=len(self._dedicated.watched.get(client, ())),
             is_blocked=client in self._dedicated.awaited,
@@ -388,7 +407,7 @@ class ClientStates:
         yield "connected_clients", sum(not isinstance(each, Backend) for each in sessions)
         yield "blocked_clients", len(awaited) + sum(each.stalled for each in sessions)
         yield "tracking_clients", sum(bool(each.identity.owner) for each in self._of.values())
-        yield "pubsub_clients", len(self._listeners)
+        yield "pubsub_clients", len(self._subscribers)
         yield "watching_clients", len(watched)
         for name, keys_by_client in (("total_watched_keys", watched), ("total_blocking_keys", awaited)):
             yield (
@@ -398,7 +417,7 @@ class ClientStates:
         for name, kind in zip(
             ("pubsub_channels", "pubsub_patterns", "pubsubshard_channels"), KINDS, strict=True
         ):
-            yield name, len(self._names(kind))
+            yield name, self._engine.observer.pubsub.name_count(kind)
 
 
 def _enter_database(client: Client, identity: Identity) -> None:

@@ -29,6 +29,7 @@ from node.cluster.spread_databases import SINCE
 from node.engine.data.whole_databases import prefix_of
 from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT, Backend, Pool
 from node.engine.proxy.forwarding import INVALIDATE_ALL
+from node.engine.proxy.messages import ListeningBackend
 from node.engine.requests.reply import ROUTER_NAME
 from node.engine.sockets.tls import TlsStream
 from node.network.member_tls import present_context, shake_hands
@@ -59,6 +60,7 @@ TOO_LONG: Final = "it did not answer in time"
 BROKEN: Final = frozenset({UNSENT, UNKNOWN, SILENT})  # markers that stand in for a missing reply
 RETIRED_MS: Final = 250  # how long a node that lost its slots may take to answer pending requests
 THROTTLED_MS: Final = 10_000  # how long a node counts as throttling after its last notice
+SHARES_SINCE: Final = (0, 9)
 FENCES_FIELD: Final = b"$6\r\nfences\r\n:1\r\n"  # in a node's reply to HELLO
 
 # A shared connection's node and use: any request, READONLY at a replica, or reads beside throttled writes.
@@ -184,6 +186,8 @@ class SlotOwners:
         slots: for each owner, one of its slots.
         ranges: (first slot, last slot, owner index).
         has_older_nodes: a node's FLUSHDB would not spare the whole databases.
+        nodes: all that live, also replicas and those without slots.
+        shares_subscriptions: they all know HELLO ROUTER SUBSCRIBERS.
     """
 
     owners: tuple[Address, ...] = ()
@@ -192,6 +196,15 @@ class SlotOwners:
     slots: tuple[int, ...] = ()
     ranges: tuple[tuple[int, int, int], ...] = ()
     has_older_nodes: bool = False
+    nodes: frozenset[Address] = frozenset()
+    shares_subscriptions: bool = True
+
+    def owner(self, slot: int) -> Address | None:
+        """The address of the slot's owner."""
+        for first, last, owner in self.ranges:
+            if first <= slot <= last:
+                return self.owners[owner]
+        return None
 
 
 def routes_of(topology: Topology, zone: str, *, helped: bool = False) -> SlotOwners:
@@ -210,6 +223,7 @@ def routes_of(topology: Topology, zone: str, *, helped: bool = False) -> SlotOwn
         readers.append(member_address(nearest))
         helpers.append(tuple(member_address(each) for each in replicas) if helped else ())
     slots = {owner: first for first, _, owner in reversed(ranges)}
+    nodes = [each for each in topology.members.values() if each.kind == "node" and each.usable]
     return SlotOwners(
         tuple(map(member_address, owners.values())),
         tuple(readers),
@@ -217,6 +231,10 @@ def routes_of(topology: Topology, zone: str, *, helped: bool = False) -> SlotOwn
         tuple(slots[each] for each in range(len(owners))),
         ranges,
         not all(is_at_least(each.version, SINCE) for each in topology.members.values() if each.shard_id),
+        nodes=frozenset(map(member_address, nodes)),
+        shares_subscriptions=all(
+            is_at_least(each.version, SHARES_SINCE) for each in (*nodes, *owners.values())
+        ),
     )
 
 
@@ -588,7 +606,7 @@ class NodeConnections:
         if dialed is None:
             return None
         sock, tls = dialed
-        backend = Backend(self.pool.engine, address=str(address))
+        backend = (ListeningBackend if listens else Backend)(self.pool.engine, address=str(address))
         backend.join(self._pump, self.pool if shared else None)
         backend.on_push = on_push
         backend.on_resume = self._lost
@@ -651,14 +669,7 @@ class NodeConnections:
 
     def owner(self, slot: int) -> Address | None:
         """The address of the slot's owner."""
-        return next(
-            (
-                self._routes.owners[owner]
-                for first, last, owner in self._routes.ranges
-                if first <= slot <= last
-            ),
-            None,
-        )
+        return self._routes.owner(slot)
 
     async def borrow(self, address: Address) -> Backend | None:
         """Lends a connection to one client, until `give_back`. Returns None if the node is unreachable.

@@ -133,7 +133,6 @@ class Proxy:
             "search": self._search,
             "select": connection.select,
             "split_in_python": partial(slot_commands.split_by_slot, self._retries),
-            "subscription": self._subscribe,
             "watch": lambda each: self._dedicated.watch(each.client, each.links, each.words[1:]),
             "written_shards": lambda each: self._dedicated.count_copies(each.client, each.links, each.words),
         }
@@ -241,6 +240,7 @@ class Proxy:
                 timeout_ms = self._config.integer("router-timeout-ms")
                 now_ms = self._engine.monotonic_now_ms
                 self.states.review_logins(tokens=ticks % LOGIN_TICKS == 0)
+                self.states.tick(now_ms)
                 for links in self.states.all_links():
                     links.tick(now_ms, timeout_ms)
                     for client in links.pool.waiting:
@@ -292,8 +292,11 @@ class Proxy:
             name in TRACKING_INFO and not self.states.of(client).identity.tracking
         ):
             self._own(client, name, words)
+        elif RULES[name] == "subscription":
+            is_unnamed = client.proxy_layout is not None and client.proxy_layout.zero_is_own
+            self.states.subscribe(client, name, words, self._first_database if is_unnamed else 0)
         elif name in CHANGES:
-            self.states.begin_change(client, name, words)
+            self.states.changes.begin(client, hears_writes=any(word.lower() == b"bcast" for word in words))
             self._begin_task(self._change_state, client, name, words)
         else:
             self._begin_task(self._answer, client, name, words)
@@ -335,7 +338,7 @@ class Proxy:
         try:
             await self._answer(client, name, words)
         finally:
-            await self.states.changes.end(client)
+            self.states.changes.end(client)
 
     async def _answer(self, client: Client, name: str, words: list[bytes]) -> None:
         if client.closing:
@@ -358,7 +361,7 @@ class Proxy:
                 reply = await audited(client, name, words, partial(self._ways[rule], request))
             except CommandError as error:
                 text = error.failure.text
-                if text == CROSSSLOT and rule != "subscription":  # channels belong to no database
+                if text == CROSSSLOT:
                     self._note_crossslot(client, name)
                     text = client.crossslot_error
                 reply = b"-%b\r\n" % text
@@ -381,11 +384,6 @@ class Proxy:
 
     async def _search(self, request: Request) -> bytes:
         return await search.forward(self._pump, *request, self._retries.timeout_ms())
-
-    async def _subscribe(self, request: Request) -> bytes:
-        client, _, _, words = request
-        is_unnamed = client.proxy_layout is not None and client.proxy_layout.zero_is_own
-        return await self.states.subscribe(client, words, self._first_database if is_unnamed else 0)
 
     async def _answer_memcached(self, request: Request) -> bytes:
         client, links, _, words = request

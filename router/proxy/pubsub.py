@@ -1,56 +1,53 @@
-"""Relays messages, keyspace events and MONITOR output to a client, from node connections of its own.
+"""Subscribes at every node, once for all clients, and passes the messages on to them.
 
-channels and patterns   one connection, to the owner of slot 0, where PUBLISH goes too
-shard channels          one for each slot
-keyspace events         one to each primary, because only a key's owner publishes them. So does MONITOR
+A node sends only the messages and keyspace events that begin there, so each arrives once. It knows for how
+many clients a subscription stands, so PUBLISH counts them wherever it runs. Replicas and new nodes have the
+subscriptions before they get slots, so a planned failover or a slot migration has nothing to move.
 
-If one of these nodes fails, or a primary appears that the client needs, messages may be lost. The proxy then
-closes the client's connection, as a single server would. Clients such as Celery fetch what they missed.
-A silent primary makes no events, so a subscription begins without it, and ends when it answers again.
+A subscription's *source* is where the proxy publishes: the owner of slot 0, or of a shard channel's slot.
+For keyspace events, it is every primary. If a source fails, or a primary has served without the subscription,
+messages may be lost. The proxy then closes the client, as a single server would. Clients such as Celery fetch
+what they missed.
+
+Nodes of 0.8 send relayed messages too. While there is one, only the sources have a subscription.
+
+Rejected: subscribing at one node, which saves requests. Messages have no numbers, so a move to another node
+would lose or repeat some.
 """
 
 from __future__ import annotations
 
-import math
-import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, Final, TypeAlias, cast
+from typing import TYPE_CHECKING, Final, TypeAlias
 
-import trio
-
-from client.resp import ReplyParser, encode_bulk, encode_command
-from client.topology import Address, parse_address
+from client.resp import encode_command
+from gossip.slots import slot_of
+from node.commands.pubsub import SHARD_CHANNELS, SUBSCRIBING, UNSUBSCRIBING
+from node.engine.proxy.messages import push_message
 from node.engine.requests.reply import CommandError
-from router.proxy.attempts import Attempts
-from router.proxy.dedicated_connections import one_slot
-from router.proxy.node_connections import BROKEN, TOO_LONG, NodeConnections, send_and_wait
+from router.proxy.attempts import timed_out
+from router.proxy.key_events import as_of_zero, gets_events, name_at_nodes
 from router.proxy.retries import REFUSALS
+from router.proxy.uplinks import BEGIN_SHARING, Uplink, plain_commands, share_commands
 
 if TYPE_CHECKING:
+    from client.topology import Address
     from node.engine.proxy.backends import Backend
     from node.engine.proxy.forwarding import Client
+    from node.engine.proxy.messages import ListeningBackend
     from node.engine.requests.session import Session
     from node.engine.sockets.pump import Pump
-    from router.proxy.silent_primaries import SilentPrimaries
+    from router.proxy.node_connections import NodeConnections, SlotOwners
 
-# What a connection is for: the shard channels of a slot, or a primary and the database that stands in for 0.
-Place: TypeAlias = int | tuple[Address, int]
+Receiver: TypeAlias = "Session | Callable[[Backend, bytes], None]"
 
-KINDS: Final = ("channels", "patterns", "shard channels")
-ADDS: Final = dict(zip((b"subscribe", b"psubscribe", b"ssubscribe"), KINDS, strict=True))
-TAKES: Final = dict(zip((b"unsubscribe", b"punsubscribe", b"sunsubscribe"), KINDS, strict=True))
-COMMANDS: Final = frozenset(word.decode() for word in (*ADDS, *TAKES))
+KINDS: Final = tuple(SUBSCRIBING.values())
+COMMANDS: Final = frozenset({*SUBSCRIBING, *UNSUBSCRIBING})
 WHILE_SUBSCRIBED: Final = COMMANDS | {"ping", "quit", "reset"}  # in RESP2
-ANY_SLOT: Final = -1  # in place of a slot: ordinary channels and patterns
-EVENTS: Final = -2  # in place of a slot: those that may get keyspace events
-CONFIRM_S: Final = 2.0  # for a primary that is needed only for its events
-HELD_MAX: Final = 10_000  # messages that wait for a confirmation
-
-_BEGINNINGS: Final = (b"__key", b"__subkey")
-_EVENT_CHANNEL: Final = re.compile(rb"__(?:sub)?key[a-z]+@\d+__:")
-_OF_DATABASE_ZERO: Final = re.compile(rb"(__[a-z*]+@)0(?=__:)")
-_OF_ANY_DATABASE: Final = re.compile(rb"@\d+(?=__:)")
+HELD_BYTES_MAX: Final = 1 << 20  # of messages that wait for a confirmation
+MISSED: Final = "its subscription's node disconnected: messages may be lost"
 
 
 def ping(words: list[bytes]) -> bytes:
@@ -60,330 +57,361 @@ def ping(words: list[bytes]) -> bytes:
     return encode_command(b"pong", b"".join(words[1:]))
 
 
-def gets_events(kind: str, name: bytes) -> bool:
-    """Whether this subscription may get keyspace events. The pattern `*` does."""
-    if kind != "patterns":
-        return kind == "channels" and _EVENT_CHANNEL.match(name) is not None
-    literal = re.split(rb"[*?[\\]", name, maxsplit=1)[0]
-    return any(literal.startswith(each) or each.startswith(literal) for each in _BEGINNINGS)
+@dataclass(slots=True, eq=False)
+class Subscription:
+    """One client's channel or pattern.
+
+    Attributes:
+        name: at the nodes. It differs from `own_name` for the events of an unnamed database.
+    """
+
+    kind: int
+    name: bytes
+    own_name: bytes
+    receiver: Receiver
+
+    @property
+    def slot(self) -> int:
+        """The slot at whose owner the proxy publishes for it."""
+        return slot_of(self.name) if self.kind == SHARD_CHANNELS else 0
 
 
-class Listener:
-    """One client's subscriptions, or its MONITOR.
+@dataclass(slots=True, eq=False)
+class Change:
+    """A command that subscribes or unsubscribes, until it is answered.
+
+    Attributes:
+        names: its arguments.
+        subscriptions: those that it adds or removes.
+        confirmed: the connections on which it is in force.
+        awaited: the nodes that have yet to confirm it. None stands for the owner of a slot that has none.
+        held: the messages that must not overtake its reply.
+    """
+
+    client: Client
+    adds: bool
+    kind: int
+    names: list[bytes]
+    begun_ms: int
+    subscriptions: list[Subscription] = field(default_factory=list)
+    confirmed: set[Backend | None] = field(default_factory=set)
+    awaited: set[Address | None] = field(default_factory=set)
+    held: list[bytes] = field(default_factory=list)
+    held_bytes: int = 0
+
+    def hold(self, is_renamed: bool, backend: Backend, message: bytes) -> None:
+        if self.held_bytes > HELD_BYTES_MAX:  # the subscription begins later, but has no gap
+            self.held, self.held_bytes = [], 0
+        if backend in self.confirmed:
+            self.held.append(as_of_zero(message) if is_renamed else message)
+            self.held_bytes += len(message)
+
+
+class SharedSubscriptions:
+    """The subscriptions of the clients of one Identity.
+
+    The router's own engine keeps each client's names too. It writes the confirmations, and applies Redis's
+    limits and counters.
 
     Args:
-        timeout_ms: returns the limit for a command.
-        on_empty: called when a node has ended the last subscription.
+        start: starts a task that may run as long as the router.
+        on_answered: called after the reply to a client's command.
         on_stuck: called when a command has to wait for a silent primary.
-        unnamed_database: the database that the client takes for 0, because it has never selected one.
+    Attributes:
+        used_ms: when it last had a client.
     """
 
     def __init__(
         self,
-        client: Client,
         links: NodeConnections,
         pump: Pump,
-        silent: SilentPrimaries,
+        start: Callable[..., None],
         *,
-        timeout_ms: Callable[[], int],
-        on_empty: Callable[[], None],
-        on_stuck: Callable[[], None],
-        unnamed_database: int = 0,
+        on_answered: Callable[[Client], None],
+        on_stuck: Callable[[Client], None],
     ) -> None:
-        self.links = links
-        self._monitors = self._is_monitor_confirmed = False
-        self._client, self._pump, self._silent, self._on_stuck = client, pump, silent, on_stuck
-        self._timeout_ms, self._on_empty, self._unnamed_database = timeout_ms, on_empty, unnamed_database
-        self._backends: dict[Place, Backend] = {}
-        self._home: Address | None = None  # the node of its ordinary channels and patterns
-        self._names: dict[tuple[str, int], set[bytes]] = {}  # by kind and slot
-        self._asked = b""  # the name of the command under way
-        self._owed: dict[Place, int] = {}  # the confirmations that are missing for it
-        self._refusal = b""  # MOVED or the like, for that command
-        self._confirmed = trio.Event()
-        self._held: list[bytes] | None = None  # messages that must not overtake a confirmation
+        self.links, self.pump, self.start, self.routes = links, pump, start, links.routes
+        self._engine, self._on_answered, self._on_stuck = links.pool.engine, on_answered, on_stuck
+        self.used_ms = self._engine.monotonic_now_ms
+        self._receivers: tuple[dict[bytes, dict[Receiver, None]], ...] = tuple({} for _ in KINDS)
+        self._counts: tuple[dict[bytes, int], ...] = tuple({} for _ in KINDS)  # what the nodes are told
+        self._confirmed: dict[Client, dict[tuple[int, bytes], Subscription]] = {}  # by kind and own name
+        self._changes: dict[Client, Change] = {}
+        self._uplinks: dict[Address | None, Uplink] = {}
+        self._choose_uplinks()
 
-    def names(self, kind: str) -> Iterator[bytes]:
-        """Its subscriptions of one of KINDS."""
-        return (name for (each, _), names in self._names.items() if each == kind for name in names)
+    # --- clients --------------------------------------------------------------------------------------
 
-    def counts(self) -> tuple[int, ...]:
-        """The number of its subscriptions, for each of KINDS."""
-        return tuple(
-            sum(len(names) for (each, _), names in self._names.items() if each == kind) for kind in KINDS
+    def subscribe(self, client: Client, kind: int, names: list[bytes], unnamed_database: int) -> None:
+        """Answers the blocked client when the subscriptions are in force at the nodes.
+
+        Args:
+            unnamed_database: the database that the client takes for 0, because it has never selected one.
+        """
+        change = Change(client, True, kind, names, self._engine.monotonic_now_ms)
+        known = self._confirmed.get(client, {})
+        for own_name in dict.fromkeys(names):
+            if (kind, own_name) not in known:
+                name = name_at_nodes(kind, own_name, unnamed_database)
+                subscription = Subscription(kind, name, own_name, partial(change.hold, name != own_name))
+                self._receivers[kind].setdefault(name, {})[subscription.receiver] = None
+                change.subscriptions.append(subscription)
+        self._begin(change)
+
+    def unsubscribe(self, client: Client, kind: int, names: list[bytes]) -> None:
+        """Answers the blocked client after the earlier messages. Without names, it ends all of this kind."""
+        known = self._confirmed.get(client, {})
+        keys = {(kind, name) for name in names} or [key for key in known if key[0] == kind]
+        ended = [known.pop(key) for key in keys if key in known]
+        self._begin(Change(client, False, kind, names, self._engine.monotonic_now_ms, ended))
+
+    def forget(self, client: Client) -> None:
+        """Ends all that a client has, without a reply."""
+        ended = list(self._confirmed.pop(client, {}).values())
+        if (change := self._changes.pop(client, None)) is not None:
+            if change.adds:
+                ended += change.subscriptions
+            else:
+                self._stop_receiving(change.subscriptions)
+        if ended:
+            self._withdraw(ended)
+
+    def _begin(self, change: Change) -> None:
+        self._changes[change.client], self.used_ms = change, change.begun_ms
+        if change.subscriptions:
+            step = 1 if change.adds else -1
+            self._tell_nodes(change.kind, change.subscriptions, step, partial(self._on_reply, change))
+            self._review(change)
+        else:
+            self._confirm(change)
+
+    def _review(self, change: Change) -> None:
+        """Finds the nodes that the change waits for, and confirms it if there is none."""
+        primaries = set(self.routes.owners)
+        needed = {self.routes.owner(each.slot) for each in change.subscriptions} if change.adds else set()
+        change.awaited = needed.difference(self._uplinks)
+        for address, uplink in self._uplinks.items():
+            is_useful = address in primaries if uplink.is_in_force else change.adds
+            if uplink.backend not in change.confirmed and (
+                address in needed or (is_useful and not uplink.is_late)
+            ):
+                change.awaited.add(address)
+        if not change.awaited:
+            self._confirm(change)
+
+    def _on_reply(self, change: Change, uplink: Uplink, error: bytes) -> None:
+        is_open = self._changes.get(change.client) is change
+        if not error:
+            change.confirmed.add(uplink.backend)
+            change.awaited.discard(uplink.address)
+            if is_open and not change.awaited:
+                self._confirm(change)
+        elif is_open and change.adds and self._is_final(uplink, error):
+            self._refuse(change, error)
+        elif change.subscriptions:  # another node's refusal has not undone it
+            _reopen_after_error(uplink, error)
+
+    def _is_final(self, uplink: Uplink, error: bytes) -> bool:
+        return uplink.address in self.routes.owners and not error.startswith(REFUSALS)
+
+    def _confirm(self, change: Change) -> None:
+        client, own = change.client, self._engine.observer.pubsub
+        if change.adds:
+            try:
+                own.subscribe(client, change.kind, change.names)
+            except CommandError as error:
+                self._refuse(change, b"-%b\r\n" % error.failure.text)
+                return
+            self._begin_receiving(change)
+        else:
+            self._stop_receiving(change.subscriptions)
+            own.unsubscribe(client, change.kind, change.names)
+        self._answer(client, b"")
+
+    def _refuse(self, change: Change, error: bytes) -> None:
+        self._withdraw(change.subscriptions)
+        change.subscriptions = []
+        self._answer(change.client, error)
+
+    def _answer(self, client: Client, reply: bytes) -> None:
+        del self._changes[client]
+        client.finish(reply)
+        self._on_answered(client)
+
+    def _begin_receiving(self, change: Change) -> None:
+        client = change.client
+        known = self._confirmed.setdefault(client, {})
+        for each in change.subscriptions:
+            receivers = self._receivers[each.kind][each.name]
+            del receivers[each.receiver]
+            each.receiver = client if each.name == each.own_name else partial(_push_as_of_zero, client)
+            receivers[each.receiver] = None
+            known[each.kind, each.own_name] = each
+        for message in change.held:
+            push_message(client, message)
+
+    def _stop_receiving(self, subscriptions: list[Subscription]) -> None:
+        for each in subscriptions:
+            by_name = self._receivers[each.kind]
+            del by_name[each.name][each.receiver]
+            if not by_name[each.name]:
+                del by_name[each.name]
+
+    def _withdraw(self, subscriptions: list[Subscription]) -> None:
+        self._stop_receiving(subscriptions)
+        for kind in KINDS:
+            if of_kind := [each for each in subscriptions if each.kind == kind]:
+                self._tell_nodes(kind, of_kind, -1, _reopen_after_error)
+
+    def _close_clients(self, may_miss: Callable[[Subscription], bool]) -> None:
+        for client, known in self._confirmed.items():
+            if any(map(may_miss, known.values())):
+                self.links.pacer.soon(partial(self.pump.close, client, MISSED))
+
+    # --- nodes ----------------------------------------------------------------------------------------
+
+    def _tell_nodes(
+        self, kind: int, subscriptions: list[Subscription], step: int, done: Callable[[Uplink, bytes], None]
+    ) -> None:
+        """Adds `step` to the number of clients of each name."""
+        counts, changed = self._counts[kind], {}
+        for each in subscriptions:
+            counts[each.name] = changed[each.name] = counts.get(each.name, 0) + step
+            if not counts[each.name]:
+                del counts[each.name]
+        for_all = share_commands(kind, changed) if self.routes.shares_subscriptions else None
+        for uplink in self._uplinks.values():
+            uplink.send(for_all or self._commands_for(uplink, kind, changed), done)
+
+    def _commands_for(self, uplink: Uplink, kind: int, counts: dict[bytes, int]) -> list[bytes]:
+        if self.routes.shares_subscriptions:
+            return share_commands(kind, counts)
+        its_names = (name for name in counts if uplink.address in _sources(self.routes, kind, name))
+        return plain_commands(kind, {name: counts[name] for name in its_names})
+
+    def on_connected(self, uplink: Uplink, backend: ListeningBackend) -> None:
+        """Gives a new connection all subscriptions."""
+        shares = self.routes.shares_subscriptions
+        backend.receivers, backend.on_event = self._receivers, self._on_event
+        backend.skips_published = not shares and uplink.address != self.routes.owner(0)
+        commands = [BEGIN_SHARING] if shares else []
+        for kind in KINDS:
+            commands += self._commands_for(uplink, kind, self._counts[kind])
+        uplink.send(commands, partial(self._on_subscribed, list(self._changes.values())))
+
+    def _on_event(self) -> None:
+        if (hot := self.links.pool.hot) is not None:  # the client may read the key next
+            hot.forget()
+
+    def _on_subscribed(self, changes: list[Change], uplink: Uplink, error: bytes) -> None:
+        if error:
+            self.on_refused(uplink, error)
+            _reopen_after_error(uplink, error)
+            return
+        uplink.is_in_force, uplink.proven_routes = True, self.routes
+        self._close_unserved(uplink.address)
+        for change in changes:
+            self._on_reply(change, uplink, b"")
+
+    def on_refused(self, uplink: Uplink, error: bytes) -> None:
+        """A node does not take a new connection, or its subscriptions."""
+        if self._is_final(uplink, error):
+            self._close_unserved(uplink.address)
+            for change in [each for each in self._changes.values() if each.adds]:
+                self._refuse(change, error)
+                if self.links.identity.password is None:
+                    self.links.on_login_refused(change.client.id)
+
+    def _close_unserved(self, address: Address) -> None:
+        """Closes the clients that a primary has not known of. Its scripts may publish on any channel."""
+        routes = self.routes
+        if address in routes.owners:
+            self._close_clients(
+                lambda each: (
+                    (routes.shares_subscriptions and each.kind != SHARD_CHANNELS)
+                    or address in _sources(routes, each.kind, each.name)
+                )
+            )
+
+    def on_lost(self, uplink: Uplink) -> None:
+        """A connection that was in force has ended."""
+        address = uplink.address
+        if maps := [each for each in {self.routes, uplink.proven_routes} if address in each.owners]:
+            self._close_clients(
+                lambda each: any(address in _sources(routes, each.kind, each.name) for routes in maps)
+            )
+            for change in self._changes.values():
+                change.awaited.add(address)  # until the next review
+
+    def apply_routes(self, routes: SlotOwners) -> None:
+        """Adopts a new slot map, for which `can_follow` holds."""
+        before, self.routes = self.routes, routes
+        self._choose_uplinks()
+        if (routes.owners, routes.ranges) != (before.owners, before.ranges):
+            for uplink in self._uplinks.values():
+                uplink.prove(routes)
+            for change in list(self._changes.values()):
+                self._review(change)
+
+    def can_follow(self, routes: SlotOwners) -> bool:
+        """Whether its clients would get each message once under this slot map too."""
+        before = self.routes
+        if before.shares_subscriptions or routes.shares_subscriptions:
+            return before.shares_subscriptions == routes.shares_subscriptions
+        return before.owner(0) == routes.owner(0) and all(
+            _sources(before, kind, name) == _sources(routes, kind, name)
+            for kind in KINDS
+            for name in self._counts[kind]
         )
 
-    # --- connections ----------------------------------------------------------------------------------
+    def _choose_uplinks(self) -> None:
+        wanted = {*self.routes.owners, *(self.routes.nodes if self.routes.shares_subscriptions else ())}
+        for address in self._uplinks.keys() - wanted:
+            self._uplinks.pop(address).end()
+        for address in wanted.difference(self._uplinks):
+            self._uplinks[address] = Uplink(self, address)
 
-    async def _connect(self, place: Place, address: Address | None) -> bool:
-        """Returns whether the place has its connection. Raises LoginRefused."""
-        if place not in self._backends:
-            if address is None or address in self._silent:
-                return False
-            backend = await self.links.open(address, listens=True)
-            if backend is None:
-                self._silent.add(address, self.links)
-                return False
-            backend.on_push = partial(self._on_message, place)
-            backend.on_resume = partial(self._lost, backend.on_resume)
-            self._backends[place] = backend
-        return True
+    def tick(self, now_ms: int, timeout_ms: int) -> None:
+        """Lets commands go on without silent nodes, or fail."""
+        if self._confirmed or self._changes:
+            self.used_ms = now_ms
+        primaries = set(self.routes.owners)
+        for address, uplink in self._uplinks.items():
+            uplink.tick(now_ms, timeout_ms, is_primary=address in primaries)
+        for change in list(self._changes.values()):
+            self._review(change)
+            if change.adds:
+                self._limit_wait(change, now_ms - change.begun_ms, timeout_ms)
 
-    async def _connect_home(self) -> list[Place]:
-        address = self._home or self.links.owner(0)
-        if address is None or not await self._connect((address, 0), address):
-            return []
-        self._home = address
-        return [(address, 0)]
-
-    async def _connect_all(self, number: int) -> list[Place]:
-        """The places of the primaries that answer; none without the one of the ordinary channels."""
-        if number == 0 and not await self._connect_home():
-            return []
-        while missing := self._missing(number):
-            await self._connect((missing[0], number), missing[0])
-        return [(each, number) for each in self.links.owners if (each, number) in self._backends]
-
-    def _missing(self, number: int) -> list[Address]:
-        owners = (each for each in self.links.owners if each not in self._silent)
-        return [each for each in owners if (each, number) not in self._backends]
-
-    async def _connect_slot(self, slot: int) -> list[Place]:
-        return [slot] if await self._connect(slot, self.links.owner(slot)) else []
-
-    def _lost(self, also: Callable[[Session], None] | None, session: Session) -> None:
-        """Called by the pump when one of the connections has ended."""
-        if also is not None:
-            also(session)
-        if session in self._backends.values():
-            self._miss()
-
-    def check_routes(self) -> None:
-        """Closes the client if a primary is new to it, or is gone. A failed machine closes no connection."""
-        owners = self.links.owners
-        is_gone = any(parse_address(each.address) not in owners for each in self._backends.values())
-        if is_gone or any(map(self._missing, self._numbers())):
-            self._miss()
-
-    def _numbers(self) -> set[int]:
-        """The second halves of the places that it needs at every primary."""
-        names = (name for kind in KINDS for name in self._names.get((kind, EVENTS), ()))
-        return {0} if self._monitors else set(map(self._stands_for_zero, names))
-
-    def _close_unused(self) -> None:
-        numbers = self._numbers()
-        for place in [each for each in self._backends if isinstance(each, tuple)]:
-            if place[1] not in numbers and place != (self._home, 0):
-                self._pump.close(self._backends.pop(place), "it has no subscriptions")
-
-    def _miss(self) -> None:
-        self._pump.close(self._client, "its subscription's node disconnected: messages may be lost")
+    def _limit_wait(self, change: Change, passed_ms: int, timeout_ms: int) -> None:
+        awaited = [self._uplinks.get(address) for address in change.awaited]
+        if late := [each for each in awaited if each is None or each.is_late]:
+            self._on_stuck(change.client)
+            # A node that keeps its connection is only paused, or it will be replaced.
+            is_paused = self._engine.paused or all(each and each.is_in_force for each in late)
+            if change.client.leaves:
+                self.pump.close(change.client, MISSED)
+            elif passed_ms > timeout_ms and not is_paused:
+                self._refuse(change, timed_out(change.subscriptions[0].slot, passed_ms))
 
     def end(self) -> None:
-        """Closes the node connections."""
-        self._confirmed.set()
-        backends, self._backends = self._backends, {}
-        for backend in backends.values():
-            self._pump.close(backend, "its client unsubscribed")
-
-    # --- commands -------------------------------------------------------------------------------------
-
-    async def monitor(self) -> bytes:
-        """Starts MONITOR on all primaries, and returns the client's reply. Earlier output is dropped.
-
-        Raises:
-            CommandError, LoginRefused: a primary does not take it.
-        """
-        attempts = Attempts(self.links, self._timeout_ms())
-        while not (places := await self._connect_all(0)):
-            await self._try_again(attempts, 0)
-        self._monitors = True
-        for backend in [self._backends[place] for place in places]:
-            [reply] = await send_and_wait(backend, encode_command("MONITOR"))
-            if reply.startswith(b"-") and reply not in BROKEN:
-                raise CommandError(reply[1:-2])
-        self._is_monitor_confirmed = True
-        self.check_routes()
-        return b"+OK\r\n"
-
-    async def send(self, words: list[bytes]) -> None:
-        """Sends a subscribe or unsubscribe command, and returns when it is in force at the nodes.
-
-        Raises:
-            CommandError, LoginRefused: a node does not take it.
-        """
-        word, names = words[0].lower(), words[1:]
-        kind = ADDS.get(word) or TAKES[word]
-        if names and kind == "shard channels":
-            groups = [(one_slot(names, 0), names)]
-        elif any(gets_events(kind, name) for name in names):  # one by one, to keep the confirmations in order
-            groups = [(EVENTS if gets_events(kind, name) else ANY_SLOT, [name]) for name in names]
-        elif names:
-            groups = [(ANY_SLOT, names)]
-        else:
-            known = [(slot, list(names)) for (each, slot), names in self._names.items() if each == kind]
-            groups = [(slot, names) for slot, names in known if names and slot != EVENTS]
-            groups += [(EVENTS, [name]) for name in self._names.get((kind, EVENTS), ())]
-        if not groups:
-            self._confirm(word, None)
-        for slot, names in groups:
-            await self._send(word, slot, names)
-
-    async def _send(self, word: bytes, slot: int, names: list[bytes]) -> None:
-        kind, attempts = ADDS.get(word) or TAKES[word], Attempts(self.links, self._timeout_ms())
-        number = self._stands_for_zero(names[0]) if slot == EVENTS else 0
-        told = [_OF_DATABASE_ZERO.sub(rb"\g<1>%d" % number, names[0], count=1)] if number else names
-        if slot == EVENTS:
-            connect = partial(self._connect_all, number)
-        else:
-            connect = partial(self._connect_home) if slot == ANY_SLOT else partial(self._connect_slot, slot)
-        try:
-            while True:
-                places = await connect()
-                if places and not await self._ask(places, word, told):
-                    break
-                if len(places) > 1:  # the other primaries may have taken it
-                    self._miss()
-                self._release_messages()
-                self._close_if_empty(slot)
-                if places and not self._refusal.startswith(REFUSALS):
-                    raise CommandError(self._refusal[1:-2])
-                await self._try_again(attempts, slot, self._refusal if places else b"")
-            for name in names:
-                known = self._names.setdefault((kind, slot), set())
-                known.add(name) if word in ADDS else known.discard(name)
-                self._confirm(word, name)
-            self._close_if_empty(slot)
-            self.check_routes()
-        finally:
-            self._release_messages()
-            if slot == EVENTS:
-                self._close_unused()
-
-    async def _ask(self, places: Sequence[Place], word: bytes, names: list[bytes]) -> bytes:
-        """Waits for the confirmations of all these places. Returns the error of one, or nothing."""
-        self._asked, self._owed = word, dict.fromkeys(places, len(names))
-        self._refusal, self._confirmed = b"", trio.Event()
-        self._held = [] if word in ADDS else None
-        for place in places:
-            self._backends[place].say(encode_command(word, *names))
-        with trio.move_on_after(CONFIRM_S):
-            await self._confirmed.wait()
-        if not self._confirmed.is_set():
-            await self._give_up_silent()
-        self._asked, self._owed = b"", {}
-        return self._refusal
-
-    async def _give_up_silent(self) -> None:
-        """Goes on without the events of the primaries that owe a confirmation. Others get the timeout."""
-        self._on_stuck()
-        for place in [each for each, count in self._owed.items() if count]:
-            self._silent.add(parse_address(self._backends[place].address), self.links)
-            if isinstance(place, tuple) and place != (self._home, 0):
-                del self._owed[place]
-                self._pump.close(self._backends.pop(place), TOO_LONG)
-        if any(self._owed.values()):
-            # With only one node, the wait withholds no messages. `check_routes` ends it after a failover.
-            is_only = len(self._backends) == 1
-            with trio.move_on_after(math.inf if is_only else max(self._timeout_ms() / 1000 - CONFIRM_S, 0)):
-                await self._confirmed.wait()
-            if not self._confirmed.is_set():
-                self._miss()
-
-    async def _try_again(self, attempts: Attempts, slot: int, why: bytes = b"") -> None:
-        if not why:
-            self._on_stuck()
-        if self._client.leaves:
-            self._miss()
-        if not await attempts.again(why):
-            raise CommandError(attempts.timed_out(max(slot, 0))[1:-2])
-
-    def _close_if_empty(self, slot: int) -> None:
-        """The connection for a slot ends with its last channel, because the slot may move meanwhile."""
-        if slot >= 0 and not self._names.get(("shard channels", slot)):
-            self._names.pop(("shard channels", slot), None)
-            if (backend := self._backends.pop(slot, None)) is not None:
-                backend.close_after_reply("it has no subscriptions")
-
-    def _stands_for_zero(self, name: bytes) -> int:
-        return self._unnamed_database if _OF_DATABASE_ZERO.match(name) else 0
-
-    # --- messages -------------------------------------------------------------------------------------
-
-    def _on_message(self, place: Place, message: bytes) -> None:
-        """Handles a message, a confirmation or an error from a node."""
-        if self._monitors:
-            if self._is_monitor_confirmed:
-                self._pass_on(message)
-            return
-        if message.startswith(b"-"):
-            self._refusal = message
-            self._confirmed.set()
-            return
-        _, _, word, rest = message.split(b"\r\n", 3)
-        if word == self._asked and place in self._owed:
-            self._owed[place] -= 1
-            if not any(self._owed.values()):
-                self._confirmed.set()
-        elif word == b"sunsubscribe" and isinstance(place, int):
-            self._on_slot_moved(place, _first_bulk(rest)[0])
-        elif word.endswith(b"message"):
-            self._on_published(place, message, _first_bulk(rest)[1] if word == b"pmessage" else rest)
-
-    def _on_slot_moved(self, slot: int, name: bytes) -> None:
-        """A node ends a subscription by itself when the channel's slot moves away."""
-        self._names.get(("shard channels", slot), set()).discard(name)
-        self._confirm(b"sunsubscribe", name)
-        if slot not in self._owed:
-            self._close_if_empty(slot)
-            if not any(self.counts()) and not self._client.blocked:
-                self._on_empty()
-
-    def _on_published(self, place: Place, message: bytes, from_channel: bytes) -> None:
-        if isinstance(place, tuple):
-            if _EVENT_CHANNEL.match(from_channel, from_channel.index(b"\n") + 1):
-                if (hot := self.links.pool.hot) is not None:  # the client may read the key next
-                    hot.forget()
-                message = _as_of_zero(message) if place[1] else message
-            elif place != (self._home, 0):  # what clients publish reaches every primary
-                return
-        if self._held is None:
-            self._pass_on(message)
-        elif len(self._held) < HELD_MAX:
-            self._held.append(message)
-        else:
-            self._miss()
-
-    def _release_messages(self) -> None:
-        held, self._held = self._held, None
-        for message in held or ():
-            self._pass_on(message)
-
-    def _confirm(self, word: bytes, name: bytes | None) -> None:
-        """Writes a confirmation. As in Redis, shard channels are counted separately."""
-        channels, patterns, shard_channels = self.counts()
-        count = shard_channels if (ADDS.get(word) or TAKES[word]) == "shard channels" else channels + patterns
-        head, null = (b"*3", b"$-1\r\n") if self._client.resp == 2 else (b">3", b"_\r\n")
-        told = null if name is None else encode_bulk(name)
-        self._client.write(b"%b\r\n%b%b:%d\r\n" % (head, encode_bulk(word), told, count))
-
-    def _pass_on(self, message: bytes) -> None:
-        if 0 < self._pump.pubsub_hard_limit_bytes < self._client.output_pending_bytes:
-            self._pump.close(self._client, "it does not read its messages")
-        elif self._monitors:
-            self._client.write(message)
-        else:  # it may have sent HELLO since it subscribed
-            self._client.write((b"*" if self._client.resp == 2 else b">") + message[1:])
+        """Closes its node connections and its clients."""
+        for client in {*self._confirmed, *self._changes}:
+            self.links.pacer.soon(partial(self.pump.close, client, MISSED))
+        while self._uplinks:
+            self._uplinks.popitem()[1].end()
 
 
-def _first_bulk(data: bytes) -> tuple[bytes, bytes]:
-    """The content of the bulk string at the front, and what follows it."""
-    length, _, rest = data.partition(b"\r\n")
-    return rest[: int(length[1:])], rest[int(length[1:]) + 2 :]
+def _sources(routes: SlotOwners, kind: int, name: bytes) -> Iterable[Address | None]:
+    if gets_events(kind, name):
+        return routes.owners
+    return (routes.owner(slot_of(name) if kind == SHARD_CHANNELS else 0),)
 
 
-def _as_of_zero(message: bytes) -> bytes:
-    """The message with database 0 in its channel and its pattern."""
-    kind, *names, payload = cast("list[bytes]", ReplyParser().feed(b"*" + message[1:])[0])
-    renamed = (_OF_ANY_DATABASE.sub(b"@0", name, count=1) for name in names)
-    return encode_command(kind, *renamed, payload)
+def _reopen_after_error(uplink: Uplink, error: bytes) -> None:
+    if error and uplink.backend is not None:  # not closed at once: the pump is reading from it
+        uplink.backend.close_after_reply(f"it refused a subscription: {error[1:-2].decode('latin-1')}")
+
+
+def _push_as_of_zero(client: Client, _backend: Backend, message: bytes) -> None:
+    push_message(client, as_of_zero(message))

@@ -1,4 +1,4 @@
-"""The primaries that a subscription or CLIENT TRACKING has waited for in vain.
+"""The primaries that MONITOR or CLIENT TRACKING has waited for in vain.
 
 One client finds that out, and the next ones do not wait again, nor hold up others (state_changes.py).
 """

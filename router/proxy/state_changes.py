@@ -1,6 +1,6 @@
 """Keeps requests behind the changes of state that have reached the router before them.
 
-A subscription or CLIENT TRACKING takes effect on node connections of its own, one command at a time. Many
+A subscription or CLIENT TRACKING takes effect on separate node connections, one command at a time. Many
 clients do not wait for the reply, because on one server a later PUBLISH or SET cannot overtake them. So the
 router holds those requests of other clients that the changing client must hear of.
 """
@@ -72,12 +72,15 @@ class StateChanges:
         if self.changing.get(client) is change:
             self.forget(client)
 
-    async def end(self, client: Client) -> None:
+    def end(self, client: Client) -> None:
         """That command is answered. The client counts until its next request is taken: it may be another."""
-        change, taken_bytes = self.changing.get(client), client.taken_bytes
-        self._announce()
-        if change is None:
-            return
+        if client in self.changing and client.taken_bytes < client.input_bytes:
+            self._announce()
+            self._start(self._await_next_request, client, self.changing[client], client.taken_bytes)
+        else:
+            self.forget(client)
+
+    async def _await_next_request(self, client: Client, change: Change, taken_bytes: int) -> None:
         with trio.move_on_at(change.begun_s + PUBLISH_WAIT_S):
             while (  # noqa: ASYNC110
                 self.changing.get(client) is change
@@ -128,5 +131,6 @@ class StateChanges:
             self._announce()
 
     def _announce(self) -> None:
-        self._changed.set()
-        self._changed = trio.Event()
+        if self._held:
+            self._changed.set()
+            self._changed = trio.Event()

@@ -347,7 +347,9 @@ def test_reports_and_subscriptions_go_on_without_a_silent_primary(cluster, say, 
         assert b"psubscribe" in later("PSUBSCRIBE *")
     finally:
         os.kill(pid, signal.SIGCONT)
-    assert [client.rest() for client in (old, new, later)] == [b""] * 3  # they may have missed its events
+    node = connect(cluster.primaries()[1].port)
+    wait_until(lambda: node.value("PUBLISH late:news x") == 3, "it has caught up with the subscriptions")
+    assert all(b"late:news" in client.socket.recv(100) for client in (old, new, later))
     cluster.whole()
 
 

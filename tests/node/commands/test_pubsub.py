@@ -241,3 +241,18 @@ def test_patterns_that_were_given_up_cost_a_message_nothing() -> None:
         many.feed(request([verb, *patterns]))
     assert processor_s() < 10 * before_s + 0.05
     assert publisher.feed(request([b"PUBLISH", b"news", b"x"])) == b":1\r\n"
+
+
+def test_a_shared_subscription_counts_for_the_routers_clients(ours: Ours) -> None:
+    share = b"HELLO ROUTER SUBSCRIBERS"
+    router = client(ours, b"CLIENT SETNAME grapevine-router", share, share + b" subscribe a 3 b 1")
+    own = client(ours, b"SUBSCRIBE a")
+    assert ours.call(b"PUBLISH", b"a", b"x") == b":4\r\n"
+    assert reported(router) == reported(own)
+    assert router.feed(share + b" subscribe b 0\r\n") == b"+OK\r\n"
+    assert ours.call(b"PUBSUB", b"CHANNELS") == b"*1\r\n$1\r\na\r\n"
+    wrong = [share + each for each in (b"", b" get a 1", b" subscribe a", b" subscribe a -1")]
+    for line in (*wrong, b"SUBSCRIBE a", b"UNSUBSCRIBE"):
+        assert router.feed(line + b"\r\n").startswith(b"-ERR"), line
+    router.feed(b"RESET\r\n")
+    assert ours.call(b"PUBLISH", b"a", b"x") == b":1\r\n"

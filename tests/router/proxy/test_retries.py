@@ -10,7 +10,6 @@ import trio
 
 from bench.harness.samples import rows, sample
 from client.ports import free_port
-from router.proxy import dedicated_connections
 from router.server import build_parser, make_router
 from tests.node.replication.parts import Client
 from tests.support.views import topology_of
@@ -65,8 +64,8 @@ class Cluster:
                 if name not in self.frozen:
                     await stream.send_all(reply)
 
-    def promote(self, name):
-        members = {name: {"host": "127.0.0.1", "port": self.ports[name]}}
+    def promote(self, name, **facts):
+        members = {name: {"host": "127.0.0.1", "port": self.ports[name], **facts}}
         self.router.engine.set_owners([b"127.0.0.1:%d" % self.ports[name]])
         self.router.engine.set_slot_range(0, 16_383, 0)
         self.router.proxy.apply_topology(topology_of({"s": name}, [(0, 16_383, "s")], voters=name, **members))
@@ -149,7 +148,7 @@ async def test_a_blocking_read_is_always_resent(cluster, line):
 @pytest.mark.parametrize("dies", [True, False], ids=["dead", "frozen"])
 @pytest.mark.parametrize("was_waiting", [True, False], ids=["waiting", "in flight"])
 async def test_only_a_waiting_write_moves_to_the_successor(cluster, monkeypatch, dies, was_waiting):
-    monkeypatch.setattr(dedicated_connections, "POLL_INTERVAL_S", 0.05)
+    monkeypatch.setattr("router.proxy.spare_connections.REPLACED_MS", 50)
     await cluster.send("BLPOP k 0")  # leaves a spare connection
     assert await cluster.outcome() == 1
     cluster.replies["a"], cluster.frozen = [b""], set() if was_waiting else {"a"}
@@ -205,8 +204,6 @@ async def test_a_subscriber_waits_for_a_dead_node_until_the_timeout(cluster):
 @pytest.mark.parametrize("dies", [True, False], ids=["dead", "replaced"])
 @pytest.mark.parametrize("line", ["SUBSCRIBE c", "PSUBSCRIBE c", "SSUBSCRIBE c", "MONITOR"])
 async def test_a_listener_does_not_stay_with_a_failed_primary(cluster, line, dies):
-    word = line.split()[0].lower().encode()
-    cluster.replies["a"] = [b"*3\r\n$%d\r\n%b\r\n$1\r\nc\r\n:1\r\n" % (len(word), word)]
     await cluster.send(line)
     assert await cluster.outcome() != CLOSED
     if dies:
@@ -216,24 +213,38 @@ async def test_a_listener_does_not_stay_with_a_failed_primary(cluster, line, die
     assert await cluster.outcome() == CLOSED
 
 
-def confirmation(word):
-    return b"*3\r\n$%d\r\n%b\r\n$1\r\nc\r\n:1\r\n" % (len(word), word)
+async def test_a_subscriber_goes_on_at_the_successor_of_a_silent_node(cluster):
+    cluster.router.config.set_many([("router-timeout-ms", "60000")])
+    cluster.frozen = {"a"}
+    await cluster.send("SUBSCRIBE c")
+    await until(lambda: any(each.blocked for each in cluster.router.proxy.states.clients()))
+    cluster.promote("b")
+    assert await cluster.outcome() == [b"subscribe", b"c", 1]
 
 
-async def test_a_refused_subscription_is_sent_again(cluster):
-    cluster.replies["a"] = [b"-MOVED 1 127.0.0.1:%d\r\n" % cluster.ports["b"], confirmation(b"ssubscribe")]
+async def test_an_older_node_gets_plain_subscriptions_until_it_is_upgraded(cluster):
+    cluster.promote("a", version="0.8.0")
+    confirmation = b">3\r\n$10\r\nssubscribe\r\n$1\r\nc\r\n:1\r\n"
+    cluster.replies["a"] = [b"-MOVED 1 127.0.0.1:%d\r\n" % cluster.ports["b"], confirmation]
     await cluster.send("SSUBSCRIBE c")
-    assert await cluster.outcome() == [b"ssubscribe", b"c", 1]
+    assert (await cluster.outcome(), cluster.received) == ([b"ssubscribe", b"c", 1], ["a", "a"])
+    await cluster.last_stream.send_all(b">3\r\n$8\r\nsmessage\r\n$1\r\nc\r\n$1\r\nm\r\n")
+    assert await cluster.outcome() == [b"smessage", b"c", b"m"]
+    cluster.promote("a")
+    assert await cluster.outcome() == CLOSED
 
 
-async def test_the_connection_for_a_slot_ends_with_its_last_channel(cluster):
-    cluster.replies["a"] = [b":1\r\n", *map(confirmation, (b"subscribe", b"ssubscribe", b"sunsubscribe"))]
-    await cluster.send("GET k|SUBSCRIBE c")
-    await cluster.outcome(2)
-    before = set(cluster.router.pump.sessions)
-    await cluster.send("SSUBSCRIBE c|SUNSUBSCRIBE c|PING")
-    assert await cluster.outcome(3) == [b"pong", b""]
-    assert set(cluster.router.pump.sessions) <= before
+async def test_idle_node_connections_expire(cluster, monkeypatch):
+    await cluster.send("GET k")
+    await cluster.outcome()
+    sessions = cluster.router.pump.sessions
+    before = len(sessions)
+    await cluster.send("|".join(["BLPOP k 0|SUBSCRIBE c|UNSUBSCRIBE c"] * 2))
+    await cluster.outcome(6)
+    assert len(sessions) == before + 2
+    for module in ("spare_connections", "client_state"):
+        monkeypatch.setattr(f"router.proxy.{module}.IDLE_MS", 0)
+    await until(lambda: len(sessions) == before, "only the shared connection is left")
 
 
 async def test_a_request_that_times_out_leaves_no_connection(cluster):
@@ -244,26 +255,6 @@ async def test_a_request_that_times_out_leaves_no_connection(cluster):
     await cluster.send("BLPOP k 0")
     assert "CLUSTERDOWN" in str(await cluster.outcome())
     assert set(cluster.router.pump.sessions) <= before
-
-
-async def test_a_channel_that_moves_away_confirms_no_other_command(cluster):
-    cluster.replies["a"] = [confirmation(b"ssubscribe"), confirmation(b"sunsubscribe")]
-    await cluster.send("SSUBSCRIBE c|SSUBSCRIBE c|PING")
-    assert await cluster.outcome(2) == [b"sunsubscribe", b"c", 0]
-    await cluster.last_stream.send_all(confirmation(b"ssubscribe"))
-    assert await cluster.outcome() == [b"ssubscribe", b"c", 1]
-    assert await cluster.outcome() == [b"pong", b""]
-
-
-async def test_a_client_whose_last_channel_moves_away_is_no_subscriber(cluster):
-    cluster.replies["a"] = [confirmation(b"ssubscribe")]
-    await cluster.send("SSUBSCRIBE c")
-    await cluster.outcome()
-    await cluster.last_stream.send_all(confirmation(b"sunsubscribe"))
-    assert await cluster.outcome() == [b"sunsubscribe", b"c", 0]
-    cluster.promote("b")
-    await cluster.send("GET k")
-    assert await cluster.outcome() == 1
 
 
 @pytest.mark.parametrize("line", ["GET k", "MGET k", "XREAD STREAMS k 0", "XREAD BLOCK 0 STREAMS k 0"])

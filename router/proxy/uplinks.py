@@ -1,0 +1,173 @@
+"""The connection on which the proxy subscribes at one node for many clients, and gets their messages."""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from client.resp import encode_command
+from node.commands.pubsub import SUBSCRIBING, UNSUBSCRIBING
+from node.engine.proxy.messages import ListeningBackend
+from router.proxy.attempts import Attempts
+from router.proxy.node_connections import RECONNECT_PAUSES_MS, TOO_LONG, Identity, LoginRefused, SlotOwners
+from router.proxy.tiering_connections import UNUSED
+
+if TYPE_CHECKING:
+    from client.topology import Address
+    from node.engine.requests.session import Session
+    from router.proxy.pubsub import SharedSubscriptions
+
+
+NAMES_PER_COMMAND: Final = 1_000
+UNANSWERED_MAX: Final = 100_000
+LATE_MS: Final = 500
+_SHARE: Final = (b"HELLO", b"ROUTER", b"SUBSCRIBERS")
+_SUBSCRIBE: Final = {kind: word.encode() for word, kind in SUBSCRIBING.items()}
+_UNSUBSCRIBE: Final = {kind: word.encode() for word, kind in UNSUBSCRIBING.items()}
+HELLO: Final = encode_command("HELLO")  # every user may send it
+BEGIN_SHARING: Final = encode_command(*_SHARE)
+
+
+def share_commands(kind: int, counts: dict[bytes, int]) -> list[bytes]:
+    """The commands that tell a node how many clients subscribe to each name."""
+    words = [word for name, count in counts.items() for word in (name, b"%d" % count)]
+    step = 2 * NAMES_PER_COMMAND
+    return [
+        encode_command(*_SHARE, _SUBSCRIBE[kind], *words[at : at + step]) for at in range(0, len(words), step)
+    ]
+
+
+def plain_commands(kind: int, counts: dict[bytes, int]) -> list[bytes]:
+    """The same for a node of 0.8, which counts the router as one subscriber."""
+    return [
+        encode_command((_SUBSCRIBE if count else _UNSUBSCRIBE)[kind], name) for name, count in counts.items()
+    ]
+
+
+@dataclass(slots=True)
+class _Request:
+    missing_replies: int
+    done: Callable[[Uplink, bytes], None]
+    error: bytes = b""
+
+
+class Uplink:
+    """The connection to one node. It is opened again until `end`.
+
+    Attributes:
+        is_in_force: the node has taken all earlier subscriptions on the present connection.
+        is_late: it has let a client wait in vain, so the next ones wait only if they cannot do without it.
+        proven_routes: the last slot map after which it has answered. It may owe messages for that one.
+    """
+
+    def __init__(self, shared: SharedSubscriptions, address: Address) -> None:
+        self.address = address
+        self.backend: ListeningBackend | None = None
+        self.is_in_force = self.is_late = False
+        self.proven_routes = SlotOwners()
+        self._shared, self._engine = shared, shared.links.pool.engine
+        self._unanswered: deque[_Request] = deque()
+        self._waits_since_ms = self._engine.monotonic_now_ms
+        self._attempts: Attempts | None = None  # since it was last in force
+        self._has_ended = False
+        shared.start(self._connect)
+
+    async def _connect(self) -> None:
+        links = self._shared.links
+        while not self._has_ended:
+            if self._attempts is None:
+                self._attempts = Attempts(links, math.inf, pauses_ms=RECONNECT_PAUSES_MS)
+            else:
+                await self._attempts.again()
+            try:
+                backend = await links.open(
+                    self.address, listens=True, needed=False, identity=Identity(resp=3)
+                )
+            except LoginRefused as error:
+                backend = None
+                if not self._has_ended:
+                    self._shared.on_refused(self, error.reply)
+            if isinstance(backend, ListeningBackend) and not backend.closing:
+                self._begin(backend)
+                return
+            self.is_late = True
+
+    def _begin(self, backend: ListeningBackend) -> None:
+        if self._has_ended:
+            self._shared.pump.close(backend, UNUSED)
+            return
+        self.backend = backend
+        backend.on_push = self._on_reply
+        backend.on_resume = partial(self._on_lost, backend.on_resume)
+        self._shared.on_connected(self, backend)
+
+    def send(self, commands: list[bytes], done: Callable[[Uplink, bytes], None]) -> None:
+        """Calls `done` with the first error, or with nothing, unless there is no connection or it breaks."""
+        if self.backend is None:
+            return
+        if not self._unanswered:
+            self._waits_since_ms = self._engine.monotonic_now_ms
+        if self._shared.routes.shares_subscriptions:
+            self._unanswered.append(_Request(len(commands), done))
+            self.backend.say(b"".join(commands))
+        else:  # a plain command has a reply only if it fails
+            self._unanswered.append(_Request(1, done))
+            self.backend.say(b"".join(commands) + HELLO)
+
+    def _on_reply(self, reply: bytes) -> None:
+        if reply.startswith(b">") or not self._unanswered:  # a node that closes says why
+            return
+        request = self._unanswered[0]
+        if reply.startswith(b"-"):
+            request.error = request.error or reply
+            if not self._shared.routes.shares_subscriptions:
+                return
+        request.missing_replies -= 1
+        if not request.missing_replies:
+            self._unanswered.popleft()
+            self._waits_since_ms = self._engine.monotonic_now_ms
+            self.is_late &= bool(request.error)
+            request.done(self, request.error)
+
+    def prove(self, routes: SlotOwners) -> None:
+        """Finds out that all its messages from before this slot map have arrived."""
+
+        def note(_uplink: Uplink, _error: bytes) -> None:
+            self.proven_routes = routes
+
+        self.send([HELLO], note)
+
+    def tick(self, now_ms: int, timeout_ms: int, *, is_primary: bool) -> None:
+        """Notes a silent node. A primary keeps its connection, because it may only be paused."""
+        silent_ms = now_ms - self._waits_since_ms if self._unanswered or self.backend is None else 0
+        # Clients that went on without a primary's new connection would be closed as soon as it is in force.
+        self.is_late |= silent_ms > (4 * LATE_MS if is_primary and not self.is_in_force else LATE_MS)
+        if (silent_ms > timeout_ms and not is_primary) or len(self._unanswered) > UNANSWERED_MAX:
+            self.close(TOO_LONG)
+
+    def close(self, reason: str) -> None:
+        """Gives up the present connection."""
+        if self.backend is not None:
+            self._shared.pump.close(self.backend, reason)
+
+    def end(self) -> None:
+        """Closes it for good."""
+        self._has_ended = True
+        self.close(UNUSED)
+
+    def _on_lost(self, also: Callable[[Session], None] | None, session: Session) -> None:
+        if also is not None:
+            also(session)
+        was_in_force, self.is_in_force, self.backend = self.is_in_force, False, None
+        self._unanswered.clear()
+        if was_in_force:
+            self._attempts, self._waits_since_ms = None, self._engine.monotonic_now_ms
+            self._shared.on_lost(self)
+        else:
+            self.is_late = True
+        if not self._has_ended:
+            self._shared.start(self._connect)
