@@ -24,9 +24,9 @@ from node.engine.proxy.backends import Pool
 from node.engine.proxy.forwarding import Client
 from node.engine.proxy.hot import Hot
 from node.engine.proxy.memcached_client import MemcachedClient
+from node.engine.proxy.pump import ProxyPump
 from node.engine.requests.engine import Engine
 from node.engine.requests.reply import CommandError, Failure
-from node.engine.sockets.pump import Pump
 from node.network.boundary import boundary
 from router.proxy import (
     client_tracking,
@@ -77,7 +77,7 @@ ONLY_LISTENS: Final = (
 class Proxy:
     """The proxy of one router. Start `run` with `nursery.start` before the first client connects."""
 
-    def __init__(self, engine: Engine, pump: Pump, config: Config) -> None:
+    def __init__(self, engine: Engine, pump: ProxyPump, config: Config) -> None:
         """
         Args:
             engine: the router's engine, with its complete command table.
@@ -240,6 +240,7 @@ class Proxy:
                 timeout_ms = self._config.integer("router-timeout-ms")
                 now_ms = self._engine.monotonic_now_ms
                 self.states.review_logins(tokens=ticks % LOGIN_TICKS == 0)
+                self._pump.review_departures()
                 self.states.tick(now_ms)
                 for links in self.states.all_links():
                     links.tick(now_ms, timeout_ms)

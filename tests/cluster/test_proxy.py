@@ -101,13 +101,12 @@ def test_the_commands_and_field_events_of_redis_8_8(client: redis.Redis) -> None
     client.config_set("notify-keyspace-events", "")
 
 
-def test_a_subscriber_of_key_events_is_disconnected_if_a_node_refuses_it(cluster: LocalCluster) -> None:
+def test_a_subscriber_of_key_events_gets_the_refusal_of_a_node(cluster: LocalCluster) -> None:
     node = cluster.node(cluster.primaries()[0][1])
     node.config_set("rename-commands", "SUBSCRIBE LISTEN")
     try:
-        with wire(cluster.router_port) as subscriber:
-            subscriber.send(b"SUBSCRIBE __keyevent@0__:expired\r\n")
-            assert subscriber.ended()
+        with pytest.raises(redis.ResponseError, match="disabled"):
+            cluster.node(cluster.router_port).execute_command("SUBSCRIBE", "__keyevent@0__:expired")
     finally:
         node.config_set("rename-commands", "")
 

@@ -226,8 +226,8 @@ def test_nothing_overtakes_a_refused_request(cluster, connect):
         assert source.value("GET b") == b"1"
     finally:
         assert [each(f"CLUSTER SETSLOT {slot} STABLE") for each in (source, target)] == [OK, OK]
-    client.socket.shutdown(socket.SHUT_WR)
-    assert client.rest() == OK * 2
+    client.send("QUIT")
+    assert client.rest() == OK * 3
     assert source.value("MGET b {b}new") == [b"2", b"1"]
 
 
