@@ -112,7 +112,7 @@ JOBS: Final = {
     "full-queue-js": Job("node", "full_queue.js", needs_namespaces=True),
     "huey": Job("python", "huey_job.py", ("group", "proxy")),
     "dramatiq": Job("python", "dramatiq_job.py", ("group", "proxy")),
-    "django-redis": Job("python", "django_job.py", ("group", "proxy")),
+    "django-redis": Job("python", "django_job.py", ("group", "proxy", "spread")),
     "channels_redis": Job("python", "channels_job.py", ("group", "proxy")),
     "limits": Job("python", "limits_job.py", ("group", "cluster", "proxy")),
     "glide": Job("python", "glide_job.py", ("group", "cluster", "proxy")),
@@ -142,11 +142,12 @@ JOBS: Final = {
     "rueidis": Job("go_rueidis", "./job", ("group", "cluster", "proxy")),
     "redis-rs": Job("rust", "target/debug/frameworks", ("group", "cluster", "proxy")),
     "sidekiq": Job("ruby", "sidekiq_job.rb", ("group", "proxy")),
-    "rails": Job("ruby_rails", "rails_cache.rb", ("group", "proxy")),
+    "rails": Job("ruby_rails", "rails_cache.rb", ("group", "proxy", "spread")),
     "phpredis": Job("php_redis", "phpredis.php", ("group", "proxy")),
     "predis": Job("php_redis", "predis.php", ("group", "proxy")),
     "symfony": Job("php_redis", "symfony.php", ("group", "proxy")),
     "laravel": Job("php_redis", "laravel.php", ("group", "proxy")),
+    "laravel-cache": Job("php_redis", "laravel_cache.php", ("group", "proxy", "spread")),
     "memcached": Job("python", "memcached_clients.py", memcached=True),
     "django-memcached": Job("python", "django_memcached.py", memcached=True),
     "php-memcached": Job("php", "memcached.php", memcached=True),
@@ -188,7 +189,7 @@ def run(job: Job, place: Path, mode: str, port: int) -> str:
         "MEMCACHED_PORT": str(port),
         "REDIS_MODE": {"cluster": "cluster", "memcached-peer": "peer"}.get(mode, "single"),
         "REDIS_FULL": "yes" if is_full else "no",  # ballast counts in DBSIZE
-        "REDIS_PROXY": "yes" if mode == "proxy" else "no",
+        "REDIS_PROXY": "yes" if mode in ("proxy", "spread") else "no",
         "REDIS_DATABASE": "1" if mode == "proxy" else "0",  # there any keys go together
         "LANGSMITH_TRACING": "false",
     }

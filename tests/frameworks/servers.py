@@ -4,7 +4,8 @@ single     a stand-alone node
 group      a primary and its replica without cluster mode, behind the router's port that leads to the primary
 cluster    3 shards with a replica each, in two zones and with two databases
 proxy      the same behind a router that passes requests on, as one server
-full-cluster, full-proxy  those two at maxmemory, with ballast that is evicted while a job runs
+spread     the same, but the job's database is spread over the shards
+full-cluster, full-proxy, full-spread  those three at maxmemory, with ballast that is evicted while a job runs
 memcached  a stand-alone node, at its port for memcached clients
 memcached-cluster  two cores for one cache, as grapevine up --engine memcached --threads 2 starts them
 secure     3 shards that speak TLS and ask for a password: SSL_CERT_FILE, REDISCLI_AUTH
@@ -31,8 +32,8 @@ from tests.support.memcached import node, real_memcached
 from tests.support.oracle import NodeServer, RedisServer
 
 MODES: Final = (
-    *("single", "group", "cluster", "proxy", "memcached", "memcached-cluster", "secure"),
-    *("full-cluster", "full-proxy"),
+    *("single", "group", "cluster", "proxy", "spread", "memcached", "memcached-cluster", "secure"),
+    *("full-cluster", "full-proxy", "full-spread"),
     *("peer", "memcached-peer"),
 )
 
@@ -96,9 +97,11 @@ def serving(mode: str) -> Iterator[int]:
                 yield stack.enter_context(_secure(directory))
             elif mode == "memcached-cluster":
                 yield stack.enter_context(threaded_cache(directory, 2))
-            elif mode == "proxy":
-                carries = running_cluster(directory, settings=full, secured=False)
-                yield stack.enter_context(carries).proxy_port
+            elif mode in ("proxy", "spread"):
+                cluster = stack.enter_context(running_cluster(directory, settings=full, secured=False))
+                if mode == "spread":
+                    cluster.node(cluster.proxy_port).config_set("spread-databases", "0 1")
+                yield cluster.proxy_port
             elif mode == "cluster":
                 cluster = running_cluster(
                     directory, settings=("cluster-databases=2", *full), zones=("a", "b"), secured=False

@@ -1,4 +1,4 @@
-# Rails's Redis cache store: computed values, many keys at once, counters, patterns and clearing.
+# Rails's Redis cache store: each of its methods, with keys of many slots.
 require "active_support"
 require "active_support/cache"
 
@@ -18,5 +18,21 @@ same [1, 3], [cache.increment("visits", 1, expires_in: 600), cache.increment("vi
 same false, cache.write("home", "third", unless_exist: true)
 cache.delete_matched("page/1*")
 same 89, cache.read_multi(*pages.keys).size
+cache.write_multi(pages, expires_in: 600)
+same pages.merge("new" => "made"), cache.fetch_multi(*pages.keys, "new", expires_in: 600) { "made" }
+same 200, cache.delete_multi(pages.keys)
+same [true, false], [cache.exist?("new"), cache.exist?("page/2")]
+cache.delete("new")
+same nil, cache.read("new")
+same 1, cache.decrement("visits", 2)
+same "forced", cache.fetch("home", force: true, expires_in: 600, race_condition_ttl: 5) { "forced" }
+cache.with_local_cache { same({ "home" => "forced" }, cache.read_multi("home", "none")) }
+same true, cache.stats.key?("used_memory") if cache.respond_to?(:stats) # since Rails 7
+
+# With a namespace, `clear` scans and deletes. Without one, it flushes the database.
+plain = ActiveSupport::Cache.lookup_store(:redis_cache_store, url: url, error_handler: fail_loudly)
+plain.write_multi(pages)
 cache.clear
-same nil, cache.read("home")
+same [nil, pages], [cache.read("home"), plain.read_multi(*pages.keys)]
+plain.clear
+same({}, plain.read_multi(*pages.keys))
