@@ -344,13 +344,13 @@ def test_each_database_is_emptied_for_itself(cluster: LocalCluster, client: redi
     assert others[0].flushdb()
     assert sorted(others[1].scan_iter()) == sorted(names)
     assert client.flushdb()
-    assert [each.dbsize() for each in (client, *others)] == [100, 0, 100]
+    assert [each.dbsize() for each in (client, *others)] == [0, 0, 100]
     others[1].mset({f"more:{number}": 1 for number in range(25_000)})
     assert others[1].flushdb()
     assert others[1].dbsize() == 0
     others[1].set("a", 1)
     assert others[0].flushall()
-    assert client.dbsize() == 0
+    assert others[1].dbsize() == 0
     with pytest.raises(redis.ResponseError, match="DB index is out of range"):
         cluster.node(cluster.router_port, db=16).get("a")
 

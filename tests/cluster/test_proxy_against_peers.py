@@ -62,7 +62,7 @@ def test_every_row_of_the_command_table(playing):
 
 @pytest.mark.long
 def test_every_row_while_the_cluster_changes(playing):
-    playing.set_spread({0, 2})  # until it is set, database 0 lists the keys of whole databases
+    playing.set_spread({0, 2})
     for seed in range(PARTS, 2 * PARTS):
         playing.play_table(seed, CHANGES)
 

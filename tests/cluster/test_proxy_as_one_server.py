@@ -154,6 +154,6 @@ def test_with_one_shard_a_transaction_may_flush_and_spares_other_databases(tmp_p
         assert [say(line) for line in ("SET a 1", *flush)][-1] == b"*2\r\n+OK\r\n+OK\r\n"
         assert say("KEYS *") == b"*1\r\n$1\r\nb\r\n"
         assert [say(line) for line in ("SELECT 1", "SET c 1", "SELECT 0", *flush)][-1] == b"*2\r\n" + OK * 2
-        assert say("DBSIZE") == b":2\r\n"
+        assert say("DBSIZE") == b":1\r\n"
         assert say("EVAL return(redis.call('FLUSHDB')) 0") == OK
         assert [say(line) for line in ("GET b", "SELECT 1", "GET c")] == [b"$-1\r\n", OK, b"$1\r\n1\r\n"]

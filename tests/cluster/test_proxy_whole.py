@@ -115,7 +115,7 @@ def test_the_router_refuses_what_a_node_refuses_and_changes_nothing(say, connect
             ):
                 refused += 1
                 assert connect().wire.call(*words).startswith(b"-"), words
-                assert (say.value("MGET a b {db1}:a"), say.value("DBSIZE")) == ([b"1"] * 3, 3), words
+                assert (say.value("MGET a b {db1}:a"), say.value("DBSIZE")) == ([b"1"] * 3, 2), words
     assert refused > 100
 
 
@@ -142,7 +142,7 @@ def test_a_script_does_not_take_one_shard_for_the_database(cluster, say, connect
     script = f"return redis.call({call})"
     assert b"a whole database" in say("EVAL", script, "0")
     assert b"a whole database" in say("EVAL", script, "1", "a")
-    assert say.value("DBSIZE") == 3
+    assert say.value("EXISTS a b {db1}:a") == 3
     assert say("SELECT 1") == OK
     assert say("EVAL", script, "0").startswith(b"-") == ("FLUSHALL" in call)
     assert not connect(cluster.port)("EVAL", script, "0").startswith(b"-")
@@ -563,7 +563,8 @@ def test_a_key_that_has_arrived_is_redirected_while_migrate_deletes_another(clus
 
 def test_flushdb_spares_only_the_databases_that_exist(say):
     assert [say("MSET {db15}:k v {db16}:k v"), say("FLUSHDB")] == [OK, OK]
-    assert sorted(say.value("KEYS *")) == [b"{db15}:k", b"{db1}:a"]
+    assert sorted(say.value("KEYS {db*")) == [b"{db15}:k", b"{db1}:a"]
+    assert say.value("DBSIZE") == 0
 
 
 @pytest.mark.parametrize("setup", ["HELLO 2", "HELLO 3", "SELECT 1", None], ids=lambda line: line or "moved")

@@ -346,7 +346,7 @@ class Arena(Endpoints):
         """A replica hangs until the router and its primary have given it up."""
         primary_port = self._chance.choice(self.cluster.primaries()).port
         port, primary = self._replica_of(primary_port), self.cluster.node(primary_port)
-        pid, router = self.cluster.pid(port), self.cluster.node(self.port)
+        pid, router = self.cluster.pid(port), self.cluster.node(self.cluster.router_port)
 
         def has_failed(member: redis.Redis) -> bool:
             return "fail" in member.cluster("NODES")[f"127.0.0.1:{port}"]["flags"].split(",")

@@ -149,7 +149,8 @@ async def test_dd_waits_for_durability_on_other_shards_and_spares_prefix_databas
         assert "timeout" in await refusal(ours.address, f"{SEARCH} TIMEOUT 50")
         gate.log(None)
         node.pump.interrupt()
-    left = [key[:3] for address in ours.addresses for key in await call(address, "KEYS *")]
+    assert not any([await call(address, "DBSIZE") for address in ours.addresses])
+    left = [key[:3] for address in ours.addresses for key in await call(address, "KEYS {db*")]
     assert left == [b"{db"] * 8
 
 
