@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from router import drain
-from tests.router.proxy.test_retries import CLOSED, Cluster
+from tests.router.proxy.scripted_nodes import CLOSED, Cluster
 from tests.support.waiting import until
 
 

@@ -2,87 +2,15 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
-from functools import partial
-
 import pytest
 import trio
 
 from bench.harness.samples import rows, sample
 from client.ports import free_port
-from router.server import build_parser, make_router
 from tests.node.replication.parts import Client
+from tests.router.proxy.scripted_nodes import CLOSED, Cluster
 from tests.support.views import topology_of
 from tests.support.waiting import until
-
-CLOSED = "the client's connection was closed"
-SETUP = {b"HELLO", b"CLIENT", b"PING", b"ASKING", b"MULTI", b"EXISTS"}
-
-
-class Cluster:
-    """The nodes a and b behind a router. The node a owns all slots.
-
-    Attributes:
-        replies: for each node, its next replies. None closes the connection, and b"" leaves it waiting.
-        received: the node of each command that is not in SETUP.
-        last_stream: the connection of the last such command.
-        frozen: the nodes that answer nothing.
-    """
-
-    def __init__(self):
-        self.replies, self.received, self.frozen = {"a": [], "b": []}, [], set()
-        self.ports, self._scopes = {}, {}
-
-    async def start(self, nursery, directory, *more):
-        for name in "ab":
-            self._scopes[name] = trio.CancelScope()
-            self.ports[name] = (await nursery.start(self._serve, name))[0].socket.getsockname()[1]
-        port = free_port()
-        settings = [f"--set={each}" for each in ("router-mode=proxy", "router-timeout-ms=1000", *more)]
-        alone = [f"--port={port}", f"--join=127.0.0.1:{port}", f"--dir={directory}"]
-        self.router = make_router(build_parser().parse_args([*alone, *settings]))
-        await nursery.start(self.router.run)
-        self.promote("a")
-        self.client = Client(await trio.open_tcp_stream("127.0.0.1", port))
-
-    async def _serve(self, name, task_status):
-        with self._scopes[name]:
-            await trio.serve_tcp(partial(self._converse, name), 0, host="127.0.0.1", task_status=task_status)
-
-    async def _converse(self, name, stream):
-        reader, queues = Client(stream), False
-        with suppress(trio.BrokenResourceError):
-            while True:
-                command, reply = (await reader.reply())[0].upper(), b"+OK\r\n"
-                queues = command == b"MULTI" or (queues and command != b"EXEC")
-                if command not in SETUP and not queues:
-                    self.received.append(name)
-                    self.last_stream = stream
-                    reply = self.replies[name].pop(0) if self.replies[name] else b":1\r\n"
-                if reply is None:
-                    return
-                if name not in self.frozen:
-                    await stream.send_all(reply)
-
-    def promote(self, name, **facts):
-        members = {name: {"host": "127.0.0.1", "port": self.ports[name], **facts}}
-        self.router.engine.set_owners([b"127.0.0.1:%d" % self.ports[name]])
-        self.router.engine.set_slot_range(0, 16_383, 0)
-        self.router.proxy.apply_topology(topology_of({"s": name}, [(0, 16_383, "s")], voters=name, **members))
-
-    def kill(self, name):
-        self._scopes[name].cancel()
-
-    async def send(self, lines):
-        await self.client.stream.send_all(lines.replace("|", "\r\n").encode() + b"\r\n")
-
-    async def outcome(self, replies=1):
-        """The last of so many replies, or CLOSED."""
-        try:
-            with trio.fail_after(10):
-                return [await self.client.reply() for _ in range(replies)][-1]
-        except trio.BrokenResourceError:
-            return CLOSED
 
 
 @pytest.fixture
