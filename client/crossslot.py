@@ -1,4 +1,4 @@
-"""Describes the errors in a router's INFO that an application may swallow: CROSSSLOT and MOVED. No I/O.
+"""Describes the errors in a router's INFO that an application may swallow, such as CROSSSLOT. No I/O.
 
 They are no health problem: the cluster works as configured, and a restart or a scaling need not wait.
 """
@@ -12,6 +12,9 @@ if TYPE_CHECKING:
     from client.node_view import NodeView
 
 SHOWN_S: Final = 86_400
+REFUSAL_REMEDY: Final = (
+    "Each waiting client takes one of its node's maxclients, and two of the router's open files (ulimit -Hn)."
+)
 LOSES_WORK: Final = "An application that ignores this error loses its work"
 
 
@@ -44,6 +47,13 @@ def moved_remedy(view: NodeView) -> str:
     if port := view.number("grapevine_proxy_port"):
         return f"A client without cluster support needs port {port}."
     return "A client without cluster support needs a port of its own: set router-proxy-port."
+
+
+def recent_refusal(view: NodeView) -> str:
+    """Like `recent_crossslot`, for the connections to nodes that the router could not open."""
+    if not (when := _recent(view, "grapevine_refused_node_last_time")):
+        return ""
+    return f"could not serve clients, last at {when}: {view.info['grapevine_refused_node_last_reason']}"
 
 
 def _recent(view: NodeView, field: str) -> str:

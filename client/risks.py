@@ -12,7 +12,14 @@ from typing import Final
 from urllib.parse import unquote
 
 from client.cluster_view import ClusterView
-from client.crossslot import crossslot_remedy, moved_remedy, recent_crossslot, recent_moved
+from client.crossslot import (
+    REFUSAL_REMEDY,
+    crossslot_remedy,
+    moved_remedy,
+    recent_crossslot,
+    recent_moved,
+    recent_refusal,
+)
 from client.databases import crowded_databases, databases_of, held_by, layout_of
 from client.namespace_usage import node_usage
 from client.node_view import NodeView, Views
@@ -301,6 +308,8 @@ def _crossslot(view: NodeView) -> Iterator[Risk]:
         yield Risk(f"{view.address} {refused}", crossslot_remedy(view))
     if moved := recent_moved(view):
         yield Risk(f"{view.address} {moved}", moved_remedy(view))
+    if refusal := recent_refusal(view):
+        yield Risk(f"{view.address} {refusal}", REFUSAL_REMEDY)
 
 
 def _grouped(views: Sequence[NodeView], field: str) -> dict[str, list[NodeView]]:

@@ -71,6 +71,7 @@ from router.drain import Drain
 from router.endpoints import Endpoints
 from router.proxy.config_set import NOT_FOR_PROXIES, conflict_of
 from router.proxy.memcached import MemcachedProxyPort
+from router.proxy.node_connections import SHARED_DESCRIPTORS
 from router.proxy.proxy import Proxy, ProxyPort
 from router.redirected_clients import RedirectedClients
 from router.routes import redirections_of
@@ -83,7 +84,6 @@ log = logging.getLogger("grapevine.router")
 
 PROXY_PORT: Final = "router-proxy-port"
 FREED_PER_STEP: Final = 2_000  # in entries: about 0.7 MB of pages
-SHARED_DESCRIPTORS: Final = 64  # reserved for the node connections that all clients share
 DESCRIPTORS_MAX: Final = 1_000_000  # a client can need a connection to each primary
 SPREAD_MAX: Final = 1_024  # a router stores nothing, so it has room to spread any database
 
@@ -234,6 +234,7 @@ class Router:
         yield from self.endpoints.info_fields()
         yield "grapevine_proxy_port", self.config.integer(PROXY_PORT)
         yield from self.proxy.info_fields()
+        yield from self.proxy.states.refusals.info_fields()
         yield from self._redirected.info_fields(self.pump.sessions.values())
 
     # ---------------------------------------------------------------------------------------- running

@@ -24,6 +24,7 @@ config_set             CONFIG SET at the proxy, which stands for the whole clust
 pacer                  Spreads the work for a crowd over many passes of the event loop.
 proxy                  The proxy: serves clients without cluster support inside a router.
 pubsub                 Subscribes at every node, once for all clients, and passes the messages on.
+refusals               Records why the router gets no connection to a node that lives.
 repeats                Decides which unanswered requests may run a second time.
 reports                Joins the reports of the router and the primaries: logs, latencies and memory.
 request                A command that the compiled path has handed to Python.

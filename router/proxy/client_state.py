@@ -33,6 +33,7 @@ from router.proxy.key_events import gets_events
 from router.proxy.monitor import Monitor
 from router.proxy.node_connections import Identity, NodeConnections, SlotOwners
 from router.proxy.pubsub import COMMANDS, KINDS, SharedSubscriptions
+from router.proxy.refusals import Refusals
 from router.proxy.silent_primaries import SilentPrimaries
 from router.proxy.spare_connections import IDLE_MS
 from router.proxy.state_changes import StateChanges
@@ -40,9 +41,9 @@ from router.proxy.state_changes import StateChanges
 if TYPE_CHECKING:
     from node.engine.data.database_layout import DatabaseLayout
     from node.engine.proxy.backends import Pool
+    from node.engine.proxy.pump import ProxyPump
     from node.engine.requests.engine import Engine
     from node.engine.requests.session import Session
-    from node.engine.sockets.pump import Pump
     from router.proxy.dedicated_connections import DedicatedConnections
 
 CHANGES: Final = COMMANDS | {"client|tracking"}  # the commands that others must not overtake
@@ -63,7 +64,7 @@ class ClientStates:
     def __init__(
         self,
         engine: Engine,
-        pump: Pump,
+        pump: ProxyPump,
         new_pool: Callable[[], Pool],
         start: Callable[..., None],
         dedicated: DedicatedConnections,
@@ -71,6 +72,7 @@ class ClientStates:
     ) -> None:
         self._engine, self._pump, self._new_pool, self._start = engine, pump, new_pool, start
         self._dedicated, self._timeout_ms = dedicated, timeout_ms
+        self.refusals = Refusals()
         self.changes = StateChanges(CHANGES, start)
         self._of: dict[Pool, NodeConnections] = {}
         self._joinable: dict[Identity, NodeConnections] = {}  # the others only keep the clients they have
@@ -108,7 +110,7 @@ class ClientStates:
                 self._state_of,
             )
             pool.uses_hot = identity.may_read_stale
-            links = NodeConnections(identity, pool, self._pump, self._start, on_push)
+            links = NodeConnections(identity, pool, self._pump, self._start, self.refusals, on_push)
             pool.on_lanes_busy, pool.on_throttle_notice = links.on_lanes_busy, links.on_throttle_notice
             links.on_login_refused = partial(self._close_refused, links)
             self._joinable[identity] = self._of[pool] = links

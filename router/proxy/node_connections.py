@@ -36,6 +36,7 @@ from node.network.member_tls import present_context, shake_hands
 from node.version import is_at_least
 from router.proxy.attempts import Attempts
 from router.proxy.pacer import Pacer
+from router.proxy.refusals import AT_ACCEPT, NO_DESCRIPTOR, NO_HANDSHAKE, Refusals
 from router.proxy.spare_connections import REPLACED, SpareConnections
 from router.proxy.tiering_connections import HELLO_FIELD, UNUSED, UNUSED_MS, Lanes
 from router.relay_sockets import dial
@@ -45,8 +46,8 @@ from router.single_shard import nearest_first, readable
 if TYPE_CHECKING:
     from gossip.topology import Topology
     from node.engine.data.database_layout import DatabaseLayout
+    from node.engine.proxy.pump import ProxyPump
     from node.engine.requests.session import Session
-    from node.engine.sockets.pump import Pump
     from router.proxy.silent_primaries import SilentPrimaries
 
 log = logging.getLogger("grapevine.router")
@@ -58,6 +59,7 @@ NOT_ACTING: Final = re.compile(rb"(?i)act.as|'grapevine'")  # in a refusal of GR
 WRONG_LOGIN: Final = (b"-WRONGPASS ", b"-NOAUTH ")
 TOO_LONG: Final = "it did not answer in time"
 BROKEN: Final = frozenset({UNSENT, UNKNOWN, SILENT})  # markers that stand in for a missing reply
+SHARED_DESCRIPTORS: Final = 64  # reserved for the node connections that all clients share
 RETIRED_MS: Final = 250  # how long a node that lost its slots may take to answer pending requests
 THROTTLED_MS: Final = 10_000  # how long a node counts as throttling after its last notice
 SHARES_SINCE: Final = (0, 9)
@@ -65,6 +67,7 @@ FENCES_FIELD: Final = b"$6\r\nfences\r\n:1\r\n"  # in a node's reply to HELLO
 
 # A shared connection's node and use: any request, READONLY at a replica, or reads beside throttled writes.
 Place: TypeAlias = tuple[Address, Literal["any", "replica", "bypass"]]
+Dialed: TypeAlias = tuple[socket.socket, TlsStream | None]
 
 # The id of the client for which this task asks the nodes. Their slow logs name it.
 serving: ContextVar[int] = ContextVar("serving", default=0)
@@ -246,6 +249,10 @@ class LoginRefused(Exception):
         self.reply = reply
 
 
+class NotAccepted(LoginRefused):
+    """A node keeps refusing new connections, whatever their login. Or the router has no room for one."""
+
+
 async def send_and_wait(
     backend: Backend,
     request: bytes,
@@ -299,8 +306,9 @@ class NodeConnections:
         self,
         identity: Identity,
         pool: Pool,
-        pump: Pump,
+        pump: ProxyPump,
         start: Callable[..., None],
+        refusals: Refusals,
         on_push: Callable[[bytes], None] | None = None,
     ) -> None:
         self.identity = identity
@@ -313,6 +321,8 @@ class NodeConnections:
         self.on_login_refused: Callable[[int], None] = lambda _: None
         self._pump = pump
         self._start = start
+        self._refusals = refusals
+        self._refusing: dict[Address, bytes] = {}  # the errors of the nodes that take no shared connection
         self._changed = trio.Event()
         self._on_push = on_push
         self._routes = SlotOwners()
@@ -416,11 +426,14 @@ class NodeConnections:
         """Sets the errors that clients get at once, instead of waiting for a connection."""
         forbidden = self.forbidden
         self.pool.unavailable_reasons = [
-            b"CLUSTERDOWN %b has not answered for a while" % str(address).encode()
-            if address in self._given_up and forbidden is None
-            else forbidden
+            forbidden or self._refusing.get(address) or self._silence_of(address)
             for address in self._routes.owners
         ]
+
+    def _silence_of(self, address: Address) -> bytes | None:
+        if address not in self._given_up:
+            return None
+        return b"CLUSTERDOWN %b has not answered for a while" % str(address).encode()
 
     @property
     def forbidden(self) -> bytes | None:
@@ -462,6 +475,12 @@ class NodeConnections:
                 reading, needed = place[1] == "replica", place[1] != "bypass"
                 try:
                     backend = await self.open(place[0], reading=reading, shared=True, needed=needed)
+                    self._refusing.pop(place[0], None)
+                except NotAccepted as error:
+                    if place[1] == "any":
+                        self._refusing[place[0]] = error.reply[1:-2]
+                        self._connect()
+                    backend = None
                 except LoginRefused as error:
                     if needed:
                         self.refusal = error.reply
@@ -484,6 +503,7 @@ class NodeConnections:
                 await attempts.again()
         finally:
             del self._dialing[place]
+            self._refusing.pop(place[0], None)
 
     def on_throttle_notice(self, backend: Backend) -> None:
         """Opens a bypass to the node of `backend`, or keeps it open."""
@@ -602,7 +622,7 @@ class NodeConnections:
         on_push: Callable[[bytes], None] | None = None,
     ) -> Backend | None:
         """Opens one connection and sends `greeting` on it."""
-        dialed = await _dial(address)
+        dialed = await self._dial_within_budget(address, uses_reserve=shared and not self.identity.owner)
         if dialed is None:
             return None
         sock, tls = dialed
@@ -624,6 +644,10 @@ class NodeConnections:
         except trio.Cancelled:
             self._pump.close(backend, UNUSED)
             raise
+        if replies[0].startswith(AT_ACCEPT):
+            self._pump.close(backend, "the node refused the connection")
+            self._note_refusal(address, replies[0][1:-2].decode("latin-1"))
+            return None
         # CLIENT NO-TOUCH may be from before a login as a user who lacks it.
         errors = (each for each in replies[:-3] if each.startswith(b"-") and b"'client|no-touch'" not in each)
         refusal, is_anonymous = next(errors, None), replies[-1].startswith(b"-NOAUTH ")
@@ -643,6 +667,30 @@ class NodeConnections:
             if HELLO_FIELD in replies[-3] and not self.identity.owner:
                 backend.lanes = []
         return backend
+
+    async def _dial_within_budget(self, address: Address, *, uses_reserve: bool) -> Dialed | None:
+        """`_dial`, if that leaves the descriptors that gossip and votes need. Raises NotAccepted."""
+        if self._pump.spare_descriptors + SHARED_DESCRIPTORS * uses_reserve <= 0:
+            self._note_refusal(address, NO_DESCRIPTOR)
+            return None
+        self._pump.descriptors_max -= 1  # the pump does not count the socket yet
+        try:
+            return await _dial(address)
+        except OSError as error:
+            self._note_refusal(address, NO_HANDSHAKE.format(error))
+            return None
+        finally:
+            self._pump.descriptors_max += 1
+
+    def _note_refusal(self, address: Address, reason: str) -> None:
+        """Raises NotAccepted if it lasts."""
+        if reply := self._refusals.record(address, reason, self.pool.engine.monotonic_now_ms):
+            raise NotAccepted(reply)
+
+    def refusal_at(self, slot: int) -> bytes:
+        """The error with which the slot's node refuses the connection or the login; empty if it does not."""
+        owner = self.owner(slot)
+        return b"-%b\r\n" % self._refusing[owner] if owner in self._refusing else self.refusal
 
     def known(self, address: Address) -> Backend | None:
         """An open connection to that node, shared by all."""
@@ -757,8 +805,12 @@ class NodeConnections:
             self._pump.close(backend, "its clients have gone")
 
 
-async def _dial(address: Address) -> tuple[socket.socket, TlsStream | None] | None:
-    """Connects to a node, with TLS if members use it. Returns None on failure."""
+async def _dial(address: Address) -> Dialed | None:
+    """Connects to a node, with TLS if members use it. Returns None if it is unreachable or silent.
+
+    Raises:
+        OSError: the handshake failed.
+    """
     sock, context = await dial(address.host, address.port, DIAL_S), present_context()
     if sock is None or context is None:
         return None if sock is None else (sock, None)
@@ -767,7 +819,7 @@ async def _dial(address: Address) -> tuple[socket.socket, TlsStream | None] | No
             tls = TlsStream(context, sock.fileno())
             with trio.fail_after(DIAL_S):
                 await shake_hands(tls, sock)
-        except (OSError, trio.TooSlowError) as error:
-            log.warning("no connection to %s: %s", address, str(error) or TOO_LONG)
+        except trio.TooSlowError:
+            log.warning("no connection to %s: %s", address, TOO_LONG)
             return None
         return socket.socket(fileno=sock.detach()), tls

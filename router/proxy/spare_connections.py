@@ -16,7 +16,7 @@ import trio
 if TYPE_CHECKING:
     from client.topology import Address
     from node.engine.proxy.backends import Backend
-    from node.engine.sockets.pump import Pump
+    from node.engine.proxy.pump import ProxyPump
     from router.proxy.attempts import Attempts
     from router.proxy.node_connections import NodeConnections
 
@@ -45,7 +45,7 @@ class _Node:
 class SpareConnections:
     """The unshared connections of one Identity."""
 
-    def __init__(self, links: NodeConnections, pump: Pump) -> None:
+    def __init__(self, links: NodeConnections, pump: ProxyPump) -> None:
         self._links, self._pump, self._engine = links, pump, links.pool.engine
         self._nodes: defaultdict[Address | None, _Node] = defaultdict(_Node)
         self._node_of: dict[Backend, _Node] = {}
@@ -132,13 +132,14 @@ class SpareConnections:
 
     def tick(self, now_ms: int) -> None:
         """Closes the connections that are idle for too long, and those to a primary that was replaced."""
+        idle_ms = IDLE_MS if self._pump.spare_descriptors > 0 else 0
         for address, node in list(self._nodes.items()):
             if node.replaced_ms is not None and now_ms - node.replaced_ms > REPLACED_MS:
                 del self._nodes[address]
                 for backend in node.backends:
                     self._close_soon(backend, REPLACED)
             elif not self._links.identity.tracking:  # the node would forget the keys that it tracks
-                while node.idle and now_ms - node.idle[0].heard_ms > IDLE_MS:
+                while node.idle and now_ms - node.idle[0].heard_ms > idle_ms:
                     self._close_soon(node.idle.pop(0), "it was idle")
 
     def _close_soon(self, backend: Backend, reason: str) -> None:

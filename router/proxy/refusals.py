@@ -1,0 +1,51 @@
+"""Records why the router gets no connection to a node that lives, for clients, the log and `status`."""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from client.topology import Address
+
+log = logging.getLogger("grapevine.router")
+
+LOG_INTERVAL_S: Final = 60
+LASTS_MS: Final = 500  # retries hide a shorter refusal
+OVER_MS: Final = 2_000  # a refusal that is not repeated for so long has ended
+# What a node says to a connection that it closes at once.
+AT_ACCEPT: Final = (b"-ERR max number of clients", b"-DENIED Your address ")
+NO_DESCRIPTOR: Final = "ERR max number of clients reached: the router is at its limit on open files"
+NO_HANDSHAKE: Final = "ERR {}. The node may be at maxclients, or refuse the router's address or certificate"
+
+
+class Refusals:
+    """The count of lasting refusals since the router started, and the last case."""
+
+    def __init__(self) -> None:
+        self._spans_ms: dict[Address, tuple[int, int]] = {}  # each node's first and last refusal in a row
+        self._count = 0
+        self._last = ""
+        self._last_s = self._logged_s = 0
+
+    def record(self, address: Address, reason: str, now_ms: int) -> bytes | None:
+        """Returns the client's encoded error, or None if it should try again. `reason` begins with a code."""
+        self._spans_ms = {node: span for node, span in self._spans_ms.items() if now_ms - span[1] < OVER_MS}
+        first_ms, _ = self._spans_ms.get(address, (now_ms, now_ms))
+        self._spans_ms[address] = first_ms, now_ms
+        if now_ms - first_ms < LASTS_MS:
+            return None
+        self._count += 1
+        self._last, self._last_s = f"{reason} (connecting to node {address})", int(time.time())
+        if abs(self._last_s - self._logged_s) >= LOG_INTERVAL_S:
+            self._logged_s = self._last_s
+            log.warning("no connection to %s: %s", address, reason)
+        return f"-{self._last}\r\n".encode()
+
+    def info_fields(self) -> Iterator[tuple[str, object]]:
+        yield "grapevine_refused_node_connections", self._count
+        if self._count:
+            yield "grapevine_refused_node_last_time", self._last_s
+            yield "grapevine_refused_node_last_reason", self._last
