@@ -6,6 +6,7 @@ from functools import partial
 from typing import Any, Final
 
 from chaos.lifecycle.clients import memcached
+from chaos.lifecycle.hosting import STORED_PREFIXES
 from chaos.lifecycle.kinds import DATABASES, KINDS, items_of, now_ms
 from chaos.lifecycle.model import Failure, Item, Model, Value
 from chaos.lifecycle.region import APP, Region, owns, until
@@ -84,7 +85,7 @@ async def _check_copy(region: Region, model: Model, node: NodeView, primary: Nod
             names: Any = await connection.request("KEYS", "*")
             _check_answered([names])
             for name in set(names) - {each.name.encode() for each in items}:
-                if not name.startswith(BALLAST):
+                if not name.startswith((BALLAST, *STORED_PREFIXES)):
                     differences["surplus"] = f"{where}: key {name!r} does not belong in database {database}"
     finally:
         connection.abandon()

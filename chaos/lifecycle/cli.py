@@ -20,6 +20,7 @@ from pathlib import Path
 
 from chaos.lifecycle import machine
 from chaos.lifecycle.events import EVENTS, WALKS, Upgrade
+from chaos.lifecycle.hosting import has_redis_py
 from chaos.lifecycle.operator.run import HABITS, drawn_events
 from chaos.lifecycle.operator.steps import DRAWS
 from chaos.lifecycle.run import Plan, Result
@@ -61,7 +62,7 @@ def build_parser() -> argparse.ArgumentParser:
         prog="grapevine chaos lifecycle",
         description="Starts a cluster with passwords, TLS and an AOF in private namespaces, and causes"
         " events in random order while clients write. After each, it compares every copy with the"
-        " acknowledged writes.",
+        " acknowledged writes. An application on redis-py uses the proxy meanwhile, and checks its jobs.",
     )
     add = parser.add_argument
     add("--seed", type=int, metavar="N", help="chooses the events and the writes (default: random)")
@@ -220,6 +221,8 @@ def main(argv: Sequence[str]) -> int:
         machine.check_available()
         if options.operator:
             return _operate(Plan(seed, [], program, [], [], until_s, is_operator=True), options)
+        if not has_redis_py():
+            _say("the application is left out, because it needs redis-py: pip install redis")
         while True:
             _say(f"seed {seed}")
             events = options.events or shuffled(seed, 2 if options.minutes else 1)

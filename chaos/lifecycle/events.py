@@ -9,6 +9,8 @@ import shutil
 import signal
 import tempfile
 from abc import ABC, abstractmethod
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from itertools import count
 from pathlib import Path
@@ -18,7 +20,10 @@ from typing import ClassVar, Final
 import trio
 
 from chaos.lifecycle import machine
+from chaos.lifecycle.application.terms import Harm
 from chaos.lifecycle.check import check, replicated
+from chaos.lifecycle.clients import memcached
+from chaos.lifecycle.hosting import PAGES_NAMESPACE, QUEUE_TAG
 from chaos.lifecycle.interruption import Interruption, faults_of
 from chaos.lifecycle.kinds import (
     HOURS_MS,
@@ -39,6 +44,7 @@ from chaos.lifecycle.region import Region, owns, until
 from chaos.lifecycle.world import MAXMEMORY, World
 from client.node_view import NodeView
 from client.ports import BUS_OFFSET
+from client.resp import ErrorReply
 from client.settings import has_settings
 from client.survivors import survey_members
 from client.topology import parse_info
@@ -46,13 +52,20 @@ from deploy.local.adoption import Adopted
 from deploy.local.processes import ProcessKey, command_line, is_alive, send_signal
 from deploy.local.tls_files import ca_file
 from gossip.recovery_plan import find_survivors
+from gossip.slots import slot_of
 
 PORTS: Final = 20  # the size of the port range of a region's nodes
+FREEZE_S: Final = 1.5  # longer than the application waits for a reply
 OPERATIONS: Final = ("scale-out", "scale-in", "restart", "down", "backup", "restore", "recover")
 
 
 class Event(ABC):
+    """Attributes:
+    harm: what it may cost the application. With None, that rests: its data or its address is replaced.
+    """
+
     name: ClassVar[str]
+    harm: ClassVar[Harm | None] = Harm.NONE
 
     @abstractmethod
     async def happen(self, world: World, rng: Random) -> None:
@@ -85,6 +98,41 @@ async def _kill(*keys: ProcessKey | None, number: signal.Signals = signal.SIGKIL
 
 def _process(region: Region, node: NodeView) -> ProcessKey:
     return next(each.key for each in region.record.started if each.port == node.address.port)
+
+
+def _router(region: Region) -> ProcessKey:
+    return next(each.key for each in region.record.started if each.port == region.router.port)
+
+
+@contextmanager
+def _frozen(key: ProcessKey) -> Iterator[None]:
+    send_signal(key, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        send_signal(key, signal.SIGCONT)
+
+
+async def _slow_down(key: ProcessKey) -> None:
+    """Lets a process run only now and then, but within every timeout, until cancelled."""
+    while True:
+        with _frozen(key):
+            await trio.sleep(0.2)
+        await trio.sleep(0.01)
+
+
+def _queue_primary(region: Region) -> NodeView:
+    return next(each for each in region.primaries if owns(each, QUEUE_TAG))
+
+
+async def _until_replaced(region: Region, primary: NodeView) -> None:
+    async def not_replaced() -> str:
+        roles = [await _field(region, each, "role") for each in region.replicas_of(primary)]
+        return f"no replica replaces {primary.address}" * ("master" not in roles)
+
+    # The wait is limited, because the replica may leave the in-sync set first, and then cannot be elected.
+    with trio.move_on_after(5):
+        await until(not_replaced)
 
 
 async def _supervise(region: Region, node: NodeView) -> None:
@@ -121,7 +169,7 @@ class PlannedFailover(Event):
 
 
 class KillPrimary(Event):
-    name = "kill-primary"
+    name, harm = "kill-primary", Harm.FAILURE
 
     async def happen(self, world: World, rng: Random) -> None:
         await _kill(_process(world.region, rng.choice(world.region.primaries)))
@@ -134,10 +182,53 @@ class KillReplica(Event):
         await _kill(_process(world.region, _replica(world.region, rng)))
 
 
+class FreezePrimary(Event):
+    """A primary stands still with its connections open, as a paused machine does, and then goes on."""
+
+    name, harm = "freeze-primary", Harm.FAILURE
+
+    async def happen(self, world: World, rng: Random) -> None:
+        region = world.region
+        primary = rng.choice([_queue_primary(region), *region.primaries])
+        with _frozen(_process(region, primary)):
+            await _until_replaced(region, primary)
+            await trio.sleep(rng.uniform(0, FREEZE_S))
+
+
+class FreezeRouter(Event):
+    name, harm = "freeze-router", Harm.FAILURE
+
+    async def happen(self, world: World, _rng: Random) -> None:
+        with _frozen(_router(world.region)):
+            await trio.sleep(FREEZE_S)
+
+
+class StopRouter(Event):
+    """The router gets SIGTERM while the queue's replica is slow, so that replies are always in flight."""
+
+    name = "stop-router"
+
+    async def happen(self, world: World, rng: Random) -> None:
+        region, router = world.region, _router(world.region)
+        replica = rng.choice(region.replicas_of(_queue_primary(region)))
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(_slow_down, _process(region, replica))
+            await trio.sleep(rng.uniform(0.05, 0.2))
+            await _kill(router, number=signal.SIGTERM)
+            nursery.cancel_scope.cancel()
+
+
+class KillRouter(Event):
+    name, harm = "kill-router", Harm.FAILURE
+
+    async def happen(self, world: World, _rng: Random) -> None:
+        await _kill(_router(world.region))
+
+
 class KillAll(Event):
     """Every process dies at once, and restarts from its AOF."""
 
-    name = "kill-all"
+    name, harm = "kill-all", Harm.FAILURE
 
     async def happen(self, world: World, _rng: Random) -> None:
         region = world.region
@@ -151,7 +242,7 @@ class KillAll(Event):
 class StopSeveral(Event):
     """SIGTERM to all nodes of one shard and to some other members, at once."""
 
-    name = "stop-several"
+    name, harm = "stop-several", Harm.REFUSALS
 
     async def happen(self, world: World, rng: Random) -> None:
         region, primary = world.region, rng.choice(world.region.primaries)
@@ -163,7 +254,7 @@ class StopSeveral(Event):
 class Recover(Event):
     """All machines but one node of each shard are lost for good. After the recovery, empty ones join."""
 
-    name = "recover"
+    name, harm = "recover", None
 
     async def happen(self, world: World, rng: Random) -> None:
         region = world.region
@@ -195,7 +286,7 @@ class Recover(Event):
 
 
 class RestartFromLog(Event):
-    name = "restart-aof"
+    name, harm = "restart-aof", Harm.REFUSALS
 
     async def happen(self, world: World, _rng: Random) -> None:
         await world.region.down()
@@ -203,7 +294,7 @@ class RestartFromLog(Event):
 
 
 class RestartFromSnapshot(Event):
-    name = "restart-snapshot"
+    name, harm = "restart-snapshot", Harm.REFUSALS
 
     async def happen(self, world: World, _rng: Random) -> None:
         await world.region.down()
@@ -226,7 +317,7 @@ class Rewrite(Event):
 class LongRequest(Event):
     """A transfer outlasts the lease and every timeout, beside an AOF rewrite and a planned failover."""
 
-    name = "long-request"
+    name, harm = "long-request", Harm.FAILURE
     PAUSE_MS: Final = 11_000  # router-timeout-ms is the longest
 
     async def happen(self, world: World, rng: Random) -> None:
@@ -274,7 +365,7 @@ class ChangePersistence(Event):
 class CutLinks(Event):
     """Cuts replication while TTLs are extended, until the old TTLs have passed."""
 
-    name = "cut-links"
+    name, harm = "cut-links", Harm.FAILURE
 
     async def happen(self, world: World, _rng: Random) -> None:
         region, fields = world.region, ExpiringFields()
@@ -294,21 +385,14 @@ class CutLinks(Event):
 class Partition(Event):
     """A primary reaches only its clients, until a replica has replaced it."""
 
-    name = "partition"
+    name, harm = "partition", Harm.FAILURE
 
     async def happen(self, world: World, rng: Random) -> None:
         region, primary = world.region, rng.choice(world.region.primaries)
         port, bus = primary.address.port, primary.address.port + BUS_OFFSET
         rules = [f"-p {protocol} --{end} {bus}" for protocol in ("udp", "tcp") for end in ("sport", "dport")]
-
-        async def not_replaced() -> str:
-            roles = [await _field(region, each, "role") for each in region.replicas_of(primary)]
-            return f"no replica replaces {primary.address}" * ("master" not in roles)
-
-        # The wait is limited, because the replica may leave the in-sync set first, and then cannot be
-        # elected.
-        with machine.dropping(*rules, f"-p tcp -d 127.0.0.1 --sport {port}"), trio.move_on_after(5):
-            await until(not_replaced)
+        with machine.dropping(*rules, f"-p tcp -d 127.0.0.1 --sport {port}"):
+            await _until_replaced(region, primary)
 
 
 class SlowFullSync(Event):
@@ -345,6 +429,39 @@ class ScaleIn(ScaleOut):
 
     async def happen(self, world: World, _rng: Random) -> None:
         await self.scale(world.region, "--shards", max(1, len(world.region.primaries) - 1))
+
+
+class MoveSlots(Event):
+    """The slots of the application's queue and of its channels move to another shard, and back."""
+
+    name = "move-slots"
+
+    async def happen(self, world: World, rng: Random) -> None:
+        region = world.region
+        for slot in (slot_of(QUEUE_TAG), 0):
+            home = self._owner(region, slot)
+            if others := [each for each in region.primaries if each.id != home.id]:
+                await self._move(region, slot, rng.choice(others))
+                await world.writers.progress(20)
+                await self._move(region, slot, home)
+
+    def _owner(self, region: Region, slot: int) -> NodeView:
+        return next(each for each in region.primaries if any(low <= slot <= high for low, high in each.owned))
+
+    async def _move(self, region: Region, slot: int, target: NodeView) -> None:
+        async def not_moved() -> str:
+            await region.healthy()
+            owner = self._owner(region, slot)
+            # On a busy machine, the target's replica may have taken over.
+            target_id = next(each.primary_id or each.id for each in region.nodes if each.id == target.id)
+            if owner.id == target_id:
+                return ""
+            reply = await region.call(
+                owner, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target_id
+            )
+            return f"slot {slot} stays at {owner.address}: {reply!r}"
+
+        await until(not_moved)
 
 
 class Backup(Event):
@@ -389,7 +506,7 @@ def _has_data(folder: Path) -> bool:
 
 
 class Restore(Event):
-    name = "restore"
+    name, harm = "restore", None
 
     async def happen(self, world: World, rng: Random) -> None:
         if world.backup is None:
@@ -404,7 +521,7 @@ class Restore(Event):
 class Refused(Event):
     """Operations that must be refused. They may not change a key, and no AOF may lose its history."""
 
-    name = "refused"
+    name, harm = "refused", None
 
     async def happen(self, world: World, rng: Random) -> None:
         region, target = world.region, Path(tempfile.mkdtemp(dir=world.directory)) / "backup"
@@ -442,7 +559,7 @@ class Refused(Event):
 class Interrupted(Event):
     """An operation meets a fault at one of its steps. It must succeed, or finish when it runs again."""
 
-    name = "interrupted"
+    name, harm = "interrupted", None
     STEPS: Final = {"scale": 9, "restart": 10, "down": 2, "backup": 14, "restore": 12, "recover": 3}
 
     async def happen(self, world: World, rng: Random) -> None:
@@ -458,9 +575,11 @@ class Interrupted(Event):
         region, target = world.region, Path(tempfile.mkdtemp(dir=world.directory)) / "backup"
         region.interruptions[command.partition("-")[0]] = interruption
         if command.startswith("scale"):
-            await EVENTS[command].happen(world, rng)
+            async with world.application(Harm.FAILURE, rng):
+                await EVENTS[command].happen(world, rng)
         elif command == "restart":
-            await region.command("restart", "--dir", region.directory)
+            async with world.application(Harm.FAILURE, rng):
+                await region.command("restart", "--dir", region.directory)
         elif command == "down":
             await region.send_to(region.nodes, "CONFIG", "SET", "appendfsync", "always")  # as for KillAll
             await RestartFromLog().happen(world, rng)
@@ -500,7 +619,7 @@ class Walk(Interrupted):
 
 
 class RestoreFromLogs(Event):
-    name = "restore-aof"
+    name, harm = "restore-aof", None
 
     async def happen(self, world: World, _rng: Random) -> None:
         region, target = world.region, Path(tempfile.mkdtemp(dir=world.directory))
@@ -519,23 +638,53 @@ class RestoreFromLogs(Event):
 
 
 class Flush(Event):
-    name = "flush"
+    name, harm = "flush", None
 
     async def happen(self, world: World, rng: Random) -> None:
         async with world.writers.held():
-            everything = rng.random() < 0.5
-            await world.region.send_to(world.region.primaries, "FLUSHALL" if everything else "FLUSHDB")
-            world.model.remove(item for item in items_of("key") if everything or item.database == 0)
+            await world.region.send_to(world.region.primaries, "FLUSHALL")
+            world.model.remove(items_of("key"))
             await world.check()
         await world.fill(rng, "key")
 
 
+class ClearCache(Event):
+    """Database 0 is emptied in each way that clients have. None may touch the queue."""
+
+    name, harm = "clear-cache", Harm.LOST_CACHE
+
+    async def happen(self, world: World, rng: Random) -> None:
+        region = world.region
+
+        async def at_nodes() -> None:
+            await region.send_to(region.primaries, "FLUSHDB")
+
+        async def at_proxy() -> str:
+            connection = await region.connect(region.router)
+            reply = await connection.request("FLUSHDB")
+            connection.abandon()
+            return reply.text if isinstance(reply, ErrorReply) else ""
+
+        async def as_memcached() -> bytes:
+            return (await memcached(region, b"flush_all\r\n")).removeprefix(b"OK\r\n")
+
+        first, *others = rng.sample((at_nodes, at_proxy, as_memcached), 3)
+        async with world.writers.held():
+            await until(first)
+            world.model.remove(item for item in items_of("key") if item.database == 0)
+            await world.check()
+            for way in others:
+                await until(way)
+        await world.fill(rng, "key")
+
+
 class Eviction(Event):
-    name = "eviction"
+    name, harm = "eviction", Harm.LOST_CACHE | Harm.REFUSALS
 
     async def happen(self, world: World, rng: Random) -> None:
         region = world.region
         policy = rng.choice(["allkeys-s3fifo", "allkeys-lru", "allkeys-lfu", "allkeys-random"])
+        await region.send_to(region.nodes[:1], "NAMESPACE", "DEL", PAGES_NAMESPACE)  # its quota evicts too
         with world.model.evictions(set(items_of("key")).__contains__):
             for node in region.nodes:
                 limit_bytes = int(await _field(region, node, "used_memory")) + 200_000
@@ -582,7 +731,7 @@ class Tiering(Event):
 
 
 class FullDisk(Event):
-    name = "full-disk"
+    name, harm = "full-disk", Harm.FAILURE
 
     async def happen(self, world: World, _rng: Random) -> None:
         region = world.region
@@ -601,7 +750,7 @@ class FullDisk(Event):
 class Promote(Event):
     """The spare region follows, and is promoted. The old one takes writes that vanish at its return."""
 
-    name = "promote"
+    name, harm = "promote", None
 
     async def follow(self, world: World) -> tuple[str | Path, ...]:
         """Makes the spare region follow; returns the words that name both sides."""
@@ -681,6 +830,7 @@ EVENTS: Final[dict[str, Event]] = {
         RestartFromSnapshot(), Rewrite(), CutLinks(), Partition(), SlowFullSync(), ScaleOut(), ScaleIn(),
         Backup(), Restore(), RestoreFromLogs(), Flush(), Eviction(), FullDisk(), Promote(), Switch(),
         Recover(), Tiering(), StopSeveral(), ChangePersistence(), Refused(), Interrupted(), LongRequest(),
+        FreezePrimary(), FreezeRouter(), StopRouter(), KillRouter(), MoveSlots(), ClearCache(),
     )
 }  # fmt: skip
 WALKS: Final[dict[str, Event]] = {

@@ -52,7 +52,7 @@ def prepare(disk: Path) -> None:
     if os.getppid() != 1 or b"ip link set lo up" not in Path("/proc/1/cmdline").read_bytes():
         raise Unavailable("this process has no namespaces of its own: use grapevine chaos lifecycle")
     disk.mkdir()
-    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=192m", "disk", disk], check=True)
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=256m", "disk", disk], check=True)
     _run("ip link set lo mtu 9000")
 
 

@@ -87,10 +87,12 @@ async def _live(world: World, plan: Plan, result: Result) -> None:
             result.begun += 1
             await world.fill(rng, "shard")
             await world.fill_up(rng)
-            await world.writers.progress(100)
-            if Random(f"{plan.seed} {number} cold").random() < COLD_SHARE:
-                await world.move_to_disk()
-            await (EVENTS | WALKS)[name].happen(world, rng)
+            chosen, wanted = (EVENTS | WALKS)[name], world.model.outcomes.acknowledged + 100
+            async with world.application(chosen.harm, Random(f"{plan.seed} {event} application")):
+                await world.writers.progress(wanted - world.model.outcomes.acknowledged)
+                if Random(f"{plan.seed} {number} cold").random() < COLD_SHARE:
+                    await world.move_to_disk()
+                await chosen.happen(world, rng)
             await world.region.healthy()
             await world.check()
             if Random(f"{plan.seed} {number} restart").random() < plan.restart_share:

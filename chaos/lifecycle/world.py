@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from pathlib import Path
 from random import Random
 from typing import Final
 
+from chaos.lifecycle import hosting
+from chaos.lifecycle.application.terms import Harm
 from chaos.lifecycle.check import BALLAST, check
 from chaos.lifecycle.clients import Writers
 from chaos.lifecycle.kinds import HOURS_MS, KINDS, TAGS, Index, Namespace, Tagged, items_of
@@ -49,6 +52,11 @@ class World:
     def swap_regions(self) -> None:
         """The spare region takes the writes from now on."""
         self.writers.region, self.spare = self.spare, self.writers.region
+
+    def application(self, harm: Harm | None, rng: Random) -> AbstractAsyncContextManager[None]:
+        """Runs the application during the block, unless `harm` is None. Raises Failure."""
+        is_old = self.region.running != self.program
+        return hosting.application(self.region, harm, rng.getrandbits(32), is_old=is_old)
 
     async def check(self) -> None:
         """Holds the writers and compares every copy with the model. Raises Failure."""

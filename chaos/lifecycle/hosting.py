@@ -1,0 +1,68 @@
+"""Sets a region up for the application, as its operator would, and runs it during an event."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from importlib.util import find_spec
+from typing import Final
+
+import trio
+
+from chaos.lifecycle.application.terms import PAGES, PREFIX, Harm, Server
+from chaos.lifecycle.kinds import DATABASES
+from chaos.lifecycle.model import Words
+from chaos.lifecycle.region import Region
+from deploy.local.password import read_password
+from deploy.local.plan import proxy_port_in
+from deploy.local.tls_files import ca_file
+
+QUEUE_DATABASE: Final = DATABASES  # the first whole one
+QUEUE_TAG: Final = b"{db%d}:" % QUEUE_DATABASE
+STORED_PREFIXES: Final = (PREFIX.encode(), QUEUE_TAG + PREFIX.encode())
+PAGES_NAMESPACE: Final = "pages"
+NAMESPACES: Final[dict[str, Words]] = {
+    "queue": ("DB", QUEUE_DATABASE, "EVICT", "no"),
+    PAGES_NAMESPACE: ("PREFIX", PAGES, "MAXMEMORY", "40kb"),  # keeps the cache full on up to four shards
+}
+BROKEN_IN_0_8: Final = ("cache", "records", "scans")
+
+
+def has_redis_py() -> bool:
+    """The application needs it, and Grapevine itself does not."""
+    return find_spec("redis") is not None
+
+
+@asynccontextmanager
+async def application(
+    region: Region, harm: Harm | None, seed: int, *, is_old: bool = False
+) -> AsyncIterator[None]:
+    """The application works during the block, and until the cluster is healthy again.
+
+    Args:
+        harm: what the block may cost it. With None, it does not run.
+        is_old: the released program runs, whose known faults must not count.
+    Raises:
+        Failure: a promise to it is broken.
+    """
+    port = proxy_port_in(region.record.settings)  # a cluster from before 0.8 has none
+    if harm is None or not port or not has_redis_py():
+        yield
+        return
+    from chaos.lifecycle.application.run import Application  # noqa: PLC0415
+
+    defined = await region.call(region.nodes[0], "NAMESPACE", "LIST")
+    for name, options in NAMESPACES.items():
+        if name.encode() not in defined:
+            await region.send_to(region.nodes[:1], "NAMESPACE", "SET", name, *options)
+    password, ca = read_password(region.directory), str(ca_file(region.directory))
+    server = Server(region.router.host, port, password, ca, queue_database=QUEUE_DATABASE)
+    if is_old:
+        harm |= Harm.FAILURE  # its router does not drain
+    with Application(server, harm, seed, without=BROKEN_IN_0_8 if is_old else ()) as running:
+        await trio.to_thread.run_sync(running.start)
+        yield
+        await region.healthy()
+        counts = await trio.to_thread.run_sync(running.finish)
+    os.write(1, f"    the application: {counts}\n".encode())
