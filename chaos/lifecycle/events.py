@@ -242,7 +242,7 @@ class KillAll(Event):
 class StopSeveral(Event):
     """SIGTERM to all nodes of one shard and to some other members, at once."""
 
-    name, harm = "stop-several", Harm.REFUSALS
+    name, harm = "stop-several", Harm.FAILURE
 
     async def happen(self, world: World, rng: Random) -> None:
         region, primary = world.region, rng.choice(world.region.primaries)

@@ -1,0 +1,74 @@
+"""The lifecycle test's application: a real Redis keeps its promises, and it notices the broken ones."""
+
+import os
+import signal
+import time
+
+import pytest
+import redis
+
+from chaos.lifecycle.application.journal import TIMEOUT_S
+from chaos.lifecycle.application.parts import PARTS
+from chaos.lifecycle.application.run import Application
+from chaos.lifecycle.application.terms import Harm, Server
+from chaos.lifecycle.model import Failure
+from tests.cluster.local import grapevine, running_cluster
+from tests.support.oracle import RedisServer
+from tests.support.peers import needs
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.mark.oracle
+@pytest.mark.extended
+@needs("redis-7.0")
+def test_a_frozen_redis_keeps_every_promise():
+    with RedisServer() as peer, redis.Redis(port=peer.port) as admin:
+        admin.config_set("requirepass", "secret")
+        with Application(Server("127.0.0.1", peer.port, "secret"), Harm.FAILURE) as application:
+            application.start()
+            os.kill(peer.pid, signal.SIGSTOP)
+            time.sleep(2 * TIMEOUT_S)
+            os.kill(peer.pid, signal.SIGCONT)
+            assert "timeouts" in application.finish()
+        assert admin.info("keyspace") == {}
+
+
+@pytest.mark.oracle
+@needs("redis-7.0")
+@pytest.mark.parametrize(
+    ("part", "database", "pattern", "damage", "verdict"),
+    [
+        ("backlog", 1, "*", "LPOP {} 20", "jobs are lost"),
+        ("backlog", 1, "*", "LPUSH {} 0", "job 0 came 2 times"),
+        ("backlog", 1, "*", "LPUSH {} -1", "its push was refused"),
+        ("records", 1, "*", "SET {} 1", "went back from version 2 to 1"),
+        ("cache", 0, "*", "PERSIST {}", "has no TTL"),
+        ("scans", 0, "*:hash", "DEL {}", "HSCAN in database 0 missed"),
+    ],
+)
+def test_damage_behind_its_back_is_found(part, database, pattern, damage, verdict):
+    others = {each.name for each in PARTS} - {part}
+    with (
+        RedisServer() as peer,
+        redis.Redis(port=peer.port, db=database, decode_responses=True) as admin,
+        Application(Server("127.0.0.1", peer.port), Harm.NONE, without=others) as application,
+    ):
+        application.start()
+        for name in admin.keys(pattern):
+            admin.execute_command(*damage.format(name).split())
+        application.progress()
+        with pytest.raises(Failure, match=verdict):
+            application.finish()
+
+
+@pytest.mark.long
+def test_planned_operations_cost_nothing_with_asynchronous_replication(tmp_path):
+    """The lifecycle test cannot run with this default, because its failures would lose writes."""
+    with running_cluster(tmp_path, settings=("appendonly=no",), secured=False) as cluster:
+        for operation in ("restart", "scale --shards 1", "scale --shards 2"):
+            with Application(Server("127.0.0.1", cluster.proxy_port), Harm.NONE) as application:
+                application.start()
+                done = grapevine(*operation.split(), "--dir", str(tmp_path), timeout_s=300)
+                assert done.returncode == 0, done.stdout + done.stderr
+                assert "jobs" in application.finish()
