@@ -1,8 +1,11 @@
-"""Counts the instructions of a GET, a SET and an evicting SET with callgrind: pipelines of 32, no sockets.
+"""Counts the instructions of requests at a node and in the proxy with callgrind, without sockets.
 
     grapevine bench instructions [--check | --record] [PYTHON...]
 
-Each PYTHON is the interpreter of another installation of Grapevine to compare with.
+GET and SET come in pipelines of 32.
+
+Each PYTHON is the interpreter of another installation of Grapevine to compare with. One of 0.8 or older has
+only the node's counts.
 """
 
 import argparse
@@ -25,14 +28,14 @@ from bench.timing import CALLGRIND_S_MAX, PIPELINE
 from deploy.local.spawn import last_words
 from node.engine.requests import session
 
-NAMES: Final = ("GET", "SET", "evicting SET")
+NAMES: Final = ("GET", "SET", "evicting SET", "proxy GET", "proxy transaction", "proxy pop")
 RECORDED: Final = Path(__file__).with_suffix(".toml")
 RECORD: Final = "grapevine bench instructions --record"
 ALLOWED_PERCENT: Final = 5
 ROUNDS: Final = 500
 # It uses only what every release has. The hash key and the time of day are fixed, because they decide which
 # keys collide and which are evicted.
-PROGRAM: Final = f"""
+AT_NODE: Final = f"""
 import ctypes, os, secrets, sys, time
 secrets.token_bytes = lambda size=32: bytes(range(size))
 time.time_ns = lambda: 4 * 10**18
@@ -75,8 +78,50 @@ feed(fresh[:-{ROUNDS}], ok)
 held = keys()
 count(fresh[-{ROUNDS}:], ok)
 assert abs(keys() - held) < {ROUNDS * PIPELINE // 20}, "a SET does not evict one key"
+"""
+# This pool has no Python to fall back on, so a request that leaves the compiled path fails.
+IN_PROXY: Final = f"""
+import importlib.util
+if importlib.util.find_spec("node.engine.proxy.pipeline") is None:
+    os._exit(0)
+from node.commands import all_commands
+from node.engine.compiled_commands import install_compiled
+from node.engine.proxy.backends import Backend, Pool
+from node.engine.proxy.forwarding import Client
+from node.engine.requests.engine import Engine
+from router.proxy.command_routing import routings_of
+
+engine = Engine(cluster=True, databases=1, hash_key=bytes(16), clock_ms=1)
+install_compiled(engine.registry)
+for spec in all_commands():
+    engine.add_command(spec)
+engine.set_owners([b"node:1"])
+engine.set_slot_range(0, 16383, 0)
+pool = Pool(engine, routings_of(engine.registry, all_commands()))
+client, shared, spare = Client(engine), Backend(engine), Backend(engine)
+client.join(None, pool)
+pool.connect([shared])
+spare.idle_list = [spare]
+pool.idle = [spare.idle_list]
+
+def forward(backend, request, replies, times, receipt=b""):
+    from_node = receipt + replies
+    callgrind.begin()
+    for _ in range(times):
+        found = client.feed(request)
+        backend.feed(from_node)
+        assert (found := found + client.take_output()) == replies, found[:100]
+    callgrind.end()
+
+bulk = b"$64\\r\\n" + value + b"\\r\\n"
+forward(shared, batch(0, "GET"), bulk * {PIPELINE}, {ROUNDS})
+transaction = b"".join(encode_command(*line.split()) for line in ("MULTI", "INCR k", "EXPIRE k 60", "EXEC"))
+forward(shared, transaction, ok + b"+QUEUED\\r\\n" * 2 + b"*2\\r\\n:1\\r\\n:1\\r\\n", {ROUNDS * PIPELINE})
+job = b"*2\\r\\n$1\\r\\nq\\r\\n" + bulk
+forward(spare, encode_command("BRPOP", "q", 1), job, {ROUNDS * PIPELINE}, b"+PONG\\r\\n")
 os._exit(0)
 """
+PROGRAM: Final = AT_NODE + IN_PROXY
 
 Counts = Mapping[str, int]
 
@@ -101,7 +146,7 @@ def count(python: str) -> list[float]:
             raise LoadFailed(f"callgrind took longer than {CALLGRIND_S_MAX:.0f} s") from None
         if done.returncode:
             raise LoadFailed(f"{python} failed under callgrind: {last_words(done.stderr)}")
-        dumps = [Path(directory, f"counts.{at + 1}").read_text() for at in range(len(NAMES))]
+        dumps = [path.read_text() for path in sorted(Path(directory).glob("counts.*"))]
     return [int(re.findall(r"(?m)^totals: (\d+)", dump)[0]) / ROUNDS / PIPELINE for dump in dumps]
 
 
@@ -144,7 +189,9 @@ def objections(path: Path, tools: str, counts: Counts) -> list[str]:
 
 
 def _shown_counts(python: str) -> Counts:
-    counts = dict(zip(NAMES, map(round, count(str(Path(python).absolute()))), strict=True))
+    counts = dict(
+        zip(NAMES, map(round, count(str(Path(python).absolute()))), strict=python == sys.executable)
+    )
     print(*counts.values(), python, sep=" | ", flush=True)
     return counts
 

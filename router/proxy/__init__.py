@@ -10,7 +10,7 @@ command_routing        Builds the proxy's routing table from the command table.
 connection_commands    The commands that read or change what node connections remember for a client.
 crossslot              Counts the requests that are refused for keys in several slots.
 databases              SELECT and numbered databases through the proxy.
-dedicated_connections  Unshared node connections for blocking commands and WATCH.
+dedicated_connections  Unshared node connections for blocking commands.
 fan_out                Merges the replies to commands that go to every primary.
 info                   INFO with the primaries' data added up.
 info_rules             Where each field of INFO and CLIENT LIST comes from.
@@ -39,6 +39,7 @@ split                  Splits MSETEX and JSON.MSET by slot.
 state_changes          Keeps requests behind the subscriptions that have reached the router before them.
 suspect_requests       Identifies the requests that may have crashed or stalled a node.
 tiering_connections    Several connections to a node with data tiering, each for one client at a time.
+transactions           WATCH and EXEC in the rare cases, and after a failed first attempt.
 uplinks                The connection on which the proxy subscribes at one node.
 
 Ordinary requests take the compiled path: node/engine/proxy/forwarding.pyx.

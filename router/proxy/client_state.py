@@ -25,10 +25,11 @@ from node.acl.users import DEFAULT
 from node.commands.arguments import shown
 from node.commands.client_filters import ConnectionState
 from node.commands.pubsub import SUBSCRIBING, UNSUBSCRIBING
-from node.engine.data.whole_databases import home_of, prefix_of
+from node.engine.data.whole_databases import prefix_of
 from node.engine.proxy.backends import Backend
 from node.engine.proxy.forwarding import Client
 from router.proxy import client_tracking
+from router.proxy.dedicated_connections import keys_of
 from router.proxy.key_events import gets_events
 from router.proxy.monitor import Monitor
 from router.proxy.node_connections import Identity, NodeConnections, SlotOwners
@@ -44,7 +45,6 @@ if TYPE_CHECKING:
     from node.engine.proxy.pump import ProxyPump
     from node.engine.requests.engine import Engine
     from node.engine.requests.session import Session
-    from router.proxy.dedicated_connections import DedicatedConnections
 
 CHANGES: Final = COMMANDS | {"client|tracking"}  # the commands that others must not overtake
 LOGIN_LOST: Final = "its password has changed, and the nodes do not let the router act for it"
@@ -57,7 +57,6 @@ class ClientStates:
     Args:
         new_pool: creates a pool for one Identity.
         start: starts a task that may run as long as the router.
-        dedicated: keeps the connections of watches and blocking commands.
         timeout_ms: returns the current limit for a request.
     """
 
@@ -67,12 +66,11 @@ class ClientStates:
         pump: ProxyPump,
         new_pool: Callable[[], Pool],
         start: Callable[..., None],
-        dedicated: DedicatedConnections,
         timeout_ms: Callable[[], int],
     ) -> None:
         self._engine, self._pump, self._new_pool, self._start = engine, pump, new_pool, start
-        self._dedicated, self._timeout_ms = dedicated, timeout_ms
         self.refusals = Refusals()
+        self._timeout_ms = timeout_ms
         self.changes = StateChanges(CHANGES, start)
         self._of: dict[Pool, NodeConnections] = {}
         self._joinable: dict[Identity, NodeConnections] = {}  # the others only keep the clients they have
@@ -109,8 +107,10 @@ class ClientStates:
                 self.changes.holds,
                 self._state_of,
             )
-            pool.uses_hot = identity.may_read_stale
-            links = NodeConnections(identity, pool, self._pump, self._start, self.refusals, on_push)
+            _describe(pool, identity)
+            pool.links = links = NodeConnections(
+                identity, pool, self._pump, self._start, self.refusals, on_push
+            )
             pool.on_lanes_busy, pool.on_throttle_notice = links.on_lanes_busy, links.on_throttle_notice
             links.on_login_refused = partial(self._close_refused, links)
             self._joinable[identity] = self._of[pool] = links
@@ -138,22 +138,35 @@ class ClientStates:
         """Gives a new client its node connections."""
         self.review_logins()
         client.join(self._pump, self.links_for(identity).pool)
-        _enter_database(client, identity)
 
     def move(self, client: Client, identity: Identity) -> None:
         """Switches the client to the node connections of this identity."""
         old = self.of(client)
         if identity != old.identity:
-            client.pool = self.links_for(identity, self._push_receiver(client, identity)).pool
+            client.enter(self.links_for(identity, self._push_receiver(client, identity)).pool)
             if old.identity.owner:
                 self._end(old)
                 if old.invalidates:  # the new receiver is told: the old target of REDIRECT may have gone
                     self.of(client).forget_copies()
-        _enter_database(client, identity)
 
     def change(self, client: Client, **changes: object) -> None:
         """`move` to the client's identity with other values for these attributes."""
-        self.move(client, replace(self.of(client).identity, **changes))  # type: ignore[arg-type]
+        before, step = client.pool, tuple(changes.items())
+        if (known := before.successors.get(step)) is not None:
+            client.enter(known)
+        else:
+            self.move(client, replace(self.of(client).identity, **changes))  # type: ignore[arg-type]
+            self.remember_step(before, step, client.pool)
+
+    def remember_step(self, before: Pool, step: object, after: Pool) -> None:
+        """Saves the next client that makes this change the search for its pool. See Pool.successors."""
+        if not before.tracks and not after.tracks:
+            before.successors[step] = after
+
+    def forget_steps(self) -> None:
+        """The same change may now lead to another pool."""
+        for pool in self._of:
+            pool.successors.clear()
 
     def reset(self, client: Client, first: Identity) -> None:
         """RESET."""
@@ -179,10 +192,13 @@ class ClientStates:
             links.pool.hot.forget()  # it knows a pool by its address, which the next one may get
 
     def end_unused(self) -> None:
-        """Closes the node connections that have no clients."""
+        """Closes the node connections that have no clients, and have got none since the last call."""
         users = self._users_of_pools()
-        for links in [each for each in self._of.values() if each.pool not in users]:
-            self._end(links)
+        for pool, links in list(self._of.items()):
+            if pool not in users and not pool.was_entered:
+                self._end(links)
+            pool.was_entered = False
+        self.forget_steps()
 
     def _users_of_pools(self) -> dict[Pool, list[Client]]:
         users = defaultdict(list)
@@ -232,6 +248,7 @@ class ClientStates:
     def on_users_changed(self) -> None:
         """A password may have ended. The next `review_logins` finds out."""
         self._have_users_changed = True
+        self.forget_steps()
 
     def review_logins(self, *, tokens: bool = False) -> None:
         """Lets connections outlive their password, as on one server.
@@ -249,6 +266,8 @@ class ClientStates:
         doubtful = (each for each in self._of.values() if has_changed or each.identity.name)
         outdated = [each for each in doubtful if self._is_outdated(each.identity)]
         users = self._users_of_pools() if outdated else {}
+        if outdated:
+            self.forget_steps()
         for links in outdated:
             before, clients = links.identity, users.get(links.pool, [])
             known = [each for each in clients if each.authenticated]
@@ -395,8 +414,8 @@ class ClientStates:
         return ConnectionState(
             subscriptions=(0, 0, 0) if client.subscriptions is None else client.subscriptions.counts(),
             monitors=client in self._monitors,
-            watched_count=len(self._dedicated.watched.get(client, ())),
-            is_blocked=client in self._dedicated.awaited,
+            watched_count=0 if client.node_watch is None else len(client.node_watch.keys),
+            is_blocked=client.node_wait is not None,
             redirect_id=client_tracking.redirected_to(identity) if identity.tracking else -1,
             broadcasts=identity.broadcasts,
             imports=identity.imports,
@@ -404,7 +423,11 @@ class ClientStates:
 
     def figures(self) -> Iterator[tuple[str, int]]:
         """The fields of INFO that count this router's clients and what they remember."""
-        watched, awaited = self._dedicated.watched, self._dedicated.awaited
+        clients = self.clients()
+        watched = {each: each.node_watch.keys for each in clients if each.node_watch is not None}
+        awaited = {
+            each: set(keys_of([each.node_wait.words])) for each in clients if each.node_wait is not None
+        }
         sessions = self._pump.sessions.values()
         yield "connected_clients", sum(not isinstance(each, Backend) for each in sessions)
         yield "blocked_clients", len(awaited) + sum(each.stalled for each in sessions)
@@ -422,7 +445,9 @@ class ClientStates:
             yield name, self._engine.observer.pubsub.name_count(kind)
 
 
-def _enter_database(client: Client, identity: Identity) -> None:
-    number, client.proxy_layout = identity.database, identity.layout
-    client.home, client.prefix = (home_of(number), prefix_of(number)) if identity.whole else (-1, b"")
-    client.database = 0 if identity.whole else number  # for the user's rules
+def _describe(pool: Pool, identity: Identity) -> None:
+    """Tells the compiled path what it must know of the identity."""
+    pool.layout, pool.tracks, pool.uses_hot = identity.layout, bool(identity.owner), identity.may_read_stale
+    pool.database, pool.prefix = (
+        (0, prefix_of(identity.database)) if identity.whole else (identity.database, b"")
+    )

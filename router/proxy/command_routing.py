@@ -15,13 +15,19 @@ from router.proxy.reports import JOINS
 if TYPE_CHECKING:
     from node.engine.requests.registry import Registry
 
-OWN, ONE, VALUES, SUM, PAIRS, IN_PYTHON, MERGED, SCRIPT, REFUSED = range(9)  # as in forwarding.pxd
+# As in pipeline.pxd.
+OWN, ONE, VALUES, SUM, PAIRS, IN_PYTHON, MERGED, SCRIPT, REFUSED = range(9)
+MULTI, EXEC, WATCH, BLOCKING, SELECT = range(9, 14)
 
 # The compiled path hands the commands of all other rules to Python (`Proxy._ways`).
 ROUTINGS: Final[dict[ProxyRule, int]] = {
     "same_slot": ONE,
     "any_node": ONE,
-    "multi": OWN,
+    "multi": MULTI,
+    "exec": EXEC,
+    "watch": WATCH,
+    "blocking": BLOCKING,
+    "select": SELECT,
     "script": SCRIPT,
     "split_values": VALUES,
     "split_sum": SUM,
@@ -74,6 +80,8 @@ def needs_all_shards(words: Sequence[bytes]) -> bool:
     if spec.group == "pubsub":  # a transaction without keys runs at the node of the proxy's subscribers
         return spec.name.startswith("pubsub|shard")
     if spec.name in ("script|exists", "script|load", "script|show"):  # scripts.py loads them where needed
+        return False
+    if spec.name == "function|stats":  # every primary has the same libraries
         return False
     if spec.name == "config|set":  # the proxy sends it to the others after EXEC
         return False

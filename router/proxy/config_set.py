@@ -25,7 +25,7 @@ from node.config.cluster_parameters import VALUE_BYTES_MAX, shared_values
 from node.config.config import SetError
 from node.config.redis_conf import BY_ANY_NAME
 from node.databases import SETTING
-from node.engine.proxy.forwarding import GUARDS
+from node.engine.proxy.transactions import GUARDS
 from node.engine.requests.reply import CommandError
 
 if TYPE_CHECKING:

@@ -13,6 +13,7 @@ from router.proxy import client_tracking
 from router.proxy.client_state import ClientStates
 from router.proxy.databases import selected
 from router.proxy.node_connections import (
+    Identity,
     NodeConnections,
 )
 from router.proxy.request import Request, run_here
@@ -57,17 +58,21 @@ class ConnectionCommands:
         return b"+OK\r\n"
 
     async def select(self, request: Request) -> bytes:
-        """SELECT."""
+        """SELECT. The compiled path repeats it for the other clients of these connections."""
         client, links, _, (_, word) = request
-        identity = self._states.in_database(
-            links.identity, selected(word, self._states.layout_of(links.identity).count)
-        )
-        if identity.layout is not None:
-            identity = replace(identity, layout=replace(identity.layout, zero_is_own=False))
+        identity = self._selected(links.identity, word)
         if identity.database and not identity.whole:
             await self._states.check_greeting(links, identity)
-        self._states.change(client, database=identity.database, whole=identity.whole, layout=identity.layout)
+        before = self._states.of(client)  # the login or the layout may have changed meanwhile
+        self._states.move(client, self._selected(before.identity, word))
+        self._states.remember_step(before.pool, word, client.pool)
         return b"+OK\r\n"
+
+    def _selected(self, before: Identity, word: bytes) -> Identity:
+        identity = self._states.in_database(before, selected(word, self._states.layout_of(before).count))
+        if identity.layout is None:
+            return identity
+        return replace(identity, layout=replace(identity.layout, zero_is_own=False))
 
     async def _tracking_info(
         self, client: Client, links: NodeConnections, name: str, words: list[bytes]

@@ -28,8 +28,8 @@ from node.cluster.endpoints import member_address
 from node.cluster.spread_databases import SINCE
 from node.engine.data.whole_databases import prefix_of
 from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT, Backend, Pool
-from node.engine.proxy.forwarding import INVALIDATE_ALL
 from node.engine.proxy.messages import ListeningBackend
+from node.engine.proxy.pipeline import INVALIDATE_ALL
 from node.engine.requests.reply import ROUTER_NAME
 from node.engine.sockets.tls import TlsStream
 from node.network.member_tls import present_context, shake_hands

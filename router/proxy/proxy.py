@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import replace
-from functools import partial
+from functools import cache, partial
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -54,6 +54,7 @@ from router.proxy.pubsub import WHILE_SUBSCRIBED, ping
 from router.proxy.request import Request, run_here
 from router.proxy.retries import NODE_BROKE, Broken, Retries
 from router.proxy.scripts import Scripts
+from router.proxy.transactions import Transactions
 
 if TYPE_CHECKING:
     from gossip.topology import Topology
@@ -97,18 +98,18 @@ class Proxy:
             for each in (command, *(command.children or {}).values())
             if each.databases and each.name != "select"
         }
+        self._first_identity = cache(self._find_first_identity)
         self._crossslot = CrossSlotErrors()
         self._needed = trio.Event()  # set when the first node connections are created
         self._start: Callable[..., None] = _not_running
         timeout_ms = partial(config.integer, "router-timeout-ms")
         self._retries = Retries(pump, self._begin_task, timeout_ms)
         self._batches = Batches(config, self._retries)
-        self._dedicated = DedicatedConnections(pump, self._retries, self._batches)
+        self._dedicated = DedicatedConnections(pump, self._retries)
+        self._transactions = Transactions(pump, self._retries, self._batches)
         self.hot = Hot()
         self._scripts = Scripts()
-        self.states = ClientStates(
-            engine, pump, self._new_pool, self._begin_task, self._dedicated, timeout_ms
-        )
+        self.states = ClientStates(engine, pump, self._new_pool, self._begin_task, timeout_ms)
         self._monitoring = Monitoring(self.states, self._retries, self._begin_task, data_commands)
         self._primaries = AllPrimaries(
             pump,
@@ -123,7 +124,7 @@ class Proxy:
         # Each way returns the encoded reply.
         self._ways: dict[ProxyRule | None, Callable[[Request], Awaitable[bytes]]] = {
             "all_primaries": self._primaries.reply,
-            "blocking": self._wait,
+            "blocking": self._dedicated.wait,
             "connection": connection.reply,
             "cursor": partial(slot_commands.scan, self._retries),
             "exec": self._execute,
@@ -133,8 +134,8 @@ class Proxy:
             "search": self._search,
             "select": connection.select,
             "split_in_python": partial(slot_commands.split_by_slot, self._retries),
-            "watch": lambda each: self._dedicated.watch(each.client, each.links, each.words[1:]),
-            "written_shards": lambda each: self._dedicated.count_copies(each.client, each.links, each.words),
+            "watch": self._transactions.watch,
+            "written_shards": self._dedicated.count_copies,
         }
         pump.on_close = self.states.gone
         config.on_change("router-hot-key-ms", lambda _: self._keep_hot(config.integer("router-hot-key-ms")))
@@ -150,7 +151,7 @@ class Proxy:
             )
         return number
 
-    def _first_identity(self, *, reads: bool, isolated: bool) -> Identity:
+    def _find_first_identity(self, *, reads: bool, isolated: bool) -> Identity:
         layout = replace(self._unset_layout, isolated=isolated, zero_is_own=self._first_database > 0)
         return self.states.in_database(Identity(reads=reads, layout=layout), self._first_database)
 
@@ -192,6 +193,7 @@ class Proxy:
         pool = Pool(self._engine, self._routings)
         pool.on_retry = self._settle
         pool.handle_in_python = self._handle_in_python
+        pool.on_failed_attempt = self._take_over
         pool.needs_all_shards = needs_all_shards
         pool.hot = self.hot
         pool.scripts = self._scripts
@@ -208,6 +210,8 @@ class Proxy:
 
     def apply_settings(self) -> None:
         """Takes the clients of a database that has changed its kind along. Call it after each decision."""
+        self._first_identity.cache_clear()
+        self.states.forget_steps()
         conflict = config_set.conflict_of(self._config, "router-proxy-port")
         for client in self.states.clients():
             links = self.states.of(client)
@@ -270,6 +274,10 @@ class Proxy:
     def _settle(self, client: Client) -> None:
         self._retries.settle(client, self.states.of(client))
 
+    def _take_over(self, client: Client, name: str, words: list[bytes]) -> None:
+        """Goes on from a compiled first attempt. A failover ends those of all waiting clients at once."""
+        self.states.of(client).pacer.soon(partial(self._begin_task, self._answer, client, name, words))
+
     def _handle_in_python(self, client: Client, name: str, words: list[bytes]) -> None:
         """Handles a command that the compiled path passes up. The client is blocked until its reply."""
         self.states.review_logins()
@@ -277,12 +285,8 @@ class Proxy:
             self.states.on_login(client, words[0], words[1])
         elif name == "crossslot":  # a report; the client is not blocked
             self._note_crossslot(client, words[0].decode())
-        elif name == "unwatched":  # a report
-            self._dedicated.unwatch(client)
         elif name == "subscribes":  # a report
             self.states.changes.expect(client)
-        elif name == "leaves":  # a report
-            self._dedicated.leaves(client)
         elif client.subscribed and name not in WHILE_SUBSCRIBED:
             client.unblock(Failure(ONLY_LISTENS % name.encode()))
         elif name == "role":  # to its clients the proxy is one primary without replicas
@@ -378,11 +382,6 @@ class Proxy:
             if links.is_untracked:
                 links.forget_copies()
 
-    async def _wait(self, request: Request) -> bytes:
-        client, links, name, words = request
-        keys = [words[at] for at in commands_by_name()[name].key_positions(words) if at < len(words)]
-        return await self._dedicated.wait(client, links, keys, words)
-
     async def _search(self, request: Request) -> bytes:
         return await search.forward(self._pump, *request, self._retries.timeout_ms())
 
@@ -396,7 +395,7 @@ class Proxy:
         """EXEC. A CONFIG SET in the transaction has changed one primary, so it follows for all members."""
         client, links, _, _ = request
         queued = client.queued
-        reply = await self._dedicated.execute(client, links)
+        reply = await self._transactions.execute(client, links)
         for words in queued if reply.startswith(b"*") and reply != b"*-1\r\n" else ():
             if words[0].lower() == b"config" and words[1].lower() == b"set":
                 spread = await self._primaries.reply(Request(client, links, "config|set", words))

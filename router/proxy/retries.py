@@ -22,7 +22,8 @@ from client.resp import encode_command
 from node.commands import find_command
 from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT
 from node.engine.proxy.departures import GAVE_UP, has_left
-from node.engine.proxy.forwarding import Client, after_loss
+from node.engine.proxy.forwarding import Client
+from node.engine.proxy.pipeline import after_loss
 from node.network.boundary import boundary
 from router.proxy.attempts import PAUSES_MS, Attempts, timed_out
 from router.proxy.node_connections import BROKEN, LoginRefused, NodeConnections, send_and_wait, serving
@@ -104,12 +105,14 @@ class Retries:
         *,
         after: bytes = b"",
         since_ms: int = 0,
+        tried: Sequence[bytes] = (),
     ) -> bytes:
         """Sends requests in one piece to the current owner of `slot`, and returns the last reply.
 
         Args:
             after: the owner's refusal, if it has had them already.
             since_ms: when their timeout began, if not now.
+            tried: the replies to a first attempt that was made already.
         Raises:
             Broken: they must not run twice, and it is unknown whether they were executed. Or they write,
                 and their client has left.
@@ -117,8 +120,8 @@ class Retries:
         attempts = Attempts(links, self.timeout_ms(), why=after, since_ms=since_ms)
         lost_before = may_have_run = False
         while True:
-            got = await self._ask_once(links, slot, request, replies, attempts)
-            last = got[-1]
+            got = tried or await self._ask_once(links, slot, request, replies, attempts)
+            last, tried = got[-1], ()
             if last in (UNKNOWN, SILENT):
                 if error := _blame(request, last, lost_before=lost_before):
                     return error

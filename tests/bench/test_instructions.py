@@ -10,7 +10,7 @@ def run(monkeypatch, tmp_path):
     monkeypatch.setattr(instructions, "RECORDED", tmp_path / "counts.toml")
 
     def run(flag, *counts):
-        monkeypatch.setattr(instructions, "count", lambda _python: counts)
+        monkeypatch.setattr(instructions, "count", lambda _python: (*counts, 1, 1, 1))
         return instructions.main([flag])
 
     assert run("--record", 1000, 2000, 4000) == 0

@@ -54,6 +54,9 @@ cdef class Backend(Session):
     cdef bint is_full(self) noexcept
     # Queues a request. With a `value`, the request lacks those bytes, and they are sent from their block at `value_at`.
     cdef int put(self, object who, uint64_t number, bint calls, Span request, Value *value=*, Py_ssize_t value_at=*) except -1
+    # Queues `count` requests in one piece.
+    cdef int put_together(self, object who, uint64_t number, bint calls, Span requests, Py_ssize_t count) except -1
+    cdef int drop(self, str reason) except -1
     cdef int _on_reply(self, Span reply) except -1
     cdef int _on_notice(self, bytes notice) except -1
     cdef int _grow(self) except -1
@@ -63,6 +66,13 @@ cdef class Pool:
     """The connections that clients with the same user and protocol share."""
     cdef readonly Engine engine
     cdef bytes routings  # ROUTING_* by Command.number
+    cdef public object links  # the NodeConnections that open and close its connections (router/proxy/node_connections.py)
+    cdef public object layout  # its clients' Session.proxy_layout
+    cdef public int database  # their spread database; 0 in a whole one
+    cdef public bytes prefix  # of their whole database; empty in a spread one
+    cdef public bint tracks  # it belongs to one client with CLIENT TRACKING
+    cdef public bint was_entered  # a client has come since Python last reset this
+    cdef readonly dict successors  # the pool to which a change has led: by SELECT's argument, or by a key of Python's
     cdef list backends  # by owner, as in Engine.slot_owner: a Backend, or None
     cdef list readers  # like `backends`, for read-only requests; None: use `backends`
     cdef list bypasses  # like `backends`, for reads that must not wait behind throttled writes; None: no node has one
@@ -79,6 +89,7 @@ cdef class Pool:
     cdef public object state_of  # callable(client): what node connections remember for it
     cdef public object on_retry  # callable(client): all requests that the client must resend are known
     cdef public object handle_in_python  # callable(client, name, words): answers with Client.finish
+    cdef public object on_failed_attempt  # the same, for a command whose first attempt was compiled: see Client.take_attempt
     cdef public object needs_all_shards  # callable(words): whether one shard could run only a part of the command
     cdef public object on_lanes_busy  # callable(backend): a client waits for one of its lanes
     cdef public object on_throttle_notice  # callable(backend): its node throttles writes, or soon may

@@ -1,6 +1,7 @@
 from collections.abc import Callable
 from typing import Any
 
+from node.engine.data.database_layout import DatabaseLayout
 from node.engine.proxy.forwarding import Client
 from node.engine.proxy.hot import Hot
 from node.engine.requests.engine import Engine
@@ -35,6 +36,13 @@ class Pool:
     """The connections that clients with the same user and protocol share. See backends.pyx."""
 
     engine: Engine
+    links: Any
+    layout: DatabaseLayout | None
+    database: int
+    prefix: bytes
+    tracks: bool
+    was_entered: bool
+    successors: dict[object, Pool]
     idle: list[list[Backend]]
     helpers: list[list[Backend | None]]
     unavailable_reasons: list[bytes | None]
@@ -48,6 +56,7 @@ class Pool:
     state_of: Callable[[Client], object] | None
     on_retry: Callable[[Client], None]
     handle_in_python: Callable[[Client, str, list[bytes]], None]
+    on_failed_attempt: Callable[[Client, str, list[bytes]], None]
     needs_all_shards: Callable[[list[bytes]], bool] | None
     on_lanes_busy: Callable[[Backend], None]
     on_throttle_notice: Callable[[Backend], None]

@@ -89,6 +89,13 @@ cdef class Backend(Session):
             self.on_drained = None
             socket_end(self.fd)
 
+    cdef int drop(self, str reason) except -1:
+        """Closes it now."""
+        self.closing = True
+        if self.pump is not None:
+            self.pump.close(self, reason)
+        return 0
+
     @property
     def is_node_connection(self):
         """CLIENT LIST and CLIENT KILL leave it out."""
@@ -129,6 +136,14 @@ cdef class Backend(Session):
             self.waker(self)
         return 0
 
+    cdef int put_together(self, object who, uint64_t number, bint calls, Span requests, Py_ssize_t count) except -1:
+        while self.next - self.first + <uint64_t> count > self.room:  # allocate first, so that each reply has its place
+            self._grow()
+        self.put(who, number, calls, requests)
+        for _ in range(count - 1):
+            self.put(who, number, calls, span_of(NULL, 0))
+        return 0
+
     cdef int _grow(self) except -1:
         cdef uint64_t room = self.room * 2 if self.room else 8
         cdef uint64_t number
@@ -150,10 +165,7 @@ cdef class Backend(Session):
             replies: the number of replies to expect.
             client_id: the client for which they are sent, if any.
         """
-        cdef Span whole = span_of(PyBytes_AS_STRING(request), PyBytes_GET_SIZE(request))
-        self.put(done, client_id, True, whole)
-        for _ in range(replies - 1):
-            self.put(done, client_id, True, span_of(NULL, 0))
+        self.put_together(done, client_id, True, span_of(PyBytes_AS_STRING(request), PyBytes_GET_SIZE(request)), replies)
 
     def say(self, bytes request not None):
         """Sends a request that has no ordinary reply, such as SUBSCRIBE."""
@@ -288,6 +300,8 @@ cdef class Pool:
         """
         self.engine = engine
         self.routings = routings
+        self.prefix = b""
+        self.successors = {}
         self.backends = []
         self.idle = []
         self.helpers = []

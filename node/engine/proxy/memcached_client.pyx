@@ -42,7 +42,9 @@ from node.engine.memcached.words cimport word_is
 from node.engine.memory.buf cimport buf_append, buf_append_span
 from node.engine.memory.hashing cimport slot_of_span
 from node.engine.memory.span cimport Span, span_bytes, span_of
-from node.engine.proxy.forwarding cimport TAKEN, UNFINISHED, WAITS, ROUTING_VALUES, Client, Request
+from node.engine.proxy.forwarding cimport Client
+from node.engine.proxy.pipeline cimport ROUTING_VALUES, TAKEN, UNFINISHED, WAITS, Request
+from node.engine.proxy.split_keys cimport send_parts
 from node.engine.requests.authorization cimport must_log_in
 from node.engine.requests.engine cimport PAUSE_NONE
 from node.engine.requests.registry cimport FLAG_WRITE, Command
@@ -139,7 +141,7 @@ cdef class MemcachedClient(Client):
         reads = line.verb == VERB_GET or line.verb == VERB_GETS or line.verb == VERB_META_GET
         if line.verb <= VERB_GATS and self.argc > first_key + 1:
             self.first_key = first_key
-            outcome = self._send_parts(first_key, 1, reads, ROUTING_VALUES)
+            outcome = send_parts(self, first_key, 1, reads, ROUTING_VALUES)
         else:
             self.key = self.argv[first_key]
             slot = <int> (line.key.slot if line.located else slot_of_span(self.key))

@@ -197,6 +197,8 @@ cdef class ProxyPump(Pump):
         if isinstance(session, Client):
             if (<Client> session).is_gone:
                 session.out_sent = session.out.used_bytes
+            elif (<Client> session).is_corked and not session.closing and not session.flooded:
+                return 0
         elif isinstance(session, Backend) and self._departures.drops_output(<Backend> session):
             return 0
         return Pump._send(self, session)

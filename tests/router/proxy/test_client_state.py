@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import random
 from collections import Counter
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 
@@ -11,15 +10,11 @@ import trio
 
 from client.connection import ConnectionLost
 from client.ports import free_port
-from client.topology import Address
-from gossip.config import GossipConfig
-from gossip.service import SelfMeta, Service
-from gossip.topology import SLOTS_REGISTER, ShardView, shard_register
 from node.commands import all_commands
 from router.commands import refuse
 from router.proxy.command_routing import rule_of
-from router.server import build_parser, make_router
 from tests.node.replication.parts import Client
+from tests.router.proxy.one_shard import proxy_for
 from tests.support.in_process import HANG_UP, code_of, pipeline, start_node, start_scripted
 from tests.support.views import topology_of
 from tests.support.waiting import until
@@ -32,37 +27,6 @@ for _, name in ipairs({'default', 'admin', 'app'}) do
     if redis.acl_check_cmd('get', name) then return {ok='I am ' .. name} end
 end
 """
-
-
-@asynccontextmanager
-async def proxy_for(node, directory):
-    """A real router that takes the server at `node` for the owner of all slots."""
-    member = Service(
-        GossipConfig(), SelfMeta(node.host, node.port, shard_id="s"), directory / "m", random.Random(1)
-    )
-    port = free_port()
-    options = [
-        "--port",
-        str(port),
-        "--join",
-        str(node),
-        "--dir",
-        str(directory / "r"),
-        "--set",
-        "router-mode=proxy",
-    ]
-    router = make_router(build_parser().parse_args(options))
-    async with trio.open_nursery() as nursery:
-        await nursery.start(member.run)
-        await member.propose(
-            shard_register("s"), lambda _: ShardView("s", member.id, (member.id,), 1).to_data()
-        )
-        await member.propose(SLOTS_REGISTER, lambda _: ((0, 16383, "s"),))
-        await nursery.start(router.run)
-        await until(lambda: router.service.topology.slots_assigned() == 16384)
-        yield router, Address("127.0.0.1", port)
-        nursery.cancel_scope.cancel()
-        router.pump.close_all()
 
 
 async def test_after_a_broken_connection_only_harmless_commands_are_sent_again(nursery, tmp_path):

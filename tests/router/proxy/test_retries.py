@@ -220,3 +220,35 @@ async def test_a_readers_cache_is_invalidated_when_its_replica_is_given_up(nurse
             route(status="dead")
             assert [await reader.line() for _ in range(4)] == [b">2", b"$10", b"invalidate", b"_"]
     cluster.router.pump.close_all()
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        "MULTI|SET k v|EXEC", "MULTI|INCR k|EXEC", "WATCH k|WATCH {k}2|MULTI|INCR k|EXEC", "BRPOP k 0",
+        "XREAD BLOCK 0 STREAMS k 0", "XREADGROUP GROUP g c BLOCK 0 STREAMS k >",
+    ],
+)  # fmt: skip
+async def test_a_compiled_first_attempt_fails_as_one_of_python_does(cluster, lines):
+    port = cluster.client.stream.socket.getpeername()[1]
+
+    async def outcome(replies, *, is_compiled):
+        await cluster.client.stream.aclose()
+        cluster.client = Client(await trio.open_tcp_stream("127.0.0.1", port))
+        cluster.replies["a"] = []
+        await cluster.send("GET k|BLPOP k 0")  # leaves an idle connection
+        await cluster.outcome(2)
+        [links] = cluster.router.proxy.states.all_links()
+        links.pool.tracks = not is_compiled
+        cluster.replies["a"], cluster.received = [*replies, *[b"+OK\r\n"] * 3], []
+        cluster.replies["b"] = [b"+OK\r\n"] * 3
+        await cluster.send(lines)
+        return str(await cluster.outcome(lines.count("|") + 1)), list(cluster.received)
+
+    ask = b"-ASK 1 127.0.0.1:%d\r\n" % cluster.ports["b"]
+    for fault in (None, ask, b"-TRYAGAIN later\r\n", b"-OOM full\r\n"):
+        for answered in range(lines.count("WATCH") + 1):
+            replies = [b"+OK\r\n"] * answered + [fault]
+            assert await outcome(replies, is_compiled=True) == await outcome(replies, is_compiled=False), (
+                replies
+            )

@@ -1,0 +1,3 @@
+from node.engine.requests.session import Session
+
+def receipt_for(client: Session) -> bytes: ...

@@ -1,0 +1,162 @@
+# Multiplexes clients' requests over a few node connections, and returns the replies in each client's order. Without I/O.
+from cpython.bytes cimport PyBytes_AS_STRING
+from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
+
+from node.engine.memory.buf cimport Buf
+from node.engine.memory.span cimport Span
+from node.engine.memory.value cimport Value
+from node.engine.proxy.backends cimport Requester, Backend, Pool
+from node.engine.proxy.borrowed cimport NodeWait, NodeWatch
+from node.engine.proxy.window cimport Window
+from node.engine.requests.registry cimport Command
+from node.engine.sockets.pump cimport Pump
+
+# How a command is routed. Pool.routings has one such byte per Command.number.
+cdef enum:
+    ROUTING_OWN = 0  # the router answers it itself
+    ROUTING_ONE = 1  # forwarded to the one node that has all its keys
+    ROUTING_VALUES = 2  # split into one request per key; the values are joined into one array
+    ROUTING_SUM = 3  # split by key; the replies are summed
+    ROUTING_PAIRS = 4  # split into key-value pairs; OK if all parts are
+    ROUTING_IN_PYTHON = 5  # Pool.handle_in_python answers it
+    ROUTING_MERGED = 6  # like ROUTING_IN_PYTHON, unless all its keys are in one slot
+    ROUTING_SCRIPT = 7  # like ROUTING_ONE, but Pool.scripts is notified first
+    ROUTING_REFUSED = 8  # the router's own answer is an error, so no node may get it
+    ROUTING_MULTI = 9  # like ROUTING_OWN; a request to a node usually follows
+    # Like ROUTING_IN_PYTHON, but the first attempt of the usual case is compiled.
+    ROUTING_EXEC = 10
+    ROUTING_WATCH = 11
+    ROUTING_BLOCKING = 12
+    ROUTING_SELECT = 13
+
+# The outcome of handling the next request in a client's input.
+cdef enum:
+    TAKEN = 0
+    WAITS = 1  # the request stays in the input for now
+    OWN = 2  # the router's own Session executes it
+    UNFINISHED = 3  # the request is incomplete, or reading has ended
+
+# The states of a forwarded request until its reply is written.
+cdef enum:
+    SENT = 0
+    ANSWERED = 1  # answered, but an earlier request is not
+    RETRY = 2  # the node refused it, or its connection broke
+
+cdef struct Request:
+    int64_t at_bytes  # its offset in Pipeline.kept, counting the bytes already dropped (kept_from)
+    Py_ssize_t len_bytes
+    Value *value  # pinned: a large argument that stays in the block that received it, and is missing in `kept`; or NULL
+    Py_ssize_t value_at  # its place in the request
+    Py_ssize_t reply_at  # in Pipeline.early
+    Py_ssize_t reply_bytes
+    uint32_t back  # for a part of a split command: its distance from the first part
+    uint32_t parts  # in the first part: the number of parts
+    uint32_t missing  # in the first part: how many parts have no reply yet
+    int32_t slot
+    uint8_t state
+    uint8_t join  # ROUTING_*
+    bint muted  # CLIENT REPLY suppresses its reply
+    bint reads  # a replica may serve it
+    bint was_lost  # a node may have executed it before its connection broke
+    bint led  # Pipeline.lead precedes it, and has its own reply
+    uint64_t hot  # the hash of a hot key whose reply is to be cached (hot.pyx); otherwise 0
+    uint32_t writes  # the slot's write count when it was sent
+    bint helped  # it was sent to a replica instead of the hot key's primary
+
+
+cdef inline int routing_of(Pool pool, Command command) noexcept:
+    return <uint8_t> PyBytes_AS_STRING(pool.routings)[command.number]
+
+
+cdef class Pipeline
+
+
+cdef class FirstAttempt:
+    cdef readonly Backend backend
+    cdef bint has_borrowed  # `backend` was borrowed for this attempt
+    cdef list words  # of the client's command
+    cdef readonly int64_t sent_ms
+    cdef readonly list replies  # encoded; UNSENT, UNKNOWN or SILENT for those that will never arrive
+    cdef Py_ssize_t missing
+    cdef bint has_failed
+
+    cdef bint concludes(self, Pipeline client) except -1
+
+
+cdef class Pipeline(Requester):
+    """A client's requests that are under way. Client (forwarding.pyx) decides where each goes."""
+    cdef Pump pump  # None: in tests
+    cdef public Pool pool  # shared by the clients with the same user and protocol
+    cdef Request *requests  # owned ring of `room` entries, a power of two
+    cdef uint64_t room
+    cdef uint64_t first  # the number of the oldest unanswered request
+    cdef uint64_t next
+    cdef Buf kept  # the bytes of unanswered requests, in case they must be resent
+    cdef int64_t kept_from  # bytes dropped from the front of `kept` so far
+    cdef Py_ssize_t kept_value_bytes  # the size of all Request.value
+    cdef Buf early  # replies that wait for earlier ones
+    cdef Py_ssize_t early_bytes  # the part of `early` that is still needed
+    cdef readonly int in_flight
+    cdef Window window
+    cdef int64_t reply_guess  # the expected reply size, estimated from recent replies
+    cdef readonly int retry_count  # requests that must be resent; no new request is taken until they are answered
+    cdef readonly int64_t retry_ms  # when retrying began; 0: not retrying
+    cdef bint waits  # it waits until at most wake_at replies are missing
+    cdef uint64_t wake_at
+    cdef readonly int64_t waits_ms  # when it began to wait for a usable node connection; 0: not waiting
+    cdef readonly int waits_slot  # the slot that it waits for since then
+    cdef bytes pending_error  # the error for its next request, after it has waited too long
+    cdef uint64_t routes  # Pool.version when its requests were sent
+    cdef uint64_t writes_end  # one more than the number of its last write to a node that has a bypass
+    cdef uint64_t all_writes_end  # the same for any node
+    cdef bint read_paused  # reading from its socket is paused
+    cdef readonly bint leaves  # it has closed its sending side
+    cdef bint is_gone  # its connection was reset. The requests that have arrived still run, and their replies are dropped
+    cdef public bint listens  # it has subscriptions, or monitors
+    cdef bint is_corked  # its output waits for a node's next reply, to save a send
+    cdef FirstAttempt attempt  # of the command that runs alone; None: there is none, or Python has it
+    cdef public NodeWatch node_watch  # with one, its reads must come from the primary, where WATCH guards them
+    cdef readonly NodeWait node_wait  # None: it is in no blocking command
+    cdef list held_pushes  # (the request that must be answered first, message), in order; None: there are none
+    cdef bint holds_pushes  # Python is preparing a reply that later pushes must follow
+    cdef public int home  # the one slot of all its keys, regardless of their names; -1: each key has its own
+    cdef public bytes lead  # a command sent just before its next request; the reply is discarded
+    cdef uint64_t written[4]  # one bit per group of SLOT_GROUP slots that it has written to
+
+    cpdef enter(self, Pool pool)
+    cpdef wrote_to(self, int slot)
+    cpdef NodeWait begin_wait(self, list words)
+    cdef int _attempt(self, FirstAttempt attempt, Py_ssize_t count) except -1
+    cdef int _attempt_answered(self, bytes reply, bint has_failed) except -1
+    cdef int _count_error(self, bytes reply) except -1
+    cdef int _report_crossslot(self, str name) except -1
+    cdef bint has_work(self) except -1
+    cdef bint leave(self) except -1
+    cdef int _end_if_answered(self) except -1
+    cdef int _may_ask(self) except -1
+    cdef int _choose_connection(self, int slot, bint writes) except -1
+    cdef int _count(self, Command command) except -1
+    cdef int _send_one(self, int slot, bint reads, Span raw) except -1
+    cdef int _send_to(self, Backend backend, int slot, bint reads, Span raw) except -1
+    cdef Request *_begin(self, int slot, bint reads) except NULL
+    cdef int _keep_request(self, Span raw) except -1
+    cdef int _keep_part(self, int first, int words) except -1
+    cdef int _keep_words(self, int first, int count) except -1
+    cdef int _keep_lead(self, Request *request) except -1
+    cdef int _hand_over(self, uint64_t number, Backend backend) except -1
+    cdef int _wait_for_replies(self, uint64_t wake_at) except -1
+    cdef int _wait_for_room(self, int slot) except -1
+    cdef int _set_reading(self, bint more) except -1
+    cdef bint _overtook(self, uint64_t number) noexcept
+    cdef int _keep_reply(self, Request *request, Span reply) except -1
+    cdef int _settle(self, uint64_t number, Span reply) except -1
+    cdef int _flush(self) except -1
+    cdef int _release_pushes(self) except -1
+    cdef int _write_reply(self, Span reply) except -1
+    cdef int _write_joined(self, Request *head) except -1
+    cdef int _forget_answered(self) except -1
+    cdef int _speak(self) except -1
+    cdef int _go_on_if_answered(self) except -1
+    cdef int _retry_if_settled(self) except -1
+    cdef Request *_lost_request(self, uint64_t number) except NULL
+    cdef int _forget_reply(self, Request *request) except -1

@@ -1,0 +1,714 @@
+"""Multiplexes clients' requests over a few node connections, and returns the replies in each client's order.
+
+    client 1   GET a   SET b 1   GET c                 backend A   GET a (1)  GET x (2)  GET c (1)
+               |       |         |                     backend B   SET b 1 (1)
+               first ------------ next                             oldest ------ newest
+
+A client copies each complete request unchanged to the output of the Backend (backends.pyx) for its slot, and both record it in a
+ring. The reply to a client's oldest request goes straight to its output, and other replies wait in `early`. This path creates no
+Python objects. A request's first large argument is not copied, but sent from the block that received it.
+
+A transaction, a blocking command or one that Python handles *runs alone*: the ring is empty, and the client is blocked until the
+reply. So its retries cannot meet the client's other requests.
+
+A request is resent if a node refused it (its slot has moved, or there was a failover) or its connection broke. It keeps its place
+in the client's order. Meanwhile no new request is taken from this client, or two writes to one key could be reordered. For the
+same reason, requests on old routes are answered before any is sent on new routes, and a node refuses the requests for a slot that
+are already on their way behind a refused one (requests/routers.pyx).
+
+All queues are bounded. A client has a window of requests in flight (window.pxd). The window is smaller if replies are large,
+because the client may not read them. Further requests wait.
+"""
+
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
+from libc.stdint cimport int64_t, uint32_t, uint64_t
+from libc.stdlib cimport calloc, free
+from libc.string cimport memset
+
+from node.engine.memory.buf cimport Buf, buf_append, buf_append_span, buf_drop_front, buf_free
+from node.engine.memory.span cimport Span, span_bytes, span_of
+from node.engine.memory.value cimport value_pin, value_span, value_unpin
+from node.engine.proxy.backends cimport Requester, Backend, Pool
+from node.engine.proxy.borrowed cimport NodeWait
+from node.engine.proxy.window cimport WINDOW_FIRST, window_answered, window_sent
+from node.engine.requests.registry cimport Command
+from node.engine.requests.replies cimport REPLIES_ON, REPLIES_SKIP
+from node.engine.requests.resp cimport resp_bulk, resp_prefixed
+from node.engine.requests.routers cimport EXECUTED_BYTES, begins, is_marked, is_refusal_reply
+from node.engine.requests.session cimport Session
+from node.engine.sockets.poller cimport EPOLLIN
+from node.engine.sockets.pump cimport Pump
+
+from node.engine.proxy.backends import UNSENT
+from node.engine.requests.reply import UNBLOCK_NOTE
+
+cdef enum:
+    REPLIES_BYTES_MAX = 16 * 1024 * 1024  # the limit on the estimated size of one client's outstanding replies
+    REPLY_BYTES = 128 * 1024  # the initial estimate of a reply's size, so a new client has few requests in flight
+    KEPT_BYTES = 64 * 1024  # empty buffers up to this size are kept for reuse
+    HELD_PUSHES_MAX = 1024  # beyond that, one message invalidates everything
+
+    SLOT_GROUP = 64  # a client's writes are recorded per group of this many slots
+
+INVALIDATE_ALL = b">2\r\n$10\r\ninvalidate\r\n_\r\n"
+cdef bytes DROPPED = b"-ERR the reply exceeds client-output-buffer-limit\r\n"
+
+
+def after_loss(bytes reply not None):
+    """The reply for a write that was resent after a broken connection. If a node refuses it now, the first attempt may have run."""
+    if reply.startswith((b"-CLUSTERDOWN ", b"-EXECABORT ", b"-MISCONF ", b"-NOREPLICAS ", b"-OOM ")):
+        return reply[:-2] + b" (whether an earlier attempt was executed is unknown)\r\n"
+    return reply
+
+
+# Whether a split command's replies would exceed the output limit with more_bytes. If so, the pump closes the client.
+cdef bint _overflows(Pipeline client, Py_ssize_t more_bytes) except -1:
+    if not client.flooded and client.pump is not None:
+        if 0 < client.pump.output_hard_limit_bytes < client.early_bytes + more_bytes:
+            client.close_reason = client.pump.reply_refusal(client, client.early_bytes + more_bytes)
+            client.flooded = True
+            client._speak()
+    return client.flooded
+
+
+# Whether a script has used a key of another slot without declaring it.
+cdef bint _is_script_crossslot(Span reply) noexcept:
+    return begins(reply, b"-ERR Script attempted to access ", 32)
+
+
+cdef inline bint _is_disconnected(Pipeline client) noexcept:
+    return client.closing and client.fd < 0 and client.pump is not None
+
+
+cdef void _drop_value(Pipeline client, Request *request) noexcept:
+    if request.value != NULL:
+        client.kept_value_bytes -= <Py_ssize_t> request.value.len_bytes
+        value_unpin(&client.engine.keyspace.store.values, request.value)
+        request.value = NULL
+
+
+cdef bytes _whole_request(Pipeline client, Request *request):
+    cdef bytes kept = span_bytes(span_of(client.kept.data + (request.at_bytes - client.kept_from), request.len_bytes))
+    if request.value == NULL:
+        return kept
+    return b"".join((kept[:request.value_at], span_bytes(value_span(request.value)), kept[request.value_at:]))
+
+
+cdef class FirstAttempt:
+    """The compiled attempt of a command that runs alone. If it meets an error or a broken connection, Python goes on from it."""
+
+    def __cinit__(self, Backend backend not None, list words not None, bint has_borrowed):
+        self.backend, self.words, self.has_borrowed = backend, words, has_borrowed
+        self.sent_ms = backend.engine.monotonic_ms
+        self.replies = []
+
+    cdef bint concludes(self, Pipeline client) except -1:
+        """Called if no reply was an error. Returns False if Python must go on all the same."""
+        raise NotImplementedError
+
+
+cdef class Pipeline(Requester):
+    def __del__(self):  # not in __dealloc__, where the keyspace may already be freed
+        cdef uint64_t number
+        self.drop_pins()
+        for number in range(self.first, self.next):
+            _drop_value(self, &self.requests[number & (self.room - 1)])
+
+    def __dealloc__(self):
+        free(self.requests)
+        buf_free(&self.kept)
+        buf_free(&self.early)
+
+    def join(self, Pump pump, Pool pool not None):
+        """Sets its pump, and the pool whose connections it uses. Call this before the pump adopts it."""
+        self.pump = pump
+        self.enter(pool)
+        self.window.size = WINDOW_FIRST
+        self.reply_guess = REPLY_BYTES
+
+    cpdef enter(self, Pool pool):
+        """Switches to the connections and the database of this pool. No request may be under way."""
+        pool.was_entered = True
+        self.pool, self.proxy_layout, self.database, self.prefix = pool, pool.layout, pool.database, pool.prefix
+        self.home = -1 if self.key_prefix is None else <int> self.key_prefix.slot
+
+    cdef Py_ssize_t forwarding_bytes(self) noexcept:
+        cdef Py_ssize_t kept_bytes = self.kept.used_bytes + self.kept_value_bytes
+        return kept_bytes + self.early.used_bytes + <Py_ssize_t> ((self.next - self.first) * sizeof(Request))
+
+    # -------------------------------------------------------------------------------------------- requests
+
+    cdef int _may_ask(self) except -1:
+        """Returns TAKEN if the client may send one more request, and otherwise WAITS."""
+        cdef int64_t unanswered = <int64_t> (self.next - self.first)
+        if unanswered >= self.window.size or unanswered * self.reply_guess > REPLIES_BYTES_MAX:
+            return self._wait_for_replies(<uint64_t> unanswered // 2)
+        if self.routes != self.pool.version:
+            if self.first != self.next:
+                return self._wait_for_replies(0)
+            self.routes = self.pool.version
+        return TAKEN
+
+    cdef int _choose_connection(self, int slot, bint writes) except -1:
+        """Decides whether the next request takes the bypass. Returns WAITS if it could overtake an earlier one, and otherwise TAKEN."""
+        cdef bint takes_bypass = not writes and (self.writes_end <= self.first or self.first == self.next)
+        if self.pool.bypass(slot) is None:
+            return TAKEN
+        if takes_bypass != self.takes_bypass:
+            if self.first != self.next:
+                return self._wait_for_replies(0)
+            self.takes_bypass = takes_bypass
+        if writes:
+            self.writes_end = self.next + 1
+        return TAKEN
+
+    cdef int _count(self, Command command) except -1:
+        self.command = command
+        self.command_count += 1
+        self.engine.counters.commands += 1
+        return TAKEN
+
+    cdef Request *_begin(self, int slot, bint reads) except NULL:
+        """Adds a request to the ring. Its bytes begin at the current end of `kept`."""
+        cdef Request *moved
+        cdef Request *request
+        cdef uint64_t room
+        cdef uint64_t number
+        if self.next - self.first == self.room:
+            room = self.room * 2 if self.room else 4
+            moved = <Request *> calloc(room, sizeof(Request))
+            if moved == NULL:
+                raise MemoryError("no memory for a client's requests")
+            for number in range(self.first, self.next):
+                moved[number & (room - 1)] = self.requests[number & (self.room - 1)]
+            free(self.requests)
+            self.requests = moved
+            self.room = room
+        request = &self.requests[self.next & (self.room - 1)]
+        memset(request, 0, sizeof(Request))
+        request.at_bytes = self.kept_from + self.kept.used_bytes
+        request.slot = slot
+        request.reads = reads
+        request.parts = 1
+        request.missing = 1
+        request.muted = self.reply_mode != REPLIES_ON
+        if not reads:
+            self.written[slot >> 12] |= <uint64_t> 1 << (slot // SLOT_GROUP & 63)
+            self.all_writes_end = self.next + 1
+        self.next += 1
+        return request
+
+    cdef int _send_one(self, int slot, bint reads, Span raw) except -1:
+        cdef Backend backend = self.pool.find(slot, reads, self)
+        if backend is None or backend.is_full():
+            return self._wait_for_room(slot)
+        if not reads and self.pool.hot is not None:
+            self.pool.hot.wrote(slot)
+        return self._send_to(backend, slot, reads, raw)
+
+    cdef int _send_to(self, Backend backend, int slot, bint reads, Span raw) except -1:
+        cdef Request *request = self._begin(slot, reads)
+        if self.lead is not None:
+            self._keep_lead(request)
+            self.lead = None
+        self._keep_request(raw)
+        request.len_bytes = <Py_ssize_t> (self.kept_from + self.kept.used_bytes - request.at_bytes)
+        self._hand_over(self.next - 1, backend)
+        if self.reply_mode == REPLIES_SKIP:
+            self.reply_mode = REPLIES_ON
+        return TAKEN
+
+    cdef int _keep_request(self, Span raw) except -1:
+        """Appends the request to `kept`, in the form that the node will receive."""
+        cdef Request *request
+        cdef Value *value
+        cdef int index
+        if self.parser.unquoted.used_bytes == 0 and self.parser.arrived.used_bytes == 0:
+            return buf_append_span(&self.kept, raw)
+        for index in range(1, self.argc):  # re-encode an inline command, or one with a separately received argument
+            value = self.argument_value(index)
+            if value != NULL:
+                request = &self.requests[(self.next - 1) & (self.room - 1)]
+                self._keep_words(0, index)
+                resp_prefixed(&self.kept, 36, <int64_t> value.len_bytes)
+                request.value, request.value_at = value, <Py_ssize_t> (self.kept_from + self.kept.used_bytes - request.at_bytes)
+                value_pin(value)
+                self.kept_value_bytes += <Py_ssize_t> value.len_bytes
+                buf_append(&self.kept, b"\r\n", 2)
+                return self._keep_words(index + 1, self.argc - index - 1)
+        return self._keep_words(0, self.argc)
+
+    cdef int _keep_part(self, int first, int words) except -1:
+        raise NotImplementedError
+
+    cdef int _keep_lead(self, Request *request) except -1:
+        request.led = True
+        return buf_append(&self.kept, PyBytes_AS_STRING(self.lead), PyBytes_GET_SIZE(self.lead))
+
+    cdef int _keep_words(self, int first, int count) except -1:
+        """Appends `count` arguments from `first` on to `kept`. If `first` is 0, writes the header of all of them too."""
+        cdef int index
+        if first == 0:
+            resp_prefixed(&self.kept, 42, self.argc)
+        for index in range(first, first + count):
+            resp_bulk(&self.kept, self.argv[index])
+        return 0
+
+    cdef int _hand_over(self, uint64_t number, Backend backend) except -1:
+        cdef Request *request = &self.requests[number & (self.room - 1)]
+        cdef Span words = span_of(self.kept.data + (request.at_bytes - self.kept_from), request.len_bytes)
+        if request.led:
+            backend.put(None, 0, False, words, request.value, request.value_at)  # sends the lead and the request together
+            backend.put(self, number, False, span_of(NULL, 0))
+        else:
+            backend.put(self, number, False, words, request.value, request.value_at)
+        request.state = SENT
+        window_sent(&self.window, number, <int> (number - self.first), self.engine.monotonic_ms)
+        self.in_flight += 1
+        return 0
+
+    @property
+    def crossslot_error(self):
+        """Redis's error for keys of several slots, with the command that makes the client's database whole."""
+        remedy = self.engine.database_layout.crossslot_remedy(self.database_number)
+        return f"CROSSSLOT Keys in request don't hash to the same slot: {remedy}".encode()
+
+    @property
+    def state_at_nodes(self):
+        """What node connections remember for it. CLIENT LIST shows that."""
+        return None if self.pool.state_of is None else self.pool.state_of(self)
+
+    @property
+    def is_idle(self):
+        """Whether it has no request under way and no open transaction."""
+        return self.first == self.next and not self.blocked and not self.in_waiting and self.transaction is None
+
+    cpdef wrote_to(self, int slot):
+        """Records that the client wrote to this slot with a command that ran alone."""
+        self.written[slot >> 12] |= <uint64_t> 1 << (slot // SLOT_GROUP & 63)
+
+    def has_written(self, int first, int last):
+        """Whether the client has written to any slot group that overlaps first..last."""
+        cdef int group
+        for group in range(first // SLOT_GROUP, last // SLOT_GROUP + 1):
+            if self.written[group >> 6] >> (group & 63) & 1:
+                return True
+        return False
+
+    # --------------------------------------------------------------------------- commands that run alone
+
+    cdef int _attempt(self, FirstAttempt attempt, Py_ssize_t count) except -1:
+        """Sends the `count` commands in `kept` in one piece, and blocks the client."""
+        attempt.backend.put_together(self, 0, False, span_of(self.kept.data, self.kept.used_bytes), count)
+        attempt.missing = count
+        self.attempt, self.blocked = attempt, True
+        return 0
+
+    cdef int _attempt_answered(self, bytes reply, bint has_failed) except -1:
+        cdef FirstAttempt attempt = self.attempt
+        attempt.replies.append(reply)
+        attempt.has_failed |= has_failed
+        attempt.missing -= 1
+        if attempt.missing > 0:
+            return 0
+        if not attempt.has_failed and attempt.concludes(self):
+            self.attempt = None
+            self.finish(reply)
+            return 0
+        if self.is_corked:
+            self._speak()
+        self.pool.on_failed_attempt(self, self.command.name, attempt.words)
+        return 0
+
+    def take_attempt(self):
+        """Returns the command's failed first attempt, or None. The caller now answers for the connection that it borrowed."""
+        attempt, self.attempt = self.attempt, None
+        return attempt
+
+    cpdef NodeWait begin_wait(self, list words):
+        """Lets CLIENT UNBLOCK and the end of its input stop this blocking command, until that is answered."""
+        if self.node_wait is None:
+            self.node_wait = NodeWait(words)
+            if self.notes is None:
+                self.notes = {}
+            self.notes[UNBLOCK_NOTE] = self.node_wait.unblock
+        return self.node_wait
+
+    def stop_waiting(self):
+        """Called when the command has been answered or the client has disconnected."""
+        cdef FirstAttempt attempt = self.attempt
+        Session.stop_waiting(self)
+        if self.node_wait is not None:
+            self.node_wait = None
+            del self.notes[UNBLOCK_NOTE]
+        if attempt is not None and _is_disconnected(self):
+            self.attempt = None
+            if attempt.has_borrowed:  # its command must not pop anything
+                attempt.backend.drop("its client has gone")
+
+    # --------------------------------------------------------------------------------------------- waiting
+
+    cdef int _wait_for_replies(self, uint64_t wake_at) except -1:
+        """Pauses the client until at most `wake_at` requests are unanswered."""
+        self.waits = True
+        self.wake_at = wake_at
+        return WAITS
+
+    cdef int _wait_for_room(self, int slot) except -1:
+        """Pauses the client until the slot's node has a connection with room. Replies with an error if that takes too long."""
+        if self.waits_ms == 0:  # a new wait
+            self.pending_error = None
+        cdef bytes text = self.pending_error or self.pool.unavailable_reason(slot)
+        if text is not None:
+            if self.first != self.next:
+                return self._wait_for_replies(0)
+            if self.in_waiting:  # it must leave this list, or no other pool would take it into its own
+                self.pool.wake()
+            self._refuse(text)
+            return TAKEN
+        if self.waits_ms == 0:
+            self.waits_ms = max(self.engine.monotonic_ms, 1)
+        self.waits_slot = slot
+        if not self.in_waiting:
+            self.in_waiting = True
+            self.pool.waiting.append(self)
+        return WAITS
+
+    def go_on(self):
+        """Takes up the request that Pool.holds has held."""
+        self.waits = False
+        if self.waker is not None:
+            self.waker(self)
+
+    def refuse(self, bytes text not None):
+        """Makes the client's next request fail with this error, because it has waited too long for a node."""
+        self.pending_error = text
+        if self.waker is not None:
+            self.waker(self)
+
+    cdef bint has_work(self) except -1:
+        """Whether a request that it has sent is still to be run or answered."""
+        return (
+            self.first != self.next or self.waits or self.in_waiting or self.in_ready or self.more or self.blocked or self.stalled
+        )
+
+    cdef bint leave(self) except -1:
+        """Handles a client that closed its sending side: its requests run, and it gets the replies. False if none are pending."""
+        if not self.has_work() and self.out.used_bytes == self.out_sent:
+            return False
+        self.leaves = True
+        self._set_reading(False)  # end of input would be reported as readable forever
+        if self.node_wait is not None:  # as at a node, it does not wait on: it may be gone
+            self.node_wait.stop()
+        self._end_if_answered()
+        return True
+
+    cdef int _end_if_answered(self) except -1:
+        if not self.has_work():
+            self.closing = True
+            self._speak()
+        return 0
+
+    cdef int run_buffered(self, int command_budget) except -1:
+        Session.run_buffered(self, command_budget)
+        if self.leaves:
+            self._end_if_answered()
+        return 0
+
+    cdef int _set_reading(self, bint more) except -1:
+        """Pauses or resumes reading from the client's socket."""
+        if self.read_paused != more or self.pump is None or self.fd < 0 or (more and self.leaves):
+            return 0
+        self.read_paused = not more
+        return self.pump._want(self, self.interest | EPOLLIN if more else self.interest)
+
+    # --------------------------------------------------------------------------------------------- replies
+
+    cdef int answered(self, uint64_t number, Span reply) except -1:
+        """Called by a Backend with the reply to one of this client's requests."""
+        cdef Request *request
+        if _is_disconnected(self):
+            return 0
+        if self.attempt is not None:
+            return self._attempt_answered(span_bytes(reply), reply.at[0] == 45)
+        request = &self.requests[number & (self.room - 1)]
+        self.in_flight -= 1
+        window_answered(&self.window, number, self.engine.monotonic_ms)
+        self.reply_guess = max(reply.len_bytes, self.reply_guess - (self.reply_guess >> 3))
+        if is_refusal_reply(reply) or (self.retry_count and self._overtook(number)):
+            if request.helped:
+                self.pool.hot.refused(request.hot, self.engine.monotonic_ms)
+            request.state = RETRY
+            self.retry_count += 1
+            self._keep_reply(request, reply)
+        else:
+            if request.hot != 0 and not request.helped:
+                self.pool.hot.fill(request.hot, request.writes, reply, self.engine.monotonic_ms)
+            elif not request.reads and self.pool.hot is not None:
+                self.pool.hot.wrote(request.slot)  # a later read on another connection may have overtaken the write
+            if reply.at[0] == 45 and _is_script_crossslot(reply):
+                self._report_crossslot("eval")
+            self._settle(number, reply)
+        return self._retry_if_settled()
+
+    cdef bint _overtook(self, uint64_t number) noexcept:
+        """Whether a node executed this request after refusing an earlier one for the same slot. Fences make that rare."""
+        cdef int slot = self.requests[number & (self.room - 1)].slot
+        cdef uint64_t other
+        cdef Request *request
+        for other in range(self.first, number):
+            request = &self.requests[other & (self.room - 1)]
+            if request.state == RETRY and request.slot == slot:
+                return True
+        return False
+
+    cdef int lost(self, uint64_t number, bytes why) except -1:
+        """Called by a Backend whose connection broke before it answered this request."""
+        cdef Request *request
+        if _is_disconnected(self):
+            return 0
+        if self.attempt is not None:
+            return self._attempt_answered(why, True)
+        request = &self.requests[number & (self.room - 1)]
+        self.in_flight -= 1
+        request.state = RETRY
+        request.was_lost |= why != UNSENT
+        self.retry_count += 1
+        self._keep_reply(request, span_of(PyBytes_AS_STRING(why), PyBytes_GET_SIZE(why)))
+        return self._retry_if_settled()
+
+    cdef int _retry_if_settled(self) except -1:
+        if self.retry_count and self.in_flight == 0:
+            if self.is_corked:
+                self._speak()
+            self.takes_bypass = False  # reads and writes are resent together
+            if self.retry_ms == 0:
+                self.retry_ms = max(self.engine.monotonic_ms, 1)
+            self.engine.python_calls += 1
+            self.pool.on_retry(self)
+        return 0
+
+    cdef int _keep_reply(self, Request *request, Span reply) except -1:
+        cdef Buf moved
+        cdef Request *other
+        cdef uint64_t number
+        if self.early.used_bytes > KEPT_BYTES and self.early_bytes * 2 < self.early.used_bytes:
+            memset(&moved, 0, sizeof(Buf))
+            for number in range(self.first, self.next):
+                other = &self.requests[number & (self.room - 1)]
+                if other.reply_bytes > 0:
+                    buf_append(&moved, self.early.data + other.reply_at, other.reply_bytes)
+                    other.reply_at = moved.used_bytes - other.reply_bytes
+            buf_free(&self.early)
+            self.early = moved
+        request.reply_at = self.early.used_bytes
+        request.reply_bytes = reply.len_bytes
+        self.early_bytes += reply.len_bytes
+        buf_append_span(&self.early, reply)
+        if self.pump is not None and self.pump._weighs:  # measure now, because no send will do it until the earlier replies arrive
+            self.pump._weigh(self)
+        return 0
+
+    cdef int _settle(self, uint64_t number, Span reply) except -1:
+        """Writes the final reply to a request, or buffers it until all earlier requests are answered."""
+        cdef Request *request = &self.requests[number & (self.room - 1)]
+        cdef Request *head
+        cdef bytes error
+        if reply.at[0] == 45:
+            error = span_bytes(reply)
+            if is_marked(span_of(reply.at + 1, reply.len_bytes - 1)):
+                error = b"-" + error[1 + EXECUTED_BYTES:]
+            elif request.was_lost and not request.reads:
+                error = after_loss(error)
+            reply = span_of(PyBytes_AS_STRING(error), PyBytes_GET_SIZE(error))
+            if request.join == ROUTING_OWN:
+                self._count_error(error)
+        if number == self.first and request.join == ROUTING_OWN:
+            if self.pump is not None:
+                self.pump._lend(self)
+            if not request.muted:
+                self._write_reply(reply)
+            _drop_value(self, request)
+            self.first += 1
+        else:
+            request.state = ANSWERED
+            if request.join != ROUTING_OWN and _overflows(self, reply.len_bytes):
+                reply = span_of(<const char *> DROPPED, len(DROPPED))
+            self._keep_reply(request, reply)
+            head = &self.requests[(number - request.back) & (self.room - 1)]
+            head.missing -= 1
+            if head.missing > 0 or number - request.back != self.first:
+                return 0
+        self._flush()
+        self._speak()
+        return self._go_on_if_answered()
+
+    cdef int _flush(self) except -1:
+        """Writes the buffered replies that are next in order, and drops their requests."""
+        cdef Request *head
+        cdef Request *request
+        cdef uint32_t index
+        if self.pump is not None:
+            self.pump._lend(self)
+        while self.first != self.next:
+            head = &self.requests[self.first & (self.room - 1)]
+            if head.missing > 0:
+                break
+            if not head.muted:
+                if head.join == ROUTING_OWN:
+                    self._write_reply(span_of(self.early.data + head.reply_at, head.reply_bytes))
+                else:
+                    self._write_joined(head)
+            for index in range(head.parts):
+                request = &self.requests[(self.first + index) & (self.room - 1)]
+                self.early_bytes -= request.reply_bytes
+                request.reply_bytes = 0
+            _drop_value(self, head)
+            self.first += head.parts
+        if self.held_pushes is not None:
+            self._release_pushes()
+        return self._forget_answered()
+
+    cdef int _release_pushes(self) except -1:
+        cdef Py_ssize_t count = 0
+        for number, message in () if self.holds_pushes else self.held_pushes:
+            if number > self.first:
+                break
+            self.write(message)
+            count += 1
+        self.held_pushes = self.held_pushes[count:] or None
+        return 0
+
+    def invalidate(self, bytes message not None):
+        """Sends an invalidation after the replies that have arrived before it, and that may have the old value."""
+        if self.held_pushes is None and self.early_bytes == 0 and not self.holds_pushes:
+            self.write(message)
+        elif self.held_pushes is None or len(self.held_pushes) >= HELD_PUSHES_MAX:
+            self.held_pushes = [(self.next, message if self.held_pushes is None else INVALIDATE_ALL)]
+        else:
+            self.held_pushes.append((self.next, message))
+
+    def hold_pushes(self, bint holds):
+        """Makes `invalidate` wait while Python collects the parts of a reply."""
+        self.holds_pushes = holds
+        if self.held_pushes is not None:
+            self._release_pushes()
+
+    @property
+    def taken_bytes(self):
+        """The part of `input_bytes` that it has turned into requests."""
+        return self.input_bytes - self.waiting_bytes()
+
+    cdef int _write_reply(self, Span reply) except -1:
+        return buf_append_span(&self.out, reply)
+
+    cdef int _write_joined(self, Request *head) except -1:
+        raise NotImplementedError
+
+    cdef int _count_error(self, bytes reply) except -1:
+        return self.engine.count_error(reply[1:-2].split(b" ", 1)[0])
+
+    cdef int _report_crossslot(self, str name) except -1:
+        if self.pool.handle_in_python is not None:
+            self.pool.handle_in_python(self, "crossslot", [name.encode()])
+        return 0
+
+    cdef int _forget_answered(self) except -1:
+        """Frees the buffer space of requests and replies that are no longer needed."""
+        cdef Py_ssize_t done_bytes
+        if self.early_bytes == 0:
+            self.early.used_bytes = 0
+            if self.early.cap_bytes > KEPT_BYTES:
+                buf_free(&self.early)
+        if self.first == self.next:
+            self.retry_ms = 0
+            self.kept_from += self.kept.used_bytes
+            self.kept.used_bytes = 0
+            if self.kept.cap_bytes > KEPT_BYTES:
+                buf_free(&self.kept)
+            return 0
+        done_bytes = <Py_ssize_t> (self.requests[self.first & (self.room - 1)].at_bytes - self.kept_from)
+        if done_bytes > KEPT_BYTES and done_bytes * 2 > self.kept.used_bytes:
+            buf_drop_front(&self.kept, done_bytes)
+            self.kept_from += done_bytes
+        return 0
+
+    cdef int _speak(self) except -1:
+        self.is_corked = False
+        if self.pump is not None and self.pump._running:
+            self.pump._queue_replies(self)
+        elif self.waker is not None:
+            self.waker(self)
+        return 0
+
+    cdef int _go_on_if_answered(self) except -1:
+        if self.leaves:
+            self._end_if_answered()
+        if self.waits and self.next - self.first <= self.wake_at and self.retry_count == 0:
+            self.waits = False
+            if self.waker is not None:
+                self.waker(self)
+        return 0
+
+    # ---------------------------------------------------------------------------------------- from Python
+
+    def to_resend(self):
+        """Returns the refused or lost requests in order, as (number, slot, whether it only reads, request, why).
+
+        `why` is the node's error, UNSENT, UNKNOWN or SILENT. Any other reply means that the request was executed before an
+        earlier one that was refused.
+        """
+        cdef Request *request
+        cdef uint64_t number
+        found = []
+        for number in range(self.first, self.next):
+            request = &self.requests[number & (self.room - 1)]
+            if request.state == RETRY:
+                found.append(
+                    (
+                        number,
+                        request.slot,
+                        request.reads,
+                        _whole_request(self, request),
+                        span_bytes(span_of(self.early.data + request.reply_at, request.reply_bytes)),
+                    )
+                )
+        return found
+
+    def resend(self, uint64_t number):
+        """Resends a request to its slot's current node. Returns False if there is no connection to that node."""
+        cdef Request *request = self._lost_request(number)
+        cdef Backend backend = self.pool.find(request.slot, request.reads, self)
+        if backend is None:
+            return False
+        self._forget_reply(request)
+        if not request.reads and self.pool.hot is not None:
+            self.pool.hot.wrote(request.slot)
+        self._hand_over(number, backend)
+        return True
+
+    def answer(self, uint64_t number, bytes reply not None):
+        """Completes a request that awaits a retry, with a reply obtained elsewhere or with a final error."""
+        cdef Request *request = self._lost_request(number)
+        self._forget_reply(request)
+        if not request.reads and self.pool.hot is not None:
+            self.pool.hot.wrote(request.slot)
+        self._settle(number, span_of(PyBytes_AS_STRING(reply), PyBytes_GET_SIZE(reply)))
+        if self.retry_count == 0 and self.waker is not None:
+            self.waker(self)
+
+    cdef Request *_lost_request(self, uint64_t number) except NULL:
+        cdef Request *request
+        if not self.first <= number < self.next:
+            raise ValueError(f"there is no request {number}")
+        request = &self.requests[number & (self.room - 1)]
+        if request.state != RETRY:
+            raise ValueError(f"request {number} needs not be sent again")
+        return request
+
+    cdef int _forget_reply(self, Request *request) except -1:
+        self.early_bytes -= request.reply_bytes
+        request.reply_bytes = 0
+        request.state = SENT
+        self.retry_count -= 1
+        return 0

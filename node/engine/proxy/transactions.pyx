@@ -1,0 +1,205 @@
+"""Queues a transaction, and makes the first attempt of WATCH and EXEC. The others: router/proxy/transactions.py.
+
+MULTI, the queued commands and EXEC go out in one piece, so they can use the shared connection. WATCH borrows a connection until the
+transaction ends.
+"""
+
+from cpython.object cimport PyObject
+
+from node.engine.memory.buf cimport Buf, buf_append
+from node.engine.memory.span cimport span_of
+from node.engine.proxy.backends cimport Backend
+from node.engine.proxy.borrowed cimport NodeWatch, borrow, give_back, may_send
+from node.engine.proxy.checks cimport refusal_of, slot_of_keys
+from node.engine.proxy.pipeline cimport (
+    ROUTING_IN_PYTHON,
+    ROUTING_REFUSED,
+    ROUTING_SCRIPT,
+    ROUTING_SELECT,
+    TAKEN,
+    FirstAttempt,
+    Pipeline,
+    routing_of,
+)
+from node.engine.requests.registry cimport FLAG_NO_MULTI, Command
+from node.engine.requests.resp cimport resp_bulk, resp_prefixed
+from node.engine.requests.transaction cimport NO_SLOT, SEVERAL_SLOTS, Transaction
+
+# The router applies these parameters to itself too (router/proxy/config_set.py), which it cannot do in a transaction.
+GUARDS = frozenset(("client-allow", "http-allow", "cluster-allow", "protected-mode", "tls-auth-clients", "spread-databases"))
+# A transaction runs on a node connection that clients share. These commands would change it for all of them.
+cdef frozenset CHANGES_CONNECTION = frozenset((
+    "auth", "hello", "monitor", "asking", "readonly", "readwrite", "replconf",
+    "subscribe", "psubscribe", "ssubscribe", "unsubscribe", "punsubscribe", "sunsubscribe",
+    "client|capa", "client|import-source", "client|no-evict", "client|no-touch", "client|prefix", "client|reply",
+    "client|setinfo", "client|setname", "client|tracking",
+))
+# These are meant for the router or its clients, of which a node knows nothing.
+cdef frozenset ACTS_ON_ROUTER = frozenset(("client|kill", "client|list", "client|pause", "client|unblock", "client|unpause", "debug"))
+cdef frozenset WHOLE_DATABASE = frozenset(("dbsize", "flushdb", "keys", "randomkey", "scan"))
+
+cdef bytes MULTI = b"*1\r\n$5\r\nMULTI\r\n"
+cdef bytes EXEC = b"*1\r\n$4\r\nEXEC\r\n"
+cdef bytes UNWATCH = b"*1\r\n$7\r\nUNWATCH\r\n"
+
+
+cdef int queue(Pipeline client, Command command) except -1:
+    """Checks a command between MULTI and EXEC as a node would, and queues it."""
+    cdef Py_ssize_t mark = client.out.used_bytes
+    cdef bytes refusal = refusal_of(client, command, True)
+    cdef int slot
+    client.command_count += 1
+    if refusal is None and command.flags & FLAG_NO_MULTI:
+        refusal = b"ERR Command not allowed inside a transaction"
+    if refusal is None and routing_of(client.pool, command) == ROUTING_REFUSED:
+        refusal = b"ERR '%b' does not work through a router: send it to each primary" % command.name.encode()
+    if refusal is None and (_needs_the_router(client, command) or _sets_a_guard(client, command)):
+        refusal = b"ERR '%b' inside MULTI does not work through a router: send it on its own" % command.name.encode()
+    if refusal is not None:
+        client._reject(command, refusal)
+        return TAKEN
+    slot = slot_of_keys(client, command)
+    if slot == SEVERAL_SLOTS and not command.spec.splits_by_key:  # otherwise EXEC finds out whether it is in a batch
+        client._reject(command, client.crossslot_error)
+        client._report_crossslot(command.name)
+        return TAKEN
+    if client._queues():
+        if slot != NO_SLOT:
+            client.transaction.note_slot(slot)
+        client.transaction.queue(client.arguments(), command.flags)
+    client.reply_simple("QUEUED")
+    client.mute(mark)
+    return TAKEN
+
+
+cdef bint _sets_a_guard(Pipeline client, Command command) except -1:
+    if command.name == "config|set":
+        for name in client.arguments()[2::2]:
+            if name.lower().decode("latin-1") in GUARDS:
+                return True
+    return False
+
+
+# Whether the one node that runs a transaction would give this command a wrong result.
+cdef bint _needs_the_router(Pipeline client, Command command) except -1:
+    if command.name in CHANGES_CONNECTION or command.name in ACTS_ON_ROUTER:
+        return True
+    if len(client.pool.backends) <= 1 or command.first_key > 0:
+        return False
+    if command.name in WHOLE_DATABASE:
+        return client.home < 0
+    return client.pool.needs_all_shards is not None and client.pool.needs_all_shards(client.arguments())
+
+
+# ------------------------------------------------------------------------------------------------ EXEC
+
+cdef bint try_exec(Pipeline client) except -1:
+    """Sends the client's transaction. Returns False if Python must do that."""
+    cdef Transaction transaction = client.transaction
+    cdef Backend backend
+    if transaction is None or transaction.broken or transaction.slot == SEVERAL_SLOTS:
+        return False
+    backend = _backend_for(client, transaction.slot)
+    if backend is None or backend.is_full() or not _prepare(client, backend, transaction.queued):
+        return False
+    if transaction.slot >= 0:
+        client.wrote_to(transaction.slot)
+    _encode(&client.kept, transaction.queued)
+    client._attempt(ExecAttempt(backend, client.arguments(), False), len(transaction.queued) + 2)
+    return True
+
+
+cdef Backend _backend_for(Pipeline client, int slot):
+    if client.node_watch is not None:
+        return _watching_backend(client, slot)
+    if client.pool.bypass(max(slot, 0)) is not None:  # Python finds out whether it only reads
+        return None
+    return client.pool.find(max(slot, 0), False, client)
+
+
+# Loads the scripts of the queued commands. Returns False at a command that concerns the router too, such as CONFIG SET.
+cdef bint _prepare(Pipeline client, Backend backend, list queued) except -1:
+    cdef Command command
+    cdef list words
+    cdef bytes name
+    cdef int routing
+    for words in queued:
+        name = words[0]
+        command = <Command> <PyObject *> client.engine.registry.find(span_of(<const char *> name, len(name)))
+        routing = routing_of(client.pool, command)
+        if routing == ROUTING_IN_PYTHON or routing == ROUTING_SELECT:
+            return False
+        if routing == ROUTING_SCRIPT and client.pool.scripts is not None:
+            client.pool.scripts.asked_for(backend, command.name, words[1])
+    return True
+
+
+cdef int _encode(Buf *request, list queued) except -1:
+    cdef list words
+    cdef bytes word
+    buf_append(request, <const char *> MULTI, len(MULTI))
+    for words in queued:
+        resp_prefixed(request, 42, len(words))
+        for word in words:
+            resp_bulk(request, span_of(<const char *> word, len(word)))
+    return buf_append(request, <const char *> EXEC, len(EXEC))
+
+
+cdef class ExecAttempt(FirstAttempt):
+    cdef bint concludes(self, Pipeline client) except -1:
+        client.transaction = None
+        if client.node_watch is not None:  # EXEC has ended it at the node
+            client.node_watch = None
+            give_back(self.backend)
+        return True
+
+
+# ----------------------------------------------------------------------------------------------- WATCH
+
+cdef bint try_watch(Pipeline client, Command command) except -1:
+    """Sends the WATCH in argv. Returns False if Python must do that."""
+    cdef int slot = slot_of_keys(client, command)
+    cdef bint is_first = client.node_watch is None
+    cdef Backend backend
+    cdef WatchAttempt attempt
+    if slot < 0 or client.transaction is not None:
+        return False
+    backend = borrow(client.pool, slot) if is_first else _watching_backend(client, slot)
+    if backend is None:
+        return False
+    attempt = WatchAttempt(backend, client.arguments(), is_first)
+    attempt.slot = slot
+    client._keep_words(0, client.argc)
+    client._attempt(attempt, 1)
+    return True
+
+
+# The connection of the client's WATCH, if a request for this slot can simply go there.
+cdef Backend _watching_backend(Pipeline client, int slot):
+    cdef NodeWatch watch = client.node_watch
+    if watch.pool is not client.pool or watch.is_moved or watch.backend.closing:
+        return None
+    return watch.backend if slot == NO_SLOT or slot == watch.slot else None
+
+
+cdef class WatchAttempt(FirstAttempt):
+    cdef int slot
+
+    cdef bint concludes(self, Pipeline client) except -1:
+        if client.node_watch is None:
+            client.node_watch = NodeWatch(self.backend, client.pool, self.slot, self.words[1:])
+        else:
+            client.node_watch.keys.update(self.words[1:])
+        return True
+
+
+cdef int end_watch(Pipeline client) except -1:
+    """Ends the client's WATCH without EXEC. A connection that UNWATCH is sure to clear is lent again at once."""
+    cdef Backend backend = client.node_watch.backend
+    cdef bint is_reusable = _watching_backend(client, NO_SLOT) is not None and backend.first == backend.next
+    cdef bint is_in_use = client.closing and client.blocked  # its cancelled task may still close the connection
+    client.node_watch = None
+    if is_reusable and not is_in_use and may_send(client, "unwatch"):
+        backend.put(None, 0, False, span_of(<const char *> UNWATCH, len(UNWATCH)))
+        return give_back(backend)
+    return backend.drop("nothing is watched any more")

@@ -1,0 +1,204 @@
+"""WATCH and EXEC in the rare cases, and after a failed first attempt (node/engine/proxy/transactions.pyx)."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from client.resp import encode_command
+from node.engine.proxy.backends import UNSENT, Backend
+from node.engine.proxy.borrowed import NodeWatch
+from node.engine.requests.reply import CommandError
+from router.proxy.attempts import Attempts
+from router.proxy.crossslot import CROSSSLOT
+from router.proxy.databases import are_wholes_used
+from router.proxy.dedicated_connections import borrow, keys_of, send_and_watch, slot_for
+from router.proxy.node_connections import BROKEN, Identity, NodeConnections
+from router.proxy.request import Request
+from router.proxy.retries import (
+    ASKING,
+    REFUSALS,
+    Broken,
+    Retries,
+    final_reply,
+    refusal_among,
+    with_asking,
+)
+from router.proxy.scripts import RUN_TEXTS
+from router.proxy.suspect_requests import suspect_error
+
+if TYPE_CHECKING:
+    from node.engine.proxy.forwarding import Client
+    from node.engine.sockets.pump import Pump
+    from router.proxy.batches import Batches
+
+NO_SLOT, SEVERAL_SLOTS = -1, -2  # as Client.take_transaction returns them
+
+
+class Transactions:
+    """Each public method returns the encoded reply, and raises CommandError or Broken."""
+
+    def __init__(self, pump: Pump, retries: Retries, batches: Batches) -> None:
+        self._pump, self._retries, self._batches = pump, retries, batches
+
+    async def watch(self, request: Request) -> bytes:
+        """WATCH, on a connection of its own until EXEC, DISCARD or UNWATCH."""
+        client, links, _, (_, *keys) = request
+        if client.in_transaction:
+            raise CommandError("ERR WATCH inside MULTI is not allowed")
+        slot = slot_for(client, keys, NO_SLOT)
+        if client.node_watch is not None:
+            return await self._watch_more(request, client.node_watch, slot)
+        first, attempts = client.take_attempt(), Attempts(links, self._retries.timeout_ms())
+        while True:
+            backend = await borrow(links, slot, attempts) if first is None else first.backend
+            if isinstance(backend, bytes):
+                return backend
+            if self._retries.is_abandoned(attempts):  # so is the transaction behind it
+                links.give_back(backend)
+                raise Broken
+            is_moved = attempts.target is not None
+            commands = [ASKING] * is_moved + [encode_command(*request.words)]
+            replies = await self._send(links, backend, commands) if first is None else first.replies
+            reply, first = replies[-1], None
+            if reply.startswith(b"+"):
+                client.node_watch = NodeWatch(backend, links.pool, slot, keys, is_moved)
+                if client.closing:
+                    client.unwatch()
+                return reply
+            links.give_back(backend)
+            if reply not in BROKEN and not reply.startswith(REFUSALS):
+                return reply
+            if not await attempts.again(reply):
+                return attempts.timed_out(slot)
+
+    async def _watch_more(self, request: Request, watch: NodeWatch, slot: int) -> bytes:
+        client, links, _, words = request
+        first = client.take_attempt()
+        _check_database(watch, links.identity)
+        if watch.slot != slot:
+            raise CommandError(CROSSSLOT)
+        watch.keys.update(words[1:])
+        if watch.backend.closing:
+            return b"+OK\r\n"
+        [reply] = first.replies if first else await self._send(links, watch.backend, [encode_command(*words)])
+        if watch.is_moved or reply in BROKEN or reply.startswith(REFUSALS):
+            self._pump.close(watch.backend, "not all keys can be watched")  # so EXEC aborts
+            return b"+OK\r\n"
+        return reply
+
+    async def _send(self, links: NodeConnections, backend: Backend, commands: list[bytes]) -> list[bytes]:
+        return await send_and_watch(self._pump, links, backend, b"".join(commands), len(commands))
+
+    async def _check_flush(self, links: NodeConnections, queued: list[list[bytes]]) -> None:
+        """At a node of 0.7, FLUSHDB of database 0 would empty the whole databases too."""
+        layout = links.identity.layout
+        if layout is None or links.identity.database or not links.routes.has_older_nodes:
+            return
+        flushes = any(words[0].lower() == b"flushdb" for words in queued)
+        if flushes and await are_wholes_used(
+            self._retries, links, layout.for_flush(links.pool.engine.database_layout)
+        ):
+            raise CommandError(
+                "EXECABORT Transaction discarded because of: FLUSHDB inside MULTI would also empty the other"
+                " databases; send it on its own"
+            )
+
+    async def execute(self, client: Client, links: NodeConnections) -> bytes:
+        """EXEC."""
+        if not client.in_transaction:
+            raise CommandError("ERR EXEC without MULTI")
+        watch, first = client.node_watch, client.take_attempt()
+        try:
+            if client.transaction_aborted:
+                client.execute_transaction()  # raises the matching error
+            slot, queued = client.take_transaction()
+            if watch is None and slot == SEVERAL_SLOTS:
+                return await self._batches.run(client, links, queued)
+            if watch is not None and slot not in (NO_SLOT, watch.slot):
+                raise CommandError(CROSSSLOT)
+            if watch is not None:
+                _check_database(watch, links.identity)
+            queued = [_without_select(words, links.identity) for words in queued]
+            await self._check_flush(links, queued)
+            is_elsewhere = links.owner(max(slot, 0) if watch is None else watch.slot) != links.owner(0)
+            if is_elsewhere and any(words[0].lower() == b"pubsub" for words in queued):
+                raise CommandError(
+                    "EXECABORT Transaction discarded because of: the shard of its keys does not have the"
+                    " router's subscribers; send PUBSUB on its own"
+                )
+            commands = _encoded(client, links, queued)
+            tried, since_ms = ([], 0) if first is None else (first.replies, first.sent_ms)
+            if watch is not None:
+                tried = tried or await self._send_watched(links, watch, queued, commands)
+                return _watched_reply(client, links, watch, queued, tried)
+            return await self._retries.ask(
+                links, max(slot, 0), b"".join(commands), len(commands), tried=tried, since_ms=since_ms
+            )
+        finally:
+            client.unwatch()
+
+    async def _send_watched(
+        self, links: NodeConnections, watch: NodeWatch, queued: list[list[bytes]], commands: list[bytes]
+    ) -> list[bytes]:
+        before, now = watch.pool.links.identity, links.identity
+        # The watching connection can change neither its user nor its protocol.
+        if watch.backend.closing or (before.name, before.resp) != (now.name, now.resp):
+            return [UNSENT]
+        request, count = b"".join(commands), len(commands)
+        if watch.is_moved and watch.keys.issuperset(keys_of(queued)):  # any other may be at the source
+            request, count = with_asking(links, request), count + 1
+        links.pool.scripts.ensure_scripts(watch.backend, request)
+        return await send_and_watch(self._pump, links, watch.backend, request, count)
+
+
+def _encoded(client: Client, links: NodeConnections, queued: list[list[bytes]]) -> list[bytes]:
+    """The commands that the node gets. The proxy remembers their scripts."""
+    commands = [encode_command(*words) for words in ([b"MULTI"], *queued, [b"EXEC"])]
+    for name, *arguments in queued:
+        if name.lower() in RUN_TEXTS:
+            links.pool.scripts.run(arguments[0])
+        elif name.lower() == b"script" and len(arguments) == 2 and arguments[0].lower() == b"load":
+            links.pool.scripts.run(arguments[1])  # for the other nodes
+    if client.lead is not None:
+        commands.insert(0, client.lead)
+        client.lead = None
+    return commands
+
+
+def _watched_reply(
+    client: Client, links: NodeConnections, watch: NodeWatch, queued: list[list[bytes]], replies: list[bytes]
+) -> bytes:
+    """A transaction with WATCH has one attempt, because no other connection has the watch."""
+    if replies[-1] == UNSENT:
+        return _nothing_done(client)
+    if replies[-1] in BROKEN:
+        if error := suspect_error(queued):
+            return error
+        raise Broken
+    if watch.pool is links.pool:  # otherwise it is not fit for the clients of these links
+        client.node_watch = None
+        links.give_back(watch.backend)  # EXEC ends the watch, whatever its reply
+    else:
+        links.is_untracked = True
+    return _nothing_done(client) if refusal_among(replies) else final_reply(replies)
+
+
+def _check_database(watch: NodeWatch, now: Identity) -> None:
+    """Refuses a change of database after WATCH, because the watching connection cannot switch."""
+    before = watch.pool.links.identity
+    if (before.database, before.whole) != (now.database, now.whole):
+        raise CommandError("ERR SELECT between WATCH and EXEC does not work through a router: SELECT first")
+
+
+def _without_select(words: list[bytes], identity: Identity) -> list[bytes]:
+    """A queued command as the node gets it. SELECT must not change a connection that clients share."""
+    if words[0].lower() != b"select":
+        return words
+    if words[1] == b"%d" % identity.database:
+        return identity.selection
+    raise CommandError("EXECABORT SELECT inside MULTI does not work through a router: SELECT first")
+
+
+def _nothing_done(client: Client) -> bytes:
+    """The null reply of an aborted EXEC: a watched key has changed, or may have."""
+    return b"*-1\r\n" if client.resp == 2 else b"_\r\n"
