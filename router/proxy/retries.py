@@ -133,7 +133,9 @@ class Retries:
             why = last if last in BROKEN else refusal_among(got) or b""
             if not why or links.pool.unavailable_reason(slot) or not await attempts.again(why):
                 reply = (
-                    (links.refusal or timed_out(slot, attempts.passed_ms, why)) if why else final_reply(got)
+                    (links.refusal_at(slot) or timed_out(slot, attempts.passed_ms, why))
+                    if why
+                    else final_reply(got)
                 )
                 return after_loss(reply) if may_have_run else reply
 
@@ -276,7 +278,7 @@ class Retries:
             elif number in final or (is_late and each.was_executed):
                 client.answer(number, SILENCE % (slot, timeout_ms) if why == SILENT else why)
             elif is_late:
-                client.answer(number, links.refusal or timed_out(slot, passed_ms, why))
+                client.answer(number, links.refusal_at(slot) or timed_out(slot, passed_ms, why))
         return client.retry_count > 0
 
 
