@@ -10,7 +10,14 @@ from typing import Final
 
 from client.cluster_view import ClusterView, Row, build_rows, parse_slot_text, slot_text
 from client.node_view import NodeView, Views
-from client.problems import ProblemKind, is_behind_source, resource_problems, state_problem
+from client.problems import (
+    ProblemKind,
+    disk_failure,
+    is_behind_source,
+    is_left_out,
+    resource_problems,
+    state_problem,
+)
 from client.topology import Address
 from gossip.slots import SLOT_COUNT, slot_ranges
 
@@ -26,10 +33,19 @@ MEMBER_STATES: Final = frozenset(
 STATUS: Final = MEMBER_STATES | {ProblemKind.NO_ANSWER, ProblemKind.UNSERVED_SLOTS}
 """The cluster does not serve as it should."""
 
-REPORTED: Final = STATUS | {
+UNWRITABLE: Final = STATUS | {ProblemKind.WRITES_REFUSED}
+"""Some clients cannot write, or a member is out of service."""
+
+UNFIT: Final = frozenset({ProblemKind.DISK_FAILED, ProblemKind.NOT_IN_SYNC})
+"""A replica runs, but a failover to it would stop writes or lose some."""
+
+HEALTH: Final = UNWRITABLE | UNFIT
+"""The definition of health: every shard takes writes, and each of its replicas could take over."""
+
+REPORTED: Final = HEALTH | {
     ProblemKind.BEHIND_SOURCE, ProblemKind.TIER_FAILED, ProblemKind.TIER_FILE_SYSTEM_FULL
 }  # fmt: skip
-"""These make `grapevine status` exit with 1. Restarts and scaling wait only for STATUS."""
+"""These make `grapevine status` exit with 1. A restart waits only for HEALTH, and scaling for STATUS."""
 
 SPARES_ALLOWED: Final = STATUS - {ProblemKind.NO_SLOTS}
 """For operations that accept a node without slots and without a primary."""
@@ -49,12 +65,14 @@ class Problem:
         text: one line that names the member or shard.
         row: the member concerned (for SINGLE_COPY, the remaining one); None for the whole cluster.
         view: that member's view, if it answered.
+        reason: the member's own words, which are also in `text`.
     """
 
     kind: ProblemKind
     text: str
     row: Row | None = None
     view: NodeView | None = None
+    reason: str = ""
 
 
 def judge(
@@ -81,6 +99,7 @@ def judge(
     found += _missing_replicas(cluster, replicas_wanted)
     for row in rows:
         found += _of_member(row, answered.get(row.address))
+    found += _left_out(rows, answered)
     if kinds & CONVERGENCE:  # quadratic in the number of members
         found += [*_disagreements(cluster), *_lags(cluster, offsets_before or {})]
     return [problem for problem in found if problem.kind in kinds]
@@ -191,10 +210,28 @@ def _of_member(row: Row, view: NodeView | None) -> Iterator[Problem]:
         yield Problem(state, f"{row.address}: {row.state}", row, view)
     if is_behind_source(view.info):
         text = f"{row.address} {ProblemKind.BEHIND_SOURCE.value}: {follow_error(view)}"
-        yield Problem(ProblemKind.BEHIND_SOURCE, text, row, view)
+        yield Problem(ProblemKind.BEHIND_SOURCE, text, row, view, follow_error(view))
+    reasons = {
+        ProblemKind.WRITES_REFUSED: view.writes_refused,
+        ProblemKind.DISK_FAILED: disk_failure(view.info),
+        ProblemKind.TIER_FAILED: view.info.get("tiering_problem", ""),
+    }
     for kind in resource_problems(view):
-        reason = f": {view.info['tiering_problem']}" if kind is ProblemKind.TIER_FAILED else ""
-        yield Problem(kind, f"{row.address} {kind.value}{reason}", row, view)
+        reason = reasons.get(kind, "")
+        yield Problem(kind, f"{row.address} {kind.value}{reason and f': {reason}'}", row, view, reason)
+
+
+def _left_out(rows: Sequence[Row], answered: Mapping[str, NodeView]) -> Iterator[Problem]:
+    """The linked replicas outside the in-sync set. Their primary knows that set before they do."""
+    kind, by_id = ProblemKind.NOT_IN_SYNC, {view.id: view for view in answered.values()}
+    for row in rows:
+        view = answered.get(row.address)
+        if view is None or view.role != "replica" or row.state != "ok":
+            continue
+        primary = by_id.get(view.primary_id, view)
+        if is_left_out(view.id, primary.info):
+            reason = f"it is {max(0, primary.offset - view.offset):,} bytes behind"
+            yield Problem(kind, f"{row.address} {kind.value}: {reason}", row, view, reason)
 
 
 def _disagreements(cluster: ClusterView) -> Iterator[Problem]:

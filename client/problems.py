@@ -44,7 +44,9 @@ class ProblemKind(Enum):
     # Other findings in a member's INFO.
     INCOMPLETE_COPY = "has no complete copy of the data yet"
     WRITES_REFUSED = "refuses writes"
-    SAVE_FAILED = "could not write its data to disk"
+    DISK_FAILED = "cannot write its files"
+    NOT_IN_SYNC = "is not in its primary's in-sync set yet"
+    SAVE_FAILED = "could not write its data to disk"  # and still takes writes
     TIER_FAILED = "cannot use the disk of tiering-dir"
     TIER_FILE_SYSTEM_FULL = "has no space left in tiering-dir"
     MEMORY_NEARLY_FULL = "is close to maxmemory and may not evict"
@@ -57,7 +59,6 @@ class ProblemKind(Enum):
     JOIN_REFUSED = "could not join the cluster"
     CANNOT_VOTE = "cannot vote so soon after a restart"
     NO_ROLE = "is neither a primary nor a replica yet"
-    NOT_IN_SYNC = "is not in its primary's in-sync set yet"
 
     # Found by comparing members: health.py.
     NO_ANSWER = "does not answer"
@@ -131,12 +132,32 @@ def is_behind_source(info: Mapping[str, str]) -> bool:
     return info.get("grapevine_follow_in_sync") == "0"
 
 
+def write_refusal(info: Mapping[str, str]) -> str:
+    """The error that writes get from a primary with this INFO; '' if it takes them, or is a replica."""
+    if info.get("role") == "slave":
+        return ""
+    return info.get("grapevine_writes_refused", disk_failure(info))  # only members have the field
+
+
+def disk_failure(info: Mapping[str, str]) -> str:
+    """Why a node with this INFO cannot write the files that it needs as a primary; '' if it can."""
+    before_0_9 = "cannot write the AOF" if info.get("aof_last_write_status") == "err" else ""
+    return info.get("grapevine_disk_failure", before_0_9)
+
+
+def is_left_out(replica_id: str, info: Mapping[str, str]) -> bool:
+    """Whether the INFO of a member of its shard shows an in-sync set without this replica."""
+    return replica_id not in info.get("grapevine_in_sync", replica_id).split(",")
+
+
 def resource_problems(view: NodeView) -> Iterator[ProblemKind]:
     """Problems with a member's disk, memory and connections."""
     info = view.info
-    if view.writes_refused:
+    if view.writes_refused and (view.owned or not view.cluster):  # clients write only to the owners of slots
         yield ProblemKind.WRITES_REFUSED
-    elif "err" in (info.get("rdb_last_bgsave_status"), info.get("aof_last_write_status")):
+    elif disk_failure(info):
+        yield ProblemKind.DISK_FAILED
+    elif info.get("rdb_last_bgsave_status") == "err":
         yield ProblemKind.SAVE_FAILED
     if info.get("tiering_state") == "failed":
         yield ProblemKind.TIER_FAILED

@@ -18,7 +18,7 @@ from client.call import call
 from client.cluster_view import build_rows, parse_slot_text, slot_text
 from client.connection import TIMEOUT_MS, NoAnswer
 from client.errors import Failed
-from client.health import SPARES_ALLOWED, find_troubles
+from client.health import SPARES_ALLOWED, UNFIT, find_troubles, judge
 from client.node_view import NodeView, Views
 from client.resp import ErrorReply, Reply
 from client.settings import member_with_settings, set_in_cluster, values_at
@@ -91,6 +91,9 @@ def _failover(node: str, members: Views) -> ConfirmedAction:
         raise ActionFailed(f"{node} is not a replica, so it cannot take over")
     if chosen.state != "ok":
         raise ActionFailed(f"{node} cannot take over: {chosen.state}")
+    for problem in judge(members, UNFIT):
+        if problem.row == chosen:
+            raise ActionFailed(f"{node} cannot take over: it {problem.kind.value}: {problem.reason}")
     old = next((row for row in rows if row.shard == chosen.shard and row.role == "primary"), None)
     if old is None:
         raise ActionFailed(f"shard {chosen.shard} has no primary that could hand over")

@@ -8,7 +8,7 @@ from typing import Final, Literal
 
 from client.cluster_view import Row
 from client.crashes import recent_crash
-from client.health import MEMBER_STATES, Problem, follow_error, judge
+from client.health import MEMBER_STATES, UNFIT, Problem, judge
 from client.node_view import NodeView, Views
 from client.problems import ProblemKind
 from client.risks import find_risks
@@ -24,7 +24,10 @@ REMEDIES: Final[Mapping[ProblemKind, str]] = {
     ProblemKind.SINGLE_COPY: "If that node also fails, the data is unavailable. Restore the other nodes of"
     " this shard first.",
     **dict.fromkeys(MEMBER_STATES, "Wait a moment. If this persists, check its log."),
-    ProblemKind.WRITES_REFUSED: "Repair its disk, or free some space.",
+    ProblemKind.WRITES_REFUSED: "For MISCONF, free some space or repair its disk. For NOREPLICAS, restore its"
+    " replicas.",
+    ProblemKind.DISK_FAILED: "It cannot take writes as a primary. Free some space, or repair its disk.",
+    ProblemKind.NOT_IN_SYNC: "If this persists, check its network and its processor, or add a shard.",
     ProblemKind.SAVE_FAILED: "Check its free disk space and its log.",
     ProblemKind.TIER_FAILED: "Repair the disk. Restart the node once another copy of its shard is primary.",
     ProblemKind.TIER_FILE_SYSTEM_FULL: "It holds less than tiering-max-bytes allows. Free some space.",
@@ -80,12 +83,8 @@ def _describe(problem: Problem, rows: Sequence[Row]) -> tuple[Level, str]:
         primary = next((each for each in rows if each.shard == row.shard and each.role == "primary"), None)
         serves = f" {primary.address} serves its shard." if row.shard and primary else ""
         return "warn", f"{text}: {row.state}.{serves}"
-    if kind is ProblemKind.WRITES_REFUSED:
-        return "bad", f"{text}: {view.writes_refused}."
-    if kind is ProblemKind.BEHIND_SOURCE:
-        return "bad", f"{text}: {follow_error(view)}."
-    if kind is ProblemKind.TIER_FAILED:
-        return "bad", f"{text}: {view.info['tiering_problem']}."
+    if problem.reason:
+        return "warn" if kind in UNFIT else "bad", f"{text}: {problem.reason.rstrip('.')}."
     if kind is ProblemKind.MEMORY_NEARLY_FULL:
         where = " in RAM and on disk" if "tiering_state" in view.info else ""
         amounts = f"{size(view.data_bytes)} of {size(view.data_bytes_max)}{where}"

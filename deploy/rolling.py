@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -11,9 +11,9 @@ import trio
 from client.call import call_ok
 from client.connection import TIMEOUT_MS
 from client.errors import Failed
-from client.health import SPARES_ALLOWED, find_troubles
+from client.health import HEALTH, find_troubles
 from client.node_view import NodeView, observe_all
-from client.problems import ProblemKind
+from client.problems import ProblemKind, disk_failure
 from client.settings import settings_at, values_at
 from client.topology import Address, parse_info
 from deploy.local.plan import last_settings
@@ -22,6 +22,7 @@ from node.config.redis_conf import BY_ANY_NAME, EFFECTIVE_PARAMETERS
 
 POLL_S: Final = 0.2
 HEALTHY_S: Final = 60.0  # for the cluster to recover; loading and copying data do not count
+DISK_S: Final = 10.0  # for a node to try its disk again; after that only an operator can help
 END_S: Final = 600.0  # for a process to save its data and end
 ORDER: Final = ("replica", "primary", "router")
 
@@ -35,16 +36,16 @@ class Unhealthy(Failed):
 
 
 async def wait_healthy(
-    names: Mapping[Address, str],
+    addresses: Collection[Address],
     check: Callable[[], None] = lambda: None,
     *,
     limit_s: float | None = None,
     only_answers: bool = False,
 ) -> dict[Address, NodeView]:
-    """Waits until all members answer and each replica could take over. Returns their views.
+    """Waits until every shard takes writes and each replica could take over. Returns their views.
 
     Args:
-        names: each process's name in messages. One that the cluster has removed is left out.
+        addresses: of all processes. One that the cluster has removed is left out.
         check: called before each poll; it may raise.
         limit_s: None for HEALTHY_S.
         only_answers: any state will do.
@@ -53,21 +54,21 @@ async def wait_healthy(
     """
     limit_s = HEALTHY_S if limit_s is None else limit_s
     deadline_s = trio.current_time() + limit_s
+    kinds = {ProblemKind.NO_ANSWER} if only_answers else HEALTH - {ProblemKind.NO_SLOTS}
+    disks_worked_s = trio.current_time()
     while True:
         check()
-        seen = await observe_all(names, TIMEOUT_MS)
+        seen = await observe_all(addresses, TIMEOUT_MS)
         seen = {at: view for at, view in seen.items() if isinstance(view, str) or not view.removed} or seen
         views = {at: view for at, view in seen.items() if isinstance(view, NodeView)}
-        troubles = find_troubles(seen, {ProblemKind.NO_ANSWER} if only_answers else SPARES_ALLOWED) or [
-            f"{names[at]} is not in sync"
-            for at, view in views.items()
-            if view.role == "replica" and not only_answers and not await is_in_sync(view)
-        ]
+        troubles = find_troubles(seen, kinds)
         if not troubles:
             return views
         if any(map(is_loading, seen.values())):
             deadline_s = trio.current_time() + limit_s
-        if trio.current_time() > deadline_s:
+        if only_answers or not any(disk_failure(view.info) for view in views.values()):
+            disks_worked_s = trio.current_time()
+        if trio.current_time() > min(deadline_s, disks_worked_s + DISK_S):
             raise Unhealthy(troubles)
         await trio.sleep(POLL_S)
 

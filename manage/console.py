@@ -178,7 +178,7 @@ class ManagedConsole:
         return {
             "id": group.id,
             "status": group.status,
-            "why": group.failure or "; ".join(reconciler.observed.get(group.id, UNOBSERVED).troubles),
+            "why": group.failure or "; ".join(reconciler.observed.get(group.id, UNOBSERVED).problems),
             "engine": f"{group.engine} {group.engine_version}",
             "node_type": group.node_type,
             "shards": group.shards,

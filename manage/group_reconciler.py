@@ -134,9 +134,13 @@ class GroupReconciler:
             return Relaunch(plan)
         for restart in group.restarts:
             node = observed.process(restart.host)
-            if node is not None and node.pid == restart.pid:
+            if (
+                node is not None
+                and node.pid == restart.pid
+                and not (observed.unfit and node.role == "primary")
+            ):
                 return End(restart)
-        for host in group.promotions:
+        for host in () if observed.unfit else group.promotions:
             if host in observed.nodes and observed.nodes[host].role == "replica":
                 return Promote(Address(host, group.port))
         snapshot = self.unsaved(group)
@@ -156,7 +160,7 @@ class GroupReconciler:
     def may_never_settle(self, group: Group) -> bool:
         """Whether the group is unhealthy, or its last step has failed. A request may be the only way out."""
         observed = self.observed.get(group.id)
-        is_troubled = group.id in self.failed or (observed is not None and bool(observed.troubles))
+        is_troubled = group.id in self.failed or (observed is not None and bool(observed.problems))
         return is_troubled and group.status in ("creating", "modifying")
 
     def unsaved(self, group: Group) -> Snapshot | None:
@@ -334,11 +338,11 @@ class GroupReconciler:
         for text in on_link_observed(group, self.observed.get(group.id), observed):
             self.note(group, now_s, text)
         self.observed[group.id] = observed
-        if not observed.troubles:
+        if not observed.problems:
             self._trouble_s.pop(group.id, None)
         elif now_s >= self._trouble_s.setdefault(group.id, now_s + TROUBLE_S):
             self._trouble_s[group.id] = math.inf
-            self.note(group, now_s, f"{group.id} is not healthy: {'; '.join(observed.troubles)}")
+            self.note(group, now_s, f"{group.id} is not healthy: {'; '.join(observed.problems)}")
         if observed.healthy and not group.formed and not group.deleting:
             group.formed = True
             if group.restore and any(node.overflows for node in observed.nodes.values()):

@@ -40,6 +40,8 @@ class ObservedGroup:
         nodes, routers: the processes that answer, by address.
         troubles: the reasons why it is not healthy.
         in_sync, link_error: the state of its link, if it follows a source.
+        unfit: why replicas could not take over. The group stays available, because scaling or a reboot of
+            such a replica may be the cure, but its primaries keep their roles.
     """
 
     there: bool = False
@@ -50,10 +52,16 @@ class ObservedGroup:
     routers: Mapping[str, ObservedNode] = field(default_factory=dict)
     in_sync: bool = False
     link_error: str = ""
+    unfit: tuple[str, ...] = ()
 
     def process(self, host: str) -> ObservedNode | None:
         """The node or router at this address."""
         return self.nodes.get(host) or self.routers.get(host)
+
+    @property
+    def problems(self) -> tuple[str, ...]:
+        """Everything that an operator should hear of."""
+        return (*self.troubles, *self.unfit)
 
     @property
     def healthy(self) -> bool:

@@ -17,7 +17,7 @@ from client.call import Refused, call_ok, promote
 from client.cluster_view import Row, build_rows
 from client.discovery import first_answering
 from client.errors import Failed
-from client.health import STATUS, judge, summarize
+from client.health import UNFIT, UNWRITABLE, judge, summarize
 from client.login import log_in_task_as
 from client.node_view import NodeView, Views, observe_all
 from client.problems import ProblemKind
@@ -93,7 +93,8 @@ class StepExecutor:
         }  # fmt: skip
         routers = {host: nodes.pop(host) for host in list(nodes) if nodes[host].role == "router"}
         troubles = (*found.troubles, *_troubles(plan, views))
-        return ObservedGroup(found.there, found.launched, True, nodes, troubles, routers)
+        unfit = tuple(each.text for each in judge(views, UNFIT))
+        return ObservedGroup(found.there, found.launched, True, nodes, troubles, routers, unfit=unfit)
 
     async def _ask_plainly(self, plan: ClusterPlan, silent: Sequence[Address]) -> dict[Address, NodeView]:
         """Retries unreachable nodes without TLS, while their group switches to TLS."""
@@ -245,15 +246,9 @@ def _troubles(plan: ClusterPlan, views: Views) -> list[str]:
     """The problems that keep a group from being `available`."""
     if plan.engine == MEMCACHED:  # its nodes are independent
         return [each.text for each in judge(views, {ProblemKind.NO_ANSWER})]
-    kinds = STATUS | {ProblemKind.REPLICAS_MISSING, ProblemKind.WRITES_REFUSED}
+    kinds = UNWRITABLE | {ProblemKind.REPLICAS_MISSING}
     problems = judge(views, kinds, plain=plan.plain, replicas_wanted=plan.shards * plan.replicas)
-    # Clients write only to the owners of slots.
-    relevant = [
-        each
-        for each in problems
-        if each.kind is not ProblemKind.WRITES_REFUSED or (each.view and each.view.owned)
-    ]
-    return summarize(relevant, len(views))
+    return summarize(problems, len(views))
 
 
 class LogReporter:

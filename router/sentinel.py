@@ -21,7 +21,7 @@ from client.call import call
 from client.connection import NoAnswer
 from client.topology import Address, BadView, parse_info, whole_number
 from gossip.register import ChangeRefused, NoMajority
-from gossip.topology import shard_register
+from gossip.topology import best_successor, shard_register
 from node.acl.certificate_login import watch_certificate_logins
 from node.apply_config import watch_config
 from node.cluster.endpoints import member_address
@@ -343,7 +343,7 @@ class Sentinel:
         candidates = [each for each in readable(self._cluster.topology) if each.promotable]
         if group.primary.down or not candidates:
             raise CommandError("NOGOODSLAVE No suitable replica to promote")
-        successor = max(candidates, key=lambda each: (each.offset, each.id)).id
+        successor = best_successor(candidates).id
         if not self._cluster.background_jobs.start_own(partial(self._nominate, successor)):
             raise CommandError("ERR not applied: too many changes of the cluster are under way; try again")
         return OK

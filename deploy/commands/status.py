@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from deploy.screen import Screen
 
 NAMESPACES_SHOWN: Final = 20
-_CANNOT_SAVE: Final = frozenset({ProblemKind.WRITES_REFUSED, ProblemKind.SAVE_FAILED})
+_WARNED: Final = frozenset({ProblemKind.SAVE_FAILED, ProblemKind.MEMORY_NEARLY_FULL})
 
 
 def local_directory(address: Address) -> Path | None:
@@ -86,7 +86,7 @@ def status(address: Address, screen: Screen, *, as_json: bool) -> int:
     rows = build_rows(seen)
     answered = {where: each for where, each in seen.items() if isinstance(each, NodeView)}
     crashes = [f"{where} {crash}" for where, each in answered.items() if (crash := recent_crash(each))]
-    warnings = [*(each.text for each in judge(seen, _CANNOT_SAVE)), *map(str, find_risks(seen))]
+    warnings = [*(each.text for each in judge(seen, _WARNED)), *map(str, find_risks(seen))]
     plain = any(each.plain for each in answered.values())
     endpoints = {where: each.endpoints for where, each in answered.items() if any(each.endpoints.ports())}
     troubles = find_troubles(seen, REPORTED, plain=plain)

@@ -22,6 +22,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from client.node_view import NodeView
+from client.problems import is_left_out
 from deploy.local.plan import MEMCACHED, ClusterPlan, ProcessPlan
 from gossip.slots import SLOT_COUNT
 
@@ -205,6 +206,16 @@ class Formation:
         primaries = [each for each in self._nodes if views[each.port].owned]
         return [(each.name, why) for each in primaries if (why := views[each.port].writes_refused)]
 
+    def _unhealthy(self, views: Mapping[int, NodeView]) -> list[str]:
+        """What a cluster that serves still lacks to be healthy. One that has run before may never get it."""
+        infos = {view.id: view.info for view in views.values()}
+        awaited = [f"{name} to accept writes ({why})" for name, why in self._refusing(views)]
+        for each in self._nodes:
+            view = views[each.port]
+            if view.role == "replica" and is_left_out(view.id, infos.get(view.primary_id, view.info)):
+                awaited.append(f"{each.name} to enter the in-sync set")
+        return awaited
+
     def _unready(self, views: Mapping[int, NodeView], now_ms: int) -> str:
         """What we still wait for; '' when all slots are served and every replica is in sync."""
         for process in self._processes:
@@ -225,11 +236,11 @@ class Formation:
         for process in self._processes:
             if not views[process.port].serving:
                 return f"{process.name} to serve"
-        for name, why in self._refusing(views):
+        for awaited in self._unhealthy(views):
             if self._refusing_since_ms is None:
                 self._refusing_since_ms = now_ms
             if self._assign or now_ms - self._refusing_since_ms < REFUSING_MS:
-                return f"{name} to accept writes ({why})"
+                return awaited
         voters = [views[each.port].voters for each in self._processes]
         if len(voters) >= VOTERS_MIN and 0 < min(voters) < VOTERS_MIN:
             return f"{VOTERS_MIN} members to vote, so that one may fail"

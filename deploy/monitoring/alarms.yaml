@@ -18,6 +18,27 @@ groups:
         annotations:
           summary: Some keys cannot be read or written.
           description: "{{ $value }} of 16384 slots have a primary. `grapevine status` lists the others."
+      - alert: GrapevineRefusesWrites
+        expr: grapevine_writes_refused == 1 unless on (namespace, job, instance) grapevine_leads == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} refuses all writes."
+          description: It cannot write its files, or has too few replicas. `grapevine status` shows the reason.
+      - alert: GrapevineDiskFailed
+        expr: grapevine_disk_failed == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its AOF or its snapshot."
+          description: Its disk is full or broken, so it cannot take writes as a primary. `grapevine status` shows the error.
+      - alert: GrapevineReplicaBehind
+        expr: grapevine_replica_behind == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not keep up with its primary."
+          description: It cannot take over without a loss. Check its network and its processor.
       - alert: GrapevineMajorityLost
         expr: grapevine_majority_silence_seconds > 3
         for: 30s

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from client.problems import CERTIFICATE_FIELDS
+from client.problems import CERTIFICATE_FIELDS, disk_failure, is_left_out, write_refusal
 from client.topology import parse_fields
 from node.cluster.member_node import ClusterNode
 from node.monitoring.http import HttpRequest, HttpResponse, Page
@@ -265,6 +265,7 @@ async def metrics(process: ProcessContext, slots: SlotMetrics | None = None) -> 
     _add_following(out, info)
     _add_backups(out, info)
     _add_tiering(out, info)
+    _add_health(out, info)
     _add_risks(out, process, info)
     await trio.lowlevel.checkpoint()
     await add_usage(out, info)
@@ -435,6 +436,19 @@ def _add_backups(out: Exposition, info: Mapping[str, str]) -> None:
         out.add(
             "grapevine_backup_failed", failed, text="Whether the last automatic backup or listing failed."
         )
+
+
+def _add_health(out: Exposition, info: Mapping[str, str]) -> None:
+    """Adds what the rules need that match the problems of client/health.py."""
+    if "grapevine_disk_failure" not in info:  # a router
+        return
+    text = "Whether this primary refuses all writes, because of its disk or for lack of replicas."
+    out.add("grapevine_writes_refused", int(bool(write_refusal(info))), text=text)
+    text = "Whether this node cannot write its AOF, or a snapshot that writes depend on."
+    out.add("grapevine_disk_failed", int(bool(disk_failure(info))), text=text)
+    if info["role"] == "slave" and (member_id := info.get("grapevine_member_id")):
+        text = "Whether this replica is outside its shard's in-sync set."
+        out.add("grapevine_replica_behind", int(is_left_out(member_id, info)), text=text)
 
 
 def _add_risks(out: Exposition, process: ProcessContext, info: Mapping[str, str]) -> None:

@@ -6,13 +6,16 @@
 
 A rolling update moves on when a process is ready, so a replica is ready only when it could take over. The
 reasons are those of client/problems.py. A probe uses local state only and contacts no other member.
+
+A primary that refuses writes stays ready. It hands over if a replica can do better, so while it leads it may
+be the last node that serves its shard's reads.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from client.problems import ProblemKind, copy_problem
+from client.problems import ProblemKind, copy_problem, disk_failure
 from node.cluster.member_node import ClusterNode
 from node.monitoring.http import HttpResponse
 
@@ -36,6 +39,8 @@ def why_not_ready(process: ProcessContext) -> str:
     kind = _problem(process)
     if kind is ProblemKind.JOIN_REFUSED and process.cluster is not None:
         return f"{kind.value}: {process.cluster.service.join_error}"
+    if kind is ProblemKind.DISK_FAILED:
+        return f"{kind.value}: {disk_failure(_section(process, 'persistence'))}"
     return kind.value if kind else ""
 
 
@@ -55,7 +60,7 @@ def _problem(process: ProcessContext) -> ProblemKind | None:
         if member.replication.ending:
             return ProblemKind.STOPPING
         if process.is_replica:
-            return _copy_missing(process) or _unlisted(member)
+            return _copy_missing(process) or _disk_failed(process) or _unlisted(member)
         if not member.election.leads:
             return ProblemKind.NO_ROLE
         if not member.shard_role.has_lease:
@@ -66,7 +71,15 @@ def _problem(process: ProcessContext) -> ProblemKind | None:
 
 
 def _copy_missing(process: ProcessContext) -> ProblemKind | None:
-    return copy_problem({name: str(value) for name, value in process.info_sections["replication"]()})
+    return copy_problem(_section(process, "replication"))
+
+
+def _disk_failed(process: ProcessContext) -> ProblemKind | None:
+    return ProblemKind.DISK_FAILED if disk_failure(_section(process, "persistence")) else None
+
+
+def _section(process: ProcessContext, section: str) -> dict[str, str]:
+    return {name: str(value) for name, value in process.info_sections[section]()}
 
 
 def _unlisted(member: ClusterNode) -> ProblemKind | None:

@@ -34,6 +34,7 @@ class PlannedNode:
         spare: it is going to be removed, so it must get no role.
         orphaned: its shard has been dissolved, but it still has a copy of that shard's data.
         promotable: False with `replica-priority 0`.
+        last_choice: its disk fails or has failed lately.
         needs_replica: it is a primary that commits nothing without a replica, not even a slot's handover.
     """
 
@@ -47,6 +48,7 @@ class PlannedNode:
     spare: bool = False
     orphaned: bool = False
     promotable: bool = True
+    last_choice: bool = False
     needs_replica: bool = False
 
 
@@ -113,6 +115,7 @@ def nodes_in(topology: Topology, spare: Collection[str] = ()) -> list[PlannedNod
                 spare=member.id in spare,
                 orphaned=led is None and shard is not None and not follows,
                 promotable=member.promotable,
+                last_choice=member.last_choice,
                 needs_replica=led is not None and led.quorum and len(led.in_sync) > 1,
             )
         )
@@ -171,7 +174,9 @@ def primaries_of(nodes: Sequence[PlannedNode], shape: Shape) -> list[PlannedNode
     others = [node for node in free if node.id not in leading and not node.spare]
     while others and len(chosen) < shape.shards:
         zones = Counter(node.zone for node in chosen)
-        best = min(others, key=lambda node: (not node.promotable, zones[node.zone], node.number))
+        best = min(
+            others, key=lambda node: (not node.promotable, node.last_choice, zones[node.zone], node.number)
+        )
         others.remove(best)
         chosen.append(best)
     return chosen
@@ -270,7 +275,7 @@ def _successors(
             whole = [node for node in copies if node.promotable and not node.behind]
             if not whole:
                 return f"{some([node.name for node in copies])} to be in sync"
-            found.append((primary.id, min(whole, key=lambda node: node.number).id))
+            found.append((primary.id, min(whole, key=lambda node: (node.last_choice, node.number)).id))
     return tuple(found)
 
 

@@ -49,7 +49,12 @@ def changed(address, **fields):
         (changed(D, offset=99), "REPLICA_LAG"),
         (changed(A, replicas_online=0), "REPLICAS_MISSING"),
         (changed(A, writes_refused="MISCONF"), "WRITES_REFUSED"),
-        (changed(A, info={"aof_last_write_status": "err"}), "SAVE_FAILED"),
+        (changed(C, writes_refused="NOREPLICAS"), ""),
+        (changed(A, info={"rdb_last_bgsave_status": "err"}), "SAVE_FAILED"),
+        (changed(C, info={"grapevine_disk_failure": "full"}), "DISK_FAILED"),
+        (changed(C, info={"aof_last_write_status": "err"}), "DISK_FAILED"),  # a member of 0.8
+        (changed(A, info={"grapevine_in_sync": HEALTHY[A].id}), "NOT_IN_SYNC"),
+        (changed(A, info={"grapevine_in_sync": f"{HEALTHY[A].id},{HEALTHY[C].id}"}), ""),
         (changed(A, data_bytes=90, **NO_EVICTION), "MEMORY_NEARLY_FULL"),
         (changed(A, info={"tiering_state": "failed", "tiering_problem": "x"}), "TIER_FAILED"),
         (changed(A, info={"tiering_file_system_full": "1"}), "TIER_FILE_SYSTEM_FULL"),

@@ -25,7 +25,7 @@ CROSSSLOT = {
         (2, "refused", "warn warn", "node-3 does not answer: refused. 127.0.0.1:1 serves its shard."),
         (2, {"loading": True}, "warn warn", "Shard 1 has only one"),
         (0, {"writes_refused": "disk full"}, "bad", "node-1 refuses writes: disk full."),
-        (0, {"info": {"aof_last_write_status": "err"}}, "warn", "node-1 could not write"),
+        (0, {"info": {"aof_last_write_status": "err"}}, "warn", "node-1 cannot write its files"),
         (0, NO_EVICTION | {"data_bytes": 95}, "warn", "95 B of 100 B"),
         (0, NO_EVICTION | {"data_bytes": 100}, "bad", "100 B of 100 B"),
         (0, {"info": {"connected_clients": "9", "maxclients": "10"}}, "warn", "9 of 10"),

@@ -41,6 +41,18 @@ tests:
             exp_annotations:
               summary: a has the only copy of its shard.
               description: If this node fails, its data is lost. Remove this rule if you run with REPLICAS=0.
+  - name: a primary has a full disk, its replica lags, and a node without a role has no replicas
+    interval: 15s
+    input_series:
+      - {series: 'grapevine_writes_refused{instance="a"}', values: "1x80"}
+      - {series: 'grapevine_disk_failed{instance="a"}', values: "1x80"}
+      - {series: 'grapevine_replica_behind{instance="b"}', values: "1x80"}
+      - {series: 'grapevine_writes_refused{instance="c"}', values: "1x80"}
+      - {series: 'grapevine_leads{instance="c"}', values: "0x80"}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertstate="firing"})
+        eval_time: 18m
+        exp_samples: [{labels: '{instance="a"}', value: 2}, {labels: '{instance="b"}', value: 1}]
   - name: memory is full, and shards change their primaries
     interval: 15s
     input_series:

@@ -148,7 +148,7 @@ async def test_a_promotion_is_never_forced(nursery, plan):
     ("at", "change", "troubles"),
     [
         (0, {"replicas_online": 0}, ("1 of 2 replicas are in sync",)),
-        (0, {"writes_refused": "OOM"}, ("127.0.0.1:1 refuses writes",)),
+        (0, {"writes_refused": "OOM"}, ("127.0.0.1:1 refuses writes: OOM",)),
         (2, {"writes_refused": "READONLY"}, ()),
         (3, {"role": "router"}, ("1 of 2 replicas are in sync",)),
         (3, {"loading": True}, ("unhealthy: node-4 (loading)",)),
