@@ -14,7 +14,7 @@ import trio
 from client.call import connect
 from client.connection import NoAnswer
 from client.placement import Place
-from client.problems import has_link, is_syncing, majority_problem
+from client.problems import has_link, is_syncing, majority_problem, write_refusal
 from client.resp import ErrorReply, Reply, encode_command
 from client.tls import present_tls
 from client.topology import (
@@ -204,7 +204,7 @@ def parse_view(address: Address, info: dict[str, str], cluster: dict[str, str] |
         endpoints=EndpointPorts(
             *(int(info.get(f"grapevine_{each}_port", 0)) for each in ("primary", "reader", "sentinel"))
         ),
-        writes_refused=info.get("grapevine_writes_refused", ""),
+        writes_refused=write_refusal(info),
         keys=_key_count(info),
         data_bytes=sum(
             int(info.get(each, 0))

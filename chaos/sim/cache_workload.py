@@ -90,10 +90,8 @@ class CacheWorkload:
             here.close()
 
     def _is_certain(self, key: Key) -> bool:
-        """False once a primary lacks the anchor, which the other checkers judge, or its slot has moved."""
+        """False once a primary lacks the anchor, which the other checkers judge, or its slot is divided."""
         cluster = self._cluster
-        if cluster.newest_topology().slot_owner(key.slot) != key.shard:
-            return False
         if cluster.operator is not None and cluster.operator.is_divided(key.slot):
             return False
         leaders = (each for each in cluster.processes() if each.leadership is not None)

@@ -411,8 +411,8 @@ REPLICATION_PARAMETERS = (
         "repl-throttling-enabled", _YES_NO, True,
         doc="Slows down writing clients while a replica, or the target of a slot move, makes progress but has"
         " filled half of `client-output-buffer-limit replica`. With `no`, it is dropped at the limit and"
-        " starts again. Writers wait only for replicas that the shard needs, and for at most `repl-timeout` in"
-        " ten times that long. Valkey's default is `no`.",
+        " starts again. Writers wait only for replicas that the shard needs, and for at most `repl-timeout`"
+        " in ten times that long. Valkey's default is `no`.",
     ),
     Parameter(
         "repl-timeout", Integer(1), 60, unit="s",

@@ -3,18 +3,21 @@
 The limit on file sizes refuses every byte, also where a full disk leaves the room that was set aside.
 """
 
+import json
 import os
 import resource
 import signal
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
+import redis
 
 from deploy.local.adoption import find_running
 from deploy.local.processes import ProcessKey, is_alive
 from deploy.local.record import read_record
-from tests.cluster.local import running_cluster
+from tests.cluster.local import grapevine, running_cluster
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -75,3 +78,36 @@ def test_a_cluster_that_cannot_write_goes_on(tmp_path: Path) -> None:
         cluster.whole()
         with cluster.client() as client:
             assert [client.get("before"), client.get("meanwhile")] == [b"there", b"there"]
+
+
+@pytest.mark.long
+def test_writes_move_away_from_a_full_disk_and_the_tools_say_why(tmp_path: Path) -> None:
+    with running_cluster(tmp_path) as cluster, cluster.node(cluster.proxy_port) as proxy:
+        written: list[str] = []
+
+        def every_shard_takes_writes() -> bool:
+            with suppress(redis.ResponseError):
+                for _ in range(30):
+                    proxy.set(key := f"k{len(written)}", "v")
+                    written.append(key)
+                return True
+            return False
+
+        def troubles() -> list[str]:
+            return json.loads(grapevine("status", "--dir", str(tmp_path), "--json").stdout)["troubles"]
+
+        assert every_shard_takes_writes()
+        assert troubles() == []
+        old = next(each.port for each in cluster.primaries() if cluster.node(each.port).info("keyspace"))
+        pid = cluster.pid(old)
+        allow_writing([pid], allowed=False)
+        wait_until(lambda: every_shard_takes_writes() and cluster.node(old).info()["role"] == "slave")
+        assert all(map(proxy.exists, written))
+        reason = f"127.0.0.1:{old} cannot write its files: cannot write the AOF: File too large"
+        wait_until(lambda: troubles() == [reason], describe=troubles)
+        restart = grapevine("restart", "--dir", str(tmp_path), "--yes")
+        assert restart.returncode == 1
+        assert reason in " ".join((restart.stdout + restart.stderr).split())
+        allow_writing([pid], allowed=True)
+        wait_until(lambda: troubles() == [], describe=troubles)
+        assert cluster.node(old).info()["role"] == "slave"

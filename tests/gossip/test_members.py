@@ -276,7 +276,13 @@ def test_incarnations_never_fall_and_counts_agree(heard: list[MemberClaim]) -> N
 
 
 @pytest.mark.parametrize(
-    "newer", [{"tls_port": 7100}, {"promotable": False}, {"tls_port": 7100, "promotable": False}]
+    "newer",
+    [
+        {"tls_port": 7100},
+        {"promotable": False},
+        {"tls_port": 7100, "promotable": False},
+        {"last_choice": True},
+    ],
 )
 def test_what_an_older_member_left_out_is_learned(newer: dict) -> None:
     """It passes on what it understands of a claim, under the same incarnation."""

@@ -420,3 +420,26 @@ def test_node_groups_follow_their_load_between_bounds() -> None:
     assert newest["StatusCode"] == "Successful"
     driver.call("DeregisterScalableTarget", AUTO_SCALING, **named)
     assert minutes(10, 90.0) == 1
+
+
+def test_a_group_with_an_unfit_replica_is_available_and_keeps_its_primary() -> None:
+    driver = Driver(World(), SETTINGS)
+    create(driver)
+    driver.settle()
+    cluster = driver.world.clusters["prod"]
+    cluster.unfit, before = ("a replica cannot write its files",), dict(cluster.primaries)
+    for _ in range(12):
+        driver.step()
+    assert status(driver) == "available"
+    assert any(cluster.unfit[0] in each["Message"] for each in driver.call("DescribeEvents")["Events"])
+    driver.call(
+        "ModifyReplicationGroup",
+        ReplicationGroupId="prod",
+        PrimaryClusterId="prod-002",
+        ApplyImmediately=True,
+    )
+    driver.settle()
+    assert cluster.primaries == before
+    cluster.unfit = ()
+    driver.settle()
+    assert cluster.primaries != before

@@ -56,6 +56,7 @@ class Cluster:
     mode: str = ""  # of TLS
     source: object = None  # a plan or addresses, if it follows
     fenced: bool = False
+    unfit: tuple[str, ...] = ()
     restarted: list[str] = field(default_factory=list)  # addresses, in their order
     primaries: dict[int, str] = field(default_factory=dict)  # by shard
 
@@ -96,7 +97,15 @@ class World:
                 version = cluster.versions.get(host, GRAPEVINE_VERSION)
                 nodes[host] = ObservedNode(cluster.pids[host], role, shard, version=version)
         missing = () if len(nodes) == cluster.plan.node_count else ("some are missing",)
-        return ObservedGroup(True, cluster.launched, True, nodes, missing, in_sync=cluster.source is not None)
+        return ObservedGroup(
+            True,
+            cluster.launched,
+            True,
+            nodes,
+            missing,
+            in_sync=cluster.source is not None,
+            unfit=cluster.unfit,
+        )
 
     def spawn(self, cluster: Cluster, hosts: list[str]) -> None:
         for host in hosts:

@@ -213,7 +213,7 @@ def test_a_member_that_lacks_what_earlier_reigns_acknowledged_is_not_taken_in() 
     assert made.wanted == (Q, R)
 
 
-def test_async_goes_by_attachment_only() -> None:
+def test_async_needs_no_acknowledgement_of_recent_writes() -> None:
     made = keeper(Q, quorum=False, bound_ms=1000)
     tick(made, 10, 100, q=0)
     assert made.state(Q) == IN
@@ -224,6 +224,25 @@ def test_async_goes_by_attachment_only() -> None:
     tick(made, 1020, 100)
     assert made.wanted == (P,)
     assert made.short == ""
+
+
+@pytest.mark.parametrize(("lag_ms", "joins"), [(100, True), (400, True), (700, False)])
+def test_commits_wait_for_a_far_replica_only_if_it_could_stay_in_the_set(lag_ms: int, joins: bool) -> None:
+    made, has_waited, was_ready = keeper(Q), False, False
+    for now_ms in range(1_000, 5_000, 100):
+        tick(made, now_ms, now_ms, q=now_ms, r=now_ms - lag_ms)
+        has_waited |= made.committed < now_ms
+        was_ready |= R in made.wanted
+        assert R not in made.wanted or now_ms - lag_ms >= made.committed
+    assert has_waited == was_ready == joins
+
+
+def test_an_awaited_replica_that_freezes_holds_commits_once_and_briefly() -> None:
+    made, held_ms = keeper(Q), 0
+    for now_ms in range(1_000, 9_000, 100):
+        tick(made, now_ms, now_ms, q=now_ms, r=min(now_ms, 3_000) - 300)
+        held_ms += 100 * (made.committed < now_ms)
+    assert 0 < held_ms <= 800
 
 
 @pytest.mark.parametrize("seed", range(20))
