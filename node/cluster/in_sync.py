@@ -16,6 +16,7 @@ it lags by less than the timeout, commits wait for it for a moment (it is *await
 
 With `quorum` off (write-durability async) no write waits for acknowledgements. A member then keeps up as long
 as it is connected and at most ASYNC_LEAVE_MS behind, and the set shows which replicas would lose little.
+A full sync makes any replica look fresh, so one that has lagged must keep up for a while before it returns.
 
 The set never shrinks below `copies_min`, so that enough electable copies have every acknowledged write. If
 that rule keeps an overdue member in the set, nothing can be committed and writes are refused (`short`). Only
@@ -125,6 +126,7 @@ class InSync:
     _proposed: frozenset[str] = frozenset()
     _members: dict[str, _Judged] = field(default_factory=dict)
     _stream: Timeline = field(default_factory=Timeline)
+    _lagged_ms: dict[str, int] = field(default_factory=dict)  # with `async`: when a slow one last fell short
     _awaited: frozenset[str] = frozenset()
     _outside_since_ms: dict[str, int] = field(default_factory=dict)  # or since its last wait began
 
@@ -161,7 +163,7 @@ class InSync:
             if self.quorum:
                 due = judged.due_offset if member else max(self.committed, self.began_offset)
             else:
-                due = self._stream.at(now_ms - (ASYNC_LEAVE_MS if member else ASYNC_JOIN_MS))
+                due = self._async_due(member_id, copy, offset, now_ms)
             if copy is not None and copy.usable and copy.ack_offset >= due:
                 self._happens(member_id, "keeps_up")
                 judged.due_offset, judged.since_ms, judged.sure = offset, now_ms, True
@@ -174,7 +176,19 @@ class InSync:
                 self._happens(member_id, "time_up")
         for member_id in [name for name, each in self._members.items() if each.state == OUTSIDE]:
             del self._members[member_id]
+        for member_id in self._lagged_ms.keys() - copies.keys():
+            self._lagged_ms[member_id] = now_ms
         self._await_near_ones(copies if self.quorum else {}, now_ms)
+
+    def _async_due(self, member_id: str, copy: Copy | None, offset: int, now_ms: int) -> int:
+        """The offset that a replica needs to stay in the set with `async`, or to enter it."""
+        is_member = member_id in self.decided
+        due = self._stream.at(now_ms - (ASYNC_LEAVE_MS if is_member else ASYNC_JOIN_MS))
+        if copy is not None and copy.usable and copy.ack_offset < due:
+            self._lagged_ms[member_id] = now_ms
+        elif copy is not None and now_ms - self._lagged_ms.get(member_id, now_ms) >= ASYNC_LEAVE_MS:
+            del self._lagged_ms[member_id]
+        return offset if member_id in self._lagged_ms and not is_member else due
 
     def _await_near_ones(self, copies: Mapping[str, Copy], now_ms: int) -> None:
         self._outside_since_ms = since_ms = {

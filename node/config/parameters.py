@@ -145,7 +145,8 @@ PROCESS_PARAMETERS = (
     Parameter(
         "shutdown-timeout", Integer(0), 5, unit="s",
         doc="How long a node waits at shutdown for its replicas to catch up, and a router for its clients"
-        " to get their replies.",
+        " to get their replies. While no replica has all writes, the time starts again whenever one makes"
+        " progress.",
     ),
 )  # fmt: skip
 

@@ -46,13 +46,14 @@ def test_writers_wait_only_for_the_last_replica_and_not_for_ever(replicas, waite
     assert throttle.waited_ms == pytest.approx(1000 * waited_s, rel=0.01)
 
 
+@pytest.mark.extended
 def test_it_is_in_sync_only_while_it_keeps_up(small_writes):
     shard = overloaded()
     (slow,) = shard.replicas
     assert shard.within(10_000, lambda: not shard.is_in_sync(slow))
     assert not shard.within(3_000, lambda: shard.is_in_sync(slow))
     shard.network.uplinks.clear()
-    assert shard.within(10_000, lambda: shard.is_in_sync(slow))
+    assert shard.within(25_000, lambda: shard.is_in_sync(slow))
 
 
 @pytest.mark.parametrize("lagging_ms", [1_500, pytest.param(8_000, marks=pytest.mark.extended)])

@@ -237,6 +237,20 @@ def test_commits_wait_for_a_far_replica_only_if_it_could_stay_in_the_set(lag_ms:
     assert has_waited == was_ready == joins
 
 
+@pytest.mark.parametrize(("speed", "returns"), [(0.1, False), (1, True)])
+def test_async_takes_a_slow_replica_back_after_a_full_sync_only_if_it_keeps_up(speed, returns) -> None:
+    made, was_ready = keeper(Q, quorum=False), False
+    for now_ms in range(0, 6_000, 400):
+        tick(made, now_ms, now_ms, q=0)
+    assert made.wanted == (P,)
+    made.note_decided((P,), 6_000)
+    tick(made, 19_600, 19_600)
+    for now_ms in range(20_000, 30_000, 400):
+        tick(made, now_ms, now_ms, q=19_900 + int(speed * (now_ms - 20_000)))
+        was_ready |= Q in made.wanted
+    assert was_ready == returns
+
+
 def test_an_awaited_replica_that_freezes_holds_commits_once_and_briefly() -> None:
     made, held_ms = keeper(Q), 0
     for now_ms in range(1_000, 9_000, 100):
