@@ -34,6 +34,7 @@ from node.cluster.member_requests import member_login
 from node.commands.table import command
 from node.config.config import Config
 from node.engine.requests.engine import Engine
+from node.engine.requests.pubsub import announce_handover
 from node.engine.sockets.tls import TlsStream
 from node.network.member_connection import MemberConnection
 from node.network.member_tls import present_context
@@ -109,8 +110,12 @@ class MessageLinks:
         return encode_command(*login) + _GREETING if login else _GREETING
 
     async def _watch_topology(self) -> None:
-        topology = self._service.topology
+        topology, was_primary = self._service.topology, False
         while True:
+            is_primary = any(shard.primary == self._service.id for shard in topology.shards.values())
+            if was_primary and not is_primary:
+                announce_handover(self._engine.context.pump.sessions.values())
+            was_primary = is_primary
             for member_id, link in list(self._links.items()):
                 member = topology.members.get(member_id)
                 if member is None or not member.usable or member_address(member) != link.address:

@@ -57,7 +57,7 @@ def _from_router(session: Session, words: list[bytes]) -> Reply:
     DATABASES count spread isolated zero-is-own
         the layout that the proxy's clients see unless the cluster has set `spread-databases`.
     SUBSCRIBERS [kind name count [name count ...]]
-        for how many clients it subscribes.
+        for how many clients it subscribes. It first comes without arguments, which prepares the connection.
     FLUSH-COST
         about how many keys FLUSHDB of database 0 would have to delete one by one.
     """
@@ -71,8 +71,10 @@ def _from_router(session: Session, words: list[bytes]) -> Reply:
             session.proxy_layout = DatabaseLayout(
                 next(counts), frozenset(range(next(counts))), isolated == b"1", zero_is_own == b"1"
             )
+        case [b"SUBSCRIBERS"]:
+            session.engine.observer.pubsub.begin_sharing(session)
         case [b"SUBSCRIBERS", *rest]:
-            pubsub.share(session, rest)
+            session.engine.observer.pubsub.share(session, rest)
         case [b"FLUSH-COST"]:
             spared = layout_for(session).for_flush(session.engine.database_layout)
             shares = count_whole_keys(session, spared.whole, 1)

@@ -9,13 +9,12 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from node.commands.arguments import SYNTAX_ERROR, integer, wrong_subcommand
+from node.commands.arguments import wrong_subcommand
 from node.commands.help import help_row
 from node.commands.table import Handler, KeySpec, command
 from node.engine.memory.checkpoints import with_checkpoints
-from node.engine.requests.authorization import forbids_like
 from node.engine.requests.pubsub import BY_WORD, reports_shared
-from node.engine.requests.reply import NOTED, CommandError, Reply
+from node.engine.requests.reply import NOTED, Reply
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session
@@ -25,7 +24,6 @@ PATTERNS: Final = BY_WORD["patterns"]
 SHARD_CHANNELS: Final = BY_WORD["shard channels"]
 SUBSCRIBING: Final = {"subscribe": CHANNELS, "psubscribe": PATTERNS, "ssubscribe": SHARD_CHANNELS}
 UNSUBSCRIBING: Final = {"unsubscribe": CHANNELS, "punsubscribe": PATTERNS, "sunsubscribe": SHARD_CHANNELS}
-SHARERS_MAX: Final = 1 << 24  # the clients of one router
 
 
 def _subscribing(kind: int) -> Handler:
@@ -42,31 +40,6 @@ def _unsubscribing(kind: int) -> Handler:
         return NOTED
 
     return unsubscribe
-
-
-def share(session: Session, words: list[bytes]) -> None:
-    """HELLO ROUTER SUBSCRIBERS. It first comes without arguments, which prepares the connection.
-
-    Args:
-        words: one of SUBSCRIBING, whose permissions apply. Then pairs of a name and its number of clients.
-    Raises:
-        CommandError: the words are wrong, or the user may not subscribe so.
-    """
-    pubsub = session.engine.observer.pubsub
-    if not words:
-        pubsub.begin_sharing(session)
-        return
-    word = words[0].decode("latin-1")
-    if word not in SUBSCRIBING or len(words) % 2 == 0:
-        raise CommandError(SYNTAX_ERROR)
-    counts = {
-        words[at]: integer(words[at + 1], low=0, high=SHARERS_MAX)
-        for at in with_checkpoints(range(1, len(words), 2))
-    }
-    wanted = [name for name, count in counts.items() if count]
-    if wanted and (refusal := forbids_like(session, word, wanted)):
-        raise CommandError(refusal)
-    pubsub.share(session, SUBSCRIBING[word], counts)
 
 
 def _names(session: Session, kind: int, pattern: bytes | None = None) -> list[bytes]:

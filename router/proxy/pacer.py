@@ -14,7 +14,8 @@ import trio
 
 from node.network.boundary import boundary
 
-CALLS_PER_PASS: Final = 16
+CALLS_PER_PASS: Final = 6  # about as fast as the pool dials, so that few tasks exist at once
+CROWD_MIN: Final = 16  # new calls in one pass
 
 
 class Pacer:
@@ -51,5 +52,5 @@ class Pacer:
             before = len(self._calls)
             await trio.lowlevel.checkpoint()
             await trio.lowlevel.checkpoint()  # the order within a pass is random, so one may miss the pump
-            if len(self._calls) - before <= CALLS_PER_PASS:
+            if len(self._calls) - before < CROWD_MIN:
                 return

@@ -9,9 +9,10 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from client.resp import encode_command
+from client.resp import encode_bulk, encode_command
 from node.commands.pubsub import SUBSCRIBING, UNSUBSCRIBING
 from node.engine.proxy.messages import ListeningBackend
+from node.engine.requests.pubsub import HANDOVER_NOTICE
 from router.proxy.attempts import Attempts
 from router.proxy.node_connections import RECONNECT_PAUSES_MS, TOO_LONG, Identity, LoginRefused, SlotOwners
 from router.proxy.tiering_connections import UNUSED
@@ -25,20 +26,23 @@ if TYPE_CHECKING:
 NAMES_PER_COMMAND: Final = 1_000
 UNANSWERED_MAX: Final = 100_000
 LATE_MS: Final = 500
-_SHARE: Final = (b"HELLO", b"ROUTER", b"SUBSCRIBERS")
 _SUBSCRIBE: Final = {kind: word.encode() for word, kind in SUBSCRIBING.items()}
 _UNSUBSCRIBE: Final = {kind: word.encode() for word, kind in UNSUBSCRIBING.items()}
 HELLO: Final = encode_command("HELLO")  # every user may send it
-BEGIN_SHARING: Final = encode_command(*_SHARE)
+BEGIN_SHARING: Final = encode_command("HELLO", "ROUTER", "SUBSCRIBERS")
+_SHARE: Final = {
+    kind: BEGIN_SHARING.removeprefix(b"*3\r\n") + encode_bulk(word) for kind, word in _SUBSCRIBE.items()
+}
 
 
 def share_commands(kind: int, counts: dict[bytes, int]) -> list[bytes]:
     """The commands that tell a node how many clients subscribe to each name."""
-    words = [word for name, count in counts.items() for word in (name, b"%d" % count)]
-    step = 2 * NAMES_PER_COMMAND
-    return [
-        encode_command(*_SHARE, _SUBSCRIBE[kind], *words[at : at + step]) for at in range(0, len(words), step)
-    ]
+    pairs = [encode_bulk(name) + encode_bulk(b"%d" % count) for name, count in counts.items()]
+    commands = []
+    for at in range(0, len(pairs), NAMES_PER_COMMAND):
+        part = pairs[at : at + NAMES_PER_COMMAND]
+        commands.append(b"*%d\r\n%b%b" % (4 + 2 * len(part), _SHARE[kind], b"".join(part)))
+    return commands
 
 
 def plain_commands(kind: int, counts: dict[bytes, int]) -> list[bytes]:
@@ -73,7 +77,7 @@ class Uplink:
         self._unanswered: deque[_Request] = deque()
         self._waits_since_ms = self._engine.monotonic_now_ms
         self._attempts: Attempts | None = None  # since it was last in force
-        self._has_ended = False
+        self._has_ended = self._has_handed_over = False
         shared.start(self._connect)
 
     async def _connect(self) -> None:
@@ -100,7 +104,7 @@ class Uplink:
         if self._has_ended:
             self._shared.pump.close(backend, UNUSED)
             return
-        self.backend = backend
+        self.backend, self._has_handed_over = backend, False
         backend.on_push = self._on_reply
         backend.on_resume = partial(self._on_lost, backend.on_resume)
         self._shared.on_connected(self, backend)
@@ -120,6 +124,7 @@ class Uplink:
 
     def _on_reply(self, reply: bytes) -> None:
         if reply.startswith(b">") or not self._unanswered:  # a node that closes says why
+            self._has_handed_over |= reply == HANDOVER_NOTICE
             return
         request = self._unanswered[0]
         if reply.startswith(b"-"):
@@ -139,6 +144,8 @@ class Uplink:
         def note(_uplink: Uplink, _error: bytes) -> None:
             self.proven_routes = routes
 
+        if self.address in routes.owners and self.address not in self.proven_routes.owners:
+            self._has_handed_over = False
         self.send([HELLO], note)
 
     def tick(self, now_ms: int, timeout_ms: int, *, is_primary: bool) -> None:
@@ -166,7 +173,8 @@ class Uplink:
         self._unanswered.clear()
         if was_in_force:
             self._attempts, self._waits_since_ms = None, self._engine.monotonic_now_ms
-            self._shared.on_lost(self)
+            if not self._has_handed_over:
+                self._shared.on_lost(self)
         else:
             self.is_late = True
         if not self._has_ended:

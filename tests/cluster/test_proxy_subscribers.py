@@ -14,6 +14,7 @@ import pytest
 
 from client.resp import ReplyParser, encode_command
 from tests.cluster.access import open_socket
+from tests.cluster.crowds import replica_of
 from tests.cluster.local import grapevine, running_cluster
 from tests.support.oracle import NodeServer
 from tests.support.waiting import wait_until
@@ -160,11 +161,14 @@ def test_a_subscriber_is_closed_when_its_user_loses_the_channel(cluster, connect
 @pytest.mark.long
 def test_no_message_is_lost_or_repeated_through_scaling_and_failovers(tmp_path, connect):
     def operate():
-        for port in cluster.ports:  # each primary hands over first, and comes back as a replica
-            pid = cluster.pid(port)
-            os.kill(pid, signal.SIGTERM)
-            wait_until(lambda pid=pid: not Path(f"/proc/{pid}").exists(), "it has ended", within_s=60)
-            cluster.whole(60)
+        first, second = (each.port for each in cluster.primaries())
+        successor = replica_of(cluster, second)
+        cluster.node(successor).execute_command("CLUSTER", "FAILOVER")
+        wait_until(lambda: cluster.primaries()[1].port == successor, "the failover", within_s=60)
+        pid = cluster.pid(first)
+        os.kill(pid, signal.SIGTERM)  # it hands over, and comes back as a replica
+        wait_until(lambda: not Path(f"/proc/{pid}").exists(), "it has ended", within_s=60)
+        cluster.whole(60)
         for shards in ("3", "1"):
             done = grapevine("scale", "--dir", str(tmp_path), "--shards", shards, timeout_s=180)
             assert done.returncode == 0, done.stdout + done.stderr

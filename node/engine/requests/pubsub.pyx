@@ -19,12 +19,13 @@ from node.engine.memory.buf cimport Buf, buf_append, buf_free
 from node.engine.memory.checkpoints cimport ITEM_WORK, LOOKUP_WORK, checkpoint_quietly, progress
 from node.engine.memory.glob cimport glob_matches_long, glob_matches_within
 from node.engine.memory.hashing cimport slot_of_span
-from node.engine.memory.span cimport Span, span_of
+from node.engine.memory.span cimport Span, span_of, span_to_int64
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.replies cimport REPLIES_ON
 from node.engine.requests.resp cimport resp_bulk, resp_prefixed
 from node.engine.requests.session cimport Session
 
+from node.engine.requests.authorization import forbids_like
 from node.engine.requests.reply import CommandError
 
 cdef enum:
@@ -32,10 +33,12 @@ cdef enum:
     PATTERN_STEPS = 256  # steps that each pattern may use for a notification, in addition to the shared budget
     SPARSE_BYTES = 512  # a dictionary is rebuilt above this many bytes per entry; a full one uses about 40
     KEPT_BYTES = 65536  # buffers up to this size are kept for the next message
+    SHARERS_MAX = 1 << 24  # the clients of one router
     SHARED_UNREAD_BYTES = 256 * 1024 * 1024  # up to here, no limit for one subscriber applies to a router
     SUBSCRIPTION_BYTES = 320  # overhead besides the name: two dictionary entries, and a dictionary of receivers
 
 BY_WORD = {"channels": CHANNELS, "patterns": PATTERNS, "shard channels": SHARD_CHANNELS}
+HANDOVER_NOTICE = b">1\r\n+handed over\r\n"
 
 cdef str SLOW_PATTERN = "a pattern of PSUBSCRIBE takes too long to match a keyspace notification: use a simpler one"
 cdef str MIXED = "ERR a connection has either its own subscriptions, or shared ones after HELLO ROUTER SUBSCRIBERS"
@@ -126,6 +129,27 @@ def publish_notification(PubSub pubsub not None, bytes channel not None, bytes p
     pubsub._end()
 
 
+def announce_handover(sessions):
+    """Tells routers that their subscribers lose nothing if this node stops. They may learn of its successor only afterwards."""
+    cdef Session session
+    for session in sessions:
+        if session.subscriptions is not None and not has_own_subscriptions(session):
+            session.push(_span(HANDOVER_NOTICE))
+
+
+# Reads the pairs of a name and its number of clients, from words[1] on.
+cdef dict _client_counts(list words):
+    cdef dict counts = {}
+    cdef int64_t count = 0
+    cdef Py_ssize_t at
+    for at in range(1, len(words), 2):
+        if at + 1 == len(words) or not span_to_int64(_span(words[at + 1]), &count) or not 0 <= count <= SHARERS_MAX:
+            raise CommandError(f"ERR each name needs its number of clients, from 0 to {SHARERS_MAX}")
+        counts[words[at]] = count
+        checkpoint_quietly(LOOKUP_WORK)
+    return counts
+
+
 def reports_shared(Engine engine not None, int kind, bytes name not None):
     """Whether PUBSUB shows this shared subscription here. All nodes have it, and a sum over them must count it once."""
     cdef int slot = <int> slot_of_span(_span(name)) if kind == SHARD_CHANNELS else 0
@@ -182,16 +206,26 @@ cdef class PubSub:
         shared.are_shared = True
         session.subscriptions = shared
 
-    def share(self, Session session not None, int kind, dict client_counts not None):
-        """Sets for how many clients a router subscribes to each of these names. 0 ends the subscription.
+    def share(self, Session session not None, list words not None):
+        """Sets for how many clients a router subscribes to some names.
 
+        Args:
+            words: `subscribe`, `psubscribe` or `ssubscribe`, whose permissions apply. Then pairs of a name and its number of
+                clients. 0 ends the subscription.
         Raises:
-            CommandError: there are too many subscriptions, or `begin_sharing` is missing. Nothing has changed.
+            CommandError: the words are wrong or forbidden, there is no room, or `begin_sharing` is missing. Nothing has changed.
         """
+        cdef str word = (<bytes> words[0]).decode("latin-1")
         if session.subscriptions is None or has_own_subscriptions(session):
             raise CommandError(MIXED)
-        if any(client_counts.values()):
-            self.of_routers._check_room(len(client_counts))
+        if word not in BEGUN:
+            raise CommandError("ERR syntax error")
+        kind, client_counts = BEGUN.index(word), _client_counts(words)
+        wanted = [name for name, count in client_counts.items() if count]
+        refusal = forbids_like(session, word, wanted) if wanted else None
+        if refusal is not None:
+            raise CommandError(refusal)
+        self.of_routers._check_room(len(wanted))
         for name, count in client_counts.items():
             if count:
                 self.of_routers._add(session, kind, name, count)
