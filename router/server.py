@@ -9,6 +9,7 @@ pump as a node. It owns no slot, so the engine redirects every command with keys
 """
 
 import argparse
+import gc
 import logging
 import os
 import random
@@ -433,6 +434,7 @@ def main(argv: Sequence[str], start_console: StartConsole | None = None) -> int:
         router = make_router(options, start_console)
     except (ConfigError, StartError, StateError) as error:
         return _fail(error)
+    gc.freeze()  # each full collection would scan all imported modules, while the clients wait
     try:
         with settled(router.config):
             run_to_end(router.run, mendable=(StartError, StateError, OSError))

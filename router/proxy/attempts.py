@@ -69,8 +69,12 @@ class Attempts:
         """Leaves out of the timeout a time that the request has waited for its turn."""
         self._since_ms += waited_ms
 
-    async def again(self, why: bytes = b"") -> bool:
-        """Records a failed attempt, and waits until the next is due. Returns False at the timeout."""
+    async def again(self, why: bytes = b"", *, at_once: bool = False) -> bool:
+        """Records a failed attempt, and waits until the next is due. Returns False at the timeout.
+
+        Args:
+            at_once: the next attempt goes to a node that has had none.
+        """
         self._was_sent |= why not in (b"", UNSENT)
         was_redirected = self.target is not None
         self.why, self.target = why, _asked(why)
@@ -78,7 +82,7 @@ class Attempts:
             self.restart()
         if self.passed_ms >= self._timeout_ms:
             return False
-        if was_redirected or self.target is None:
+        if not at_once and (was_redirected or self.target is None):
             await self.pause()
         return True
 

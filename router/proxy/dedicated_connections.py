@@ -18,7 +18,7 @@ from client.topology import parse_address
 from gossip.slots import slot_of
 from node.commands import find_command
 from node.engine.proxy.backends import SILENT, UNKNOWN, Backend
-from node.engine.proxy.blocking_commands import receipt_for
+from node.engine.proxy.blocking_commands import block_without_task, receipt_for
 from node.engine.requests.reply import UNBLOCKED, CommandError
 from router.proxy.attempts import Attempts, timed_out
 from router.proxy.crossslot import CROSSSLOT
@@ -148,6 +148,13 @@ def keys_of(commands: list[list[bytes]]) -> Iterator[bytes]:
         yield from () if spec is None else (words[at] for at in spec.key_positions(words))
 
 
+class WaitsOn(Exception):
+    """Ends the task of a blocking command without a reply, because the compiled path awaits that.
+
+    The tasks of thousands of waiting clients would take most of the router's memory, and long collections.
+    """
+
+
 class _Attempt(NamedTuple):
     """`was_unblocked`: CLIENT UNBLOCK came before it, so it was sent to time out at once."""
 
@@ -215,17 +222,26 @@ class DedicatedConnections:
         Raises:
             Broken: the write may have run, and was not just waiting at a primary that has been replaced. Or
                 the client has left, and the command would have to wait.
+            WaitsOn: it has reached a new node.
         """
         wait, first, engine = client.node_wait, client.take_attempt(), client.engine
         if wait is None:  # the client has gone
             raise Broken
         begun_ms = engine.monotonic_now_ms if first is None else first.sent_ms
         attempts, words = Attempts(links, self._retries.timeout_ms()), list(words)
+        failed_at: set[str] = set()
         while True:
             attempt: _Attempt | bytes
             if first is None:
                 attempt = await self._attempt(
-                    client, links, slot, words, attempts, begun_ms, writes=takes_from is not None
+                    client,
+                    links,
+                    slot,
+                    words,
+                    attempts,
+                    begun_ms,
+                    writes=takes_from is not None,
+                    failed_at=failed_at,
                 )
             else:
                 attempt, first = _Attempt(first.backend, first.replies, first.sent_ms), None
@@ -249,7 +265,8 @@ class DedicatedConnections:
                     raise Broken
             if engine.monotonic_now_ms - sent_ms > POLL_INTERVAL_S * 1000:  # a node has let it wait
                 attempts.restart()
-            if not await attempts.again(reply):
+            failed_at.add(backend.address)
+            if not await attempts.again(reply, at_once=str(links.owner(slot)) not in failed_at):
                 return attempts.timed_out(slot)
 
     async def _attempt(
@@ -262,6 +279,7 @@ class DedicatedConnections:
         begun_ms: int,
         *,
         writes: bool,
+        failed_at: set[str],
     ) -> _Attempt | bytes:
         """Sends a blocking command once, or returns the error that ends it. Puts IDs for `$` into `words`."""
         backend, wait = await borrow(links, slot, attempts), client.node_wait
@@ -277,10 +295,14 @@ class DedicatedConnections:
         asking, reads = [ASKING] * (attempts.target is not None), _last_entry_reads(words)
         commands = [receipt_for(client)] * writes + asking
         commands += [each for read in reads.values() for each in (read, *asking)]
-        commands.append(
-            encode_command(*shortened(words, inf if was_unblocked else (sent_ms - begun_ms) / 1000))
-        )
+        sent = shortened(words, inf if was_unblocked else (sent_ms - begun_ms) / 1000)
+        commands.append(encode_command(*sent))
         wait.backends.append(backend)
+        # The next task would begin the timeout anew, so this one stays with a node that has failed it.
+        is_plain = writes and not (asking or was_unblocked or client.leaves or links.identity.tracking)
+        if is_plain and backend.address not in failed_at:
+            block_without_task(client, backend, sent, commands)
+            raise WaitsOn
         client.hold_pushes(False)
         # Invalidations pass while it waits, but not the reply of a read.
         on_answered = partial(client.hold_pushes, True) if words[0].lower() == b"xread" else None

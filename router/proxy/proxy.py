@@ -41,7 +41,7 @@ from router.proxy.client_state import CHANGES, ClientStates
 from router.proxy.command_routing import needs_all_shards, routings_of, rule_of
 from router.proxy.connection_commands import TRACKING_INFO, ConnectionCommands
 from router.proxy.crossslot import CROSSSLOT, CrossSlotErrors
-from router.proxy.dedicated_connections import DedicatedConnections, waits
+from router.proxy.dedicated_connections import DedicatedConnections, WaitsOn, waits
 from router.proxy.memcached import WholeCluster
 from router.proxy.monitoring import Monitoring
 from router.proxy.node_connections import (
@@ -372,6 +372,8 @@ class Proxy:
                 reply = b"-%b\r\n" % text
             except LoginRefused as error:
                 reply = error.reply
+            except WaitsOn:
+                return
             except Broken:
                 client.close_after_reply(NODE_BROKE)
                 return

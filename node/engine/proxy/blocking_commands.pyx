@@ -57,6 +57,16 @@ cdef bint try_blocking(Pipeline client, Command command) except -1:
     return True
 
 
+def block_without_task(Pipeline client not None, Backend backend not None, list words not None, list commands not None):
+    """Sends the encoded commands of a wait for which Python has found the connection. It goes on like a first attempt."""
+    cdef bytes request = b"".join(commands)
+    client._forget_answered()
+    buf_append(&client.kept, <const char *> request, len(request))
+    client.on_resume = None
+    client._attempt(BlockingAttempt(backend, words, True), len(commands))
+    client._forget_answered()
+
+
 cdef class BlockingAttempt(FirstAttempt):
     cdef bint concludes(self, Pipeline client) except -1:
         if client.node_wait.is_stopped:  # the connection is half closed
