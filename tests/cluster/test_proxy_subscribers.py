@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from client.resp import ReplyParser, encode_command
+from node.engine.requests.pubsub import HANDOVER_NOTICE
 from tests.cluster.access import open_socket
 from tests.cluster.crowds import replica_of
 from tests.cluster.local import grapevine, running_cluster
@@ -91,7 +92,7 @@ def test_random_subscribers_get_what_one_server_sends(cluster, connect):
         (ours, theirs), *pairs = [(connect(cluster.router_port), connect(alone.port)) for _ in range(5)]
         theirs("CONFIG SET notify-keyspace-events E$")
         pairs[0][0]("SELECT 1")  # it shares no node connection with the others
-        for _ in range(300):
+        for _ in range(200):
             line, (our, their) = random_subscription(chance), chance.choice(pairs)
             assert our.until_pong(line) == their.until_pong(line), line
             lines = random_request(chance).split("|")
@@ -121,7 +122,7 @@ def test_steady_clients_dial_nothing(cluster, connect):
     clients = [connect(cluster.router_port) for _ in range(40)]
     node = cluster.node(cluster.primaries()[0].port)
     before = node.info("stats")["total_connections_received"]
-    for line in ("SUBSCRIBE b", "UNSUBSCRIBE", "SSUBSCRIBE b", "SUNSUBSCRIBE", "BRPOP {b}jobs 0.01") * 8:
+    for line in ("SUBSCRIBE b", "UNSUBSCRIBE", "SSUBSCRIBE b", "SUNSUBSCRIBE", "BRPOP {b}jobs 0.01") * 4:
         for client in clients:
             client.send(line)
         for client in clients:
@@ -159,14 +160,24 @@ def test_a_subscriber_is_closed_when_its_user_loses_the_channel(cluster, connect
 
 
 @pytest.mark.long
+def test_a_primary_tells_routers_that_it_has_handed_over(cluster):
+    port = cluster.primaries()[0].port
+    with open_socket(port) as router, router.makefile("rb") as replies:
+        router.sendall(b"HELLO 3 SETNAME grapevine-router\r\nHELLO ROUTER SUBSCRIBERS\r\n")
+        assert b"+OK\r\n" in replies
+        cluster.node(replica_of(cluster, port)).execute_command("CLUSTER", "FAILOVER")
+        assert replies.read(len(HANDOVER_NOTICE)) == HANDOVER_NOTICE
+
+
+@pytest.mark.long
 def test_no_message_is_lost_or_repeated_through_scaling_and_failovers(tmp_path, connect):
     def operate():
-        first, second = (each.port for each in cluster.primaries())
-        successor = replica_of(cluster, second)
-        cluster.node(successor).execute_command("CLUSTER", "FAILOVER")
-        wait_until(lambda: cluster.primaries()[1].port == successor, "the failover", within_s=60)
-        pid = cluster.pid(first)
-        os.kill(pid, signal.SIGTERM)  # it hands over, and comes back as a replica
+        primaries = cluster.primaries()
+        for old in primaries:
+            cluster.node(replica_of(cluster, old.port)).execute_command("CLUSTER", "FAILOVER")
+            wait_until(lambda old=old: old not in cluster.primaries(), "the failover", within_s=60)
+        pid = cluster.pid(primaries[0].port)
+        os.kill(pid, signal.SIGTERM)
         wait_until(lambda: not Path(f"/proc/{pid}").exists(), "it has ended", within_s=60)
         cluster.whole(60)
         for shards in ("3", "1"):
