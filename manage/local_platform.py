@@ -116,6 +116,8 @@ class LocalPlatform:
             words += ["--shards", str(shape.shards), "--replicas", str(shape.replicas)]
             words += ["--cluster-mode", "disabled" if plan.plain else "enabled"]
             words += ["--router-port", str(plan.router_port)] if plan.router_port else ["--no-router"]
+        if shape is plan and step.config.parameters.get("router-mode") == "proxy":
+            words += ["--set", "router-proxy-port=0"]  # a new serverless cache's endpoint is that port
         if plan.endpoints is not None:
             ports = zip(("primary", "reader", "sentinel"), plan.endpoints.ports(), strict=True)
             words += [word for name, port in ports for word in (f"--{name}-port", str(port))]

@@ -35,6 +35,7 @@ search                 Forwards FT commands to one primary, which answers for al
 silent_primaries       The primaries that MONITOR or CLIENT TRACKING has waited for in vain.
 slot_commands          The commands whose slots Python must find.
 spare_connections      The pool of node connections that serve one client at a time.
+slot_map               CLUSTER SLOTS, SHARDS and NODES, in which the proxy names only itself.
 split                  Splits MSETEX and JSON.MSET by slot.
 state_changes          Keeps requests behind the subscriptions that have reached the router before them.
 suspect_requests       Identifies the requests that may have crashed or stalled a node.

@@ -319,7 +319,7 @@ class Proxy:
             if name == "debug" and words[1].lower() in DEBUGS_DATA:
                 raise CommandError(
                     f"ERR DEBUG {shown(words[1]).upper()} needs data, and this is a router, which holds none:"
-                    " send it to each primary (CLUSTER SLOTS names them)"
+                    " send it to each primary (GRAPEVINE CLUSTER SLOTS names them)"
                 )
             reply = run_here(client, words)
         except CommandError as error:

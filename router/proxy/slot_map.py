@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 _TOOL_NOTE: Final = "tool"  # in Session.notes
 # These libraries enter cluster mode unasked, and take an empty host for the one that they have dialled. That
 # also works behind a published port or a load balancer. Not every cluster client understands an empty host.
-_KEEP_THEIR_HOST: Final = frozenset({b"rueidis", b"valkey"})
+_DETECT_CLUSTERS: Final = frozenset({b"rueidis", b"valkey"})
 
 
 class _Primary(NamedTuple):
@@ -92,13 +92,13 @@ def address_for(
     """
     proxy_port, reader_port = config.integer("router-proxy-port"), config.integer("router-reader-port")
     is_first_port = dialled.port not in (proxy_port, reader_port)
-    if is_first_port and proxy_port:  # plain clients have a port of their own
-        return None
+    if is_first_port and proxy_port and library not in _DETECT_CLUSTERS:
+        return None  # plain clients have a port of their own
     if text := config.text("router-proxy-address"):
         announced = parse_address(text)
         return Address(announced.host, reader_port) if dialled.port == reader_port else announced
     preferred = config.text("cluster-preferred-endpoint-type")
-    if dialled.port == proxy_port and library in _KEEP_THEIR_HOST:
+    if dialled.port == proxy_port and library in _DETECT_CLUSTERS:
         return Address("", proxy_port)
     is_local = dialled.host == member.host or ip_address(dialled.host).is_loopback
     if not is_local and _is_behind_nat(member.host):

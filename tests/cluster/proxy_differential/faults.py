@@ -24,6 +24,7 @@ import redis
 from client.ports import free_ports
 from gossip.slots import slot_of
 from node.engine.data.whole_databases import home_of
+from node.engine.requests.reply import POLL_NAME
 from tests.cluster.group import running_group
 from tests.cluster.local import HERE, LocalCluster, running_cluster
 from tests.cluster.proxy_differential import families, table
@@ -346,7 +347,7 @@ class Arena(Endpoints):
         """A replica hangs until the router and its primary have given it up."""
         primary_port = self._chance.choice(self.cluster.primaries()).port
         port, primary = self._replica_of(primary_port), self.cluster.node(primary_port)
-        pid, router = self.cluster.pid(port), self.cluster.node(self.cluster.router_port)
+        pid, router = self.cluster.pid(port), self.cluster.node(self.port, client_name=POLL_NAME.decode())
 
         def has_failed(member: redis.Redis) -> bool:
             return "fail" in member.cluster("NODES")[f"127.0.0.1:{port}"]["flags"].split(",")
