@@ -88,7 +88,7 @@ ProxyRule: TypeAlias = Literal[
 # With `any_primary` it asks only one, because all would give the same reply.
 FanOut: TypeAlias = Literal[
     "any_primary", "all_succeeded", "one_succeeded", "total", "concatenated", "all_true", "any_value",
-    "fewest", "summed_pairs", "summed_namespaces",
+    "fewest", "summed_pairs", "summed_namespaces", "running_function",
 ]  # fmt: skip
 
 # By default, the console asks for confirmation of admin commands, writes without keys, and deletions.

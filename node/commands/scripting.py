@@ -350,7 +350,7 @@ COMMANDS = (
                 internal_flags="while_halted",
                 handler=function_stats, categories="scripting", since="7.0.0",
                 tips="nondeterministic_output request_policy:all_shards response_policy:special",
-                fan_out="any_primary",
+                fan_out="running_function",
                 summary="Reports the running function and the number of functions.",
             ),
         ),

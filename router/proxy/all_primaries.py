@@ -52,9 +52,9 @@ class AllPrimaries:
     async def reply(self, request: Request) -> bytes:
         """The encoded reply to a command with the rule `all_primaries`. Raises CommandError or Broken."""
         client, links, name, words = request
-        if name in ("script|kill", "function|kill"):
+        if name in ("script|kill", "function|kill", "function|stats"):
             # A busy node would refuse the other commands that set up a connection.
-            login = Identity(links.identity.name, links.identity.password)
+            login = Identity(links.identity.name, links.identity.password, resp=links.identity.resp)
             return await self._dedicated.tell_all(self._states.links_for(login), words)
         if name.startswith("script|"):
             return links.pool.scripts.answer(words, await self._ask_everybody(links, words))

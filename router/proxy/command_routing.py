@@ -85,4 +85,8 @@ def needs_all_shards(words: Sequence[bytes]) -> bool:
         return False
     if spec.name == "config|set":  # the proxy sends it to the others after EXEC
         return False
-    return spec.fan_out not in (None, "any_primary") or spec.name in JOINS or spec.proxy == "named_slot"
+    return (
+        spec.fan_out not in (None, "any_primary", "running_function")
+        or spec.name in JOINS
+        or spec.proxy == "named_slot"
+    )

@@ -33,6 +33,11 @@ def one_succeeded(replies: Sequence[bytes]) -> bytes:
     return min(replies, key=lambda reply: (reply.startswith(b"-"), reply.startswith(b"-NOTBUSY")))
 
 
+def running_function(replies: Sequence[bytes]) -> bytes:
+    """FUNCTION STATS of a primary that runs a function, or else of any that answers."""
+    return next((reply for reply in replies if b"\r\nduration_ms\r\n" in reply), one_succeeded(replies))
+
+
 def total(replies: Sequence[bytes]) -> bytes:
     """The sum of numbers."""
     return first_error(replies) or b":%d\r\n" % sum(int(reply[1:]) for reply in replies)
@@ -84,6 +89,7 @@ JOINS: Final[dict[FanOut, Join | None]] = {
     "any_primary": None,
     "all_succeeded": all_succeeded,
     "one_succeeded": one_succeeded,
+    "running_function": running_function,
     "total": total,
     "fewest": fewest,
     "concatenated": concatenated,

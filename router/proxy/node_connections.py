@@ -109,7 +109,7 @@ class Identity:
         """The commands that set up a connection. The last three may fail.
 
         The first of these sets the connection's name, with HELLO because every user may send that. The second
-        tells the layout, which nodes of 0.7 do not understand. The PING checks that the node responds,
+        tells the layout, which nodes of 0.7 do not understand. The last checks that the node responds,
         because the kernel accepts connections for a paused process.
 
         Args:
@@ -141,9 +141,9 @@ class Identity:
             )
         commands.append(encode_command("HELLO", self.resp, "SETNAME", ROUTER_NAME))
         if (layout := self.layout) is None:
-            return [*commands, encode_command("PING"), encode_command("PING")]
+            return [*commands, encode_command("HELLO"), encode_command("HELLO")]
         told = ("DATABASES", layout.count, len(layout.spread), int(layout.isolated), int(layout.zero_is_own))
-        return [*commands, encode_command("HELLO", "ROUTER", *told), encode_command("PING")]
+        return [*commands, encode_command("HELLO", "ROUTER", *told), encode_command("HELLO")]
 
     @property
     def selection(self) -> list[bytes]:

@@ -460,6 +460,34 @@ def test_script_kill_does_not_wait_behind_the_script(say, connect, database):
         assert say("CONFIG SET busy-reply-threshold 5000") == OK
 
 
+@pytest.mark.parametrize(("key", "protocol"), [("a", 2), ("b", 3)])
+def test_function_stats_finds_the_function_on_any_shard(say, connect, key, protocol):
+    runner, code = (
+        connect(),
+        "#!lua name=endless\nredis.register_function('spin', function() while 1 do end end)",
+    )
+    say(f"HELLO {protocol}"), say("FUNCTION LOAD", code)
+    assert say("CONFIG SET busy-reply-threshold 10") == OK
+    try:
+        runner.send(f"FCALL spin 1 {key}")
+        wait_until(lambda: b"spin" in say("FUNCTION STATS"), "the running function")
+        assert say("FUNCTION STATS").startswith(b"%2" if protocol == 3 else b"*4")
+    finally:
+        wait_until(lambda: say("FUNCTION KILL") == OK, "the kill")
+        assert b"killed" in runner.socket.recv(1_000)
+        assert [say("CONFIG SET busy-reply-threshold 5000"), say("FUNCTION DELETE endless")] == [OK, OK]
+
+
+def test_the_routers_own_requests_cause_no_denials(cluster, say, connect):
+    assert [say("ACL SETUSER getter on >x ~* +get"), say("ACL LOG RESET")] == [OK, OK]
+    wait_until(
+        lambda: all("getter" in cluster.node(port).acl_users() for port in cluster.all_ports()), "user"
+    )
+    getter = connect()
+    assert [getter("AUTH getter x"), getter.value("GET a"), getter.value("GET b")] == [OK, b"1", b"1"]
+    assert say.value("ACL LOG") == []
+
+
 def test_rules_about_subcommands_work_as_on_a_node(cluster, say, connect):
     assert say("ACL SETUSER coder on >x +@scripting +@pubsub -script|flush") == OK
     wait_until(lambda: all("coder" in cluster.node(port).acl_users() for port in cluster.all_ports()), "user")
