@@ -194,7 +194,7 @@ class Node:
             now_ms=self.started_ms,
             work_us=lambda: time.thread_time_ns() // 1_000,
             clock_us=lambda: time.monotonic_ns() // 1_000,
-            expiring=lambda: self.active_expiry and not self.replication.loading,
+            expiring=lambda: self.active_expiry and not self.replication.copy.is_loading,
             on_cycle=self.slow_commands.on_cycle,
         )
         self._housekeeping_due = trio.Event()
@@ -392,7 +392,7 @@ class Node:
             stack.enter_context(self.memcached.bound())
             self.replication.port = port = self.ports.port
             nursery = await stack.enter_async_context(trio.open_nursery())
-            self.replication.begin_loading()  # before /readyz can be asked
+            self.replication.data.begin_loading()  # before /readyz can be asked
             await nursery.start(despite_halts, serve_pages, self)
             await nursery.start(despite_halts, drive_pump, self.pump, partial(self._during_halt, nursery))
             await nursery.start(self.memory.run)
@@ -435,7 +435,7 @@ class Node:
                 pass  # the cluster decides
             elif replica_of.primary is not None:
                 self.replication.replicate(*replica_of.primary)
-            elif self.replication.resumed:
+            elif not self.replication.copy.is_leading:
                 self.replication.become_primary()
             self.ports.open()
             self.memcached.open()
@@ -547,7 +547,7 @@ class Node:
         follow.settings = self.settings
         self._close_listeners.append(cluster.shard_role.migrations.imports.on_close)
         cluster.shard_role.files = self.persistence
-        self.replication.begin_loading(stored)
+        self.replication.data.begin_loading(stored)
         watch_announcement(config, service, port, cluster.prefer_endpoint)
         hot_keys = HotKeyNews(self.engine, self.replication, config, lambda: tags.serves)
         assert self.settings is not None

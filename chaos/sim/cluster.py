@@ -649,7 +649,7 @@ class Cluster:
             if (
                 other is not process
                 and belongs
-                and replication.complete
+                and replication.copy.is_whole
                 and other.node.engine.keyspace.size(0)
             ):
                 return other.life
@@ -698,7 +698,7 @@ class Cluster:
         for process in processes:
             election = process.node.cluster.election
             entitled = process.id in view.in_sync if view.quorum else election.copy.epoch == view.epoch
-            whole = process.node.replication.complete and election.copy.is_current
+            whole = process.node.replication.copy.is_whole and election.copy.is_current
             if election.shard.id == shard_id and whole and entitled:
                 return False
         return True

@@ -48,7 +48,7 @@
     restart-shard          all processes of a shard die at once, and restart one by one
     slow-feed              all replication links carry so little that catching up takes time
     slow-link, far-link    one machine's connections carry little, or all its packets take long
-    restart-smaller        a process restarts with less memory than its data needs
+    restart-smaller        a process saves, and restarts with less memory than its data needs
     overload               clients write more than slow links carry, and replicas have small buffers
     durability             CONFIG SET write-durability on all nodes
     move                   a machine returns with its disk under another address
@@ -97,6 +97,7 @@ SETTINGS: Final = {
 FEED_BYTES: Final = (150, 1_500)
 SLOW_LINK_BYTES_PER_S: Final = (10_000, 100_000)
 FAR_LINK_MS: Final = (20, 120)
+SAVE_MS: Final = 100
 BEHIND_BYTES: Final = 1_500
 POLL_MS: Final = 10
 SNAPSHOT: Final = Path("/dump.rdb")
@@ -607,12 +608,16 @@ class Faults:
             target.snapshots.append(bytes(inode.content))
         if target.snapshots and self._rng.random() < 0.3:
             target.data.overwrite(SNAPSHOT, self._rng.choice(target.snapshots))
-        elif target.process is not None and not target.paused:
+        else:
+            self._begin_save(target)
+        self._plan(fault)
+
+    def _begin_save(self, target: Machine) -> None:
+        if target.process is not None and not target.paused:
             target.process.node.update_time()
             with suppress(CommandError):  # it is saving already, or has only a part of its data
                 target.process.node.persistence.save_beside()
             target.process.settle()
-        self._plan(fault)
 
     def _restart_changed(self, fault: Fault, target: Machine) -> None:
         self._cluster.kill(target)
@@ -630,7 +635,9 @@ class Faults:
 
     def _restart_smaller(self, fault: Fault, target: Machine) -> None:
         target.overrides = (SMALLER_MAXMEMORY,)
-        self._kill(fault, target)
+        self._hurt[target.number] = None
+        self._begin_save(target)
+        self._after(SAVE_MS, partial(self._kill, fault, target))
 
     def _restart_shard(self, fault: Fault, target: Machine) -> None:
         self._all_end(fault, [target, *self._cluster.replicas_of(target)], power=False)

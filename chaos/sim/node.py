@@ -43,6 +43,7 @@ from node.follow.positions import LastCheckpoint
 from node.lifecycle.housekeeping import Housekeeping
 from node.persistence.append_log import EffectsWriter
 from node.persistence.manager import Persistence
+from node.replication import report
 from node.replication.actions import Cause, Position
 from node.replication.link import LinkState
 from node.replication.manager import ReplicationManager
@@ -107,7 +108,7 @@ class SimulatedWire:
         attempt = self._attempt
 
         def time_out() -> None:
-            if attempt == self._attempt and self._node.replication.link_state is LinkState.DIALING:
+            if attempt == self._attempt and self._node.replication.link.state is LinkState.DIALING:
                 self._node.replication.replicator.broken(Cause.UNREACHABLE, "cannot be reached: timed out")
                 self._process.settle()
 
@@ -285,7 +286,7 @@ class _Unmarked(ManualMoves):
     """Planted: a restart forgets which slots are migrating."""
 
     def on_mark(self, kind: bytes, slot: int, member_id: str) -> None:
-        if not self._node.copy.loading:
+        if not self._node.copy.is_loading:
             super().on_mark(kind, slot, member_id)
 
 
@@ -417,7 +418,7 @@ class Node:
             now_ms=self.started_ms,
             work_us=lambda: 0,
             clock_us=lambda: 0,
-            expiring=lambda: self.active_expiry and not self.replication.loading,
+            expiring=lambda: self.active_expiry and not self.replication.copy.is_loading,
         )
         self.glue_woken = self.replication_woken = True
         self.cluster.wake = self._wake_glue
@@ -443,7 +444,7 @@ class Node:
         if "old-checkpoint" in process.bugs:
             self.follow.last_checkpoint = _OldCheckpoint()
         self.info_sections = {
-            "replication": self.replication.info_fields,
+            "replication": lambda: report.info_fields(self.replication, process.now_ms()),
             "cluster": lambda: (*self.cluster.info_fields(), *self.follow.info_fields()),
         }
 
@@ -492,7 +493,7 @@ class Node:
     def holds(self, history: str, offset: int) -> bool:
         """Whether everything before `offset` of that history is in our data."""
         ours, replication = self.replication.history, self.replication
-        if not replication.complete:
+        if not replication.copy.is_whole:
             return False
         return (ours.id == history and replication.offset >= offset) or (
             ours.second_id == history and ours.second_end >= offset
@@ -533,7 +534,7 @@ class Node:
         with self.persistence.before_loading():
             self._settings.follow(self._process.topology)
         found = await self.persistence.find(log_is_switched=self._settings.decides("appendonly"))
-        self.replication.begin_loading(self.persistence.found)
+        self.replication.data.begin_loading(self.persistence.found)
         return found
 
     async def load(self, found: bool) -> None:
@@ -544,6 +545,8 @@ class Node:
         """
         self._at_once = not found
         await self.persistence.load(keep_expired=True)
+        if (stored := self.persistence.found) is not None and self.engine.keyspace.evicted:
+            self._process.cluster.terms.trimmed(stored.id, self.replication.history.id)
         self._at_once = False
         self.cluster.loaded()
         self._loaded = True

@@ -187,7 +187,7 @@ class Backups:
         cluster, replication = self._cluster(), self._replication
         if cluster is None:
             raise CommandError("ERR BACKUP SALVAGE is for members of a cluster: use BACKUP PREPARE")
-        if replication.loading or replication.is_syncing or not replication.complete:
+        if replication.copy.is_loading or replication.copy.is_syncing or not replication.copy.is_whole:
             raise CommandError("TRYAGAIN this node has no complete copy of its data just now")
         shard = cluster.election.shard
         epoch, ranges = replication.copy.position[0], cluster.topology.ranges_of(shard.id)
@@ -267,7 +267,7 @@ class Backups:
         self._incoming = ShardRestore(
             self._engine, None if len(slots) == SLOT_COUNT else sorted(slots), skip_types
         )
-        self._replication.begin_restore()
+        self._replication.data.begin_restore()
         self._woken.set()
         log.info("a backup is being restored, from %s", session.address)
         return self._status(place)
@@ -314,7 +314,7 @@ class Backups:
         self._incoming = self._session = None
         for what in [*incoming.left_out, *take_functions(self._engine, [*incoming.functions])]:
             log.warning("left out of the backup: %s", what)
-        self._replication.end_restore(whole=True)
+        self._replication.data.end_restore(whole=True)
         restored = incoming.restored
         log.info("the backup is restored: %d keys, %d had expired", restored.keys, restored.expired)
         return OK
@@ -335,7 +335,7 @@ class Backups:
         """Checks the epoch and slots, not the lease, which may lapse briefly while the voters change."""
         if self._replication.ending:
             raise CommandError("ERR this node is shutting down")
-        if self._current_place() != self._place or self._replication.complete:  # a new role has ended it
+        if self._current_place() != self._place or self._replication.copy.is_whole:  # a new role has ended it
             raise CommandError("ERR this node leads another shard or other slots by now: begin again")
 
     # --- timeouts and closed connections --------------------------------------------------------------------
@@ -486,4 +486,4 @@ class Backups:
         if self._incoming is not None:
             self._incoming = None
             log.warning("the restore did not finish: this node is empty again")
-            self._replication.end_restore(whole=False)
+            self._replication.data.end_restore(whole=False)

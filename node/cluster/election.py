@@ -103,7 +103,7 @@ from gossip.register import Change
 from gossip.topology import MemberView, ShardView, Topology
 from node.cluster.failover_record import FORCED, HANDED_OVER, RECOVERED, UNKNOWN, FailoverRecord
 from node.cluster.shard_register import promotion, renewal, step_down_change
-from node.replication.local_copy import CopyState, LocalCopy
+from node.replication.local_copy import Freshness, LocalCopy
 
 # The reaction to each event in each state. A test checks that every pair is listed.
 #
@@ -284,7 +284,6 @@ class Election:
     Attributes:
         copy: our data. While it is loading we may hand over to a member that has more, but never lead.
         heard_ms: when the replication stream last delivered data.
-        keyless: this node holds no key.
         slotless: the shard that we are to lead owns no slots, so it has no data to lose.
         missing_copy_timeout_ms: the parameter of that name; 0 for no limit.
         deposed: the primary that we replaced without its cooperation; '' after a handover.
@@ -304,7 +303,6 @@ class Election:
     state: str = "alone"
     shard: ShardView = NO_SHARD
     copy: LocalCopy = field(default_factory=LocalCopy)
-    keyless: bool = False
     slotless: bool = False
     missing_copy_timeout_ms: int = 0
     heard_ms: int = UNKNOWN
@@ -410,6 +408,10 @@ class Election:
     @property
     def is_candidate(self) -> bool:
         return self.state in ("waiting", "standing")
+
+    @property
+    def is_returning(self) -> bool:
+        return self.state in ("returning", "ceding")
 
     @property
     def _floor(self) -> int:
@@ -613,7 +615,7 @@ class Election:
         if event.shard.primary != self.member_id:
             self._step_down(event)
             return
-        if self._record is None and (self.forced or self.state not in ("returning", "ceding")):
+        if self._record is None and (self.forced or not self.is_returning):
             self._open_record(self.shard, FORCED, event.now_ms)
             self.failover_records[-1].campaigned_ms = event.now_ms
         self._record_win(event)
@@ -731,14 +733,14 @@ class Election:
         successor_id = best if best and copies[best] > self.copy.stored else ""
         fullest = max((self.copy.stored, *copies.values()))
         unheard += [other for other, copy in barred.items() if copy > fullest and other not in unheard]
-        has_keys = bool(successor_id) or (self.copy.has_data and not self.keyless)
+        has_keys = bool(successor_id) or (self.copy.has_data and self.copy.has_keys())
         usable = self.slotless or (has_keys and (set_has_data or not self.shard.quorum))
         awaited = self._awaited(unheard, event.now_ms, usable=usable)
         self.why_not = f"no current data, and {', '.join(awaited)} may have it" if late and awaited else ""
         if self.why_not and (reachable := [other for other in awaited if other in barred]):
             self.why_not += f"; {reachable[0]} is promoted only by CLUSTER FAILOVER FORCE on it"
         settled = not awaited if late else not unheard and (self.copy.has_data or not others)
-        if settled and (successor_id or not self.copy.loading):
+        if settled and (successor_id or not self.copy.is_loading):
             if self._record is not None:
                 self._record.given_up = tuple(unheard)
             # No in-sync replica has more in memory. The new epoch outranks every copy of the old one.
@@ -839,7 +841,7 @@ class Election:
 
     def _may_lack(self, record: FailoverRecord) -> str:
         """Describes the acknowledged writes that our data may lack at promotion; '' for a current copy."""
-        if self.copy.state is CopyState.EMPTY:
+        if self.copy.freshness is Freshness.EMPTY:
             return "" if self.slotless else "all earlier writes: this node had no copy of the shard"
         behind = f"any writes after offset {self.copy.offset}, acknowledged ones too"
         if self.copy.has_acknowledged(self.shard, self.member_id):
@@ -851,7 +853,7 @@ class Election:
             return f"{behind}: this copy was not in sync"
         handed_over = appointed and record.reason not in (FORCED, RECOVERED)
         # A primary that hands over with its data keeps our link up until we have all of it.
-        is_drained = self.copy.linked and (record.primary_offset >= 0 or bool(self.shard.successor))
+        is_drained = self.copy.is_linked and (record.primary_offset >= 0 or bool(self.shard.successor))
         if handed_over and not is_drained:
             return f"{behind}: the old primary had lost its data"
         return ""

@@ -30,7 +30,7 @@ from node.cluster.durability import Durability
 from node.cluster.election import Election
 from node.cluster.member import ClusterMember
 from node.cluster.member_requests import open_member
-from node.cluster.shard_change import holds_keys, join_shard, leave_shard, until_seen
+from node.cluster.shard_change import join_shard, leave_shard, until_seen
 from node.cluster.shard_role import ShardRole
 from node.config.config import Config
 from node.engine.requests.engine import Engine
@@ -102,7 +102,7 @@ class ClusterNode(ClusterMember):
     @property
     def holds_keys(self) -> bool:
         """Whether any database has a key."""
-        return holds_keys(self.shard_role)
+        return self.replication.copy.has_keys()
 
     @property
     def migrating(self) -> dict[int, str]:

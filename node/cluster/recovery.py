@@ -39,9 +39,9 @@ def data_copy(role: ShardRole) -> DataCopy:
         election.shard.id,
         epoch,
         offset,
-        sum(map(keyspace.size, range(keyspace.shown_count))) if role.replication.complete else 0,
+        sum(map(keyspace.size, range(keyspace.shown_count))) if role.replication.copy.is_whole else 0,
         from_disk=role.copy.stored != NOTHING_STORED,
-        loading=role.copy.loading,
+        loading=role.copy.is_loading,
         copies_min=role.durability.copies_min if role.durability.quorum_wanted else 1,
     )
 

@@ -75,12 +75,6 @@ async def until_seen(node: ShardRole, seen: Callable[[Topology], bool]) -> None:
     node.observe()
 
 
-def holds_keys(node: ShardRole) -> bool:
-    """Whether any database has a key."""
-    keyspace = node.engine.keyspace
-    return any(keyspace.size(number) for number in range(keyspace.database_count))
-
-
 def _refuse_what_became_wrong(node: ShardRole, text: str, *, empty: bool = False) -> None:
     """Checks again that this node may leave its shard.
 
@@ -96,7 +90,7 @@ def _refuse_what_became_wrong(node: ShardRole, text: str, *, empty: bool = False
     if election.state in ("standing", "ceding"):
         raise CommandError("ERR not applied: an election is under way in this node's shard; try again")
     owned = not empty and node.topology.ranges_of(election.shard.id)
-    if election.leads and (owned or holds_keys(node)):
+    if election.leads and (owned or node.copy.has_keys()):
         raise CommandError(text)
 
 

@@ -52,7 +52,6 @@ from node.cluster.isolated_primary import IsolatedPrimary
 from node.cluster.planned_failover import PAUSE_MS, POLL_INTERVAL_MS, SEEN_MS, PlannedFailover
 from node.cluster.replica_migration import ReplicaMigration
 from node.cluster.replies import free_shard_id
-from node.cluster.shard_change import holds_keys
 from node.cluster.shard_register import promotion, renewal
 from node.config.config import Config
 from node.engine.data.tag_metadata import has_tag_metadata
@@ -151,7 +150,6 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self._failover_log = FailoverLog(self.election, service)
         self._config = config
         self._migration = ReplicaMigration()
-        self._withholding = False
         self._paused_until_ms = 0  # clients are paused until this time at the latest
         self._tending_until_ms = self._next_handover_ms = 0
         self._changing_set = False
@@ -186,7 +184,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
 
     @property
     def ok(self) -> bool:
-        if self._withholding:
+        if self.election.is_returning:
             return False
         return (
             self.covered
@@ -244,7 +242,17 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         if self.election.state == "alone":  # the files are another node's
             self.manual_moves.replace(())
         self.observe()
+        # Data that is being loaded takes no role, so it takes ours now.
+        if self.election.state in ("alone", "leading"):
+            self._lead_data()
+        elif self.election.is_returning or not self.is_replica:
+            self.replication.stand_by(withheld=self.election.is_returning)
+        self.route()
         self.wake()
+
+    def _lead_data(self) -> None:
+        if not self.copy.is_leading:
+            self.replication.become_primary()
 
     # -- events
 
@@ -258,7 +266,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self._act(self.election.tick(now_ms))
         if not self.election.is_candidate:
             self.service.pre_vote(None)
-        if self._withholding:
+        if self.election.is_returning:
             self._search_for_copies(now_ms)
         self._publish()
         self.serve_or_not()
@@ -393,13 +401,12 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self.observe()
 
     def note_data(self) -> None:
-        self.replication.note_durability(self.election.shard.quorum)
-        self.copy.advance(self.replication.offset)
-        self.election.heard_ms = self.replication.heard_ms or UNKNOWN
+        self.replication.link.second_copy.is_counted_on = self.election.shard.quorum
+        self.replication.data.note_offset()
+        self.election.heard_ms = self.replication.link.heard_ms or UNKNOWN
         if not self.copy.is_current:
             led = self.topology.shard_led_by(self.id)
             self.election.slotless = led is not None and not self.topology.ranges_of(led.id)
-            self.election.keyless = not holds_keys(self)
             self.election.missing_copy_timeout_ms = self._config.integer("missing-copy-timeout-ms")
         self.election.ending = self.replication.ending
 
@@ -446,12 +453,12 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self.routes.replicated.heard = None  # an older primary would never correct it
         self.route()  # first, so that a deposed primary serves nothing more
         self.durability.step_down(f"shard {action.shard_id} epoch {action.epoch} has another primary")
-        self._end_withholding()
+        self.service.lease_wanted = True
         self.service.update_self(shard_id=action.shard_id)
         self.replication.identify(member_id=self.id, shard_id=action.shard_id, epoch=action.epoch)
         primary = self.service.topology.members.get(action.primary)
         if primary is None:
-            self.replication.stop_replicating()
+            self.replication.stand_by(withheld=False)
             return
         log.info("shard %s epoch %d: following %s", action.shard_id, action.epoch, primary.id)
         self.replication.replicate(
@@ -481,11 +488,10 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self.replicate(Replicate(shard.id, shard.primary, shard.epoch))
 
     def _lead(self, action: Lead) -> None:
-        self._end_withholding()
+        self.service.lease_wanted = True
         log.info("shard %s epoch %d: this node is the primary", action.shard_id, action.epoch)
         self.replication.identify(member_id=self.id, shard_id=action.shard_id, epoch=action.epoch)
-        if self.replication.is_replica or self.replication.resumed:
-            self.replication.become_primary()
+        self._lead_data()
         self.service.update_self(shard_id=action.shard_id)
         if self.service.lease_valid_until_ms() <= self.service.now_ms():
             self.pause_clients(self.service.now_ms() + FIRST_LEASE_MS)
@@ -510,12 +516,9 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
                 action.shard_id,
             )
         self.durability.step_down("this primary came back without its memory")
-        self._withholding = True
         self.service.update_self(shard_id=action.shard_id)
-        self.replication.withhold(True)
+        self.replication.stand_by(withheld=True)
         self.service.release_lease()
-        if self.replication.is_replica:
-            self.replication.stop_replicating()
         self.route()
 
     def _search_for_copies(self, now_ms: int) -> None:
@@ -534,20 +537,13 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             for member in self.topology.replicas_of(shard_id):
                 self.service.probe(member.id)
 
-    def _end_withholding(self) -> None:
-        if self._withholding:
-            self._withholding = False
-            self.replication.withhold(False)
-        self.service.lease_wanted = True
-
     def _detach(self) -> None:
         self.route()
         self.durability.step_down("this node left its shard")
-        self._end_withholding()
+        self.service.lease_wanted = True
         self.service.update_self(shard_id="")
         self.replication.identify(member_id=self.id, shard_id="", epoch=0)
-        if self.replication.is_replica:
-            self.replication.become_primary()
+        self._lead_data()
 
     def may_go(self) -> bool:
         """Whether this node may be removed. It may not while it could hold the only copy of some data."""
@@ -566,7 +562,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         was_replica = self.replication.is_replica
         self.observe()
         if was_replica:
-            self.replication.discard_data()
+            self.replication.data.discard()
         self.manual_moves.replace(())
         self.route()
 
@@ -584,7 +580,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self.routes.unsettled = self.migrations.withheld() | self.manual_moves.withheld() if moving else set()
         follows = election.state in ("following", "waiting")
         self.routes.apply(self.service.client_topology, election.shard, leads=election.leads, follows=follows)
-        if moving and not self.copy.loading:
+        if moving and not self.copy.is_loading:
             self.misplaced_keys.check()
             self.manual_moves.inherited_marks.check()
         self.manual_moves.pass_on()
@@ -655,7 +651,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             self._on_lease()
         if self.topology.replaced:
             engine.set_serving(False, b"The cluster is down: a recovery has replaced it with another one")
-        elif self._withholding:
+        elif self.election.is_returning:
             engine.set_serving(
                 False, b"The cluster is down: this primary came back and looks for its newest data"
             )
@@ -752,7 +748,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
                 while another has).
             ChangeRefused, NoMajority: as `Membership.propose`.
         """
-        if self.copy.loading or (self.engine.loading and not self._withholding):
+        if self.copy.is_loading or (self.engine.loading and not self.election.is_returning):
             raise CommandError("LOADING Redis is loading the dataset in memory")
         if self.replication.ending:
             raise CommandError("ERR this node is shutting down")
@@ -764,7 +760,9 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         if asks_first and await self._ask_to_hand_over():
             return
         shard, takeover, floor = self.election.shard, mode == "takeover", self.topology.epoch
-        if not self.replication.complete or not (self.copy.has_data or (takeover and holds_keys(self))):
+        if not self.replication.copy.is_whole or not (
+            self.copy.has_data or (takeover and self.copy.has_keys())
+        ):
             holders = self._who_has_data(shard.id) if takeover else []
             if holders or not takeover:
                 others = f"; {', '.join(holders)} does" if holders else ""

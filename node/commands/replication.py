@@ -108,7 +108,7 @@ def failover(session: Session, args: list[bytes]) -> Reply:
         raise CommandError("ERR FAILOVER requires connected replicas.")
     if successor is not None and successor not in attached:
         raise CommandError("ERR FAILOVER target HOST and PORT is not a replica.")
-    if not manager.hand_over(successor, timeout_ms=timeout_ms, force=force):
+    if not manager.failover.start(successor, timeout_ms=timeout_ms, force=force):
         raise CommandError("ERR FAILOVER already in progress.")
     return OK
 
@@ -123,7 +123,7 @@ def sync(session: Session, _args: list[bytes]) -> Reply:
 
 def _check_serving(session: Session) -> None:
     manager = node_of(session).replication
-    if manager.is_replica and not (manager.link_up and manager.complete):
+    if manager.is_replica and not (manager.link_up and manager.copy.is_whole):
         raise CommandError(_NO_LINK)
     if session.in_transaction or session.output_pending_bytes:
         raise CommandError("ERR SYNC and PSYNC are invalid with pending output")

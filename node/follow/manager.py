@@ -89,9 +89,11 @@ class FollowManager:
             log.info("follow mode: %s %s", setting.mode, ",".join(setting.seeds))
         elif setting.mode != "following":
             return
-        has_own_data = not (replication.is_replica or replication.loading)
-        replication.note_source(setting.mode == "following")
-        copies = setting.mode == "following" and role.election.leads and has_own_data and replication.complete
+        has_own_data = not (replication.is_replica or replication.copy.is_loading)
+        replication.data.note_source(setting.mode == "following")
+        copies = (
+            setting.mode == "following" and role.election.leads and has_own_data and replication.copy.is_whole
+        )
         term = (
             (setting.generation, shard.id, replication.history.id, role.engine.effects.breaks)
             if copies

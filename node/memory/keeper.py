@@ -119,7 +119,7 @@ class MemoryKeeper:
             return
         usage = self._measure()
         taken: set[Step] = set()
-        loading = self._replication is not None and self._replication.is_syncing
+        loading = self._replication is not None and self._replication.copy.is_syncing
         compactor, has_returned_pages = self._engine.compactor, False
         while chosen := budget.next_step(usage, taken, loading=loading):
             step, wanted_bytes = chosen
@@ -291,7 +291,9 @@ class MemoryKeeper:
             self._warn("replicas", f"{reason}: replicas that lag too far will need a full sync")
             replication.cut_backlog(max(usage.replication - wanted_bytes, budget.share_bytes) // 2)
         elif step is Step.ABANDON_LOAD and replication is not None:
-            replication.abandon_sync(f"it does not fit into memory-limit ({budget.limit_bytes} bytes)")
+            replication.replicator.abandon_sync(
+                f"it does not fit into memory-limit ({budget.limit_bytes} bytes)"
+            )
         self._trim_malloc(hurry)
         return True
 

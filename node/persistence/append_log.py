@@ -192,7 +192,7 @@ class AppendLog:
         self._has_read_manifest = False
         self._created: set[str] = set()  # our files that no manifest has listed yet
         self._flush_to = -1  # until this offset is flushed, the writer flushes as with `always`
-        replication.on_history = self._history_changed
+        replication.data.on_history = self._history_changed
         for name in ("appendfsync", "aof-timestamp-enabled", "write-durability"):
             config.on_change(name, lambda _: self._set_policy())
 

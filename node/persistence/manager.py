@@ -38,9 +38,10 @@ from node.persistence.manifest import BadLogManifest, LogManifest
 from node.persistence.paced_snapshot import PacedSnapshot
 from node.persistence.rules import RETRY_S, due, parse_rules
 from node.persistence.saving import SaveCancelled, write_snapshot
+from node.replication.failover_command import FOREVER_MS
 from node.replication.feeder import Sessions
 from node.replication.history import StreamPosition
-from node.replication.manager import FOREVER_MS, ReplicationManager
+from node.replication.manager import ReplicationManager
 from node.write_refusals import Reason, WriteRefusals
 
 if TYPE_CHECKING:
@@ -181,7 +182,7 @@ class Persistence(DataFiles):
         config.on_change(
             "rdb-dialect", lambda dialect: setattr(engine.keyspace, "valkey_dialect", dialect == "valkey")
         )
-        replication.on_replaced = self.save_soon
+        replication.data.on_replaced = self.save_soon
         config.on_change("save", self._rules_changed, now=False)
         config.on_change("appendonly", self._switch_log, now=False)
         for name in ("stop-writes-on-bgsave-error", "write-durability"):
@@ -412,7 +413,7 @@ class Persistence(DataFiles):
             LoadError: a file is unreadable or invalid.
         """
         loading = self._loading = _Loading(int(self._now_s()), 0)
-        self._loader = Loader(self._files, self._blocking, self._jobs.pause, loading.progress)
+        self._loader = Loader(self._files, self._blocking, self._jobs.pause, self._note_progress)
         self._log_loader = LogLoader(
             self._engine,
             self._loader,
@@ -519,6 +520,7 @@ class Persistence(DataFiles):
         except OSError as error:
             why = error.strerror or error
             raise LoadError(f"cannot write the log in {self.log.directory}: {why}") from error
+        self._note_evictions(keys)
         self._switching = False
         if logged != self._config.flag("appendonly"):
             self._switch_log(not logged)
@@ -648,7 +650,7 @@ class Persistence(DataFiles):
 
     @property
     def _is_whole(self) -> bool:
-        return self._replication.complete and not self._engine.loading
+        return self._replication.copy.is_whole and not self._engine.loading
 
     def _begin(self, *, hurry: bool = False) -> _Save:
         if self._save is not None:
@@ -750,9 +752,26 @@ class Persistence(DataFiles):
         """Enters the loading state. Returns the current time in ms."""
         assert self._loading is not None
         self._loading.total_bytes = total_bytes
-        self._replication.begin_loading()
+        self._replication.data.begin_loading()
         log.info("loading %s: %d bytes", what, total_bytes)
         return self._clock_ms()
+
+    def _note_progress(self, more_bytes: int) -> None:
+        assert self._loading is not None
+        self._loading.progress(more_bytes)
+        if self._manifest is None and self._single is None:  # the commands of an AOF need every key
+            self._replication.data.trim_if_full()
+
+    def _note_evictions(self, loaded_keys: int) -> None:
+        keyspace = self._engine.keyspace
+        evicted = loaded_keys - sum(map(keyspace.size, range(keyspace.database_count)))
+        if evicted > 0:
+            log.warning(
+                "%s exceeds maxmemory: %d keys were evicted, so replication needs a full sync",
+                self.path,
+                evicted,
+            )
+            self._replication.leave_history()
 
     def _end_loading(self, stream_position: StreamPosition | None, keys: int, began_ms: int) -> None:
         self._loading = None
@@ -773,7 +792,6 @@ class Persistence(DataFiles):
     async def _load_log(self) -> tuple[StreamPosition | None, int, int]:
         """Loads the AOF. Returns its replication position, the number of keys, and the start time."""
         keyspace, manifest = self._engine.keyspace, self._manifest
-        self._replication.begin_replay()
         if manifest is None:
             assert self._single is not None
             began_ms = self._begin_loading(self._single, await self._size(self._single) or 0)

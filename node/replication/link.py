@@ -12,9 +12,7 @@ primary answers `REPLCONF grapevine` with an error, which shows that it is not a
 This core only parses lines. The snapshot and the stream go from the socket to the engine, and the core is
 notified of their progress. Bytes that arrive together with the last line are returned as `leftover`.
 
-Once a full sync has begun to replace the data, `complete` is False until the whole snapshot is loaded. The
-node cannot be elected in that time. The exception is `keeps_old`: the old data then remains the node's copy,
-and is restored if the sync fails.
+A full sync ends our position when it begins, unless the old data is kept (second_copy.py).
 """
 
 from __future__ import annotations
@@ -39,6 +37,7 @@ from node.replication.actions import (
     Target,
 )
 from node.replication.history import is_replication_id
+from node.replication.second_copy import SecondCopy
 from node.replication.settings import ReplicationSettings
 
 VALKEY_READ = b"9.0.0"  # announced to a Valkey primary, which then sends the format of this version
@@ -106,29 +105,22 @@ class Link:
         target: the primary; None only in IDLE.
         position: the position of our data; None if no partial resync is possible. The shell advances it with
             `applied`.
-        keeps_old: a full sync keeps our complete data until the new data is complete. The shell sets it.
-        keeps_from_others: the same, but only if the primary is not a Grapevine node, whose snapshot may
-            contain data that we cannot load. The shell sets it.
-        complete: we have a whole data set. It is False while a full sync replaces the data. While old data is
-            kept, `complete` and `position` describe the old data.
+        second_copy: decides whether a full sync keeps the old data, which `position` then describes.
         deadline_ms: when to call `tick`; None if no call is needed.
         refused: the last failure, until the link is up again.
     """
 
-    def __init__(
-        self, settings: ReplicationSettings, source_of_chance: random.Random, *, complete: bool = True
-    ) -> None:
+    def __init__(self, settings: ReplicationSettings, source_of_chance: random.Random) -> None:
         self.settings = settings
         self.state = LinkState.IDLE
         self.target: Target | None = None
         self.position: Position | None = None
-        self.keeps_old = False
-        self.keeps_from_others = False
-        self.complete = complete
+        self.second_copy = SecondCopy()
         self.deadline_ms: int | None = None
         self.refused: Report | None = None
         self.since_ms = 0  # when the state was entered
         self.heard_ms = 0  # when the primary last sent anything
+        self.down_since_ms: int | None = None  # when the stream ended; None if it runs, or never has
         self._random = source_of_chance
         self._myself = Myself(0)
         self._failures = 0
@@ -213,6 +205,7 @@ class Link:
         """Sets the position of our data. A primary that becomes a replica passes its own history."""
         self.position = position
         self._followed = None  # the data no longer counts as a copy of an earlier primary
+        self.down_since_ms = None
 
     # --- the machine --------------------------------------------------------------------------------------
     def _happened(
@@ -230,6 +223,8 @@ class Link:
         return reaction(self, _Facts(now_ms, target, line, rest, cause, text))
 
     def _enter(self, state: LinkState, now_ms: int, wait_ms: int | None) -> None:
+        if LinkState.ONLINE in (state, self.state):
+            self.down_since_ms = None if state is LinkState.ONLINE else now_ms
         self.state = state
         self.since_ms = now_ms
         self.deadline_ms = None if wait_ms is None else now_ms + wait_ms
@@ -243,7 +238,7 @@ class Link:
     def _failed(self, cause: Cause, text: str, now_ms: int) -> list[Action]:
         assert self.target is not None
         was_online = self.state is LinkState.ONLINE
-        self._give_up_load()
+        self._offered = None
         self._line = b""
         report = Report(cause, f"primary {self.target.address} {text}")
         self.refused = report
@@ -256,11 +251,6 @@ class Link:
 
     def _spread(self, longest_ms: int) -> int:
         return max(1, round(longest_ms * self._random.uniform(0.5, 1.0)))
-
-    def _give_up_load(self) -> None:
-        if self.state is LinkState.LOADING and not self.complete:
-            self.position = None
-        self._offered = None
 
     def _rest_ms(self) -> int:
         longest_ms = min(self.settings.rest_max_ms, self.settings.rest_first_ms << min(self._failures, 20))
@@ -276,7 +266,7 @@ class Link:
 
     def _on_stop(self, facts: _Facts) -> list[Action]:
         hang_up: list[Action] = [] if self.state in (LinkState.IDLE, LinkState.RESTING) else [HangUp()]
-        self._give_up_load()
+        self._offered = None
         self.target = None
         self._enter(LinkState.IDLE, facts.now_ms, None)
         return hang_up
@@ -409,8 +399,7 @@ class Link:
         if offset is None or not is_replication_id(words[1]):
             return self._failed(Cause.PROTOCOL, f"answered PSYNC with {text[:120]!r}", facts.now_ms)
         if (
-            self.complete
-            and self.position is not None
+            self.position is not None
             and self.position.id != words[1]
             and self.target.epoch >= 0
             and self._followed == (self.target.member_id, self.target.epoch)
@@ -453,17 +442,20 @@ class Link:
             return self._failed(Cause.NOT_READY, f"could not make its snapshot: {text}", facts.now_ms)
         else:
             return self._failed(Cause.PROTOCOL, f"began its snapshot with {line[:80]!r}", facts.now_ms)
-        kept = self.keeps_old and self.position is not None
-        self.complete = self.complete and (kept or (self.keeps_from_others and not self._grapevine))
+        keep = self.second_copy.is_wanted(
+            has_position=self.position is not None, from_grapevine=self._grapevine
+        )
+        if not keep:
+            self.position = None
         self._enter(LinkState.LOADING, facts.now_ms, self.settings.timeout_ms)
-        return [Load(self._offered, length_bytes, mark, facts.rest, keep=self.complete)]
+        return [Load(self._offered, length_bytes, mark, facts.rest, keep=keep)]
 
     def _on_loaded(self, facts: _Facts) -> list[Action]:
         position = self._offered
         assert position is not None
         self._offered = None
         self.position = position
-        self.complete = True
+        self.second_copy.has_failed = False
         self._go_online(facts.now_ms)
         return [Stream(position, facts.rest)]
 
@@ -498,7 +490,6 @@ class Link:
         )
         self._differed_ms = facts.now_ms
         self.position = None
-        self.complete = False
         text = f"sent something that cannot be applied: {facts.text}"
         self._enter(LinkState.GREETING, facts.now_ms, None)  # leave ONLINE, or `_failed` would redial at once
         actions = self._failed(Cause.DAMAGED, text, facts.now_ms)

@@ -1,7 +1,8 @@
 """Answers "what does this node's copy of its shard hold?" No I/O.
 
 Persistence and replication report what happens to the data. Elections, scaling and the files ask here, and
-infer nothing from a link that is up or an epoch that is equal.
+infer nothing from a link that is up or an epoch that is equal. The copy's *state* (copy_states.py) says what
+may be done with the data now. Its *freshness* says what it is worth in an election:
 
     EMPTY ---found on disk---> STORED ---+
       ^                                  +--- reaches the proof offset, or leads ---> CURRENT
@@ -11,7 +12,7 @@ infer nothing from a link that is up or an epoch that is equal.
 **The proof.** A primary that accepts a replica tells it where its stream ends. Every write that was
 acknowledged before that moment lies before that offset. Every later one waits for this replica, if the shard
 counts on it (in_sync.py). So the copy is complete once it has applied the stream up to that offset, and not
-when its link comes up. Until then it keeps the state and the epoch that it had. The primary uses the same
+when its link comes up. Until then it keeps the freshness and the epoch that it had. The primary uses the same
 offset to decide whether the replica may join the in-sync set.
 
 Only one thing proves data from disk without a primary: an intact AOF, with `write-durability fsync`.
@@ -25,9 +26,10 @@ from dataclasses import dataclass
 
 from gossip.messages import NOTHING_STORED
 from gossip.topology import MemberView, ShardView
+from node.replication.copy_states import FROM_DISK, IN_FULL_SYNC, MODES, CopyState
 
 
-class CopyState(enum.Enum):
+class Freshness(enum.Enum):
     EMPTY = "has no data of the shard, or only a part"
     STORED = "comes from disk, and may be older than what this node had confirmed"
     DEPOSED = "is a former primary's, and may have writes that its successor lacks"
@@ -41,17 +43,17 @@ class LocalCopy:
     Attributes:
         shard_id, epoch: whose stream the data is proven to come from; '' and -1 on a stand-alone node.
         offset: the replication offset of the data.
-        loading: the data is still being loaded from disk.
-        linked: a primary's stream is being applied.
+        state: only data_set.py changes it.
+        has_keys: returns whether any database has a key.
         on_change: called when `label` has changed.
     """
 
-    state: CopyState = CopyState.EMPTY
+    freshness: Freshness = Freshness.EMPTY
     shard_id: str = ""
     epoch: int = -1
     offset: int = 0
-    loading: bool = False
-    linked: bool = False
+    state: CopyState = CopyState.LEADING
+    has_keys: Callable[[], bool] = lambda: True
     on_change: Callable[[], None] = lambda: None
     _logged: bool = False  # the stored data comes from an intact AOF
     _proof: tuple[str, int, int] | None = None  # the shard, epoch and offset that we are catching up with
@@ -60,81 +62,105 @@ class LocalCopy:
 
     def found(self, shard_id: str, epoch: int, offset: int, *, logged: bool = False) -> None:
         """Our disk has data at this position. `logged`: in an intact AOF."""
-        self.state, self.shard_id, self.epoch = CopyState.STORED, shard_id, epoch
+        self.freshness, self.shard_id, self.epoch = Freshness.STORED, shard_id, epoch
         self.offset, self._logged = offset, logged
 
     def follow(self, shard_id: str, epoch: int, proof_offset: int, offset: int) -> None:
         """That epoch's primary continues our data from `offset`. Its stream ends at `proof_offset`."""
-        self.linked, self._proof = True, (shard_id, epoch, proof_offset)
+        self._proof = (shard_id, epoch, proof_offset)
         self.advance(offset)
 
     def advance(self, offset: int) -> None:
         """The data has reached this offset."""
-        if self.loading:
+        if self.is_loading:
             return
         self.offset = offset
         if self._proof is not None and offset >= self._proof[2]:
-            self._become(CopyState.CURRENT, *self._proof[:2])
+            self._become(Freshness.CURRENT, *self._proof[:2])
 
     def lead(self, shard_id: str, epoch: int) -> None:
         """We are the primary, so our data is the shard's by definition."""
-        self._become(CopyState.CURRENT, shard_id, epoch)
+        self._become(Freshness.CURRENT, shard_id, epoch)
 
     def depose(self) -> None:
         """Another primary was decided, and the shard does not count on this copy."""
-        if self.state is CopyState.CURRENT:
-            self.state, self._logged = CopyState.DEPOSED, False
+        if self.freshness is Freshness.CURRENT:
+            self.freshness, self._logged = Freshness.DEPOSED, False
 
     def recall(self) -> None:
         """The register names a deposed primary again. Its data competes with that on the others' disks."""
-        if self.state is CopyState.DEPOSED:
-            self.state = CopyState.STORED
+        if self.freshness is Freshness.DEPOSED:
+            self.freshness = Freshness.STORED
 
     def enter(self, shard_id: str) -> None:
         """We belong to this shard now; '' for none. Another shard's data is no copy of it."""
         if shard_id != self.shard_id:
-            self.state = CopyState.EMPTY
+            self.freshness = Freshness.EMPTY
         if self._proof is not None and shard_id != self._proof[0]:
             self._proof = None
 
     def lose(self) -> None:
         """A full sync has begun to replace the data, or it has diverged from the stream."""
-        self.state, self._proof = CopyState.EMPTY, None
+        self.freshness, self._proof = Freshness.EMPTY, None
 
     def discard(self) -> None:
         """The data was deleted."""
-        self._become(CopyState.EMPTY, "", -1)
+        self._become(Freshness.EMPTY, "", -1)
 
-    def _become(self, state: CopyState, shard_id: str, epoch: int) -> None:
+    def _become(self, freshness: Freshness, shard_id: str, epoch: int) -> None:
         before = self.label
-        self.state, self.shard_id, self.epoch, self._proof = state, shard_id, epoch, None
+        self.freshness, self.shard_id, self.epoch, self._proof = freshness, shard_id, epoch, None
         if self.label != before:
             self.on_change()
 
     # -- questions
 
     @property
+    def is_whole(self) -> bool:
+        """Whether we have a whole data set, not a part of a full sync or restore."""
+        return MODES[self.state].is_whole
+
+    @property
+    def is_loading(self) -> bool:
+        """Whether the data is being loaded from disk."""
+        return self.state in FROM_DISK
+
+    @property
+    def is_syncing(self) -> bool:
+        """Whether a full sync is being loaded."""
+        return self.state in IN_FULL_SYNC
+
+    @property
+    def is_leading(self) -> bool:
+        """Whether this node may add to its stream."""
+        return self.state in (CopyState.LEADING, CopyState.RESTORING)
+
+    @property
+    def is_linked(self) -> bool:
+        return self.state is CopyState.FOLLOWING
+
+    @property
     def is_current(self) -> bool:
-        return self.state is CopyState.CURRENT
+        return self.freshness is Freshness.CURRENT
 
     @property
     def is_catching_up(self) -> bool:
-        return self.linked and self._proof is not None
+        return self.is_linked and self._proof is not None
 
     @property
     def has_data(self) -> bool:
         """Whether an operator may promote this copy, however old it is."""
-        return self.state in (CopyState.CURRENT, CopyState.STORED)
+        return self.freshness in (Freshness.CURRENT, Freshness.STORED)
 
     @property
     def position(self) -> tuple[int, int]:
         """The epoch and offset of the data, however old it is; NOTHING_STORED without data."""
-        return NOTHING_STORED if self.state is CopyState.EMPTY else (self.epoch, self.offset)
+        return NOTHING_STORED if self.freshness is Freshness.EMPTY else (self.epoch, self.offset)
 
     @property
     def stored(self) -> tuple[int, int]:
         """The position of data from disk that no primary has confirmed; otherwise NOTHING_STORED."""
-        return self.position if self.state is CopyState.STORED else NOTHING_STORED
+        return self.position if self.freshness is Freshness.STORED else NOTHING_STORED
 
     @property
     def label(self) -> tuple[str, int]:
@@ -143,7 +169,7 @@ class LocalCopy:
         An AOF of the current epoch is a proof. One that continues an unproven snapshot must not become one,
         so it names the epoch before.
         """
-        is_unproven = self.state is CopyState.STORED and not self._logged and self.epoch > 0
+        is_unproven = self.freshness is Freshness.STORED and not self._logged and self.epoch > 0
         return self.shard_id, self.epoch - is_unproven
 
     def has_acknowledged(self, shard: ShardView, member_id: str) -> bool:
@@ -161,7 +187,7 @@ class LocalCopy:
                 return "" if member_id in shard.in_sync else "this replica is not in the in-sync set"
             if self.epoch != shard.epoch:
                 return f"this replica's data is of epoch {self.epoch}, the shard is at {shard.epoch}"
-        elif self.loading:
+        elif self.is_loading:
             return "this replica is loading its data from disk"
         elif member_id not in shard.in_sync:
             return "this replica's data is from its disk, and it was not in sync"
@@ -173,4 +199,4 @@ class LocalCopy:
         """Whether a replica may give this copy up, because its primary is known to have current data."""
         if primary is None or not primary.usable:
             return False
-        return self.linked or primary.offset >= 0 or self.state is CopyState.EMPTY
+        return self.is_linked or primary.offset >= 0 or self.freshness is Freshness.EMPTY

@@ -30,6 +30,7 @@ from node.replication.actions import (
     Stream,
     Target,
 )
+from node.replication.data_set import DataSet
 from node.replication.link import Link, LinkState
 
 log = logging.getLogger("grapevine.replication")
@@ -65,20 +66,8 @@ class Wire(Protocol):
         ...
 
 
-class DataOwner(Protocol):
-    """Receives events about the data set. The replication manager implements it."""
-
-    def replacing(self, keep: bool) -> None:
-        """A full sync begins. Delete the old data, or set it aside (`keep`). Refuse reads until it ends."""
-        ...
-
-    def replaced(self, position: Position) -> None:
-        """The new data is complete."""
-        ...
-
-    def replacement_failed(self) -> None:
-        """The full sync failed. Delete the partial data, and restore the old data if it was kept."""
-        ...
+class LinkOwner(Protocol):
+    """Receives the events of the link. The replication manager implements it."""
 
     def continues(self, position: Position, proof_offset: int) -> None:
         """The stream starts or resumes at the position of our data. See `Stream`."""
@@ -114,7 +103,8 @@ class Replicator:
         engine: Engine,
         wire: Wire,
         link: Link,
-        owner: DataOwner,
+        data: DataSet,
+        owner: LinkOwner,
         clock_ms: Callable[[], int],
         wake: Callable[[], None],
     ) -> None:
@@ -123,6 +113,7 @@ class Replicator:
         self.loaded_bytes = 0
         self._engine = engine
         self._wire = wire
+        self._data = data
         self._owner = owner
         self._clock_ms = clock_ms
         self._wake = wake
@@ -186,7 +177,15 @@ class Replicator:
 
         The failed command is never acknowledged.
         """
+        if self.link.state is LinkState.ONLINE:
+            self._data.diverge()
         self._carry_out(self.link.spoiled(text, self._clock_ms()))
+
+    def abandon_sync(self, reason: str) -> None:
+        """Ends the full sync that is being loaded. With `repl-diskless-load auto` the next one deletes the
+        old data first."""
+        self.link.second_copy.has_failed = True
+        self.differs(reason)
 
     # --- events from the wire -------------------------------------------------------------------------------
     def connected(self) -> None:
@@ -261,14 +260,14 @@ class Replicator:
         if self.session is not None:
             self._stream_database = self.session.database
             self.link.applied(self.session.applied_offset)
+            self._data.note_offset(self.session.applied_offset)
 
     def _begin_load(self, load: Load) -> None:
         """Starts to replace our data with a snapshot."""
         self.loaded_bytes = 0
         self._loading = _Loading(load, Decoder(self._engine.keyspace, keep_expired=True))
-        self._owner.replacing(load.keep)
-        if self._loading is not None:  # the owner may have stopped the link in that call
-            self._load(self._loading, load.leftover)
+        self._data.begin_sync(keep=load.keep)
+        self._load(self._loading, load.leftover)
 
     def _load(self, loading: _Loading, data: bytes) -> None:
         try:
@@ -283,7 +282,7 @@ class Replicator:
                 log.warning("skipped unsupported data from the primary: %s", what)
             self._end_load(complete=True)
             self._stream_database = database
-            self._owner.replaced(loading.load.position)
+            self._data.end_sync(loading.load.position)
             self._carry_out(self.link.loaded(self._clock_ms(), loading.rest))
 
     def _load_more(self, loading: _Loading, data: bytes) -> bool:
@@ -324,7 +323,7 @@ class Replicator:
         if self._loading is not None:
             self._loading = None
             if not complete:
-                self._owner.replacement_failed()
+                self._data.abort_sync()
 
     def _hand_over(self, stream: Stream) -> None:
         assert self.link.state is LinkState.ONLINE

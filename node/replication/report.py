@@ -3,23 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 from client.resp import as_bytes
 from node.engine.requests.reply import Reply
 from node.replication.history import NO_ID
 from node.replication.link import LinkState
+from node.replication.manager import ReplicationManager
 from node.replication.source import SyncStage
-
-if TYPE_CHECKING:
-    from node.replication.manager import ReplicationManager
 
 
 def info_fields(manager: ReplicationManager, now_ms: int) -> Iterator[tuple[str, object]]:
     """The section `replication` of INFO."""
     yield "role", "slave" if manager.is_replica else "master"
     if manager.target is not None:
-        yield from _replica_fields(manager)
+        yield from _replica_fields(manager, now_ms)
     replicas = list(manager.feeder.source.attached())
     yield "connected_slaves", len(replicas)
     for number, replica in enumerate(replicas):
@@ -63,36 +60,39 @@ def reset_syncs(manager: ReplicationManager) -> None:
     feeder.full_sync_count = feeder.partial_sync_count = feeder.refused_partial_count = 0
 
 
-def _replica_fields(manager: ReplicationManager) -> Iterator[tuple[str, object]]:
+def _replica_fields(manager: ReplicationManager, now_ms: int) -> Iterator[tuple[str, object]]:
     target = manager.target
     assert target is not None
-    syncing = manager.link_state in (LinkState.PREPARING, LinkState.LOADING)
+    link = manager.link
+    silent_s = max(0, now_ms - link.heard_ms) // 1000
+    syncing = link.state in (LinkState.PREPARING, LinkState.LOADING)
     yield "master_host", target.host
     yield "master_port", target.port
     yield "master_link_status", "up" if manager.link_up else "down"
-    yield "master_last_io_seconds_ago", manager.last_io_ms() // 1000 if manager.link_up else -1
+    yield "master_last_io_seconds_ago", silent_s if manager.link_up else -1
     yield "master_sync_in_progress", int(syncing)
     yield "slave_read_repl_offset", manager.offset
     yield "slave_repl_offset", manager.offset
     if syncing:
         yield "master_sync_read_bytes", manager.replicator.loaded_bytes
-        yield "grapevine_old_data_kept", int(manager.complete)
-        yield "master_sync_last_io_seconds_ago", manager.last_io_ms() // 1000
+        yield "grapevine_old_data_kept", int(manager.copy.is_whole)
+        yield "master_sync_last_io_seconds_ago", silent_s
     if not manager.link_up:
-        yield "master_link_down_since_seconds", manager.link_down_ms() // 1000
-        trouble = manager.link_trouble
+        down_s = -1 if link.down_since_ms is None else max(0, now_ms - link.down_since_ms) // 1000
+        yield "master_link_down_since_seconds", down_s
+        trouble = link.refused
         if trouble is not None:
             yield "grapevine_link_trouble", f"{trouble.cause.value}: {trouble.text}"
-    yield "grapevine_data_complete", int(manager.complete)
+    yield "grapevine_data_complete", int(manager.copy.is_whole)
     yield "slave_read_only", 1
-    yield "replica_announced", int(manager.announced)
+    yield "replica_announced", int(manager.settings.announced)
 
 
 def role(manager: ReplicationManager) -> Reply:
     """The reply to ROLE."""
     target = manager.target
     if target is not None:
-        state = manager.link_state.label.encode()
+        state = manager.link.state.label.encode()
         return [b"slave", as_bytes(target.host), target.port, state, manager.offset]
     online = [r for r in manager.feeder.source.attached() if r.stage is SyncStage.ONLINE]
     replicas: list[Reply] = [

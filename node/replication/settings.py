@@ -3,8 +3,26 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Final
 
 from client.resp import as_bytes
+from node.config.config import Config
+
+PARAMETERS: Final = (
+    "repl-backlog-size",
+    "repl-timeout",
+    "repl-ping-replica-period",
+    "client-output-buffer-limit",
+    "repl-assumed-version",
+    "repl-throttling-enabled",
+    "min-replicas-to-write",
+    "write-durability",
+    "write-quorum",
+    "masteruser",
+    "masterauth",
+    "replica-announced",
+)
+"""Those of `settings_of` that can change while the node runs."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +53,7 @@ class ReplicationSettings:
         backlog_bytes: the size of the backlog ring [repl-backlog-size].
         window_bytes: how far the ring may grow for replicas that are slow or in a full sync [the hard limit
             of client-output-buffer-limit replica].
+        announced: whether Redis Sentinel may name this replica to its clients.
         throttles: writers wait for a reader that nears the window [repl-throttling-enabled].
         replicas_needed: for how many replicas they wait: one, or as many as a write requires.
         step_us: the processor time of one step of a snapshot. Clients are served between steps.
@@ -58,6 +77,7 @@ class ReplicationSettings:
     assumed_rdb_version: int = 11
     backlog_bytes: int = 1 << 20
     window_bytes: int = 256 << 20
+    announced: bool = True
     throttles: bool = True
     replicas_needed: int = 1
     step_us: int = 100
@@ -89,3 +109,27 @@ class ReplicationSettings:
             raise ValueError(f"step_share {self.step_share} must be a fraction between 0 and 1")
         if min(self.step_us, self.pending_bytes, self.ack_period_ms, self.dial_timeout_ms) <= 0:
             raise ValueError("sizes and periods of replication must be positive")
+
+
+def settings_of(config: Config, window_bytes_max: int = 0) -> ReplicationSettings:
+    """`window_bytes_max`: what the memory budget allows; 0: there is no budget."""
+    backlog_bytes = max(16 << 10, config.integer("repl-backlog-size"))
+    limit_bytes = config.output_limits()["slave"].hard_bytes or 1 << 30
+    timeout_ms = config.integer("repl-timeout") * 1000
+    ping_period_ms = config.integer("repl-ping-replica-period") * 1000
+    copies_min = 1 if config.text("write-durability") == "async" else config.integer("write-quorum")
+    # Redis accepts any pair, and then drops idle links. Here both sides speak often enough to keep them.
+    return ReplicationSettings(
+        timeout_ms=timeout_ms,
+        ping_period_ms=ping_period_ms if ping_period_ms < timeout_ms else timeout_ms // 3,
+        ack_period_ms=min(1_000, timeout_ms // 2),
+        cut_timeout_ms=config.integer("lease-ms"),
+        user=config.text("masteruser"),
+        password=config.text("masterauth"),
+        assumed_rdb_version={"7.2": 11, "7.4": 12, "8.6": 13}[config.text("repl-assumed-version")],
+        backlog_bytes=backlog_bytes,
+        window_bytes=max(backlog_bytes, min(limit_bytes, window_bytes_max or limit_bytes)),
+        announced=config.flag("replica-announced"),
+        throttles=config.flag("repl-throttling-enabled"),
+        replicas_needed=max(1, copies_min - 1, config.integer("min-replicas-to-write")),
+    )

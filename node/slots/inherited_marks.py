@@ -32,7 +32,7 @@ def imports_slot(node: ShardRole, slot: int) -> bool:
     Raises:
         CommandError: TRYAGAIN, if this node cannot speak for its shard.
     """
-    if not (node.election.leads and node.has_lease) or node.copy.loading:
+    if not (node.election.leads and node.has_lease) or node.copy.is_loading:
         raise CommandError("TRYAGAIN this node does not serve its shard")
     return slot in node.routes.importing or slot_size(node.engine.keyspace, slot) > 0
 

@@ -128,4 +128,4 @@ def _check_replicas(node: ShardRole) -> None:
 
 
 def _is_settled_primary(node: ShardRole) -> bool:
-    return node.election.leads and node.has_lease and not node.handing_over and node.replication.complete
+    return node.election.leads and node.has_lease and not node.handing_over and node.replication.copy.is_whole

@@ -110,7 +110,7 @@ class Reconciler:
         node = self._node
         topology = node.topology
         wish = topology.wish
-        if wish is None or self._busy or node.replication.ending or node.replication.loading:
+        if wish is None or self._busy or node.replication.ending or node.replication.copy.is_loading:
             return None
         if topology.version != self._version:
             our_turn_may_come = node.election.leads and topology.slots_version != self._slots_version

@@ -79,10 +79,10 @@ class Tiering:
         if tier is None:
             return
         self._log_state(tier)
-        if not self._replication.is_syncing:
+        if not self._replication.copy.is_syncing:
             ram_bytes = self._pump.engine.keyspace.memory()["used_bytes"]
-            self._replication.limit_disk(
-                second_copy=2 * (tier.stored_bytes + ram_bytes) <= tier.capacity_bytes
+            self._replication.link.second_copy.fits_disk = (
+                2 * (tier.stored_bytes + ram_bytes) <= tier.capacity_bytes
             )
         if tier.has_damaged_copy:
             tier.has_damaged_copy = False

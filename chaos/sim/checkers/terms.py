@@ -158,6 +158,10 @@ class Terms:
         """The primary `life` has executed a write."""
         self._of[shard, life].writes.append(write)
 
+    def trimmed(self, history: str, new_id: str) -> None:
+        """A copy has evicted keys while it loaded, and has a new id. Checked keys are never evicted."""
+        self._by_history[new_id] = list(self._by_history.get(history, ()))
+
     def knows(self, history: str) -> bool:
         """Whether a primary wrote under this id."""
         return history in self._by_history

@@ -81,5 +81,5 @@ def test_a_replica_that_leaves_its_shard_deletes_its_copy_on_disk_too(setting):
     shard.until(lambda: False, 1_000)
     shard.cluster.kill(shard.replica)
     shard.cluster.restart(shard.replica, lose_disk=False)
-    assert shard.until(lambda: not role(shard.replica).copy.loading)
+    assert shard.until(lambda: not role(shard.replica).copy.is_loading)
     assert not holds_keys(role(shard.replica))

@@ -52,7 +52,7 @@ def test_the_old_copy_leads_again(seed: int, load: str, monkeypatch: pytest.Monk
     assert events.run_until(events.now_ms + 5_000, lambda: process_of(second).serves("s0"))
     network.heal()
     cluster.resume(first)
-    assert events.run_until(events.now_ms + 5_000, lambda: node.replication.link_state is LinkState.LOADING)
+    assert events.run_until(events.now_ms + 5_000, lambda: node.replication.link.state is LinkState.LOADING)
     cluster.kill(second)
 
     served = events.run_until(events.now_ms + SERVED_WITHIN_MS, lambda: process_of(first).serves("s0"))

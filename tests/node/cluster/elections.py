@@ -12,6 +12,7 @@ from node.cluster.election import (
     Lead,
     Replicate,
 )
+from node.replication.copy_states import CopyState
 
 P, Q, R, X = ("p" * 40, "q" * 40, "r" * 40, "x" * 40)
 POLICY = ElectionPolicy(turn_ms=200, retry_floor_ms=100, retry_cap_ms=1000, return_wait_ms=2000)
@@ -41,6 +42,7 @@ DOWN = topology(SHARD, member(P, status="dead"), member(Q), member(R))
 
 def synced(election: Election, epoch: int) -> None:
     """The link to that epoch's primary is up, and we have all of its stream."""
+    election.copy.state = CopyState.FOLLOWING
     election.copy.follow(election.shard.id, epoch, 0, election.copy.offset)
     election.link_up()
 

@@ -11,6 +11,7 @@ import pytest
 from gossip.topology import ShardView
 from node.cluster.election import Election, ElectionPolicy, Lead, Propose, Replicate
 from node.cluster.shard_role import ShardRole
+from node.replication.copy_states import CopyState
 from tests.node.cluster.elections import (
     DOWN,
     POLICY,
@@ -43,9 +44,10 @@ def disk(offset, epoch=2):
     return EMPTY | {"stored_epoch": epoch, "stored_offset": offset}
 
 
-def restarted(member_id, stored=None, shard_id="s", loading=False, **fields):
+def restarted(member_id, stored=None, shard_id="s", *, loading=False, keyless=False, **fields):
     election = Election(member_id, random.Random(1), POLICY, **fields)
-    election.copy.loading = loading
+    election.copy.state = CopyState.LOADING if loading else CopyState.UNDECIDED
+    election.copy.has_keys = lambda: not keyless
     if stored:
         election.copy.found(shard_id, *stored, logged=True)
     return election
@@ -108,7 +110,7 @@ def test_a_restarted_primary_yields_to_the_best_copy_and_waits_for_a_missing_one
         first_proposal(election, replace(SHARD, epoch=2, **shard), member(P), member(Q, **q), member(R, **r))
         == decision
     )
-    assert ("may have it" in election.why_not) == (decision is None and not election.copy.loading)
+    assert ("may have it" in election.why_not) == (decision is None and not election.copy.is_loading)
     assert ("on its disk" in election.failover_records[0].reason) == election.copy.has_data
     assert election.failover_records[0].attempts == bool(decision)
 

@@ -10,7 +10,7 @@ from gossip.topology import ShardView
 from node.cluster.replica_migration import WAIT_MS, ReplicaMigration, destination
 from node.cluster.shard_role import ShardRole
 from node.config.config import Config
-from node.replication.local_copy import CopyState, LocalCopy
+from node.replication.local_copy import Freshness, LocalCopy
 from tests.support.views import topology_of
 
 HALVES = ((0, 8191, "s"), (8192, 16383, "t"))
@@ -20,7 +20,7 @@ DEAD, EMPTY = {"status": "dead"}, {"offset": -1}
 def replica(members="abc", *settings, state="following", quorum=False, **view):
     """What the decisions of a ShardRole read, for the member b. The shard t has no replica."""
     node = SimpleNamespace(
-        copy=LocalCopy(CopyState.CURRENT),
+        copy=LocalCopy(Freshness.CURRENT),
         id="b",
         topology=topology_of({"s": members, "t": "z"}, HALVES, **view),
         background_jobs=Mock(),

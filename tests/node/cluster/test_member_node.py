@@ -575,7 +575,7 @@ async def test_a_replica_that_cannot_apply_the_stream_is_not_electable_until_men
         primary.node.engine.effects.append(0, [b"FROMTHEFUTURE", b"k"])
         primary.node.pump.interrupt()
         await until(lambda: primary.node.replication.feeder.full_sync_count >= syncs + 2)  # type: ignore[union-attr]
-        await until(lambda: replica.node.replication.link_up and replica.node.replication.complete)  # type: ignore[union-attr]
+        await until(lambda: replica.node.replication.link_up and replica.node.replication.copy.is_whole)  # type: ignore[union-attr]
         await until(lambda: len(primary.cluster.election.shard.in_sync) == 3)
         assert replica.node.engine.keyspace.get(0, b"k") == b"v"
         # Again, at once: it knows less than its primary, and another copy would not help.

@@ -139,7 +139,7 @@ def test_an_empty_set_waits_for_the_copy_outside_and_lets_it_lead(mode: ShardVie
 
 def test_a_file_without_keys_is_no_reason_to_give_copies_up() -> None:
     election, _ = returning(SHARD, 0, member(Q, status="dead"), member(R, status="dead"))
-    election.keyless = True
+    election.copy.has_keys = lambda: False
     assert election.tick(1_000_000) == []
 
 

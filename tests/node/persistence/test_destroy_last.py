@@ -135,7 +135,7 @@ async def test_failing_rewrites_add_one_increment_however_often_they_fail(nurser
 async def test_an_idle_node_deletes_a_discarded_copy_from_its_log(nursery, tmp_path, then):
     node, _ = await with_log(nursery, tmp_path)
     await until(lambda: not node.pump.sessions)
-    node.replication.discard_data()
+    node.replication.data.discard()
     if then == "stops":
         assert await node.persistence.finish()
     else:
@@ -160,7 +160,7 @@ async def test_a_gap_ends_the_long_delay_after_failed_rewrites(nursery, tmp_path
         return create(path)
 
     monkeypatch.setattr(node.files, "create", cancelling_once)
-    node.replication.discard_data()
+    node.replication.data.discard()
     await until(lambda: log.has_all)
 
 
@@ -300,7 +300,7 @@ async def test_a_failed_rewrite_does_not_hide_a_gap(nursery, tmp_path, monkeypat
     log = node.persistence.log
     fail_bases(monkeypatch, node)
     log.rewrite()
-    node.replication.discard_data()
+    node.replication.data.discard()
     assert log.lacks_writes
     await until(lambda: info(node, "aof_last_bgrewrite_status") == "err")
     assert log.lacks_writes

@@ -18,8 +18,9 @@ from node.engine.sockets.pump import Pump
 from node.engine_factory import assemble_engine
 from node.replication.actions import Cause, Report, Target
 from node.replication.events import ReplicationListener
-from node.replication.local_copy import CopyState
+from node.replication.local_copy import Freshness
 from node.replication.manager import ReplicationManager
+from node.replication.report import info_fields
 from node.replication.wire import Sockets
 from tests.support.waiting import until
 
@@ -77,7 +78,7 @@ class Heard(ReplicationListener):
 
     def __init__(self, replication: ReplicationManager) -> None:
         self.reports: list[Report] = []
-        self.states: list[CopyState] = []
+        self.states: list[Freshness] = []
         self._replication = replication
         replication.report_to(self)
 
@@ -88,7 +89,7 @@ class Heard(ReplicationListener):
     def link_broken(self, target: Target, report: Report) -> None:
         del target
         self.reports.append(report)
-        self.states.append(self._replication.copy.state)
+        self.states.append(self._replication.copy.freshness)
 
 
 class PartsNode:
@@ -114,7 +115,9 @@ class PartsNode:
             self.engine, self.pump, self._wire, self.config, random.Random(7)
         )
         self.pump.on_close = self.replication.on_close
-        self.info_sections = {"replication": self.replication.info_fields}
+        self.info_sections = {
+            "replication": lambda: info_fields(self.replication, self.replication._clock_ms())
+        }
         self.listener = socket.socket()
         self.listener.setblocking(False)
         self.listener.bind(("127.0.0.1", 0))

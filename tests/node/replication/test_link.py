@@ -38,6 +38,7 @@ GREETED_SHARD = b"+PONG\r\n+OK\r\n+OK\r\n+OK\r\n+GRAPEVINE %s %s 5\r\n" % (b"f" 
 
 def new_link(*, position: Position | None = None) -> Link:
     link = Link(SETTINGS, random.Random(1))
+    link.second_copy.mode = "flush-before-load"
     link.resume_position(position)
     return link
 
@@ -138,7 +139,6 @@ def test_where_every_event_leads(state: LinkState, event: LinkEvent) -> None:
     assert (link.target is None) == (link.state is LinkState.IDLE)
     assert (link.deadline_ms is None) == (link.state is LinkState.IDLE)
     if state is LinkState.LOADING and link.state in (LinkState.RESTING, LinkState.IDLE, LinkState.DIALING):
-        assert not link.complete
         assert link.position is None
 
 
@@ -149,11 +149,11 @@ def test_old_data_that_is_kept_is_ours_until_the_new_is_whole(cut_off: LinkEvent
     ours = Position(ID, 100)
     link = at(LinkState.PREPARING)
     link.resume_position(ours)
-    link.keeps_old = True
+    link.second_copy.mode = "swapdb"
     (load,) = link.received(b"$88\r\n", 0)
     assert isinstance(load, Load)
     assert load.keep
-    assert (link.state, link.complete, link.position) == (LinkState.LOADING, True, ours)
+    assert (link.state, link.position) == (LinkState.LOADING, ours)
     match cut_off:
         case LinkEvent.FOLLOW:
             link.replicate(SHARD, ME, 5)
@@ -166,21 +166,19 @@ def test_old_data_that_is_kept_is_ours_until_the_new_is_whole(cut_off: LinkEvent
         case _:
             link.tick(SETTINGS.timeout_ms)
     assert link.state is not LinkState.LOADING
-    assert (link.complete, link.position) == (True, ours)
+    assert link.position == ours
 
 
-@pytest.mark.parametrize("trouble", ["not whole", "nowhere", "not wanted"])
+@pytest.mark.parametrize("trouble", ["nowhere", "not wanted"])
 def test_old_data_is_not_kept_when_it_is_worth_nothing(trouble: str) -> None:
-    link = at(LinkState.PREPARING)
-    link.resume_position(None if trouble == "nowhere" else Position(ID, 100))
-    link.complete = trouble != "not whole"
-    link.keeps_old = trouble != "not wanted"
+    link, _ = greeted(SHARD, None if trouble == "nowhere" else Position(ID, 100))
+    link.received(b"+FULLRESYNC %s 7\r\n" % ID2.encode(), 0)
+    link.second_copy.mode, link.second_copy.is_counted_on = "auto", trouble != "not wanted"
     (load,) = link.received(b"$88\r\n", 0)
     assert isinstance(load, Load)
     assert not load.keep
-    assert not link.complete
     link.broken(Cause.RESET, "closed the connection", 5)
-    assert (link.complete, link.position) == (False, None)
+    assert link.position is None
 
 
 def test_the_greeting_is_one_piece_and_names_us() -> None:
@@ -229,12 +227,10 @@ def test_a_full_sync_then_the_stream() -> None:
     link, _ = greeted()
     assert link.received(b"\n\n", 30) == []
     assert link.received(b"+FULLRESYNC %s 4711\r\n\n" % ID.encode(), 40) == []
-    assert link.complete  # nothing was touched yet
     load = link.received(b"$EOF:" + MARK + b"\r\nREDIS", 50)
     assert load == [Load(Position(ID, 4711), -1, MARK, b"REDIS", keep=False)]
-    assert not link.complete
     assert link.loaded(60, b"rest") == [Stream(Position(ID, 4711), b"rest")]
-    assert (link.complete, link.position, link.state) == (True, Position(ID, 4711), LinkState.ONLINE)
+    assert (link.position, link.state) == (Position(ID, 4711), LinkState.ONLINE)
 
 
 def test_a_snapshot_of_known_length() -> None:
@@ -314,7 +310,6 @@ def test_refusals_name_what_was_said(answers: bytes, cause: Cause, text: str) ->
     assert report.text.startswith("primary 10.0.0.1:7000 ")
     assert link.state is LinkState.RESTING
     assert link.refused == report
-    assert link.complete
 
 
 @pytest.mark.parametrize(
@@ -352,7 +347,7 @@ def test_a_primary_that_lost_its_data_does_not_wipe_ours() -> None:
     _hang_up, report = link.received(b"+FULLRESYNC %s 0\r\n$EOF:%s\r\n" % (ID2.encode(), MARK), 6)
     assert isinstance(report, Report)
     assert report.cause is Cause.HISTORY_LOST
-    assert (link.complete, link.position) == (True, Position(ID, 99))
+    assert link.position == Position(ID, 99)
     # a newer epoch decided by the voters is another matter
     link.replicate(Target("10.0.0.1", 7000, epoch=6, member_id="f" * 40, shard_id="5" * 40), ME, 7)
     link.connected(8)
@@ -361,15 +356,13 @@ def test_a_primary_that_lost_its_data_does_not_wipe_ours() -> None:
     assert actions == [Load(Position(ID2, 0), -1, MARK, b"", keep=False)]
 
 
-def test_an_aborted_full_sync_leaves_nothing_electable() -> None:
+def test_an_aborted_full_sync_leaves_no_position() -> None:
     link, _ = greeted(position=Position(ID, 100))
     link.received(b"+FULLRESYNC %s 7\r\n$EOF:%s\r\n" % (ID2.encode(), MARK), 1)
     link.broken(Cause.RESET, "closed the connection", 2)
-    assert (link.complete, link.position) == (False, None)
+    assert link.position is None
     link.stop(3)
-    assert not link.complete
     assert link.loaded(4) == []  # reported late by a load that was told to stop
-    assert not link.complete
 
 
 def test_rests_grow_to_their_limit_and_are_spread() -> None:
@@ -418,18 +411,18 @@ def test_a_snapshot_we_cannot_load_is_asked_for_ever_more_seldom() -> None:
 @pytest.mark.parametrize("position", [None, Position(ID, 100)])
 def test_data_is_kept_from_a_primary_of_another_kind(position: Position | None) -> None:
     link = at(LinkState.PREPARING)
-    link.keeps_from_others = True
+    link.second_copy.mode = "auto"
     link.resume_position(position)
     (load,) = link.received(b"$88\r\n", 0)
     assert isinstance(load, Load)
     assert load.keep
     link.spoiled("a value of an unknown type", 5)
-    assert (link.complete, link.position) == (True, position)
+    assert link.position == position
 
 
 def test_data_is_not_kept_from_our_own_kind_unless_that_is_wanted() -> None:
     link, _ = greeted(SHARD, Position(ID, 100))
-    link.keeps_from_others = True
+    link.second_copy.mode = "auto"
     load = link.received(b"+FULLRESYNC %s 7\r\n$EOF:%s\r\n" % (ID2.encode(), MARK), 1)[-1]
     assert isinstance(load, Load)
     assert not load.keep

@@ -5,14 +5,15 @@ from dataclasses import replace
 import pytest
 
 from gossip.topology import ShardView
-from node.replication.local_copy import CopyState, LocalCopy
+from node.replication.copy_states import CopyState
+from node.replication.local_copy import Freshness, LocalCopy
 
 QUORUM = ShardView("s", "p", ("p", "r"), 3, quorum=True)
 FSYNC = replace(QUORUM, synced=True)
 
 
 def restarted(*, logged: bool, epoch: int = 3) -> LocalCopy:
-    copy = LocalCopy()
+    copy = LocalCopy(state=CopyState.FOLLOWING)
     copy.found("s", epoch, 100, logged=logged)
     return copy
 
@@ -53,4 +54,4 @@ def test_a_proof_ends_with_the_data_that_it_was_for(event) -> None:
     copy.follow("s", 3, 500, 100)
     event(copy)
     copy.advance(600)
-    assert copy.state is CopyState.EMPTY
+    assert copy.freshness is Freshness.EMPTY

@@ -17,7 +17,7 @@ from node.engine.requests.session import Session
 from node.engine.sockets.pump import boottime_ms
 from node.replication.actions import Cause
 from node.replication.link import LinkState
-from node.replication.local_copy import CopyState
+from node.replication.local_copy import Freshness
 from node.replication.report import sync_fields
 from node.replication.source import SyncStage
 from tests.node.replication.parts import Client, Heard, PartsNode, caught_up, clients, running
@@ -156,7 +156,7 @@ async def test_a_command_that_fails_on_a_replica_costs_it_a_full_sync() -> None:
         await caught_up(primary, replica)
         assert [str(error) for error in replica.broken] == ["not enough"]
         replica.broken.clear()
-        assert heard.states == [CopyState.EMPTY]
+        assert heard.states == [Freshness.EMPTY]
         (report,) = heard.reports
         assert report.cause is Cause.DAMAGED
         assert "broke 'breaks', so this replica needs a new full copy: not enough" in report.text
@@ -352,7 +352,7 @@ async def half_a_sync(replica: PartsNode) -> AsyncIterator[None]:
             await stream.send_all(b"REDIS0009\xfe\x00\x00\x01k\x01v\x00\x05half")
             await until(lambda: replica.engine.keyspace.exists(0, b"k"))
             yield
-        await until(lambda: replica.replication.link_state is not LinkState.LOADING)
+        await until(lambda: replica.replication.link.state is not LinkState.LOADING)
 
 
 async def test_a_full_sync_that_is_cut_off_leaves_nothing_electable() -> None:
@@ -361,8 +361,8 @@ async def test_a_full_sync_that_is_cut_off_leaves_nothing_electable() -> None:
         heard = Heard(replica.replication)
         async with half_a_sync(replica):
             assert str(await client(b"GET", b"k")).startswith("LOADING")
-        assert set(heard.states) == {CopyState.EMPTY}
-        assert not replica.replication.complete
+        assert set(heard.states) == {Freshness.EMPTY}
+        assert not replica.replication.copy.is_whole
         assert not replica.replication.in_sync
         assert str(await client(b"GET", b"k")).startswith("MASTERDOWN")
         assert replica.engine.keyspace.size(0) == 0
@@ -385,9 +385,9 @@ async def test_a_full_sync_that_is_cut_off_leaves_the_old_data_where_that_was_ke
         async with half_a_sync(replica):
             assert str(await to_replica(b"GET", b"old")).startswith("LOADING")
             assert b"grapevine_old_data_kept:1" in bytes(await to_replica(b"INFO", b"replication"))
-            assert manager.complete
+            assert manager.copy.is_whole
             assert not manager.in_sync
-        assert set(heard.states) == {CopyState.CURRENT}
+        assert set(heard.states) == {Freshness.CURRENT}
         assert (manager.history, manager.offset) == before
         assert await to_replica(b"GET", b"old") == b"data"
         assert await to_replica(b"GET", b"k") is None
@@ -416,7 +416,7 @@ async def test_the_new_data_takes_the_place_of_what_was_kept() -> None:
         await replica.replicate(primary)
         await caught_up(primary, replica)
         assert await to_replica(b"DBSIZE") == 300
-        assert replica.replication.complete
+        assert replica.replication.copy.is_whole
         await until(lambda: not replica.engine.keyspace.free_some(1_000))
         assert audit(replica.engine.keyspace) == []
 
@@ -425,12 +425,12 @@ async def test_promotion_in_the_middle_of_a_full_sync_leaves_an_empty_primary_th
     async with running(2) as (primary, replica), clients(primary, replica) as (to_primary, to_replica):
         await fill(to_primary, 500, bytes(20_000))
         replica.replication.replicate("127.0.0.1", primary.port)
-        await until(lambda: replica.replication.link_state is LinkState.LOADING)
+        await until(lambda: replica.replication.link.state is LinkState.LOADING)
         replica.replication.become_primary()
         assert await to_replica(b"SET", b"mine", b"1") == b"OK"
         await until(lambda: not list(primary.replication.feeder.source.attached()))
         assert await to_replica(b"DBSIZE") == 1
-        assert replica.replication.complete
+        assert replica.replication.copy.is_whole
 
 
 async def test_limits_for_clients_are_not_for_a_full_sync() -> None:
@@ -478,7 +478,7 @@ async def test_a_primary_that_restarted_empty_does_not_empty_its_replica() -> No
         replica.replication.replicate("127.0.0.1", reborn.port, **wanted)  # type: ignore[arg-type]
         await until(lambda: Cause.HISTORY_LOST in heard.causes)
         assert replica.engine.keyspace.size(0) == 10
-        assert replica.replication.complete
+        assert replica.replication.copy.is_whole
 
 
 async def test_a_replica_without_its_primarys_data_says_so_instead_of_no_such_key() -> None:

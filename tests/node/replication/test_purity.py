@@ -11,12 +11,14 @@ ROOM = Path(node.replication.__file__).parent
 CORES = (
     "actions",
     "capabilities",
+    "copy_states",
     "events",
     "history",
     "last_writes",
     "link",
     "local_copy",
     "quota",
+    "second_copy",
     "settings",
     "source",
     "standalone_failover",
@@ -24,6 +26,8 @@ CORES = (
     "write_throttle",
 )
 SHELLS = (
+    "data_set",
+    "failover_command",
     "feeder",
     "replicator",
     "manager",

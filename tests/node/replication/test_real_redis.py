@@ -164,7 +164,7 @@ async def test_what_we_cannot_load_is_named_and_our_data_stays(tmp_path: Path) -
             await until(lambda: len(heard.reports) == 2)
             assert heard.causes[0] is Cause.DAMAGED
             assert "database 20 does not exist here" in heard.reports[0].text
-            assert replica.replication.complete
+            assert replica.replication.copy.is_whole
             assert await to_us(b"KEYS", b"*") == [b"ours"]
             assert int((await info(to_redis, b"stats"))["sync_full"]) <= 3
 
@@ -240,7 +240,7 @@ async def test_a_command_that_we_lack_takes_the_link_down_and_info_names_it(tmp_
         await to_redis(b"NEWER", b"k", b"1")
         await until(lambda: node.engine.keyspace.get(0, b"k") == b"1", "a full sync mends it once")
         await to_redis(b"NEWER", b"k", b"2")
-        await until(lambda: not node.replication.complete)
+        await until(lambda: not node.replication.copy.is_whole)
         fields = await info(to_us, b"replication")
         assert fields["master_link_status"] == "down"
         assert "refuses the command 'newer'" in fields["grapevine_link_trouble"]

@@ -144,8 +144,8 @@ async def test_a_handover_ends_its_own_pause_and_nobody_elses() -> None:
 async def test_the_timeout_of_a_past_handover_sets_no_timer() -> None:
     async with running(1) as (node,):
         manager = node.replication
-        assert manager.hand_over(None, timeout_ms=1, force=False)
-        later_ms = manager.failover.deadline_ms + 10
+        assert manager.failover.start(None, timeout_ms=1, force=False)
+        later_ms = manager.failover._core.deadline_ms + 10
         assert manager.tick(later_ms) > later_ms + 100
 
 
@@ -153,13 +153,13 @@ async def test_replicaof_ends_a_handover() -> None:
     async with running(2) as (node, other), clients(node) as (client,):
         manager = node.replication
         with socket.create_server(("127.0.0.1", 0)) as silent:
-            assert manager.hand_over(silent.getsockname(), timeout_ms=1, force=True)
-            manager.tick(manager.failover.deadline_ms)
+            assert manager.failover.start(silent.getsockname(), timeout_ms=1, force=True)
+            manager.tick(manager.failover._core.deadline_ms)
             assert manager.failover.phase is Phase.OFFERING
             assert await client(b"REPLICAOF", b"NO", b"ONE") == b"OK"
         assert manager.failover.phase is Phase.IDLE
         assert await client(b"SET", b"k", b"v") == b"OK"
-        assert manager.hand_over(None, timeout_ms=0, force=False)
+        assert manager.failover.start(None, timeout_ms=0, force=False)
         await node.replicate(other)
         assert str(await client(b"SET", b"k", b"v")).startswith("READONLY")
 
@@ -171,13 +171,13 @@ async def test_a_handover_is_final_once_a_full_sync_is_offered(snapshot: bytes, 
         manager, heard = node.replication, Heard(node.replication)
         node.engine.effects.activate()
         with socket.create_server(("127.0.0.1", 0)) as successor:
-            assert manager.hand_over(successor.getsockname(), timeout_ms=1, force=True)
-            manager.tick(manager.failover.deadline_ms)
-            await until(lambda: manager.link_state is LinkState.GREETING)
+            assert manager.failover.start(successor.getsockname(), timeout_ms=1, force=True)
+            manager.tick(manager.failover._core.deadline_ms)
+            await until(lambda: manager.link.state is LinkState.GREETING)
             with successor.accept()[0] as link:
                 greeting = b"+OK\r\n" * 4 + b"+GRAPEVINE - - -1\r\n"
                 link.sendall(greeting + b"+FULLRESYNC %s 7\r\n" % (b"a" * 40) + snapshot)
-                await until(lambda: manager.link_state.label == "sync")
+                await until(lambda: manager.link.state.label == "sync")
                 assert not (aborted and manager.abort_handover())
             await until(lambda: bool(heard.reports) or not manager.is_replica)
             assert manager.is_replica
@@ -189,5 +189,5 @@ async def test_a_handover_sets_its_timer_without_an_acknowledgement() -> None:
     async with running(1) as (node,):
         woken: list[bool] = []
         node.replication.wake = lambda: woken.append(True)
-        assert node.replication.hand_over(None, timeout_ms=10, force=False)
+        assert node.replication.failover.start(None, timeout_ms=10, force=False)
         assert woken

@@ -18,7 +18,9 @@ from node.engine.requests.routers import THROTTLE_NOTICE
 from node.engine.requests.session import Session
 from node.monitoring.metrics import _add_field
 from node.monitoring.prometheus_format import Exposition
-from node.replication.manager import FOREVER_MS, ReplicationManager
+from node.replication.failover_command import FOREVER_MS
+from node.replication.manager import ReplicationManager
+from node.replication.report import info_fields
 from node.replication.write_throttle import STALL_MS
 from tests.support.oracle import Ours
 
@@ -117,7 +119,7 @@ def test_reads_go_on_and_info_shows_it(primary: Primary) -> None:
         primary.turn(0)
     assert (received(writer), received(reader)) == (b"", b":20000\r\n")
     assert not primary.node.engine.paused, "MIGRATE and FT.DROPINDEX would fail"
-    info = dict(primary.replication.info_fields())
+    info = dict(info_fields(primary.replication, primary.replication._clock_ms()))
     assert (info["repl_throttle_active"], info["repl_throttle_waited_ms"]) == (1, 3)
     assert info["repl_throttle_waits_for"] == "replica 127.0.0.1:0"
     metrics = Exposition()

@@ -1,0 +1,127 @@
+"""The states of a node's data: whether it is whole, what clients get, and who may change it. No I/O.
+
+`MODES` says what each state means, and `TRANSITIONS` where each event leads. data_set.py derives the engine's
+modes from the state.
+
+**Only a leader, or its stream, changes data.** An offset names one data set, and elections compare offsets.
+A copy that expired or evicted a key by itself would differ from others at the same offset, or outrank a copy
+that has more writes. The one exception is TRIMMING, which costs the copy its history.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Mapping
+from typing import Final, NamedTuple
+
+
+class CopyState(enum.Enum):
+    LOADING = "is being loaded from disk"
+    TRIMMING = "is being loaded from a snapshot that is too large, and loses keys to eviction"
+    UNDECIDED = "neither leads nor knows its primary"
+    WITHHELD = "is a returning primary's, which looks for a better copy"
+    WITHHELD_BROKEN = "is a returning primary's, and is not whole"
+    LEADING = "is a primary's, or belongs to no shard"
+    RESTORING = "is being filled from a backup"
+    FOLLOWING = "follows its primary's stream"
+    UNLINKED = "waits for its primary's stream"
+    HIDDEN = "waits for its primary's stream, and would mislead a reader"
+    DIVERGED = "could not apply its primary's stream"
+    SYNCING = "is being replaced by a full sync"
+    SWAPPING = "is set aside during a full sync"
+    SWAPPING_HIDDEN = "is set aside during a full sync, and would mislead a reader"
+    BROKEN = "was deleted for a full sync that has failed"
+
+
+class Reads(enum.Enum):
+    """What clients get."""
+
+    DATA = enum.auto()
+    STALE_DATA = enum.auto()  # or MASTERDOWN, with `replica-serve-stale-data no`
+    LOADING = enum.auto()
+    MASTERDOWN = enum.auto()
+
+
+class Writer(enum.Enum):
+    """Who may change the data, and move its offset."""
+
+    NODE = enum.auto()  # for its clients, and by expiry and eviction
+    STREAM = enum.auto()
+    FILES = enum.auto()
+    NOBODY = enum.auto()  # a full sync builds another data set, and sets the offset when that is whole
+
+
+class Modes(NamedTuple):
+    """`is_whole`: the node has a whole data set, in memory or in the files that it loads."""
+
+    is_whole: bool
+    reads: Reads
+    writer: Writer
+
+
+class CopyEvent(enum.Enum):
+    LOAD = "loading from disk begins"
+    OVERFLOW = "the snapshot does not fit"
+    LOADED = "loading has ended"
+    LEAD = "this node leads"
+    WITHHOLD = "this node is named primary, and has no current data"
+    STEP_DOWN = "this node is not the primary"
+    FOLLOW = "this node is given a primary"
+    HIDE = "the data is not known to be an earlier state of that primary's"
+    LINK_UP = "the stream starts or resumes"
+    LINK_DOWN = "the stream has ended"
+    DIVERGE = "the stream does not fit the data"
+    SYNC = "a full sync deletes the data"
+    SWAP = "a full sync sets the data aside"
+    SYNCED = "the full sync is complete"
+    SYNC_FAILED = "the full sync was interrupted"
+    RESTORE = "a restore begins"
+    RESTORE_ENDED = "the restore is complete, or called off"
+
+
+S, E = CopyState, CopyEvent
+MODES: Final[Mapping[CopyState, Modes]] = {
+    S.LOADING:         Modes(True,  Reads.LOADING,    Writer.FILES),
+    S.TRIMMING:        Modes(True,  Reads.LOADING,    Writer.NODE),
+    S.UNDECIDED:       Modes(True,  Reads.DATA,       Writer.NOBODY),
+    S.WITHHELD:        Modes(True,  Reads.LOADING,    Writer.NOBODY),
+    S.WITHHELD_BROKEN: Modes(False, Reads.LOADING,    Writer.NOBODY),
+    S.LEADING:         Modes(True,  Reads.DATA,       Writer.NODE),
+    S.RESTORING:       Modes(False, Reads.LOADING,    Writer.NODE),
+    S.FOLLOWING:       Modes(True,  Reads.DATA,       Writer.STREAM),
+    S.UNLINKED:        Modes(True,  Reads.STALE_DATA, Writer.NOBODY),
+    S.HIDDEN:          Modes(True,  Reads.MASTERDOWN, Writer.NOBODY),
+    S.DIVERGED:        Modes(False, Reads.STALE_DATA, Writer.NOBODY),
+    S.SYNCING:         Modes(False, Reads.LOADING,    Writer.NOBODY),
+    S.SWAPPING:        Modes(True,  Reads.LOADING,    Writer.NOBODY),
+    S.SWAPPING_HIDDEN: Modes(True,  Reads.LOADING,    Writer.NOBODY),
+    S.BROKEN:          Modes(False, Reads.MASTERDOWN, Writer.NOBODY),
+}  # fmt: skip
+
+FROM_DISK: Final = (S.LOADING, S.TRIMMING)
+IN_FULL_SYNC: Final = (S.SYNCING, S.SWAPPING, S.SWAPPING_HIDDEN)
+WITHOUT_PRIMARY: Final = (S.LEADING, S.UNDECIDED, S.WITHHELD)
+_WHOLE: Final = (*WITHOUT_PRIMARY, S.FOLLOWING, S.UNLINKED, S.HIDDEN)
+_NOT_WHOLE: Final = (S.DIVERGED, S.BROKEN, S.WITHHELD_BROKEN)
+
+# An event leaves the states that it does not list as they are. So a change of role waits for the end of
+# loading, when the role is applied again. It ends a full sync or a restore first.
+TRANSITIONS: Final[Mapping[CopyEvent, Mapping[CopyState, CopyState]]] = {
+    E.LOAD: dict.fromkeys(_WHOLE, S.LOADING),
+    E.OVERFLOW: {S.LOADING: S.TRIMMING},
+    E.LOADED: dict.fromkeys(FROM_DISK, S.UNDECIDED),
+    E.LEAD: dict.fromkeys((*_WHOLE, *_NOT_WHOLE), S.LEADING),
+    E.WITHHOLD: dict.fromkeys(_WHOLE, S.WITHHELD) | dict.fromkeys(_NOT_WHOLE, S.WITHHELD_BROKEN),
+    E.STEP_DOWN: {**dict.fromkeys(WITHOUT_PRIMARY, S.UNDECIDED), S.WITHHELD_BROKEN: S.BROKEN},
+    E.FOLLOW: {**dict.fromkeys((*WITHOUT_PRIMARY, S.FOLLOWING), S.UNLINKED), S.WITHHELD_BROKEN: S.BROKEN},
+    E.HIDE: {S.UNLINKED: S.HIDDEN, S.DIVERGED: S.BROKEN},
+    E.LINK_UP: dict.fromkeys((S.UNLINKED, S.HIDDEN), S.FOLLOWING),
+    E.LINK_DOWN: {S.FOLLOWING: S.UNLINKED},
+    E.DIVERGE: {S.FOLLOWING: S.DIVERGED},
+    E.SYNC: dict.fromkeys((S.FOLLOWING, S.UNLINKED, S.HIDDEN, S.DIVERGED, S.BROKEN), S.SYNCING),
+    E.SWAP: {S.FOLLOWING: S.SWAPPING, S.UNLINKED: S.SWAPPING, S.HIDDEN: S.SWAPPING_HIDDEN},
+    E.SYNCED: dict.fromkeys(IN_FULL_SYNC, S.UNLINKED),
+    E.SYNC_FAILED: {S.SYNCING: S.BROKEN, S.SWAPPING: S.UNLINKED, S.SWAPPING_HIDDEN: S.HIDDEN},
+    E.RESTORE: {S.LEADING: S.RESTORING},
+    E.RESTORE_ENDED: {S.RESTORING: S.LEADING},
+}

@@ -1,0 +1,265 @@
+"""Takes the engine's data through loads, full syncs, restores and changes of role.
+
+Each step is an event of copy_states.py. This is the only place that sets the engine's `loading` and
+`replica_mode`. It also sets `stale`, except for a leader, whose lease decides that.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from node import shard_state
+from node.config.config import Config
+from node.engine.data.tag_metadata import sweep_again
+from node.engine.requests.engine import Engine
+from node.replication.actions import Position, Target
+from node.replication.copy_states import MODES, TRANSITIONS, CopyEvent, CopyState, Reads, Writer
+from node.replication.history import History, StreamPosition
+from node.replication.local_copy import Freshness, LocalCopy
+
+log = logging.getLogger("grapevine.replication")
+
+# A full node's snapshot may need a little more than `maxmemory`. That must not cost it a full sync.
+LOAD_EXCESS_PARTS: Final = 8
+
+
+class DataSet:
+    """The data of one node, with its history.
+
+    Args:
+        new_id: returns 40 random characters.
+        drop_replicas: disconnects our own replicas, for the given reason.
+
+    Attributes:
+        copy: the state of the data, and what it holds of its shard.
+        history: the replication id of our stream.
+        on_history: called when our replication id, or the shard or epoch of our data, has changed.
+        on_replaced: called when our data was restored or discarded, which the stream does not show.
+    """
+
+    def __init__(
+        self, engine: Engine, config: Config, new_id: Callable[[], str], drop_replicas: Callable[[str], None]
+    ) -> None:
+        self.history = History(new_id())
+        self.on_history: Callable[[], None] = lambda: None
+        self.on_replaced: Callable[[], None] = lambda: None
+        self.copy = LocalCopy(
+            on_change=lambda: self.on_history(),  # noqa: PLW0108 (it is set later)
+            has_keys=lambda: any(map(engine.keyspace.size, range(engine.keyspace.database_count))),
+        )
+        self._engine, self._config = engine, config
+        self._new_id, self._drop_replicas = new_id, drop_replicas
+        self._take_back: Callable[[], None] = lambda: None  # undoes the beginning of a full sync or restore
+        self._has_source = False
+        self._resting_offset = 0  # where the stream must stay while nobody may write
+        config.after_change("replica-serve-stale-data", self._apply_modes)
+
+    @property
+    def offset(self) -> int:
+        return self._engine.effects.offset
+
+    # -- the state
+
+    def happened(self, event: CopyEvent) -> None:
+        """Takes the state that the event leads to, and sets the engine's modes for it."""
+        before = self.copy.state
+        self.note_offset()
+        self.copy.state = TRANSITIONS[event].get(before, before)
+        self._resting_offset = self.offset
+        if MODES[before].writer is not Writer.NODE:
+            self._engine.stale = False  # a new leader begins with readable data
+        self._apply_modes()
+
+    def note_source(self, following: bool) -> None:
+        """Records whether our cluster follows another, which then decides what expires and is evicted."""
+        self._has_source = following
+        self._apply_modes()
+
+    def _apply_modes(self) -> None:
+        engine, (_, reads, writer) = self._engine, MODES[self.copy.state]
+        engine.loading = reads is Reads.LOADING
+        replica_mode = writer is not Writer.NODE or self._has_source
+        if engine.keyspace.replica_mode and not replica_mode:
+            sweep_again(engine.keyspace)  # earlier sweeps have left invalidated keys to our primary
+        engine.keyspace.replica_mode = replica_mode
+        if writer is not Writer.NODE:
+            hides = reads is Reads.STALE_DATA and not self._config.flag("replica-serve-stale-data")
+            engine.stale = hides or reads is Reads.MASTERDOWN
+
+    def note_offset(self, applied_offset: int | None = None) -> None:
+        """Passes the offset on to elections, and asserts that only a leader or its stream has moved it.
+
+        A failure is reported like a bug in a command: tests and the simulator fail, and a real node logs it.
+
+        Args:
+            applied_offset: how far our primary's stream has been applied, if it is connected.
+        """
+        copy, writer = self.copy, MODES[self.copy.state].writer
+        expected = self._resting_offset if writer is Writer.NOBODY else applied_offset
+        if expected not in (None, self.offset) and self._engine.on_python_error is not None:
+            self._resting_offset = self.offset
+            text = f"the offset is {self.offset} instead of {expected}, while the data {copy.state.value}"
+            self._engine.on_python_error(AssertionError(text))
+        # What a node without a shard does to its data is not a write of the shard that the data came from.
+        if writer is Writer.STREAM or (writer is Writer.NODE and copy.freshness is not Freshness.STORED):
+            copy.advance(self.offset)
+
+    def _move_stream(self, offset: int) -> None:
+        """Continues the stream at another offset, which may be lower."""
+        self._engine.effects.reset(offset)
+        self._resting_offset = offset
+        # Replies wait until the AOF has a client's last write. Reset that offset: it belongs to the old
+        # stream.
+        self._engine.gate.note_written(0)
+
+    def _fork(self, new_id: str, why: str) -> None:
+        self.history = self.history.forked(new_id, self.offset)
+        self.on_history()
+        self._drop_replicas(why)
+
+    # -- loading from disk
+
+    def begin_loading(self, found: StreamPosition | None = None) -> None:
+        """Notes that our data is being loaded from disk. `found`: its position, once that is known."""
+        self.happened(CopyEvent.LOAD)
+        if found is not None:
+            self.copy.found(found.shard_id, found.epoch, found.offset, logged=found.logged)
+
+    def trim_if_full(self) -> None:
+        """Lets eviction begin if the snapshot that is being loaded is far above the limit."""
+        evictor = self._engine.evictor
+        room_bytes = evictor.limit_bytes + evictor.limit_bytes // LOAD_EXCESS_PARTS
+        room_bytes = min(room_bytes, evictor.ceiling_bytes or room_bytes)
+        if 0 < room_bytes < self._engine.keyspace.memory()["used_bytes"]:
+            self.happened(CopyEvent.OVERFLOW)
+
+    def end_loading(self, position: StreamPosition | None) -> None:
+        """The data is in memory, at this position; None: without a history."""
+        if position is not None:
+            self._engine.effects.activate()
+            if self.offset != position.offset:
+                self._move_stream(position.offset)
+            self.history = History(position.id)
+        self.happened(CopyEvent.LOADED)
+        self.copy.advance(self.offset)
+
+    def leave_history(self) -> None:
+        """The data is not what its position names. No partial resync may continue it, nor may the AOF.
+
+        It keeps its offset for elections: it lacks only keys that it would have to evict as a primary.
+        """
+        self.history = History(self._new_id())
+        self._move_stream(self.offset)
+
+    # -- changes of role
+
+    def lead(self) -> None:
+        """Takes writes from now on, under a new history that continues the old one."""
+        if self.copy.is_loading or self.copy.is_leading:
+            return
+        if not self.copy.is_whole:  # our replicas and the AOF have data that we have given up
+            self._move_stream(self.offset + 1)
+        self.happened(CopyEvent.LEAD)
+        if self._engine.effects.active:
+            self._fork(self._new_id(), "this node is a primary now, with a history of its own")
+            self._engine.effects.reselect()
+            log.info("primary from offset %d on, history %s", self.offset, self.history.id)
+
+    def follow(self, *, hidden: bool) -> None:
+        """Waits for a primary's stream. `hidden`: clients may not read until it comes."""
+        self._engine.effects.activate()
+        self.happened(CopyEvent.FOLLOW)
+        if hidden:
+            self.happened(CopyEvent.HIDE)
+        if self._engine.leases is not None:
+            self._engine.leases.end_all(-1)  # no primary tells us that it has deleted a missing key
+
+    def continues(self, target: Target, position: Position, proof_offset: int) -> None:
+        """That primary's stream starts or resumes at `position`. See local_copy.py for `proof_offset`."""
+        if position.offset != self.offset:
+            self._move_stream(position.offset)
+        self.happened(CopyEvent.LINK_UP)
+        if position.id != self.history.id:
+            self._fork(position.id, "the primary goes on under a new history")
+        self.copy.follow(target.shard_id, target.epoch, proof_offset, position.offset)
+
+    def diverge(self) -> None:
+        """Our primary's stream does not fit the data."""
+        self.happened(CopyEvent.DIVERGE)
+        self.copy.lose()
+
+    # -- full syncs
+
+    def begin_sync(self, *, keep: bool) -> None:
+        """Deletes the old data, or sets it aside if we are to `keep` it and it is whole."""
+        engine = self._engine
+        self._drop_replicas("this node's data is being replaced by a full sync")
+        if keep and self.copy.is_whole:
+            self.happened(CopyEvent.SWAP)
+            self._take_back = shard_state.set_aside(engine)
+        else:
+            self.happened(CopyEvent.SYNC)
+            self.copy.lose()
+            shard_state.discard(engine)
+            self._take_back = partial(shard_state.discard, engine)
+        engine.touch_database(-1)
+
+    def end_sync(self, position: Position) -> None:
+        """The new data is whole."""
+        self._engine.keyspace.drop_aside()
+        self._take_back = lambda: None
+        self._move_stream(position.offset)
+        self.history = History(position.id)
+        self.happened(CopyEvent.SYNCED)
+        log.info("full sync done: history %s at offset %d", position.id, position.offset)
+
+    def abort_sync(self) -> None:
+        """Deletes the partial data, and restores the old data if it was kept."""
+        self._take_back()
+        self._engine.touch_database(-1)
+        self.happened(CopyEvent.SYNC_FAILED)
+        if self.copy.is_whole:
+            log.warning("the full sync did not end: back to our own data, up to offset %d", self.offset)
+
+    # -- changes that the stream does not hold
+
+    def begin_restore(self) -> None:
+        """Prepares this empty primary for a restore. Until `end_restore` it serves no client.
+
+        The stream and the AOF stay as they are, so a restore that fails leaves no trace. The AOF
+        may be the very source of the restore.
+        """
+        self.happened(CopyEvent.RESTORE)
+        self._take_back = shard_state.set_aside(self._engine)
+        self._drop_replicas("this node's data is being restored from a backup")  # one may await a snapshot
+
+    def end_restore(self, *, whole: bool) -> None:
+        """Finishes a restore; if it is not `whole`, the node is empty again. Does nothing if the restore has
+        ended already, because the node became a replica.
+        """
+        if self.copy.state is not CopyState.RESTORING:
+            return
+        take_back, self._take_back = self._take_back, lambda: None
+        if whole:
+            self._engine.keyspace.drop_aside()
+            self._break_stream("this node's data was restored from a backup")
+        else:
+            take_back()
+        self._engine.touch_database(-1)
+        self.happened(CopyEvent.RESTORE_ENDED)
+
+    def discard(self) -> None:
+        """Deletes the copy of a shard that this former replica has left, in memory and on disk."""
+        shard_state.discard(self._engine)
+        self._engine.touch_database(-1)
+        self._break_stream("this node has left its shard")
+        self.copy.discard()
+
+    def _break_stream(self, why: str) -> None:
+        """The AOF writes a new base after this."""
+        self._move_stream(self.offset + 1)  # no replica has this offset, so each takes a full sync
+        self._drop_replicas(why)
+        self.on_replaced()
