@@ -452,7 +452,7 @@ class Node:
     def _during_halt(self, nursery: trio.Nursery) -> None:
         """Keeps the lease while a long request is halted, and ends one that prevents a shutdown."""
         if self.cluster is not None:
-            self.cluster.shard_role.during_halt()
+            self.cluster.shard_role.serving.during_halt()
         when_open(self._after_halt)
         if not self._stop.is_set() or nursery.cancel_scope.cancel_called:
             return
@@ -628,7 +628,7 @@ class Node:
             self.tiering.tick()
             self.namespaces.tick()
             if self.cluster is not None:
-                self.cluster.shard_role.note_disk(failed=bool(self.tiering.problem))
+                self.cluster.shard_role.fitness.note_disk(failed=bool(self.tiering.problem))
             if search := used_service(self.engine):
                 search.tick()
             self.housekeeping.tick()

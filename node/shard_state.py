@@ -180,7 +180,7 @@ def _load_namespaces(engine: Engine, decoder: Decoder, is_own_file: bool) -> lis
 
 def _flush_arrived(engine: Engine, database: int) -> None:
     if (role := role_with_slots(engine)) is not None:
-        role.migrations.imports.flush(database)
+        role.migrations.flush_arrived(database)
 
 
 def _load_marks(engine: Engine, decoder: Decoder, _strict: bool) -> list[str]:

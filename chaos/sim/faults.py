@@ -78,6 +78,7 @@ from gossip.config import GossipConfig
 from gossip.register import RegisterError
 from gossip.settings_register import SETTINGS_REGISTER, Settings
 from gossip.shape import SHAPE_REGISTER, Shape, wanting
+from node.cluster import manual_failover
 from node.engine.requests.reply import CommandError
 
 HOUR_MS: Final = 3_600_000
@@ -507,7 +508,7 @@ class Faults:
 
         def give_back() -> None:
             process.release_lease()
-            process.node.cluster.serve_or_not()
+            process.node.cluster.serving.serve_or_not()
             process.settle()
 
         def ask_again() -> None:
@@ -535,7 +536,7 @@ class Faults:
 
             async def fail_over() -> None:
                 try:
-                    await process.node.cluster.fail_over(mode)
+                    await manual_failover.fail_over(process.node.cluster, mode)
                 except (CommandError, RegisterError) as error:
                     self._events.trace(f"{process.life} cannot take over: {error}")
 

@@ -6,7 +6,7 @@ connections replace the pump's sockets. Everything else is the real node.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable
 from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Any, Final, cast
@@ -14,13 +14,12 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from chaos.sim.checkers import Violation
 from chaos.sim.disk import MountedDisk
 from chaos.sim.log_writer import SimulatedWriter
+from chaos.sim.planted import plant
 from chaos.sim.source_pipe import dial_source
 from chaos.sim.streams import FULL_BYTES, End
 from chaos.sim.tags import SimulatedPeers
 from chaos.sim.tasks import Pending, SimulatedJobs
 from gossip.register import RegisterError
-from gossip.shape import Shape, Wish
-from gossip.topology import SLOTS_REGISTER, Topology
 from node.apply_config import watch_eviction
 from node.backups.backup_commands import BackupCommands
 from node.backups.manager import Backups
@@ -32,28 +31,19 @@ from node.cluster.tags import INVALIDATED, NodeTags
 from node.commands import all_commands
 from node.config.config import Config
 from node.engine.data.digest import digest
-from node.engine.data.hidden_databases import SERVED
 from node.engine.memory.smoothed_clock import SteadyClock
-from node.engine.requests.reply import CommandError, Reply
+from node.engine.requests.reply import CommandError
 from node.engine.requests.session import Session
-from node.engine.requests.slot_import import arriving_session
 from node.engine_factory import assemble_engine
 from node.follow.manager import FollowManager
-from node.follow.positions import LastCheckpoint
 from node.lifecycle.housekeeping import Housekeeping
 from node.persistence.append_log import EffectsWriter
 from node.persistence.manager import Persistence
 from node.replication import report
-from node.replication.actions import Cause, Position
+from node.replication.actions import Cause
+from node.replication.data_set import OffsetMoved
 from node.replication.link import LinkState
 from node.replication.manager import ReplicationManager
-from node.slots.reconciler import NodeTask, Reconciler
-from node.slots.setslot import ManualMoves
-from node.slots.shape_planner import due
-from node.slots.slot_export import Ranges, SlotExport
-from node.slots.slot_import import SlotImports
-from node.slots.slot_migrations import SlotMigrations
-from node.slots.slot_register import release, transfers
 from node.write_refusals import WriteRefusals
 
 if TYPE_CHECKING:
@@ -180,126 +170,8 @@ class SimulatedShardRole(ShardRole):
         return {}
 
 
-class _OldCheckpoint(LastCheckpoint):
-    """Planted: a checkpoint stays valid although writes have followed it."""
-
-    def note(self, words: Sequence[bytes], changes: int) -> None:
-        if len(words) > 6:
-            super().note(words, changes)
-        self.changes = changes
-
-
-class _Hasty(SimulatedShardRole):
-    """Planted: clients are not paused during a planned failover."""
-
-    def pause_clients(self, until_ms: int) -> None:
-        del until_ms
-
-
-class _Unheard(SimulatedShardRole):
-    """Planted: a new primary serves clients before it has learned the invalidated tags."""
-
-    @property
-    def _must_learn(self) -> bool:
-        return False
-
-
-class _DropsEarly(SlotExport):
-    """Planted: slots are dropped once their snapshot is sent, before their new owner is decided."""
-
-    async def _hold(self, began_ms: int) -> None:
-        keyspace = self._node.engine.keyspace
-        for slot in self._slots:
-            for name in keyspace.keys_in_slot(0, slot, 1_000):
-                keyspace.delete(0, name)
-                self._node.engine.effects.append(0, [b"DEL", name])
-        await super()._hold(began_ms)
-
-
-class _ShowsEarly(SlotImports):
-    """Planted: imported slots are served at once, while the source still serves them."""
-
-    def establish(self, session: Session, name: str, source_shard: str, ranges: Ranges) -> Reply:
-        reply = super().establish(session, name, source_shard, ranges)
-        engine, node = self._node.engine, self._node
-        self._live[name].applier = arriving_session(engine, SERVED)
-        ours = node.topology.ranges_of(node.election.shard.id)
-        for first, last in ranges if ours else ():
-            engine.set_slot_range(first, last, engine.slot_state(ours[0][0])[0])
-        return reply
-
-
-class _KeepsArrived(SlotImports):
-    """Planted: a flush spares the keys of a slot that is being handed over."""
-
-    def flush(self, database: int) -> None:
-        del database
-
-
-class _EndsEarly(Reconciler):
-    """Planted: a shard releases its slots before another shard has them."""
-
-    async def _give(self, line: NodeTask, shape: Shape) -> None:
-        del shape
-        await self._node.service.propose(SLOTS_REGISTER, release(line.slots, self._node.election.shard.id))
-
-
-class _GivesBare(Reconciler):
-    """Planted: slots move to their new shards without their keys."""
-
-    async def _give(self, line: NodeTask, shape: Shape) -> None:
-        del shape
-        source, target = self._node.election.shard.id, self._node.topology.shard_led_by(line.whom)
-        if target is not None:
-            moves = dict.fromkeys(line.slots, (source, target.id))
-            await self._node.service.propose(SLOTS_REGISTER, transfers(moves))
-
-
-class _TakesCopies(Reconciler):
-    """Planted: replicas leave a shrinking shard while it still has slots."""
-
-    def _task_of(self, topology: Topology, wish: Wish) -> NodeTask | None:
-        line, election = super()._task_of(topology, wish), self._node.election
-        if line is None and election.state == "following":
-            targets = [
-                each.target for each in due(topology, wish).moves if each.source == election.shard.primary
-            ]
-            return NodeTask("follow", targets[0]) if targets else None
-        return line
-
-
-RECONCILERS: Final[Mapping[str, type[Reconciler]]] = {
-    "end-early": _EndsEarly,
-    "give-bare": _GivesBare,
-    "take-copies": _TakesCopies,
-}
-
-
-class _Forgetful(ManualMoves):
-    """Planted: replicas do not learn which slots are migrating."""
-
-    def on_mark(self, kind: bytes, slot: int, member_id: str) -> None:
-        del kind, slot, member_id
-
-
-class _Unmarked(ManualMoves):
-    """Planted: a restart forgets which slots are migrating."""
-
-    def on_mark(self, kind: bytes, slot: int, member_id: str) -> None:
-        if not self._node.copy.is_loading:
-            super().on_mark(kind, slot, member_id)
-
-
-class _Trusting(ReplicationManager):
-    """Planted: a copy counts as complete as soon as its link is up."""
-
-    def continues(self, position: Position, proof_offset: int) -> None:
-        del proof_offset
-        super().continues(position, 0)
-
-
 class Node:
-    """Implements replication.feeder.Sessions and, for the commands that run here, node.context.NodeContext.
+    """Implements replication.sessions.Sessions and, for the commands that run here, node.context.NodeContext.
 
     Attributes:
         sessions: the connections of clients and replicas, and the one to our primary.
@@ -340,7 +212,7 @@ class Node:
             on_error=self._errors.append,
         )
         self.update_time()
-        self.replication = (_Trusting if "trust-link" in process.bugs else ReplicationManager)(
+        self.replication = ReplicationManager(
             self.engine,
             self,
             SimulatedWire(process, self),
@@ -354,8 +226,7 @@ class Node:
         self.replication.feeder.fed_offset = lambda session: self._sent.get(session.id, session.feed_offset)
         jobs = self.jobs = SimulatedJobs(self._later, process.dial)
         refusals = WriteRefusals(self.engine)
-        planted = {"hold-nobody": _Hasty, "serve-unheard": _Unheard}
-        self.cluster = next((planted[bug] for bug in planted if bug in process.bugs), SimulatedShardRole)(
+        self.cluster = SimulatedShardRole(
             self.engine,
             self.replication,
             process,
@@ -367,18 +238,7 @@ class Node:
         )
         self.cluster.tags = NodeTags(cast("Any", self.cluster), self.cluster, SimulatedPeers(jobs))
         self._add_following(refusals)
-        if "drop-early" in process.bugs:
-            self.cluster.migrations = SlotMigrations(self.cluster, _DropsEarly)
-        for bug, imports in (("show-early", _ShowsEarly), ("keep-arrived", _KeepsArrived)):
-            if bug in process.bugs:
-                migrations = self.cluster.migrations
-                migrations.imports = imports(self.cluster, migrations.history.append)
-        if "forget-marks" in process.bugs:
-            self.cluster.manual_moves = _Forgetful(self.cluster)
-        if "forget-stored-marks" in process.bugs:
-            self.cluster.manual_moves = _Unmarked(self.cluster)
-        for bug in process.bugs & RECONCILERS.keys():
-            self.cluster.reconciler = RECONCILERS[bug](self.cluster, self._move, Random(rng.getrandbits(64)))
+        plant(process.bugs, self.cluster, self.follow)
         self._log: SimulatedWriter | None = None
         self._disk = MountedDisk(process.machine.data, lambda: process.alive)
         self._disk_rng = process.events.rng(f"{process.life} data")
@@ -441,8 +301,6 @@ class Node:
             work_us=lambda: 0,
         )
         self.follow.cluster_id = lambda: process.cluster.prefix
-        if "old-checkpoint" in process.bugs:
-            self.follow.last_checkpoint = _OldCheckpoint()
         self.info_sections = {
             "replication": lambda: report.info_fields(self.replication, process.now_ms()),
             "cluster": lambda: (*self.cluster.info_fields(), *self.follow.info_fields()),
@@ -754,6 +612,8 @@ class Node:
         """Sends the replies. If the lease has expired meanwhile, it closes those connections instead, so the
         outcome is *unknown* to their clients."""
         for error in self._errors:
+            if isinstance(error, OffsetMoved):
+                raise Violation(f"only-leader: {self._process.life}: {error}")
             raise error
         if self._replies:
             self._send_replies()

@@ -20,7 +20,6 @@ from node.backups.dump import DumpStage, ShardDump
 from node.backups.manifest import Ranges, slot_set, write_slots
 from node.backups.restore import BadBackup, ShardRestore
 from node.backups.strays import stray_facts
-from node.cluster.replies import shard_id_of
 from node.config.config import Config
 from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb import SnapshotError
@@ -31,11 +30,11 @@ from node.engine.requests.session import Session
 from node.engine.scripts.functions import flush_libraries, library_codes
 from node.engine.sockets.pump import boottime_ms
 from node.persistence.paced_snapshot import PacedSnapshot, take_functions
-from node.replication.feeder import Sessions
 from node.replication.manager import ReplicationManager
+from node.replication.sessions import Sessions
 from node.search_hooks import search_service
 from node.slots.databases import filled_slots, slot_size
-from node.slots.slot_marks import role_with_slots
+from node.slots.shard_ids import shard_id_of
 from node.version import GRAPEVINE_VERSION
 
 if TYPE_CHECKING:
@@ -167,12 +166,16 @@ class Backups:
 
     def begin(self, session: Session) -> Reply:
         """BACKUP BEGIN: starts the snapshot and resumes writes."""
-        reply, role = self._begin(session, self._check_settled), role_with_slots(self._engine)
+        reply, role = self._begin(session, self._check_settled), self._role_with_slots()
         return reply if role is None else {**reply, **_stray_facts(role, self._current_place().ranges)}
+
+    def _role_with_slots(self) -> ShardRole | None:
+        cluster = self._cluster()
+        return cluster.shard_role if cluster is not None and self._engine.cluster else None
 
     def _check_settled(self) -> Place:
         """Like `_check_place`, and our keys must agree with the slots that it names."""
-        if (role := role_with_slots(self._engine)) is not None:
+        if (role := self._role_with_slots()) is not None:
             role.observe()  # slots that have just become ours may still be hidden
             if role.election.leads:
                 check_keys_placed(role)

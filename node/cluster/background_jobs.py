@@ -128,7 +128,7 @@ class BackgroundJobs:
     def __init__(self, limit: int = JOBS_MAX) -> None:
         self._limit = limit
         self._running = 0
-        self.lines = MigrateConnections(self)
+        self.lines = MigrateConnections[PeerConnection](self)
         # The keys of MIGRATE, with their databases, and the expiry of each sent copy; 0 before it is sent.
         self.keys_in_transit: dict[tuple[int, bytes], int] = {}
         self._on_outcome: dict[Session, Callable[[Reply], None]] = {}  # for the audit log

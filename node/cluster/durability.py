@@ -2,7 +2,7 @@
 gate.
 
     replica's ACK -> feeder -> InSync.commit -> Gate.commit -> replies are sent
-    time, gossip  -> InSync.tick -> the wanted set -> a proposal (shard_role.py) -> note_decided
+    time, gossip  -> InSync.tick -> the wanted set -> a proposal (primary_duties.py) -> note_decided
 
 The guarantee of `quorum` starts when the shard's register records that mode. The gate closes earlier, when
 the parameter is set. So a write that runs after the parameter changed is never acknowledged under the old
@@ -26,8 +26,8 @@ from gossip.topology import ShardView, Topology
 from node.cluster.in_sync import LATE, Copy, InSync
 from node.config.config import Config
 from node.engine.requests.engine import Engine
-from node.replication.feeder import Sessions
 from node.replication.manager import ReplicationManager
+from node.replication.sessions import Sessions
 from node.replication.source import SyncStage
 from node.write_refusals import Reason, WriteRefusals
 

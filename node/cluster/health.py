@@ -37,11 +37,6 @@ class ClusterHealth:
         return self.service.topology
 
     @property
-    def clients_paused(self) -> bool:
-        """Whether clients wait for a planned failover, during which nothing may unpause them."""
-        return False
-
-    @property
     def reaches_majority(self) -> bool:
         """Whether this member is in recent contact with a majority of the voters."""
         silence_ms = self.service.now_ms() - self.service.majority_heard_ms()

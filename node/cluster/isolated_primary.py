@@ -18,7 +18,7 @@ from gossip.topology import MemberView, ShardView, best_successor, shard_registe
 from node.cluster.shard_register import step_down_change
 
 if TYPE_CHECKING:
-    from node.cluster.shard_role import ShardRole
+    from node.cluster.primary_parts import PrimaryParts
 
 log = logging.getLogger("grapevine.cluster")
 
@@ -28,7 +28,7 @@ TIMEOUT_LEASES: Final = 2  # by then a replica has reconnected if it can, and a 
 class IsolatedPrimary:
     """Detects that in-sync replicas cannot reach this primary, and hands the shard over."""
 
-    def __init__(self, node: ShardRole) -> None:
+    def __init__(self, node: PrimaryParts) -> None:
         self._node = node
         self._unlinked_since_ms: dict[str, int] = {}
         self._stepping_down = False
@@ -53,7 +53,7 @@ class IsolatedPrimary:
         """The live in-sync replicas that block our writes and are not connected to us."""
         node = self._node
         blocking = node.durability.blocking_copies
-        if not blocking or self._stepping_down or not node.has_lease:
+        if not blocking or self._stepping_down or not node.serving.has_lease:
             return []
         attached = {replica.member_id for replica in node.replication.feeder.source.attached()}
         return [

@@ -5,7 +5,7 @@ Background jobs use `dial_member`, which also runs in the simulator. Other tasks
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from client.connection import Connection
 from client.login import Login, acting_as
@@ -14,9 +14,24 @@ from node.cluster.endpoints import member_address
 
 if TYPE_CHECKING:
     from client.topology import Address
-    from node.cluster.background_jobs import PeerConnection
-    from node.cluster.shard_role import ShardRole
+    from gossip.topology import Topology
+    from node.cluster.background_jobs import BackgroundJobs, PeerConnection
     from node.config.config import Config
+
+
+class Caller(Protocol):
+    """The member that connects."""
+
+    @property
+    def topology(self) -> Topology: ...
+
+    @property
+    def background_jobs(self) -> BackgroundJobs: ...
+
+    @property
+    def login(self) -> tuple[bytes, ...]:
+        """The AUTH command; empty without a password."""
+        ...
 
 
 class LoginRefused(OSError):
@@ -33,7 +48,7 @@ async def open_member(config: Config, address: Address, timeout_ms: float) -> Co
         return await Connection.open(address, timeout_ms)
 
 
-async def dial_member(node: ShardRole, member_id: str, *, insist: bool = False) -> PeerConnection:
+async def dial_member(node: Caller, member_id: str, *, insist: bool = False) -> PeerConnection:
     """Returns a connection for a background job. The caller sets the deadline.
 
     Args:
@@ -46,7 +61,7 @@ async def dial_member(node: ShardRole, member_id: str, *, insist: bool = False) 
         raise OSError(f"member {member_id} is unknown")
     line = await node.background_jobs.dial(*member_address(member))
     try:
-        if login := node.replication.settings.login:
+        if login := node.login:
             answer = await line.ask(encode_command(*login), b"\r\n")
             if insist and answer.startswith(b"-WRONGPASS"):
                 raise LoginRefused(answer[1:].strip().decode("utf-8", "replace"))
@@ -56,9 +71,7 @@ async def dial_member(node: ShardRole, member_id: str, *, insist: bool = False) 
     return line
 
 
-async def dial_within(
-    node: ShardRole, member_id: str, limit_ms: int, *, insist: bool = False
-) -> PeerConnection:
+async def dial_within(node: Caller, member_id: str, limit_ms: int, *, insist: bool = False) -> PeerConnection:
     """Like `dial_member`, with a deadline. Raises OSError when it has passed."""
     lines: list[PeerConnection] = []
 
@@ -70,7 +83,7 @@ async def dial_within(
     return lines[0]
 
 
-async def ask_member(node: ShardRole, member_id: str, commands: list[tuple[bytes, ...]]) -> list[bytes]:
+async def ask_member(node: Caller, member_id: str, commands: list[tuple[bytes, ...]]) -> list[bytes]:
     """Returns the replies without line ends. Each must be one line. Raises as `dial_member`."""
     line = await dial_member(node, member_id)
     try:

@@ -22,6 +22,7 @@ to hold clients on the old primary's authority instead of the register's.
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from client.resp import encode_command
@@ -34,7 +35,7 @@ from node.slots.slot_register import nomination
 
 if TYPE_CHECKING:
     from node.cluster.background_jobs import PeerConnection
-    from node.cluster.shard_role import ShardRole
+    from node.cluster.primary_parts import PrimaryParts
 
 log = logging.getLogger("grapevine.cluster")
 
@@ -64,10 +65,21 @@ class PlannedFailover:
 
     If the attempt cannot start, the nomination is withdrawn. Times are in ms on the service's clock; 0 means
     that the step was not reached.
+
+    Args:
+        on_decided: gets the shard once the voters have made the successor its primary.
+        on_end: called last in any case, with the ms until the next attempt.
     """
 
-    def __init__(self, node: ShardRole, shard: ShardView) -> None:
+    def __init__(
+        self,
+        node: PrimaryParts,
+        shard: ShardView,
+        on_decided: Callable[[ShardView], None],
+        on_end: Callable[[int], None],
+    ) -> None:
         self._node = node
+        self._on_decided, self._on_end = on_decided, on_end
         self._shard = shard
         self._successor = shard.successor
         self._line: PeerConnection | None = None  # the connection to the successor
@@ -85,7 +97,7 @@ class PlannedFailover:
             decided_ms = self._node.service.now_ms()
             await self._node.background_jobs.within(SUCCESSOR_LEADS_MS, self._until_it_leads())
             self._notify_replicas()
-            self._node.handed_over(decided)
+            self._on_decided(decided)
             self._log(decided_ms)
         except NotReady as error:
             if self._paused_ms or self._halted_ms == self._node.engine.halted_ms:
@@ -95,7 +107,7 @@ class PlannedFailover:
         except (ChangeRefused, NoMajority) as error:
             log.warning("shard %s: handing over failed: %s", self._shard.id, error)
         finally:
-            self._node.stop_handing_over(self._retry_ms if self._node.election.leads else 0)
+            self._on_end(self._retry_ms if self._node.election.leads else 0)
             if self._line is not None:
                 await self._line.close()
 
@@ -123,9 +135,9 @@ class PlannedFailover:
 
     def _hold_clients(self) -> None:
         node = self._node
-        node.handing_over = True
+        node.serving.handing_over = True
         self._paused_ms = self._paused_ms or node.service.now_ms()
-        node.pause_clients(node.service.now_ms() + PAUSE_MS)
+        node.serving.pause_clients(node.service.now_ms() + PAUSE_MS)
 
     # -- while clients are held
 
@@ -235,8 +247,8 @@ class PlannedFailover:
     async def _withdraw(self, why: str) -> None:
         """Resumes clients, then withdraws the nomination."""
         log.warning("shard %s stays with this primary: %s", self._shard.id, why)
-        self._node.handing_over = False
-        self._node.resume_clients()
+        self._node.serving.handing_over = False
+        self._node.serving.resume_clients()
 
         async def propose() -> None:
             await self._node.service.propose(shard_register(self._shard.id), nomination("", self._shard))

@@ -11,13 +11,13 @@ meaning differs in two points:
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Iterable, Iterator, Mapping
 
 from gossip.topology import SLOT_COUNT, MemberView, Topology
 from node.cluster.endpoints import client_port, endpoint
 from node.engine.requests.reply import Reply
 from node.slots.shape_planner import due
+from node.slots.shard_ids import shard_id_of
 
 
 def shown_members(topology: Topology, me: str) -> list[MemberView]:
@@ -38,28 +38,6 @@ def is_hidden(topology: Topology, member: MemberView) -> bool:
         return False
     led = topology.shard_led_by(member.id)
     return led is None or not topology.ranges_of(led.id)
-
-
-def shard_id_of(topology: Topology, member_id: str) -> str:
-    """A member's shard. A member without one is shown with the id of the shard that it would found."""
-    led = topology.shard_led_by(member_id)
-    if led is not None:
-        return led.id
-    member = topology.members.get(member_id)
-    if member is not None and member.shard_id in topology.shards:
-        return member.shard_id
-    return free_shard_id(topology, member_id)
-
-
-def free_shard_id(topology: Topology, founder: str) -> str:
-    """The id of the next shard that this member would found. Every member computes the same id.
-
-    It is the founder's own id, unless a shard that it founded earlier already has that id.
-    """
-    shard_id = founder
-    while shard_id in topology.shards:
-        shard_id = hashlib.sha1(shard_id.encode(), usedforsecurity=False).hexdigest()
-    return shard_id
 
 
 def leads(topology: Topology, member: MemberView) -> bool:

@@ -10,8 +10,8 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from gossip.topology import SLOTS_REGISTER, Topology, shard_register
-from node.cluster.replies import free_shard_id
 from node.engine.requests.reply import CommandError
+from node.slots.shard_ids import free_shard_id
 from node.slots.slot_register import founding, release, vacating
 
 if TYPE_CHECKING:
@@ -98,7 +98,7 @@ async def _leave_shard(node: ShardRole) -> None:
     if node.election.leads:
         shard_id = node.election.shard.id
         node.service.release_lease()
-        node.serve_or_not()
+        node.serving.serve_or_not()
         try:
             await node.service.propose(shard_register(shard_id), vacating(node.id, shard_id))
         finally:

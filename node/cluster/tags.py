@@ -7,7 +7,7 @@ If the replies differ, the highest version is sent to the other shards (AS), so 
 same version at its new shard. An unreachable shard is retried for as long as a failover takes. After that the
 client gets an error that names the shard, and must repeat the command. A shard without a live member is
 skipped: a primary that starts to serve first fetches the invalidations that it missed (`learn_missed`), and
-holds its clients meanwhile (shard_role.py).
+holds its clients meanwhile (serving.py).
 
 Rejected: gossip, whose packets are small and have no delivery deadline. Also rejected: a register, which
 would have to hold all tags for ever.
@@ -185,7 +185,7 @@ class NodeTags(ClusterTags):
         super().__init__(member, role.engine, peers)
         self._role = role
         self._unanswered = 0  # how many shards `learn_missed` has asked in vain since the last answer
-        role.learn_missed = self.learn_missed
+        role.serving.learn_missed = self.learn_missed
 
     @property
     def serves(self) -> bool:  # type: ignore[override]

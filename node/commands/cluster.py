@@ -25,6 +25,7 @@ from gossip.shape import SHAPE_REGISTER, Shape, ShapeError, wanting
 from gossip.slots import slot_of
 from gossip.topology import SLOT_COUNT, MemberView
 from gossip.votes import MessageError
+from node.cluster.manual_failover import fail_over
 from node.cluster.member import ClusterMember
 from node.cluster.member_node import ClusterNode
 from node.cluster.recovery import enter_recovered, survivor_report
@@ -33,7 +34,6 @@ from node.cluster.replies import (
     is_hidden,
     leads,
     nodes_text,
-    shard_id_of,
     shards_reply,
     shown_members,
     slots_reply,
@@ -55,6 +55,7 @@ from node.engine.requests.databases import hides
 from node.engine.requests.reply import OK, CommandError, Failure, Reply, Verbatim
 from node.slots.databases import slot_size
 from node.slots.setslot import SLOT_HAS_KEYS
+from node.slots.shard_ids import shard_id_of
 from node.slots.slot_marks import IMPORTING, MIGRATING, STABLE
 
 if TYPE_CHECKING:
@@ -438,7 +439,7 @@ def failover(session: Session, args: list[bytes]) -> Reply:
         raise CommandError("ERR Master is down or failed, please use CLUSTER FAILOVER FORCE")
 
     async def job() -> Reply:
-        await node.fail_over(mode, asks_first=not released)
+        await fail_over(node, mode, asks_first=not released)
         return OK
 
     return node.background_jobs.start(session, job)

@@ -6,7 +6,7 @@
     any other primary                   pauses writes until its online replicas have caught up
     a replica                           disconnects: its primary continues without it
 
-The primary writes the successor into the shard's register. Its normal duties (shard_role.py,
+The primary writes the successor into the shard's register. Its normal duties (primary_duties.py,
 planned_failover.py) do the rest, so all handovers take the same path. A replica that is shutting down leaves
 its primary before its last save (ReplicationManager.freeze), so a handover to it is called off.
 """
@@ -156,16 +156,16 @@ class _GivingAway:
                 log.info("shard %s: no copy in sync could take over", shard_role.election.shard.id)
                 return
             await shard_role.background_jobs.pause(POLL_INTERVAL_MS)
-        while shard_role.clients_paused:
+        while shard_role.serving.clients_paused:
             await shard_role.background_jobs.pause(POLL_INTERVAL_MS)
 
     def _go_on(self, shard: ShardView) -> bool:
         """Nominates the next successor if needed. Returns False when no candidate is left."""
         if self._shard_role.handing_over:  # a promoted successor has closed its link, so check the topology
-            successor = self._shard_role.topology.members.get(self._shard_role.successor)
+            successor = self._shard_role.topology.members.get(self._shard_role.duties.successor)
             return successor is not None and successor.usable
         copies = self._copies(shard)
-        if self._asking or self._shard_role.successor in copies:
+        if self._asking or self._shard_role.duties.successor in copies:
             return bool(copies)  # in a full shutdown, the replicas and the voters are all gone
         successors = [name for name in copies if name in shard.in_sync and name not in self._tried]
         if successors:
@@ -196,7 +196,7 @@ class _GivingAway:
     async def _nominate(self, shard: ShardView, successor: str) -> None:
         log.info("handing shard %s over to %s before shutdown", shard.id, successor)
         try:
-            await self._shard_role.nominate(successor, shard)
+            await self._shard_role.duties.nominate(successor, shard)
             await self._shard_role.background_jobs.within(SEEN_MS, self._until_seen(successor))
         except (ChangeRefused, NoMajority) as error:
             log.info("shard %s: %s", shard.id, error)
@@ -207,7 +207,7 @@ class _GivingAway:
         """Waits until the local topology shows the nomination, since the primary acts only on that view."""
         shard_role = self._shard_role
         shard_role.observe()
-        while shard_role.election.leads and shard_role.successor != successor:
+        while shard_role.election.leads and shard_role.duties.successor != successor:
             await shard_role.background_jobs.pause(POLL_INTERVAL_MS)
             shard_role.observe()
         shard_role.wake()

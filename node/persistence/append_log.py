@@ -39,8 +39,8 @@ from node.persistence.disk import Blocking, Files
 from node.persistence.manifest import BadLogManifest, LogFile, LogManifest
 from node.persistence.paced_snapshot import PacedSnapshot
 from node.persistence.saving import SaveCancelled, write_snapshot
-from node.replication.feeder import Sessions
 from node.replication.manager import ReplicationManager
+from node.replication.sessions import Sessions
 from node.slots.databases import log_head
 
 if TYPE_CHECKING:

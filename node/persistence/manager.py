@@ -39,9 +39,9 @@ from node.persistence.paced_snapshot import PacedSnapshot
 from node.persistence.rules import RETRY_S, due, parse_rules
 from node.persistence.saving import SaveCancelled, write_snapshot
 from node.replication.failover_command import FOREVER_MS
-from node.replication.feeder import Sessions
 from node.replication.history import StreamPosition
 from node.replication.manager import ReplicationManager
+from node.replication.sessions import Sessions
 from node.write_refusals import Reason, WriteRefusals
 
 if TYPE_CHECKING:

@@ -26,6 +26,10 @@ log = logging.getLogger("grapevine.replication")
 LOAD_EXCESS_PARTS: Final = 8
 
 
+class OffsetMoved(AssertionError):
+    """Something other than a leader, or its stream, has moved the replication offset."""
+
+
 class DataSet:
     """The data of one node, with its history.
 
@@ -102,7 +106,7 @@ class DataSet:
         if expected not in (None, self.offset) and self._engine.on_python_error is not None:
             self._resting_offset = self.offset
             text = f"the offset is {self.offset} instead of {expected}, while the data {copy.state.value}"
-            self._engine.on_python_error(AssertionError(text))
+            self._engine.on_python_error(OffsetMoved(text))
         # What a node without a shard does to its data is not a write of the shard that the data came from.
         if writer is Writer.STREAM or (writer is Writer.NODE and copy.freshness is not Freshness.STORED):
             copy.advance(self.offset)

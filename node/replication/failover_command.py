@@ -7,7 +7,8 @@ from collections.abc import Callable
 from typing import Final, Protocol
 
 from node.engine.requests.engine import Engine
-from node.replication.feeder import Feeder, Sessions
+from node.replication.feeder import Feeder
+from node.replication.sessions import Sessions
 from node.replication.standalone_failover import FailoverEvent, FailoverStep, Phase, StandaloneFailover
 
 log = logging.getLogger("grapevine.replication")

@@ -24,7 +24,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from operator import attrgetter
-from typing import TYPE_CHECKING, NoReturn, Protocol
+from typing import TYPE_CHECKING, NoReturn
 
 from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms, on_beat
 from node.engine.data.field_expiry import expiring_hash
@@ -49,6 +49,7 @@ from node.replication.events import ReplicationListener
 from node.replication.history import Continue, Full, History, Ring
 from node.replication.link import END_CAPABILITY, RANKING_CAPABILITY
 from node.replication.replicator import STREAM_DATABASE
+from node.replication.sessions import Sessions
 from node.replication.settings import ReplicationSettings
 from node.replication.source import Replica, ReplicaAction, ReplicaEvent, Source, SyncStage
 from node.replication.tcp_health import tcp_retransmissions
@@ -75,33 +76,6 @@ _FEATURES = {
     FIELD_EXPIRY: (expiring_hash, "on_field_expiry"),
     IDEMPOTENCY: (idempotent_stream, "on_idempotency"),
 }
-
-
-class Sessions(Protocol):
-    """The connections of this process: the pump."""
-
-    sessions: dict[int, Session]
-    lease_check_ms: int  # the first turn after this time calls `on_lease_check`; 0: never
-    on_lease_check: Callable[[], None] | None
-    stream_check_offset: int  # the turn that takes the stream this far calls `on_stream_check`; 0: none
-    on_stream_check: Callable[[], None] | None
-    throttled: bool  # writers wait for a replica, and will go on soon
-
-    def close(self, session: Session, reason: str = "") -> None:
-        """Closes a connection now and discards its unsent output."""
-        ...
-
-    def interrupt(self) -> None:
-        """Wakes the pump, because there is new output to send."""
-        ...
-
-    def end_clients(self, reason: str) -> None:
-        """Closes all connections except those of replicas."""
-        ...
-
-    def resume_stalled(self) -> None:
-        """Resumes the clients that a pause held back."""
-        ...
 
 
 @dataclass(slots=True)

@@ -33,10 +33,11 @@ from node.replication.copy_states import WITHOUT_PRIMARY, CopyEvent, CopyState
 from node.replication.data_set import DataSet
 from node.replication.events import ReplicationListener
 from node.replication.failover_command import FOREVER_MS, FailoverCommand
-from node.replication.feeder import Feeder, Sessions
+from node.replication.feeder import Feeder
 from node.replication.history import History, StreamPosition
 from node.replication.link import Link, LinkState
 from node.replication.replicator import Replicator, Wire
+from node.replication.sessions import Sessions
 from node.replication.settings import PARAMETERS, settings_of
 from node.replication.standalone_failover import FailoverEvent, Phase
 from node.replication.throttling import Throttling

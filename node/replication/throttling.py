@@ -8,7 +8,8 @@ from typing import Final
 
 from node.engine.requests.engine import Engine
 from node.engine.requests.routers import send_throttle_notices
-from node.replication.feeder import Feeder, Sessions
+from node.replication.feeder import Feeder
+from node.replication.sessions import Sessions
 from node.replication.settings import ReplicationSettings
 from node.replication.write_throttle import Lag, WriteThrottle
 

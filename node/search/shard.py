@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from client.resp import BULK_BYTES_MAX
-from node.cluster.replies import shard_id_of
 from node.engine.data.hidden_databases import ARRIVED, ARRIVING
 from node.engine.requests.reply import CommandError, Reply
 from node.search.gathering import ShardAnswer, ShardRequest, pack
 from node.search.merging import Steps
 from node.search.node_indexes import NodeIndexes, within
 from node.slots.databases import used_databases
+from node.slots.shard_ids import shard_id_of
 
 if TYPE_CHECKING:
     from node.cluster.shard_role import ShardRole

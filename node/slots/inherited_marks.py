@@ -8,17 +8,15 @@ asks the target about each mark that it has not set itself.
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable
+from typing import Final
 
 from node.cluster.member_requests import ask_member
-from node.cluster.replies import shard_id_of
 from node.engine.requests.reply import CommandError
 from node.slots.databases import slot_size
-from node.slots.slot_marks import STABLE
+from node.slots.shard_ids import shard_id_of
+from node.slots.slot_host import SlotHost
 from node.slots.slot_register import await_owners
-
-if TYPE_CHECKING:
-    from node.cluster.shard_role import ShardRole
 
 log = logging.getLogger("grapevine.cluster")
 
@@ -26,7 +24,7 @@ ASK_MS: Final = 1_000  # plus 1 ms for each slot
 RETRY_INTERVAL_MS: Final = 500
 
 
-def imports_slot(node: ShardRole, slot: int) -> bool:
+def imports_slot(node: SlotHost, slot: int) -> bool:
     """The target's answer: whether it has, or expects, keys of the slot.
 
     Raises:
@@ -43,9 +41,9 @@ class InheritedMarks:
         slots: those with a MIGRATING mark from a file or a former primary, until the target has answered.
     """
 
-    def __init__(self, node: ShardRole) -> None:
+    def __init__(self, node: SlotHost, remove_mark: Callable[[int], None]) -> None:
         self.slots: set[int] = set()
-        self._node = node
+        self._node, self._remove_mark = node, remove_mark
         self._is_asking = False
 
     def check(self) -> None:
@@ -97,7 +95,7 @@ class InheritedMarks:
             if slot in self.slots and owners[slot] == node.election.shard.id:
                 log.info("slot %d is no longer migrating: its target does not import it", slot)
                 try:
-                    node.manual_moves.mark(STABLE, slot)
+                    self._remove_mark(slot)
                 except CommandError as error:
                     log.info("cannot remove the mark of slot %d yet: %s", slot, error)
                     continue

@@ -2,29 +2,41 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from node.cluster.background_jobs import BackgroundJobs, PeerConnection
+from collections.abc import Awaitable, Callable, Hashable
+from typing import Final, Generic, Protocol, TypeVar
 
 IDLE_MS: Final = 5_000  # a connection is closed after one to two such periods without use
 
 
-class MigrateConnections:
+class Jobs(Protocol):
+    """As in BackgroundJobs."""
+
+    def start_own(self, job: Callable[[], Awaitable[None]], /) -> bool: ...
+
+    async def pause(self, pause_ms: int, /) -> None: ...
+
+
+class Closable(Protocol):
+    def abandon(self) -> None: ...
+
+
+Line = TypeVar("Line", bound=Closable)
+
+
+class MigrateConnections(Generic[Line]):
     """Caches one connection per key. The key identifies the target and the connection's state."""
 
-    def __init__(self, jobs: BackgroundJobs) -> None:
+    def __init__(self, jobs: Jobs) -> None:
         self._jobs = jobs
-        self._idle: dict[Hashable, tuple[PeerConnection]] = {}  # a new tuple marks each new use
+        self._idle: dict[Hashable, tuple[Line]] = {}  # a new tuple marks each new use
         self._tidying = False
 
-    def take(self, key: Hashable) -> PeerConnection | None:
+    def take(self, key: Hashable) -> Line | None:
         """Passes a cached connection to the caller. The peer may have closed it."""
         found = self._idle.pop(key, None)
         return None if found is None else found[0]
 
-    def keep(self, key: Hashable, line: PeerConnection) -> None:
+    def keep(self, key: Hashable, line: Line) -> None:
         """Caches a connection. All its requests must have been answered."""
         before = self._idle.pop(key, None)
         if before is not None:

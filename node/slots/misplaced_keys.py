@@ -13,16 +13,15 @@ those slots are deleted, and only after the voters have confirmed that another s
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import shard_register
 from node.slots.databases import filled_slots, slot_size
 from node.slots.shape_planner import some
+from node.slots.slot_host import SlotHost
+from node.slots.slot_migrations import SlotMigrations
 from node.slots.slot_register import await_owners, emptying
-
-if TYPE_CHECKING:
-    from node.cluster.shard_role import ShardRole
 
 log = logging.getLogger("grapevine.cluster")
 
@@ -32,8 +31,8 @@ GATHER_MS: Final = 100  # between two votes, so that one covers many slots of a 
 class MisplacedKeys:
     """Finds, marks or drops one node's misplaced keys. No I/O."""
 
-    def __init__(self, node: ShardRole) -> None:
-        self._node = node
+    def __init__(self, node: SlotHost, migrations: SlotMigrations) -> None:
+        self._node, self._migrations = node, migrations
         self._seen: tuple[object, ...] = ()
         self._term = ("", 0)
         self._owned: tuple[tuple[int, int], ...] = ()
@@ -48,7 +47,7 @@ class MisplacedKeys:
         """The slots whose keys here are old copies of what their new owner has. They are deleted soon."""
         node = self._node
         emptied = {slot for slot in node.election.shard.emptied_slots() if self._unrecorded.get(slot, True)}
-        gone = node.migrations.leaving() | (emptied - node.routes.importing.keys())
+        gone = self._migrations.leaving() | (emptied - node.routes.importing.keys())
         return self._foreign() & gone if gone else frozenset()
 
     def _foreign(self) -> frozenset[int]:
@@ -85,7 +84,7 @@ class MisplacedKeys:
             self._must_confirm = any(node.topology.slot_owner(slot) == shard.id for slot in emptied)
         elif before != self._owned:
             self._note_change(_slots_in(before), _slots_in(self._owned))
-        self._must_confirm |= bool(self.superseded() - node.migrations.leaving())
+        self._must_confirm |= bool(self.superseded() - self._migrations.leaving())
         self._settle_soon()
         self._mark(sorted(self.slots() - node.routes.importing.keys()))
 
@@ -94,7 +93,7 @@ class MisplacedKeys:
         recorded = node.election.shard.emptied_slots() | self._unrecorded.keys()
         self._unrecorded |= dict.fromkeys((owned - before) & recorded, False)
         # The end of a migration records its own slots.
-        left = before - owned - node.migrations.leaving() - set(filled_slots(node.engine.keyspace))
+        left = before - owned - self._migrations.leaving() - set(filled_slots(node.engine.keyspace))
         self._unrecorded |= {slot: True for slot in left if node.topology.slot_owner(slot)}
 
     def _mark(self, slots: list[int]) -> None:
@@ -145,7 +144,7 @@ class MisplacedKeys:
         if gone:
             names = some([str(slot) for slot in sorted(gone)])
             log.info("dropping old keys of slots %s, which have moved to other shards since", names)
-            node.migrations.imports.dismiss(gone)
+            self._migrations.imports.dismiss(gone)
 
 
 def _slots_in(ranges: tuple[tuple[int, int], ...]) -> set[int]:

@@ -2,7 +2,7 @@
 
     whole slots, at the source    check_export, then may_export at every step    slot_export.py
     whole slots, at the target    check_import, then may_import at every step    slot_import.py
-    key by key (SETSLOT)          check_setslot, check_mark                      setslot.py
+    key by key (SETSLOT)          ManualMoves.check and mark                     setslot.py
 
 A slot moves in one way at a time. These rules use the node's own view, which may be stale; the vote on the
 slot map checks the owner once more (slot_register.py). Each `check_` function raises CommandError with the
@@ -11,16 +11,14 @@ reason. The source of a migration retries after TRYAGAIN.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import TYPE_CHECKING, Final
+from collections.abc import Container, Iterable
+from typing import Final
 
 from gossip.topology import ShardView, Topology
 from node.engine.requests.reply import CommandError
 from node.slots.databases import spread_count
+from node.slots.slot_host import SlotHost
 from node.version import takes_moving_slots
-
-if TYPE_CHECKING:
-    from node.cluster.shard_role import ShardRole
 
 NOT_NOW: Final = "TRYAGAIN this node does not lead its shard just now"
 MIXED_DATABASES: Final = (
@@ -28,10 +26,15 @@ MIXED_DATABASES: Final = (
 )
 
 
-def check_export(node: ShardRole, moves: Iterable[tuple[list[int], str]]) -> None:
-    """Refuses migrations that may not begin here. `moves`: slots, each with the id of the target primary."""
+def check_export(node: SlotHost, moves: Iterable[tuple[list[int], str]], outgoing: set[int]) -> None:
+    """Refuses migrations that may not begin here.
+
+    Args:
+        moves: slots, each with the id of the target primary.
+        outgoing: the slots of the exports that run.
+    """
     _check_replicas(node)
-    leaving = node.migrations.outgoing() | node.routes.leaving
+    leaving = outgoing | node.routes.leaving
     for slots, target in moves:
         if problem := too_old(node.topology, node.id, target):
             raise CommandError(f"ERR {problem}")
@@ -45,21 +48,31 @@ def check_export(node: ShardRole, moves: Iterable[tuple[list[int], str]]) -> Non
             leaving.add(slot)
 
 
-def may_export(node: ShardRole, shard: ShardView) -> bool:
+def may_export(node: SlotHost, shard: ShardView) -> bool:
     """Whether an export may continue. `shard` is our shard as it was when the export began."""
     ours = node.election.shard
     return _is_settled_primary(node) and ours.id == shard.id and ours.epoch == shard.epoch
 
 
-def check_import(node: ShardRole, slots: Iterable[int], source_shard: str) -> None:
-    """Refuses slots that this node may not receive from `source_shard` now."""
+def check_import(
+    node: SlotHost,
+    slots: Iterable[int],
+    source_shard: str,
+    *,
+    incoming: Container[int],
+    occupied: Container[int],
+) -> None:
+    """Refuses slots that this node may not receive from `source_shard` now.
+
+    Args:
+        incoming, occupied: the slots of other imports, and those whose old keys are still here.
+    """
     if not _is_settled_primary(node):
         raise CommandError(NOT_NOW)
     if why := node.why_not_keeping:
         raise CommandError(f"TRYAGAIN this node cannot keep more slots: {why}")
     _check_replicas(node)
-    topology, imports = node.topology, node.migrations.imports
-    incoming, occupied = imports.incoming(), imports.occupied()
+    topology = node.topology
     for slot in slots:
         owner = topology.slot_owner(slot)
         if owner != source_shard:
@@ -74,7 +87,7 @@ def check_import(node: ShardRole, slots: Iterable[int], source_shard: str) -> No
             raise CommandError(f"TRYAGAIN keys of slot {slot} are still being dropped here")
 
 
-def check_databases(node: ShardRole, source_count: int) -> None:
+def check_databases(node: SlotHost, source_count: int) -> None:
     """Refuses slots from a source that spreads another number of databases."""
     ours = spread_count(node.engine)
     if source_count != ours:
@@ -84,26 +97,9 @@ def check_databases(node: ShardRole, source_count: int) -> None:
         )
 
 
-def may_import(node: ShardRole, epoch: int) -> bool:
+def may_import(node: SlotHost, epoch: int) -> bool:
     """Whether an import may continue. `epoch` is our shard's epoch when the import began."""
     return node.election.leads and node.election.shard.epoch == epoch and node.has_lease
-
-
-def check_setslot(node: ShardRole, slot: int) -> None:
-    """Refuses any CLUSTER SETSLOT while the slot migrates as a whole: keys moved by hand would be missed."""
-    if node.migrations.gives(slot):
-        raise CommandError(f"ERR Slot {slot} is being migrated: CLUSTER CANCELSLOTMIGRATIONS ends that")
-
-
-def check_mark(node: ShardRole, slot: int, *, importing: bool) -> None:
-    """Refuses CLUSTER SETSLOT MIGRATING, IMPORTING or STABLE while another move of the slot is unfinished."""
-    check_setslot(node, slot)
-    if importing and node.migrations.imports.drops(slot):
-        raise CommandError(
-            f"ERR not applied: this node still drops the keys it had of hash slot {slot}; try again"
-        )
-    if target := node.manual_moves.pending_owner(slot):  # that shard has the keys already
-        raise CommandError(f"TRYAGAIN slot {slot} is going to shard {target}: the voters are asked")
 
 
 def too_old(topology: Topology, source_id: str, target_id: str) -> str:
@@ -122,10 +118,10 @@ def too_old(topology: Topology, source_id: str, target_id: str) -> str:
     return ""
 
 
-def _check_replicas(node: ShardRole) -> None:
+def _check_replicas(node: SlotHost) -> None:
     if node.replication.feeder.databases.mixed:
         raise CommandError(f"ERR {MIXED_DATABASES}")
 
 
-def _is_settled_primary(node: ShardRole) -> bool:
+def _is_settled_primary(node: SlotHost) -> bool:
     return node.election.leads and node.has_lease and not node.handing_over and node.replication.copy.is_whole

@@ -14,20 +14,19 @@ import random
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from gossip.pacing import pause_ms
 from gossip.register import ChangeRefused, NoMajority
 from gossip.shape import SHAPE_REGISTER, Shape, Wish, settling
 from gossip.slots import slot_ranges
-from gossip.topology import SLOTS_REGISTER, Topology
+from gossip.topology import SLOTS_REGISTER, ShardView, Topology
 from node.engine.requests.reply import CommandError
 from node.slots.databases import filled_slots, used_databases
 from node.slots.shape_planner import ShapeStep, due, nodes_in, some
 from node.slots.slot_balance import Move
-
-if TYPE_CHECKING:
-    from node.cluster.shard_role import ShardRole
+from node.slots.slot_host import SlotHost
+from node.slots.slot_migrations import SlotMigrations
 
 log = logging.getLogger("grapevine.cluster")
 
@@ -94,10 +93,22 @@ class Reconciler:
     Args:
         join: makes this node a replica of the given primary, or removes it from its shard ('').
         rng: generates the names of migrations.
+        nominate: makes this primary hand its shard to the given member.
+        may_go: returns whether this node may give up its copy.
     """
 
-    def __init__(self, node: ShardRole, join: Callable[[str], Awaitable[None]], rng: random.Random) -> None:
-        self._node, self._join, self._rng = node, join, rng
+    def __init__(
+        self,
+        node: SlotHost,
+        migrations: SlotMigrations,
+        rng: random.Random,
+        *,
+        join: Callable[[str], Awaitable[None]],
+        nominate: Callable[[str, ShardView], Awaitable[None]],
+        may_go: Callable[[], bool],
+    ) -> None:
+        self._node, self._migrations, self._rng = node, migrations, rng
+        self._join, self._nominate, self._may_go = join, nominate, may_go
         self._version = self._slots_version = 0
         self._plan_due_ms = 0
         self._line: NodeTask | None = None
@@ -151,7 +162,7 @@ class Reconciler:
             elif line.what == "hand-over":
                 shard = node.election.shard
                 log.info("scaling to %s: handing shard %s over to %s", shape, shard.id, line.whom)
-                await node.nominate(line.whom, shard)
+                await self._nominate(line.whom, shard)
                 await node.background_jobs.pause(RETRY_INTERVAL_MS)
             else:
                 await node.service.propose(SHAPE_REGISTER, settling(shape, line.what == "settle"))
@@ -172,7 +183,7 @@ class Reconciler:
             CommandError: there are such keys, or our primary is not known to have the shard's data.
         """
         node = self._node
-        if node.is_replica and not node.may_go():
+        if node.replication.is_replica and not self._may_go():
             raise CommandError("this replica may have the last copy of its shard")
         shard, keyspace = node.election.shard, node.engine.keyspace
         if shard.primary and not node.topology.ranges_of(shard.id) and used_databases(keyspace):
@@ -186,16 +197,16 @@ class Reconciler:
     async def _give(self, line: NodeTask, shape: Shape) -> None:
         node, name = self._node, f"{self._rng.getrandbits(160):040x}"
         try:
-            node.migrations.begin([(name, tuple(slot_ranges(line.slots)), line.whom)])
+            self._migrations.begin([(name, tuple(slot_ranges(line.slots)), line.whom)])
         except CommandError:  # a tool is moving the slots by hand, or a member is too old
             await node.background_jobs.pause(REFUSED_MS)
             raise
-        export = next(each for each in node.migrations.history if each.name == name)
+        export = next(each for each in self._migrations.history if each.name == name)
         while export.active:
             await node.background_jobs.pause(POLL_INTERVAL_MS)
             wish = node.topology.wish
             if wish is None or wish.shape != shape:
-                node.migrations.cancel(name)
+                self._migrations.cancel(name)
         if export.state != "success":
             await node.background_jobs.pause(RETRY_INTERVAL_MS)
         elif (wish := node.topology.wish) is not None:  # notify the next sources, as gossip is slow now

@@ -16,7 +16,7 @@ from node.engine.requests.reply import CommandError
 
 if TYPE_CHECKING:
     from node.engine.requests.engine import Engine
-    from node.replication.feeder import Sessions
+    from node.replication.sessions import Sessions
     from node.replication.source import Replica
 
 

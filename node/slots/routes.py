@@ -16,11 +16,11 @@ from collections.abc import Iterator
 
 from gossip.topology import SLOT_COUNT, ShardView, Topology
 from node.cluster.endpoints import redirection
-from node.cluster.replies import shard_id_of
 from node.engine.requests.engine import Engine
 from node.replication.feeder import Feeder
 from node.replication.source import SyncStage
 from node.slots.replicated_slots import ReplicatedSlots
+from node.slots.shard_ids import shard_id_of
 
 
 class Routes:

@@ -24,7 +24,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import SLOT_COUNT, SLOTS_REGISTER, MemberView
@@ -32,13 +32,12 @@ from node.cluster.member_requests import ask_member
 from node.engine.requests.reply import CommandError
 from node.slots.databases import slot_size
 from node.slots.inherited_marks import InheritedMarks
-from node.slots.move_rules import check_mark, check_setslot
+from node.slots.misplaced_keys import MisplacedKeys
+from node.slots.slot_host import SlotHost
 from node.slots.slot_import import QUIET_MS
 from node.slots.slot_marks import IMPORTING, LEAVING, MIGRATING, STABLE
+from node.slots.slot_migrations import SlotMigrations, until_replicas_know
 from node.slots.slot_register import await_owners, transfer, transfers
-
-if TYPE_CHECKING:
-    from node.cluster.shard_role import ShardRole
 
 log = logging.getLogger("grapevine.cluster")
 
@@ -47,7 +46,6 @@ GATHER_MS_MAX: Final = 500
 OTHERS_MS: Final = 1_000  # other primaries give the new owner this long before they propose the change
 RETRY_INTERVAL_MS: Final = 200
 SEEN_MS: Final = 2_000
-REPLICAS_MS: Final = 900
 COUNT_MS: Final = 500  # the time for an owner to count its keys, plus 1 ms for each slot
 POLL_INTERVAL_MS: Final = 1
 SLOT_HAS_KEYS: Final = (
@@ -70,43 +68,49 @@ class _Due:
 class ManualMoves:
     """One node's state of CLUSTER SETSLOT: marks and pending assignments."""
 
-    def __init__(self, node: ShardRole) -> None:
-        self._node = node
+    def __init__(self, node: SlotHost, migrations: SlotMigrations, misplaced_keys: MisplacedKeys) -> None:
+        self._node, self._migrations, self._misplaced_keys = node, migrations, misplaced_keys
         self._sent: dict[int, Mark] = {}  # the marks that our replicas have received
         self._sent_to: frozenset[int] = frozenset()
         self._inherited: set[int] = set()  # slots that a former primary proposed to give away
         self._settling = self._voting = False
         self._due: dict[int, _Due] = {}
-        self.inherited_marks = InheritedMarks(node)
+        self.inherited_marks = InheritedMarks(node, lambda slot: self.mark(STABLE, slot))
 
     # -- marks
 
     def check(self, slot: int) -> None:
-        """Raises CommandError if CLUSTER SETSLOT may not touch the slot now."""
-        check_setslot(self._node, slot)
+        """Raises CommandError while the slot migrates as a whole: keys moved by hand would be missed."""
+        if self._migrations.gives(slot):
+            raise CommandError(f"ERR Slot {slot} is being migrated: CLUSTER CANCELSLOTMIGRATIONS ends that")
 
-    def pending_owner(self, slot: int) -> str:
-        """The shard that SETSLOT NODE assigned the slot to, until the slot map shows it; else ''."""
-        return self._due[slot].target if slot in self._due else ""
+    def _check_mark(self, slot: int, *, importing: bool) -> None:
+        self.check(slot)
+        if importing and self._migrations.imports.drops(slot):
+            raise CommandError(
+                f"ERR not applied: this node still drops the keys it had of hash slot {slot}; try again"
+            )
+        if (due := self._due.get(slot)) and due.target:  # that shard has the keys already
+            raise CommandError(f"TRYAGAIN slot {slot} is going to shard {due.target}: the voters are asked")
 
     def mark(self, kind: bytes, slot: int, member_id: str = "") -> None:
         """CLUSTER SETSLOT MIGRATING, IMPORTING and STABLE.
 
         Raises:
-            CommandError: see `check_mark`.
+            CommandError: another move of the slot is unfinished.
         """
-        check_mark(self._node, slot, importing=kind == IMPORTING)
+        self._check_mark(slot, importing=kind == IMPORTING)
         self.inherited_marks.slots.discard(slot)
         routes = self._node.routes
         if kind != IMPORTING and routes.importing.pop(slot, None) is not None:
-            self._node.misplaced_keys.note_import_ended(slot)
+            self._misplaced_keys.note_import_ended(slot)
         if kind != MIGRATING:
             routes.migrating.pop(slot, None)
         if kind in (MIGRATING, IMPORTING):
             (routes.migrating if kind == MIGRATING else routes.importing)[slot] = member_id
         routes.mark(slot, self._node.topology)
         if kind == IMPORTING:
-            self._node.misplaced_keys.note_import(slot)
+            self._misplaced_keys.note_import(slot)
         self.pass_on()
 
     def pass_on(self) -> None:
@@ -355,7 +359,7 @@ class ManualMoves:
         leaving.add(slot)
         node.route()
         try:
-            await self.until_replicas_know()
+            await until_replicas_know(self._node)
             await node.service.propose(SLOTS_REGISTER, change)
         except (NoMajority, ChangeRefused, CommandError) as error:
             if isinstance(error, NoMajority) and error.unknown:
@@ -364,29 +368,6 @@ class ManualMoves:
                 leaving.discard(slot)
                 node.route()
             raise
-
-    async def until_replicas_know(self) -> None:
-        """Waits until the in-sync replicas have the stream so far. Otherwise a promoted replica could serve a
-        slot that has moved, and lose acknowledged writes.
-
-        Raises:
-            CommandError: they do not answer in time, and the shard's durability is `quorum` or `fsync`.
-        """
-        node, feeder = self._node, self._node.replication.feeder
-        shard, offset = node.election.shard, node.engine.effects.offset
-        copies = [member for member in shard.in_sync if member != node.id]
-        if not copies:
-            return
-        feeder.ask_offsets()
-        ends_ms = node.service.now_ms() + REPLICAS_MS
-        while not all(feeder.is_drained(offset, member) for member in copies):
-            if node.service.now_ms() > ends_ms:
-                if shard.quorum:
-                    raise CommandError(
-                        "TRYAGAIN not applied: the replicas of this node do not answer in time"
-                    )
-                return
-            await node.background_jobs.pause(POLL_INTERVAL_MS)
 
     async def _give_after_all(self, slot: int, target: str) -> None:
         """Repeats a proposal with an unknown outcome until it is decided: any later round could adopt it."""

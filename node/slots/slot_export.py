@@ -22,12 +22,12 @@ from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Final
 
 from client.resp import encode_command
 from gossip.register import ChangeRefused, NoMajority
-from gossip.topology import SLOTS_REGISTER, shard_register
+from gossip.topology import SLOTS_REGISTER, ShardView, shard_register
 from node.cluster.member_requests import LoginRefused, dial_within
 from node.engine.data.rdb import SnapshotError
 from node.engine.data.snapshot import SnapshotBusy
@@ -38,11 +38,11 @@ from node.replication.write_throttle import Lag
 from node.shard_state import sent_with_slots
 from node.slots.databases import spread_count
 from node.slots.move_rules import may_export, too_old
+from node.slots.slot_host import SlotHost
 from node.slots.slot_register import await_owners, gift, handover
 
 if TYPE_CHECKING:
     from node.cluster.background_jobs import PeerConnection
-    from node.cluster.shard_role import ShardRole
     from node.persistence.paced_snapshot import Paced
 
 log = logging.getLogger("grapevine.cluster")
@@ -91,9 +91,20 @@ class SlotExport:
     operation: Final = "EXPORT"
 
     def __init__(
-        self, node: ShardRole, name: str, ranges: Ranges, target_id: str, turn: Callable[[], bool]
+        self,
+        node: SlotHost,
+        name: str,
+        ranges: Ranges,
+        target_id: str,
+        turn: Callable[[], bool],
+        conclude: Callable[[ShardView, Sequence[int]], Awaitable[None]],
     ) -> None:
-        """`turn` returns whether this migration may be decided now. Only one may at a time."""
+        """
+        Args:
+            turn: returns whether this migration may be decided now. Only one may at a time.
+            conclude: as `SlotMigrations.conclude`.
+        """
+        self._conclude_in_shard = conclude
         self.name = name
         self.ranges = ranges
         self.source_id = node.id
@@ -449,7 +460,7 @@ class SlotExport:
     async def _withdraw(self) -> None:
         node = self._node
         try:
-            await node.migrations.conclude(self._shard, self._slots if self.state == "success" else ())
+            await self._conclude_in_shard(self._shard, self._slots if self.state == "success" else ())
         except (CommandError, ChangeRefused, NoMajority) as error:  # the primary settles it later
             log.info("shard %s: %s", self._shard.id, error)
             self.has_turn = False

@@ -39,10 +39,10 @@ from node.slots.databases import databases_of, filled_slots, shift_slots, used_d
 from node.slots.import_pace import ImportPace
 from node.slots.move_rules import MIXED_DATABASES, NOT_NOW, check_import, may_import
 from node.slots.slot_export import Ranges, slots_in, write_ranges
+from node.slots.slot_host import SlotHost
 from node.slots.slot_register import confirmed_owners
 
 if TYPE_CHECKING:
-    from node.cluster.shard_role import ShardRole
     from node.engine.requests.session import Session
 
 log = logging.getLogger("grapevine.cluster")
@@ -88,7 +88,7 @@ class SlotImport:
 class SlotImports:
     """The incoming slot migrations of one node. `on_begin` is called with each new one."""
 
-    def __init__(self, node: ShardRole, on_begin: Callable[[SlotImport], None]) -> None:
+    def __init__(self, node: SlotHost, on_begin: Callable[[SlotImport], None]) -> None:
         self._node = node
         self._on_begin = on_begin
         self._live: dict[str, SlotImport] = {}
@@ -107,7 +107,7 @@ class SlotImports:
         if node.election.state == "alone" and not self._founding:
             self._founding = node.background_jobs.start_own(self._found)
         topology, ours = node.topology, node.election.shard.id
-        check_import(node, slots_in(ranges), source_shard)
+        check_import(node, slots_in(ranges), source_shard, incoming=self.incoming(), occupied=self.occupied())
         source = topology.shards.get(source_shard, ShardView(source_shard))
         now_ms = node.engine.now_ms
         node.engine.effects.activate()

@@ -7,11 +7,10 @@ REPLCONF SLOTS. A snapshot has one line `<kind> <slot> <member id>` for each mar
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterable, Iterator
+from typing import TYPE_CHECKING, Final, Protocol
 
 if TYPE_CHECKING:
-    from node.cluster.shard_role import ShardRole
     from node.engine.requests.engine import Engine
 
 MARKS_FIELD: Final = b"slot-marks-1"
@@ -22,7 +21,31 @@ LEAVING: Final = b"leaving"  # the slot's transfer is being voted on, without th
 STABLE: Final = b"stable"
 
 
-def role_with_slots(engine: Engine) -> ShardRole | None:
+class Marks(Protocol):
+    """As in ManualMoves."""
+
+    def marks(self) -> dict[int, tuple[bytes, str]]: ...
+
+    def replace(self, marks: Iterable[tuple[bytes, int, str]]) -> None: ...
+
+
+class Arrivals(Protocol):
+    """As in SlotMigrations."""
+
+    def flush_arrived(self, database: int) -> None: ...
+
+
+class MovingSlots(Protocol):
+    """What snapshots and flushes need of the shard role."""
+
+    @property
+    def manual_moves(self) -> Marks: ...
+
+    @property
+    def migrations(self) -> Arrivals: ...
+
+
+def role_with_slots(engine: Engine) -> MovingSlots | None:
     """The shard role of the engine's node; None without cluster mode."""
     cluster = getattr(engine.context, "cluster", None) if engine.cluster else None
     return getattr(cluster, "shard_role", None)

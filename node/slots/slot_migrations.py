@@ -5,21 +5,21 @@ from __future__ import annotations
 import logging
 from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import ShardView, shard_register
 from node.engine.requests.reply import CommandError
 from node.slots.move_rules import check_export
 from node.slots.slot_export import Ranges, SlotExport, slots_in
+from node.slots.slot_host import SlotHost
 from node.slots.slot_import import SlotImport, SlotImports
 from node.slots.slot_register import await_owners, gift
 
-if TYPE_CHECKING:
-    from node.cluster.shard_role import ShardRole
-
 log = logging.getLogger("grapevine.cluster")
 
+REPLICAS_MS: Final = 900
+REPLICAS_POLL_MS: Final = 1
 HISTORY_MAX: Final = 1_000  # finished migrations to keep, like Valkey's cluster-slot-migration-log-max-len
 RETRY_INTERVAL_MS: Final = 100
 OTHERS_MS: Final = 2_000
@@ -33,8 +33,8 @@ class SlotMigrations:
         imports: the incoming migrations.
     """
 
-    def __init__(self, node: ShardRole, export: type[SlotExport] = SlotExport) -> None:
-        self._export = export
+    def __init__(self, node: SlotHost) -> None:
+        self.export_type = SlotExport
         self.history: list[SlotExport | SlotImport] = []
         self.imports = SlotImports(node, self._record)
         self._node = node
@@ -51,17 +51,23 @@ class SlotMigrations:
         Raises:
             CommandError: a move is not allowed, or the limit of background jobs is reached.
         """
-        check_export(self._node, ((slots_in(ranges), target) for _name, ranges, target in moves))
+        check_export(
+            self._node, ((slots_in(ranges), target) for _name, ranges, target in moves), self.outgoing()
+        )
         if not self._node.background_jobs.has_room_for(len(moves)):
             raise CommandError(
                 "ERR too many changes of the cluster are under way on this node;"
                 " try again, or with fewer moves"
             )
-        exports = [self._export(self._node, *move, self._is_free) for move in moves]
+        exports = [self.export_type(self._node, *move, self._is_free, self.conclude) for move in moves]
         for export in exports:
             self._node.background_jobs.start_own(export.run)
             self._record(export)
         return exports
+
+    def flush_arrived(self, database: int) -> None:
+        """See `SlotImports.flush`."""
+        self.imports.flush(database)
 
     def _record(self, migration: SlotExport | SlotImport) -> None:
         self.history.append(migration)
@@ -128,7 +134,7 @@ class SlotMigrations:
         node = self._node
         if gone and node.election.leads and node.election.shard.epoch == shard.epoch:
             self.imports.dismiss(gone)
-            await node.manual_moves.until_replicas_know()
+            await until_replicas_know(node)
         await node.service.propose(shard_register(shard.id), gift(node.id, shard, "", gone))
 
     # -- unfinished migrations of a former primary
@@ -166,3 +172,25 @@ class SlotMigrations:
                 break
         self._settling = ""
         node.observe()
+
+
+async def until_replicas_know(node: SlotHost) -> None:
+    """Waits until the in-sync replicas have the stream so far. Otherwise a promoted replica could serve a
+    slot that has moved, and lose acknowledged writes.
+
+    Raises:
+        CommandError: they do not answer in time, and the shard's durability is `quorum` or `fsync`.
+    """
+    feeder = node.replication.feeder
+    shard, offset = node.election.shard, node.engine.effects.offset
+    copies = [member for member in shard.in_sync if member != node.id]
+    if not copies:
+        return
+    feeder.ask_offsets()
+    ends_ms = node.service.now_ms() + REPLICAS_MS
+    while not all(feeder.is_drained(offset, member) for member in copies):
+        if node.service.now_ms() > ends_ms:
+            if shard.quorum:
+                raise CommandError("TRYAGAIN not applied: the replicas of this node do not answer in time")
+            return
+        await node.background_jobs.pause(REPLICAS_POLL_MS)

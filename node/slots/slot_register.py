@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from gossip.membership import Membership
 from gossip.register import Change, ChangeRefused, NoMajority
@@ -22,9 +22,7 @@ from gossip.topology import (
     write_emptied,
 )
 from gossip.votes import Plain
-
-if TYPE_CHECKING:
-    from node.cluster.shard_role import ShardRole
+from node.slots.slot_host import SlotHost
 
 log = logging.getLogger("grapevine.cluster")
 
@@ -36,7 +34,7 @@ async def confirmed_owners(service: Membership) -> list[str]:
     return owners_from_ranges(ranges_from_data(await service.propose(SLOTS_REGISTER, lambda data: data)))
 
 
-async def await_owners(node: ShardRole, wanted: Callable[[], bool]) -> list[str] | None:
+async def await_owners(node: SlotHost, wanted: Callable[[], bool]) -> list[str] | None:
     """Repeats `confirmed_owners` until the voters answer. Returns None once the answer is not `wanted`."""
     while wanted():
         try:

@@ -56,6 +56,7 @@ def test_cores_do_no_io(core: str) -> None:
     "core",
     [
         *("cluster/shard_role", "cluster/planned_failover", "cluster/durability", "cluster/failover_log"),
+        *("cluster/serving", "cluster/primary_duties", "cluster/manual_failover", "cluster/fitness"),
         *("slots/slot_register", "slots/misplaced_keys", "slots/inherited_marks"),
     ],
 )

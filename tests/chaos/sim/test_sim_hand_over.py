@@ -8,6 +8,7 @@ from chaos.sim.cluster import Cluster, Machine
 from chaos.sim.events import Events
 from chaos.sim.network import Network, Weather
 from client.resp import encode_command
+from node.cluster import manual_failover
 from node.engine.requests.session import Session
 from tests.chaos.sim.scenes import process_of
 
@@ -38,7 +39,7 @@ def test_stalled_disks_make_clients_wait_and_refuse_none(seed: int) -> None:
         events.now_ms + 2_000, lambda: len(process_of(old).node.cluster.election.shard.in_sync) == 2
     )
     key = next(key.name for key in cluster.keys if key.shard == "s0")
-    assert node.cluster.background_jobs.start_own(partial(node.cluster.fail_over, ""))
+    assert node.cluster.background_jobs.start_own(partial(manual_failover.fail_over, node.cluster, ""))
     replies: list[bytes] = []
     held_ms: list[int] = []
 

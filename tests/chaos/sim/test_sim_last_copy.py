@@ -8,7 +8,8 @@ from chaos.sim.cluster import Cluster
 from chaos.sim.events import Events
 from chaos.sim.network import Network, Weather
 from client.resp import encode_command
-from node.cluster.shard_change import holds_keys, leave_shard
+from node.cluster import manual_failover
+from node.cluster.shard_change import leave_shard
 from node.engine.requests.session import Session
 from tests.chaos.sim.scenes import process_of
 
@@ -33,7 +34,7 @@ class Shard:
         process.node.update_time()
         Session(process.node.engine, address="client").feed(encode_command(b"SET", key, b"v"))
         process.settle()
-        assert self.until(lambda: holds_keys(role(self.replica)))
+        assert self.until(lambda: role(self.replica).copy.has_keys())
 
     def until(self, condition, limit_ms=15_000):
         return self.events.run_until(self.events.now_ms + limit_ms, condition)
@@ -52,9 +53,9 @@ def test_a_primary_that_cannot_write_its_state_file_hands_over(cause):
     shard = Shard(1)
     shard.primary.disk_fails = True
     if cause == "tiering":
-        role(shard.primary).note_disk(failed=True)
+        role(shard.primary).fitness.note_disk(failed=True)
     else:
-        shard.start(shard.replica, partial(role(shard.replica).fail_over, ""))
+        shard.start(shard.replica, partial(manual_failover.fail_over, role(shard.replica), ""))
     assert shard.until(lambda: process_of(shard.replica).serves("s0") and role(shard.primary).is_replica)
 
 
@@ -82,4 +83,4 @@ def test_a_replica_that_leaves_its_shard_deletes_its_copy_on_disk_too(setting):
     shard.cluster.kill(shard.replica)
     shard.cluster.restart(shard.replica, lose_disk=False)
     assert shard.until(lambda: not role(shard.replica).copy.is_loading)
-    assert not holds_keys(role(shard.replica))
+    assert not role(shard.replica).copy.has_keys()

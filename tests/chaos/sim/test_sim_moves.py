@@ -16,6 +16,7 @@ from chaos.sim.resharding import Resharding
 from client.resp import encode_command
 from gossip.register import RegisterError
 from gossip.shape import SHAPE_REGISTER, Shape, wanting
+from node.cluster import manual_failover
 from node.engine.requests.reply import CommandError
 from node.engine.requests.session import Session
 from node.slots.slot_marks import IMPORTING, MIGRATING, STABLE
@@ -183,7 +184,7 @@ def test_a_handover_that_only_the_source_accepted_stays_undone(monkeypatch: pyte
 def take_over(scene: Scene, successor: Process) -> None:
     async def do() -> None:
         try:
-            await successor.node.cluster.fail_over("")
+            await manual_failover.fail_over(successor.node.cluster, "")
         except (CommandError, RegisterError) as error:
             pytest.fail(str(error))
 

@@ -8,6 +8,7 @@ from chaos.sim.cluster import MISSING_COPY_TIMEOUT_MS, Cluster, Machine
 from chaos.sim.events import Events
 from chaos.sim.network import Network, Weather
 from gossip.topology import shard_register
+from node.cluster import manual_failover
 from node.cluster.election import NOT_PROMOTABLE
 from node.lifecycle.graceful_shutdown import hand_over
 from node.slots.slot_register import nomination
@@ -88,7 +89,7 @@ def test_an_empty_primary_leaves_the_data_to_the_operator(durability: str) -> No
     assert not scene.within(5_000, lambda: leads(scene.primary, *scene.replicas))
     assert "CLUSTER FAILOVER FORCE" in role_of(scene.primary).election.why_not
     first = scene.replicas[0]
-    scene.start(first, partial(role_of(first).fail_over, "force"))
+    scene.start(first, partial(manual_failover.fail_over, role_of(first), "force"))
     assert scene.within(3_000, lambda: process_of(first).serves("s0"))
     assert not scene.within(5_000, lambda: not leads(first))
 
@@ -107,7 +108,7 @@ def test_an_operator_may_promote_it() -> None:
     scene = Scene(0)
     never = scene.replicas[0]
     scene.bar(never)
-    scene.start(never, partial(role_of(never).fail_over, ""))
+    scene.start(never, partial(manual_failover.fail_over, role_of(never), ""))
     assert scene.within(3_000, lambda: process_of(never).serves("s0"))
     assert not scene.within(5_000, lambda: not leads(never))
 
@@ -139,7 +140,7 @@ def test_a_primary_without_links_to_its_replicas_hands_over_to_the_other(barred:
 
 def fail_disks(scene: Scene, *machines: Machine) -> None:
     for machine in machines:
-        role_of(machine).note_disk(failed=True)
+        role_of(machine).fitness.note_disk(failed=True)
     scene.within(1_000, lambda: False)
 
 
@@ -151,7 +152,7 @@ def test_members_with_failed_disks_hand_over_once_each(durability: str) -> None:
     fail_disks(scene, scene.primary)
     assert scene.within(5_000, lambda: leads(healthy))
     for machine in (failed, scene.primary):  # replicas read nothing, so their errors end
-        role_of(machine).note_disk(failed=False)
+        role_of(machine).fitness.note_disk(failed=False)
     fail_disks(scene, healthy)
     assert not scene.within(5_000, lambda: not leads(healthy))
 

@@ -16,6 +16,8 @@ SAFETY_MS = 5_000
         ("row-07-minority", 11),
         ("planned-failover", 11),
         ("swarm", 3),
+        ("full-restarts", 5),
+        ("full-restarts", 12),
     ],
 )
 def test_no_invariant_breaks_under_faults(scenario: str, seed: int) -> None:

@@ -57,7 +57,7 @@ def test_a_change_that_nobody_heard_of_is_found(seed: int, monkeypatch: pytest.M
     way, and who is refused for a change that it did not know of makes it known."""
     for blind in (True, False):
         monkeypatch.undo()
-        monkeypatch.setattr("node.cluster.shard_role.LEASELESS_LEASES", 1_000)
+        monkeypatch.setattr("node.cluster.serving.LEASELESS_LEASES", 1_000)
         monkeypatch.setattr(Registers, "_is_news", lambda *_: False)
         if blind:
             monkeypatch.setattr(Repair, "due", lambda self, now_ms: [])

@@ -39,14 +39,14 @@ async def test_a_client_does_not_end_the_pause_of_an_office(tmp_path: Path) -> N
     async with members(tmp_path) as cluster:
         (alone,) = await cluster.shard(0)
         shard_role = alone.cluster.shard_role
-        shard_role.handing_over = True
-        shard_role.pause_clients(shard_role.service.now_ms() + 10_000)
+        shard_role.serving.handing_over = True
+        shard_role.serving.pause_clients(shard_role.service.now_ms() + 10_000)
         async with await trio.open_tcp_stream("127.0.0.1", alone.port) as stream:
             writer = Client(stream)
             await writer.send(b"SET", b"k", b"v")
             await until(lambda: stalled(alone) == 1)
             assert await alone.call("CLIENT", "UNPAUSE") == b"OK"
             await until(lambda: stalled(alone) == 1)
-            shard_role.handing_over = False
-            shard_role.resume_clients()
+            shard_role.serving.handing_over = False
+            shard_role.serving.resume_clients()
             assert await writer.reply() == b"OK"

@@ -6,15 +6,8 @@ from typing import Any
 
 from gossip.topology import MemberView, ShardView, Topology
 from gossip.votes import VoterSet
-from node.cluster.replies import (
-    info_fields,
-    leads,
-    nodes_text,
-    shard_id_of,
-    shards_reply,
-    shown_members,
-    slots_reply,
-)
+from node.cluster.replies import info_fields, leads, nodes_text, shards_reply, shown_members, slots_reply
+from node.slots.shard_ids import shard_id_of
 
 P, Q, R, ROUTER, LONER = ("p" * 40, "q" * 40, "r" * 40, "f" * 40, "e" * 40)
 

@@ -33,6 +33,7 @@ SHELLS = (
     "manager",
     "replica_of",
     "report",
+    "sessions",
     "spool",
     "tcp_health",
     "throttling",

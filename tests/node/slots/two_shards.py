@@ -108,6 +108,7 @@ class Voters:
 class Primary:
     """As much of a ShardRole as slot moves use."""
 
+    login = ShardRole.login
     observe = route = ShardRole.route
     _tell_slots = ShardRole._tell_slots
 
@@ -116,7 +117,8 @@ class Primary:
         self.engine, self.has_lease, self.handing_over = self.node.engine, True, False
         self.election = SimpleNamespace(shard=ShardView(shard), leads=True, state="leading")
         self.copy = LocalCopy()
-        self.wake, self.serve_or_not = Mock(), lambda: self.engine.set_serving(True)
+        self.wake = Mock()
+        self.serving = SimpleNamespace(serve_or_not=lambda: self.engine.set_serving(True))
         self.on_route = lambda: None
         self.files, self.why_not_keeping = DataFiles(), ""
         self.replication = ReplicationManager(
@@ -128,7 +130,8 @@ class Primary:
         self.background_jobs = BackgroundJobs()
         self.background_jobs.dial = self._dial
         self.routes, self.migrations = Routes(self.engine), SlotMigrations(self)
-        self.manual_moves, self.misplaced_keys = ManualMoves(self), MisplacedKeys(self)
+        self.misplaced_keys = MisplacedKeys(self, self.migrations)
+        self.manual_moves = ManualMoves(self, self.migrations, self.misplaced_keys)
         self.imports, self.lines = self.migrations.imports, []
 
     @property

@@ -1,0 +1,104 @@
+"""Only a leader, or its stream, changes data: the table of states, and snapshots above maxmemory."""
+
+import shutil
+import tempfile
+
+import pytest
+
+from node.engine.data.digest import digest
+from node.replication.copy_states import MODES, TRANSITIONS, CopyEvent, CopyState, Reads, Writer
+from node.replication.data_set import OffsetMoved
+from tests.support.in_process import call, pipeline, start_node
+from tests.support.waiting import until
+
+KEYS = 2_000
+
+
+def test_every_state_has_modes_and_can_be_entered_and_left():
+    moves = [(old, new) for each in TRANSITIONS.values() for old, new in each.items() if old is not new]
+    assert set(MODES) == {old for old, _ in moves} == {new for _, new in moves} == set(CopyState)
+    assert set(TRANSITIONS) == set(CopyEvent)
+
+
+def test_rights_are_gained_only_by_the_events_that_prove_them():
+    def events_that_grant(right):
+        return {
+            event.name
+            for event, moves in TRANSITIONS.items()
+            if any(right(MODES[new]) and not right(MODES[old]) for old, new in moves.items())
+        }
+
+    assert events_that_grant(lambda modes: modes.writer is Writer.NODE) == {"LEAD", "OVERFLOW"}
+    assert events_that_grant(lambda modes: modes.is_whole) == {"LEAD", "SYNCED", "RESTORE_ENDED"}
+    assert all(modes.is_whole for modes in MODES.values() if modes.reads is Reads.DATA)
+
+
+@pytest.mark.parametrize("withheld", [False, True])
+async def test_a_copy_that_stands_by_evicts_nothing_and_a_moved_offset_is_noticed(
+    nursery, tmp_path, withheld
+):
+    node, address = await start_node(nursery, tmp_path, "maxmemory-policy=allkeys-lru")
+    node.engine.effects.activate()
+    await call(address, "SET k v")
+    errors, offset = [], node.replication.offset
+    node.engine.on_python_error = errors.append
+    node.replication.stand_by(withheld=withheld)
+    node.engine.evictor.set_limit(1)
+    node.housekeeping.step()
+    assert (node.engine.keyspace.size(0), node.replication.offset) == (1, offset)
+
+    node.engine.effects.append(0, [b"PING"])
+    node.replication.data.note_offset()
+    assert [type(each) for each in errors] == [OffsetMoved]
+    assert node.replication.copy.offset == offset
+
+    node.replication.become_primary()
+    await until(lambda: not node.engine.keyspace.size(0))
+
+
+@pytest.fixture
+async def restart(nursery, tmp_path, monkeypatch):
+    """Starts nodes from one snapshot, each with a share of the memory that it needs."""
+    first, address = await start_node(nursery, tmp_path)
+    first.engine.effects.activate()
+    await pipeline(address, *(f"SET key:{number} {'v' * 1_000}" for number in range(KEYS)), "SAVE")
+    used_bytes, trim_if_full = (
+        first.engine.keyspace.memory()["used_bytes"],
+        type(first.replication.data).trim_if_full,
+    )
+
+    def with_a_beat(data):
+        """A large file loads for many beats."""
+        trim_if_full(data)
+        data._engine.context.housekeeping.step()
+
+    monkeypatch.setattr(type(first.replication.data), "trim_if_full", with_a_beat)
+
+    async def start(share, *settings, like=first):
+        directory = tempfile.mkdtemp(dir=tmp_path)
+        shutil.copytree(like.config.text("dir"), directory, dirs_exist_ok=True)
+        limit = (f"maxmemory={int(share * used_bytes)}", "maxmemory-policy=allkeys-lru")
+        return await start_node(nursery, tmp_path, f"dir={directory}", *limit, *settings)
+
+    return start
+
+
+@pytest.mark.parametrize(("shares", "full_syncs"), [((2, 0.5), 1), ((0.5, 2), 1), ((0.95, 0.95), 0)])
+async def test_copies_agree_after_a_snapshot_above_maxmemory(restart, shares, full_syncs):
+    primary, address = await restart(shares[0])
+    replica, _ = await restart(shares[1], f"replicaof=127.0.0.1 {address.port}")
+    await until(
+        lambda: replica.replication.link_up and replica.replication.offset == primary.replication.offset
+    )
+    await until(lambda: digest(replica.engine.keyspace) == digest(primary.engine.keyspace))
+    assert primary.engine.keyspace.size(0) > KEYS // 3
+    assert primary.replication.feeder.full_sync_count == full_syncs
+
+
+async def test_a_log_does_not_bring_back_what_was_evicted_from_its_first_base(restart):
+    node, address = await restart(0.5, "appendonly=yes")
+    await pipeline(address, *(f"DEL key:{number}" for number in range(KEYS)))
+    log = node.persistence.log
+    await until(lambda: not log.rewriting and log.holds(node.replication.offset))
+    again, _ = await restart(2, "appendonly=yes", like=node)
+    assert again.engine.keyspace.size(0) == 0
