@@ -473,6 +473,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         was_replica = self.replication.is_replica
         self.observe()
         if was_replica:
+            self._lead_data()  # ends the stream, even if our topology does not show yet that we have left
             self.replication.data.discard()
         self.manual_moves.replace(())
         self.route()

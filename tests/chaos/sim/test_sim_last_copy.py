@@ -34,7 +34,7 @@ class Shard:
         process.node.update_time()
         Session(process.node.engine, address="client").feed(encode_command(b"SET", key, b"v"))
         process.settle()
-        assert self.until(lambda: role(self.replica).copy.has_keys())
+        assert self.until(role(self.replica).copy.has_keys)
 
     def until(self, condition, limit_ms=15_000):
         return self.events.run_until(self.events.now_ms + limit_ms, condition)
@@ -67,7 +67,7 @@ def test_a_replica_that_is_shutting_down_is_not_promoted(primary):
         shard.cluster.kill(shard.primary)
     else:
         old = role(shard.primary)
-        shard.start(shard.primary, partial(old.nominate, role(shard.replica).id, old.election.shard))
+        shard.start(shard.primary, partial(old.duties.nominate, role(shard.replica).id, old.election.shard))
     assert not shard.until(lambda: role(shard.replica).election.leads, 5_000)
     assert primary == "exits" or process_of(shard.primary).serves("s0")
 
