@@ -118,6 +118,7 @@ cdef class ProxyPump(Pump):
 
     def review_departures(self):
         """Looks for held clients that have left. Call it several times a second."""
+        self._read_clocks()  # an idle pump makes no turns
         self._departures.review()
 
     cdef int _want(self, Session session, uint32_t events) except -1:
