@@ -8,9 +8,8 @@ key's value and TTL change together, but other clients may see a part of the key
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
-from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
@@ -22,7 +21,6 @@ from node.engine.requests.databases import name_refusal
 from node.engine.requests.reply import CommandError
 from router.proxy import fan_out
 from router.proxy.crossslot import CROSSSLOT
-from router.proxy.retries import gather
 from router.proxy.split import check_groups, join_of_parts, parts_of
 
 if TYPE_CHECKING:
@@ -95,13 +93,16 @@ class Plan:
             self.commands[slot].append(command)
         self.steps.append(Step([slot for slot, _ in parts], join))
 
-    def requests(self, lead: bytes | None) -> Iterator[tuple[int, bytes, int]]:
-        """Each slot, its request and the number of its replies. `lead`: the client's CLIENT CACHING."""
+    def requests(self, lead: bytes | None) -> tuple[list[tuple[int, bytes]], list[int]]:
+        """Each slot with its request, and their numbers of replies. `lead`: the client's CLIENT CACHING."""
+        requests, counts = [], []
         for slot, commands in self.commands.items():
             sent = commands if len(commands) == 1 else [MULTI, *commands, EXEC]
             if lead is not None:
                 sent = [lead, *sent]
-            yield slot, b"".join(sent), len(sent)
+            requests.append((slot, b"".join(sent)))
+            counts.append(len(sent))
+        return requests, counts
 
     def reply(self, replies: Sequence[bytes]) -> bytes:
         """The reply to the client's EXEC, given the last reply to each of `requests`."""
@@ -186,5 +187,4 @@ class Batches:
         for slot in plan.commands if plan.writes else ():
             client.wrote_to(slot)
         self.count += 1
-        asks = [partial(self._retries.ask, links, *request) for request in plan.requests(lead)]
-        return plan.reply(await gather(asks))
+        return plan.reply(await self._retries.ask_each(links, *plan.requests(lead)))

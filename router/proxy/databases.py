@@ -126,7 +126,7 @@ async def _unlink_first(
             cursor, names = await _page(retries, links, slot, cursor or 0, b"*")
             own = [name for name in names if not layout.is_of_whole(name)]
             unlinks = [(slot_of(name), encode_command("UNLINK", name)) for name in own]
-            _raise_first_error(await retries.ask_together(links, slot, unlinks))
+            _raise_first_error(await retries.ask_each(links, unlinks))
 
 
 def _raise_first_error(replies: list[bytes]) -> None:

@@ -14,7 +14,8 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple, cast
+from itertools import islice
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar, cast
 
 import trio
 
@@ -51,7 +52,9 @@ CACHING: Final = b"*3\r\n$6\r\nCLIENT\r\n$7\r\nCACHING\r\n"  # Client.lead
 # While a slot moves key by key, each request for it may have another node. So they are resent one at a time.
 ONE_AT_A_TIME: Final = (b"-ASK ", b"-TRYAGAIN An earlier request ", b"-TRYAGAIN Multiple keys ")
 UNCONFIRMED: Final = b"-TRYAGAIN not answered: "  # a read that ran, and whose reply the node has dropped
-IN_FLIGHT_MAX: Final = 64  # of `ask_each`
+IN_FLIGHT_MAX: Final = 64  # of `gather`
+
+T = TypeVar("T")
 
 
 class Unanswered(NamedTuple):
@@ -162,21 +165,40 @@ class Retries:
         client = self._pump.sessions.get(serving.get())
         return not isinstance(client, Client) or has_left(client)
 
-    async def ask_each(self, links: NodeConnections, requests: Sequence[tuple[int, bytes]]) -> list[bytes]:
-        """`ask` for each (slot, request), several at a time. Raises Broken as `ask` does."""
-        return await gather([partial(self.ask, links, slot, request) for slot, request in requests])
-
-    async def ask_together(
-        self, links: NodeConnections, slot: int, requests: Sequence[tuple[int, bytes]]
+    async def ask_each(
+        self, links: NodeConnections, requests: Sequence[tuple[int, bytes]], counts: Sequence[int] = ()
     ) -> list[bytes]:
-        """`ask_each` for many requests that may run twice, and that the owner of `slot` should all serve."""
-        if not requests:
-            return []
-        piece = b"".join(request for _, request in requests)
-        got = await _attempt(links, _backend_for(links, slot, piece), piece, len(requests), again=False)
-        if got[-1] in BROKEN or refusal_among(got):
-            return await self.ask_each(links, requests)
-        return got
+        """`ask` for each (slot, request), all within one timeout. Raises Broken as `ask` does.
+
+        Each node gets its requests in one piece, so a silent node delays none of the others'.
+
+        Args:
+            counts: the number of replies to each request, if not 1.
+        """
+        counts, since_ms = counts or [1] * len(requests), links.pool.engine.monotonic_now_ms
+        replies = [b""] * len(requests)
+        by_node: dict[Backend | None, list[int]] = {}
+        for at, (slot, _) in enumerate(requests):
+            by_node.setdefault(links.pool.backend(slot), []).append(at)
+
+        async def finish(at: int, tried: list[bytes]) -> None:
+            replies[at] = await self.ask(links, *requests[at], counts[at], since_ms=since_ms, tried=tried)
+
+        async def ask_node(connection: Backend | None, places: list[int]) -> None:
+            piece, count = b"".join(requests[at][1] for at in places), sum(counts[at] for at in places)
+            # Requests without a connection may be for several nodes.
+            backend = None if connection is None else _backend_for(links, requests[places[0]][0], piece)
+            got, failed = iter(await _attempt(links, backend, piece, count, again=False)), []
+            for at in places:
+                tried = list(islice(got, counts[at])) or [UNSENT]
+                if tried[-1] in BROKEN or refusal_among(tried):
+                    failed.append(partial(finish, at, tried))
+                else:
+                    replies[at] = final_reply(tried)
+            await gather(failed)
+
+        await gather([partial(ask_node, *each) for each in by_node.items()])
+        return replies
 
     async def is_refused(self, links: NodeConnections, slot: int, request: bytes) -> bool:
         """Sends a request once to the owner of `slot`. Returns whether the reply is ASK or the like."""
@@ -359,28 +381,29 @@ def with_asking(links: NodeConnections, request: bytes) -> bytes:
     return ASKING + request
 
 
-async def gather(asks: Sequence[Callable[[], Awaitable[bytes]]]) -> list[bytes]:
+async def gather(asks: Sequence[Callable[[], Awaitable[T]]]) -> list[T]:
     """Calls them, up to IN_FLIGHT_MAX at a time, and returns their replies in order.
 
     Raises:
         Broken: one of them has raised it. The others have run to their end.
     """
-    replies = [b""] * len(asks)
+    replies: dict[int, T] = {}
+    broken: list[Broken] = []
     waiting = enumerate(asks)
 
     async def work() -> None:
         for at, ask in waiting:
             try:
                 replies[at] = await ask()
-            except Broken:
-                replies[at] = UNKNOWN
+            except Broken as error:
+                broken.append(error)
 
     async with trio.open_nursery() as nursery:
         for _ in range(min(len(asks), IN_FLIGHT_MAX)):
             nursery.start_soon(work)
-    if UNKNOWN in replies:
-        raise Broken
-    return replies
+    if broken:
+        raise broken[0]
+    return [replies[at] for at in range(len(asks))]
 
 
 def refusal_among(replies: Iterable[bytes]) -> bytes | None:

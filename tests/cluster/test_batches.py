@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import os
 import random
+import signal
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from pathlib import Path
 
 import pytest
 import redis
@@ -18,6 +21,7 @@ from tests.support.waiting import wait_until
 pytestmark = pytest.mark.slow
 
 KEYS = ("a", "b", "c", "nx", "{a}2", "{b}2", "hash", "{hash}set", "{hash}sorted")
+PAGES = [f"page:{number}" for number in range(600)]
 FILL = ("FLUSHDB", "HSET hash f 1", "SADD {hash}set m", "ZADD {hash}sorted 1.5 m", "MSET a 1 b 2")
 WRITES = (
     "SET K V", "SET K V EXAT 4000000000", "SET K V KEEPTTL", "SET K V EX 0", "SET K V NONSENSE",
@@ -54,6 +58,14 @@ def wire(cluster: LocalCluster, client: redis.Redis) -> Iterator[Wire]:
 
 def commands(*lines: str) -> list[list[bytes]]:
     return [line.encode().split(b" ") for line in lines]
+
+
+def set_many(client: redis.Redis, version: int) -> None:
+    """As Django does it."""
+    batch = client.pipeline().mset(dict.fromkeys(PAGES, version))
+    for key in PAGES:
+        batch.expire(key, 900)
+    assert batch.execute() == [True] * (1 + len(PAGES))
 
 
 def execute(wire: Wire, *lines: str) -> bytes:
@@ -141,18 +153,24 @@ def test_a_shard_that_refuses_fails_only_its_keys(
 
 
 def test_no_reader_sees_a_value_without_its_ttl(client: redis.Redis) -> None:
-    keys = [f"page:{number}" for number in range(600)]
-
-    def set_many() -> None:
-        for version in range(5):
-            batch = client.pipeline().mset(dict.fromkeys(keys, version))
-            for key in keys:
-                batch.expire(key, 900)
-            assert batch.execute() == [True] * (1 + len(keys))
-
     with ThreadPoolExecutor(1) as pool:
-        writing = pool.submit(set_many)
+        writing = pool.submit(lambda: [set_many(client, version) for version in range(5)])
         while not writing.done():
-            assert -1 not in client.pipeline().ttl(keys[0]).ttl(keys[-1]).execute()
+            assert -1 not in client.pipeline().ttl(PAGES[0]).ttl(PAGES[-1]).execute()
         writing.result()
-    assert client.mget(keys) == [b"4"] * len(keys)
+    assert client.mget(PAGES) == [b"4"] * len(PAGES)
+
+
+@pytest.mark.long
+def test_a_batch_outlives_a_frozen_primary(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, settings=("router-mode=proxy", "router-timeout-ms=30000")) as cluster:
+        client = cluster.node(cluster.router_port)
+        set_many(client, 1)
+        pid = cluster.pid(cluster.primaries()[0].port)
+        os.kill(pid, signal.SIGSTOP)
+        try:
+            set_many(client, 2)
+        finally:
+            os.kill(pid, signal.SIGCONT)
+        assert client.mget(PAGES) == [b"2"] * len(PAGES)
+        assert client.info("cluster")["grapevine_split_batches"] == 2, "the client has sent it again"
