@@ -270,7 +270,6 @@ class Persistence(DataFiles):
         yield "rdb_last_load_keys_expired", status.loaded_expired
         yield "rdb_last_load_keys_loaded", status.loaded_keys
         yield from self.log.info_fields()
-        yield "grapevine_disk_failed", bool(self.failure)
         yield "grapevine_disk_failure", self.failure
         yield "grapevine_rdb_save_due", self._save_due_ms is not None
         yield "grapevine_aof_dropped_bytes", status.dropped_bytes
