@@ -23,7 +23,7 @@ from router.proxy.request import Request, run_here
 from router.proxy.retries import Retries
 
 if TYPE_CHECKING:
-    pass
+    from router.proxy.scripts import Scripts
 
 
 class AllPrimaries:
@@ -57,7 +57,8 @@ class AllPrimaries:
             login = Identity(links.identity.name, links.identity.password, resp=links.identity.resp)
             return await self._dedicated.tell_all(self._states.links_for(login), words)
         if name.startswith("script|"):
-            return links.pool.scripts.answer(words, await self._ask_everybody(links, words))
+            scripts: Scripts = links.pool.scripts
+            return scripts.answer(words, await self._ask_everybody(links, words))
         if name in ("flushall", "flushdb"):
             check_flush(words)
             for slot in links.routes.slots:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from client.resp import encode_command
 from node.commands.arguments import on_or_off
@@ -18,10 +18,6 @@ from router.proxy.node_connections import (
 )
 from router.proxy.request import Request, run_here
 from router.proxy.retries import Retries
-
-if TYPE_CHECKING:
-    pass
-
 
 TRACKING_INFO: Final = frozenset({"client|trackinginfo", "client|getredir"})
 

@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 
@@ -25,10 +25,6 @@ from router.proxy.node_connections import (
 from router.proxy.request import Request, run_here
 from router.proxy.retries import Retries, gather
 from router.proxy.slot_map import show_members_to
-
-if TYPE_CHECKING:
-    pass
-
 
 INFO_SECTIONS_MAX: Final = 64  # more arguments than that can only repeat a section
 RUN_AT_NODES: Final = frozenset({"exec", "publish", "spublish"})  # besides the data commands

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from node.commands import find_command
 from node.engine.proxy.forwarding import Client
@@ -10,9 +10,6 @@ from node.engine.requests.reply import Reply
 from router.proxy.node_connections import (
     NodeConnections,
 )
-
-if TYPE_CHECKING:
-    pass
 
 
 class Request(NamedTuple):

@@ -771,3 +771,17 @@ def test_the_memcached_port_is_one_cache(cluster, say, connect):
     client.sendall(b"ma counter N0 T60\r\n")
     assert client.recv(100) == b"HD\r\n"
     assert 0 < say.value("TTL counter") <= 60
+
+
+def test_a_worker_needs_no_permission_for_what_the_router_adds(cluster, say, connect):
+    assert say("ACL SETUSER worker on >x ~* +@all -ping -unwatch") == OK
+    nodes = [cluster.node(port) for port in cluster.all_ports()]
+    wait_until(lambda: all("worker" in node.acl_users() for node in nodes), "the user")
+    worker = connect()
+    assert worker("AUTH worker x") == OK
+    for _ in range(3):  # with an idle node connection too
+        for line in ("WATCH a", "MULTI", "DISCARD", "SET a 2", "WATCH {a}2", "MULTI"):
+            assert worker(line) == OK
+        assert [worker("EXEC"), worker("BRPOP {a}q 0.001")] == [b"*0\r\n", b"*-1\r\n"]
+    assert b"worker" not in say("ACL LOG")
+    assert say("ACL DELUSER worker") == b":1\r\n"

@@ -1,4 +1,5 @@
-from node.commands.client_filters import ConnectionState
+from typing import Any
+
 from node.engine.proxy.backends import Backend, Pool
 from node.engine.proxy.borrowed import NodeWait, NodeWatch
 from node.engine.requests.session import Session
@@ -20,7 +21,7 @@ class Pipeline(Session):
     listens: bool
     node_watch: NodeWatch | None
     node_wait: NodeWait | None
-    state_at_nodes: ConnectionState | None
+    state_at_nodes: Any  # a ConnectionState (node/commands), or None
     leaves: bool
     home: int
     lead: bytes | None
