@@ -75,6 +75,8 @@ class Machine:
         """While its replication links are slow: the bytes that each carries in one step."""
         self.overrides: tuple[str, ...] = ()
         """Parameters that only its next process has."""
+        self.started_with: tuple[str, ...] = ()
+        """The overrides of its current process. The reset of a setting brings them back."""
         self.snapshots: list[bytes] = []
         """Copies that an operator has made of its snapshot file."""
         self.paused = False
@@ -296,7 +298,7 @@ class Cluster:
         life = f"{self.prefix}{machine.number}/{machine.lives}"
         fixed = [f"port={7000 + machine.formats}", "cluster-allow-replica-migration=no", "dir=/"]
         config = Config.load(None, [*fixed, *self._settings, *machine.overrides])
-        machine.overrides = ()
+        machine.started_with, machine.overrides = machine.overrides, ()
         process = machine.process = Process(self, machine, life, disk, config, self._bugs)
         self._by_address[process.address] = self._machine_of[process.id] = machine
         self._by_client_address[process.client_address] = machine
@@ -750,7 +752,9 @@ class Cluster:
         for name, setting in newest.by_name.items():
             wanted = own.show(name) if setting.value is None else setting.value
             for process in processes:
-                if (found := process.node.config.show(name)) != wanted:
+                found = process.node.config.show(name)
+                is_own = setting.value is None and f"{name}={found}" in process.machine.started_with
+                if found != wanted and not is_own:
                     return f"{process.life} has {name} {found}, and the cluster has decided on {wanted}"
         return ""
 

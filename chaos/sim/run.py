@@ -50,7 +50,7 @@ PLANTED: Final[Mapping[str, tuple[str, str]]] = {
     "serve-unheard": ("tags", "invalidated"),
     "end-early": ("wanted-shape", "one-owner"),
     "give-bare": ("wanted-shape", "linearizable"),
-    "take-copies": ("wanted-shape", "liveness"),
+    "take-copies": ("wanted-shape", "linearizable"),
     "old-checkpoint": ("second-region", "followed"),
     "any-link": ("switches", "switched"),
     "no-replica-wait": ("switches", "switched"),

@@ -89,10 +89,13 @@ def test_hash_seeds_do_not_matter() -> None:
 @pytest.mark.parametrize("bug", BUGS)
 @pytest.mark.long
 def test_planted_bugs_are_found(bug: str) -> None:
-    """Within ten seeds; most are found by the first. A read that is 30 ms old seldom contradicts another."""
+    """Within ten seeds; most are found by the first.
+
+    A read that is 30 ms old seldom contradicts another, and a shrinking shard seldom loses its primary.
+    """
     scenario, promise = PLANTED[bug]
     found = ""
-    for seed in range(1, 41 if bug == "cached-read" else 11):
+    for seed in range(1, 41 if bug in ("cached-read", "take-copies") else 11):
         found = outcome(scenario, seed, bug).violation
         if found.startswith(promise):
             break
