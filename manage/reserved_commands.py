@@ -11,10 +11,10 @@ from typing import Final
 
 from node.acl.rules import joined_selectors
 from node.cluster.messages import RELAY
-from node.cluster.tags import INVALIDATED
 from node.commands import all_commands
 from node.commands.search_shard import SEARCH_SHARD
 from node.commands.table import CommandSpec
+from node.commands.tags import INVALIDATED
 
 # Administrative commands that show no secret, and change nothing that the manager keeps track of.
 _FOR_CLIENTS: Final = frozenset(

@@ -158,7 +158,12 @@ class NodeContext(ProcessContext, Protocol):
 
 def process_of(session: Session) -> ProcessContext:
     """The process a session belongs to, for commands that a router answers as well."""
-    return session.engine.context
+    return process_with(session.engine)
+
+
+def process_with(engine: Engine) -> ProcessContext:
+    """The process that has this engine."""
+    return cast(ProcessContext, engine.context)
 
 
 def node_of(session: Session) -> NodeContext:
@@ -173,7 +178,7 @@ def node_with(engine: Engine) -> NodeContext:
 
 def leads_stream(engine: Engine) -> bool:
     """Whether the node may add to its replication stream now, outside a client's write."""
-    if engine.paused or engine.loading or engine.context.is_replica:
+    if engine.paused or engine.loading or process_with(engine).is_replica:
         return False
     cluster = node_with(engine).cluster
     return cluster is None or bool(cluster.election.leads and cluster.shard_role.has_lease)

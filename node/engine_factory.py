@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING
 
 from node.config.config import Config
 from node.engine.compiled_commands import install_compiled
@@ -18,7 +18,7 @@ from node.monitoring.slow_log import SlowCommands
 
 if TYPE_CHECKING:
     from node.commands.table import CommandSpec
-    from node.context import NodeContext
+    from node.engine.sockets.pump import Pump
 
 log = logging.getLogger("grapevine.node")
 
@@ -53,7 +53,7 @@ def assemble_engine(
         clock_ms=clock_ms,
     )
     engine.on_python_error = on_error or _log_broken_command
-    engine.bind_context(cast("NodeContext", context))
+    engine.bind_context(context)
     install_compiled(engine.registry)
     for spec in commands:
         engine.add_command(spec)
@@ -61,16 +61,16 @@ def assemble_engine(
 
 
 def observe(
-    engine: Engine, config: Config, clock_us: Callable[[], int], now_ms: int
+    pump: Pump, config: Config, clock_us: Callable[[], int], now_ms: int
 ) -> tuple[Meter, SlowCommands]:
     """Builds the meter and the slow log of an engine [slowlog-*, latency-*].
 
     Args:
         clock_us: Unix time. now_ms: monotonic.
     """
-    slow_commands = SlowCommands(engine, clock_us)
+    slow_commands = SlowCommands(pump, clock_us)
     slow_commands.watch(config)
-    return Meter(engine, now_ms), slow_commands
+    return Meter(pump.engine, now_ms), slow_commands
 
 
 def _log_broken_command(error: BaseException) -> None:

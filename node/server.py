@@ -49,18 +49,20 @@ from node.cluster.gossip_keys import gossip_keyring, reload_on_hangup, restore_c
 from node.cluster.hot_keys import HotKeyNews
 from node.cluster.member_node import ClusterNode
 from node.cluster.messages import RELAY, MessageLinks
+from node.cluster.namespace_voters import NamespaceVoters
 from node.cluster.settings import ClusterSettings
-from node.cluster.tags import INVALIDATED, ConnectedPeers, NodeTags
+from node.cluster.tags import ConnectedPeers, NodeTags
 from node.commands import all_commands
 from node.commands.cluster import in_a_group
 from node.commands.search_shard import SEARCH_SHARD
+from node.commands.tags import INVALIDATED
 from node.config.command_line import EPILOG, ServerParser
 from node.config.config import Config, ConfigError, StartError
 from node.config.parameters import LOG_LEVELS
 from node.config.redis_defaults import DEFAULTS, GRAPEVINE_ONLY, differing_defaults
 from node.config.service_parameters import UNIX_SOCKETS
 from node.config.system_call_filter import is_permitted
-from node.context import InfoSection
+from node.context import InfoSection, leads_stream
 from node.databases import MemberDatabases, stored_count
 from node.engine.files.log_writer import LogWriter
 from node.engine.memory.alloc import keep_pages
@@ -101,7 +103,8 @@ from node.replication.manager import ReplicationManager
 from node.replication.replica_of import ReplicaOf
 from node.replication.spool import Spool
 from node.replication.wire import Sockets
-from node.search_hooks import stemmer_fields, used_service
+from node.search_hooks import LazyIndexes, stemmer_fields, used_service
+from node.snapshots.saved_indexes import SavedIndexes
 from node.tiering.manager import Tiering
 from node.version import GRAPEVINE_VERSION, REDIS_VERSION
 from node.write_refusals import Reason, WriteRefusals
@@ -186,9 +189,9 @@ class Node:
             self.backups.on_close,
         ]
         self.active_expiry = True
-        self.meter, self.slow_commands = observe(self.engine, config, self.clock_us, self.started_ms)
+        self.meter, self.slow_commands = observe(self.pump, config, self.clock_us, self.started_ms)
         self.audit = AuditLog(self.clock_us)
-        self.audit.watch(self.engine)
+        self.audit.watch(self.engine, self._find_user)
         self.housekeeping = Housekeeping(
             self.engine,
             now_ms=self.started_ms,
@@ -247,7 +250,8 @@ class Node:
         config.require(["snapshot-retention-limit"], self._check_tcp_port)
         config.before_rewrite(self._check_log_in_file)
         self._databases = MemberDatabases(config, self.engine)
-        self.namespaces = NamespaceManager(self)
+        self.namespaces = NamespaceManager(config, self.pump, self.jobs, lambda: leads_stream(self.engine))
+        self.indexes: SavedIndexes = LazyIndexes(self.engine)
         self.users: Users = users_of(self)
         watch_renames(config, self.engine)
         self.ports = ClientPorts(config, self.pump)
@@ -310,6 +314,9 @@ class Node:
     @property
     def is_replica(self) -> bool:
         return self.replication.is_replica
+
+    def _find_user(self, name: str) -> object | None:
+        return self.users.engine_user(name)
 
     def clock_us(self) -> int:
         """Unix time in microseconds."""
@@ -532,6 +539,8 @@ class Node:
         )
         cluster.tags = tags = NodeTags(cluster, cluster.shard_role, self._peers)
         self.cluster = cluster
+        assert self.settings is not None
+        self.namespaces.voters = NamespaceVoters(cluster, self.settings)
         self.follow = follow = FollowManager(
             cluster.shard_role,
             config,

@@ -20,8 +20,8 @@ from node.engine.scripts.functions import flush_libraries, library_codes, load_l
 from node.engine.scripts.scripts import scripts_in
 from node.namespaces.manager import NAMESPACES_FIELD, manager_of
 from node.persistence.paced_snapshot import take_functions
-from node.search_hooks import take_indexes
 from node.slots.slot_marks import MARKS_FIELD, parse_marks, role_with_slots
+from node.snapshots.saved_indexes import indexes_of
 
 if TYPE_CHECKING:
     from node.engine.data.keyspace import Keyspace
@@ -168,6 +168,11 @@ def _follow_functions(engine: Engine, source: SourceCopy) -> Commands:
     ]
 
 
+def _load_indexes(engine: Engine, decoder: Decoder, _strict: bool) -> list[str]:
+    indexes = indexes_of(engine)
+    return [] if indexes is None else indexes.load(decoder.aux)
+
+
 def _load_namespaces(engine: Engine, decoder: Decoder, is_own_file: bool) -> list[str]:
     if (encoded := decoder.aux.get(NAMESPACES_FIELD)) is None or (manager := manager_of(engine)) is None:
         return []
@@ -262,7 +267,7 @@ KINDS: Final = (
         flush=Note("emptied in a cluster, dropped elsewhere"),
         snapshot=Note("the definitions and the HNSW graphs are written as aux fields"),
         log_replay=Note("the definitions are replaced by REPLCONF capa search-1"),
-        load=lambda engine, decoder, _strict: take_indexes(engine, decoder.aux),
+        load=_load_indexes,
         set_aside=Note("they follow the keys"),
         discard=Note("they follow the keys; a restore proposes its own definitions"),
         slot_move=_IN_REGISTER,

@@ -142,9 +142,9 @@ class Router:
             self.engine.plain_clients_hint = b"connect to port %d" % port
         self.cluster.tags = self._tags = ClusterTags(self.cluster, self.engine, ConnectedPeers(config))
         self.pump = ProxyPump(self.engine, max_clients=config.integer("maxclients"))
-        self.meter, self.slow_commands = observe(self.engine, config, self.clock_us, self.started_ms)
+        self.meter, self.slow_commands = observe(self.pump, config, self.clock_us, self.started_ms)
         self.audit = AuditLog(self.clock_us)
-        self.audit.watch(self.engine)
+        self.audit.watch(self.engine, self._find_user)
         self._certificates = CertificateExpiry(config)
         self.memory = MemoryKeeper(config, self.pump, None)
         self.info_sections: dict[str, InfoSection] = {
@@ -191,6 +191,9 @@ class Router:
     @property
     def is_replica(self) -> bool:
         return False
+
+    def _find_user(self, name: str) -> object | None:
+        return self.users.engine_user(name)
 
     def clock_us(self) -> int:
         return time.time_ns() // 1_000
@@ -288,7 +291,7 @@ class Router:
                     sentinel = Sentinel(
                         self.cluster, self.config, self.endpoints.watch, self.users, self.ports
                     )
-                    self.audit.watch(sentinel.engine)
+                    self.audit.watch(sentinel.engine, self._find_user)
                     await nursery.start(sentinel.run)
                 await nursery.start(drive_pump, self.pump, None)
                 self.ports.open()

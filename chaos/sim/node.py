@@ -27,8 +27,9 @@ from node.cluster.applied_settings import AppliedSettings
 from node.cluster.health import ClusterHealth
 from node.cluster.shard_change import join_shard, leave_shard
 from node.cluster.shard_role import ShardRole
-from node.cluster.tags import INVALIDATED, NodeTags
+from node.cluster.tags import NodeTags
 from node.commands import all_commands
+from node.commands.tags import INVALIDATED
 from node.config.config import Config
 from node.engine.data.digest import digest
 from node.engine.memory.smoothed_clock import SteadyClock

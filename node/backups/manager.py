@@ -32,9 +32,9 @@ from node.engine.sockets.pump import boottime_ms
 from node.persistence.paced_snapshot import PacedSnapshot, take_functions
 from node.replication.manager import ReplicationManager
 from node.replication.sessions import Sessions
-from node.search_hooks import search_service
 from node.slots.databases import filled_slots, slot_size
 from node.slots.shard_ids import shard_id_of
+from node.snapshots.saved_indexes import indexes_of
 from node.version import GRAPEVINE_VERSION
 
 if TYPE_CHECKING:
@@ -306,7 +306,9 @@ class Backups:
             CommandError: TRYAGAIN without a lease; the restored data is kept for the next try.
         """
         if catalogs := self._fill(session, lambda incoming: incoming.end_file()).catalogs:
-            return search_service(self._engine).restore(session, catalogs, lambda: self._commit(session))
+            indexes = indexes_of(self._engine)
+            assert indexes is not None, "only a whole node restores indexes"
+            return indexes.restore(session, catalogs, lambda: self._commit(session))
         return self._commit(session)
 
     def _commit(self, session: Session) -> Reply:

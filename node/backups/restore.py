@@ -22,7 +22,7 @@ from node.engine.requests.engine import Engine
 from node.engine.requests.session import Session
 from node.memory.compression import loaded_bytes
 from node.namespaces.manager import NAMESPACES_FIELD, missing_namespaces
-from node.search_hooks import CATALOG_FIELD
+from node.snapshots.saved_indexes import CATALOG_FIELD
 
 
 class BadBackup(Exception):

@@ -25,11 +25,6 @@ from client.connection import Connection, ConnectionLost, NotConnected
 from client.resp import ErrorReply, Reply
 from node.cluster.endpoints import member_address
 from node.cluster.member_requests import open_member
-from node.commands.arguments import integer
-from node.commands.table import command
-from node.commands.tags import invalidate_here, is_stale
-from node.context import process_of
-from node.engine.data.tag_metadata import invalidated
 from node.engine.requests.reply import OK, CommandError
 from node.engine.requests.reply import Reply as Answer
 from node.shard_state import learn_tags
@@ -41,7 +36,6 @@ if TYPE_CHECKING:
     from node.cluster.shard_role import ShardRole
     from node.config.config import Config
     from node.engine.requests.engine import Engine
-    from node.engine.requests.session import Session
 
 log = logging.getLogger("grapevine.tags")
 
@@ -49,33 +43,6 @@ INVALIDATE_TIMEOUT_MS: Final = 5_000
 ANSWER_MS: Final = 1_000
 PAUSE_MS: Final = 50
 ASKED: Final = 3  # how many other shards `learn_missed` asks
-
-
-def _invalidated(session: Session, args: list[bytes]) -> Answer:
-    """INVALIDATED FROM|AS version GONE|STALE tag ... Without arguments it returns all known invalidations."""
-    member = process_of(session).cluster
-    if len(args) < 5:
-        return invalidated(session.engine.keyspace)
-    if member is None or member.tags is None or not member.tags.serves:
-        raise CommandError("TRYAGAIN this node does not lead its shard just now")
-    return invalidate_here(
-        session,
-        args[4:],
-        stale=is_stale(args[3]),
-        version=integer(args[2], low=1),
-        settled=args[1] == b"AS",
-    )
-
-
-INVALIDATED: Final = command(
-    "invalidated", -1, "admin write noscript no_multi fast",
-    group="generic", since="7.0.0", handler=_invalidated,
-    internal_flags="cluster_wide members_only all_databases",
-    arguments="[invalidation=(how:string version:integer state:string tag:string...)]",
-    complexity="O(N) in the number of tags",
-    summary="Passes tags that another member invalidated to this member.",
-)  # fmt: skip
-"""For members only: a stand-alone node does not have it."""
 
 
 class ClusterTags:

@@ -16,7 +16,8 @@ from node.namespaces.manager import resend_namespaces
 from node.replication.history import Full
 from node.replication.manager import ReplicationManager
 from node.replication.report import role as role_reply
-from node.search_hooks import resend_indexes, search_service
+from node.search_hooks import search_service
+from node.snapshots.saved_indexes import resend_indexes
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session

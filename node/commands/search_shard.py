@@ -6,7 +6,8 @@ from typing import TYPE_CHECKING, Final
 
 from node.commands.table import command
 from node.engine.requests.reply import CommandError, Reply
-from node.search_hooks import SEARCH_LEVEL, search_service
+from node.search_hooks import search_service
+from node.snapshots.saved_indexes import SEARCH_LEVEL
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session

@@ -5,12 +5,12 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from node.commands.arguments import SYNTAX_ERROR
+from node.commands.arguments import SYNTAX_ERROR, integer
 from node.commands.facts import NO_EVENT
 from node.commands.removed import redirect_if_removed
 from node.commands.table import KeySpec, command
 from node.context import process_of
-from node.engine.data.tag_metadata import invalidate, invalidated_word
+from node.engine.data.tag_metadata import invalidate, invalidated, invalidated_word
 from node.engine.requests.reply import OK, CommandError, Reply
 
 if TYPE_CHECKING:
@@ -50,6 +50,33 @@ def _invalidate(session: Session, args: list[bytes]) -> Reply:
         return OK
     redirect_if_removed(session)
     return member.background_jobs.start(session, partial(member.tags.invalidate, tags, stale=stale))
+
+
+def _invalidated(session: Session, args: list[bytes]) -> Reply:
+    """INVALIDATED FROM|AS version GONE|STALE tag ... Without arguments it returns all known invalidations."""
+    member = process_of(session).cluster
+    if len(args) < 5:
+        return invalidated(session.engine.keyspace)
+    if member is None or member.tags is None or not member.tags.serves:
+        raise CommandError("TRYAGAIN this node does not lead its shard just now")
+    return invalidate_here(
+        session,
+        args[4:],
+        stale=is_stale(args[3]),
+        version=integer(args[2], low=1),
+        settled=args[1] == b"AS",
+    )
+
+
+INVALIDATED: Final = command(
+    "invalidated", -1, "admin write noscript no_multi fast",
+    group="generic", since="7.0.0", handler=_invalidated,
+    internal_flags="cluster_wide members_only all_databases",
+    arguments="[invalidation=(how:string version:integer state:string tag:string...)]",
+    complexity="O(N) in the number of tags",
+    summary="Passes tags that another member invalidated to this member.",
+)  # fmt: skip
+"""For members only: a stand-alone node does not have it."""
 
 
 COMMANDS = (

@@ -19,7 +19,7 @@ from node.persistence.paced_snapshot import PacedSnapshot
 from node.replication.actions import Position
 from node.replication.capabilities import GRAPEVINE
 from node.replication.history import Continue
-from node.search_hooks import resend_indexes
+from node.snapshots.saved_indexes import resend_indexes
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session

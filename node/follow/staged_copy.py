@@ -25,7 +25,7 @@ from node.follow.slot_set import SlotSet, members, union
 from node.memory.compression import loaded_bytes
 from node.namespaces.manager import NAMESPACES_COMMAND, NAMESPACES_FIELD
 from node.replication.actions import Load
-from node.search_hooks import CATALOG_COMMAND, CATALOG_FIELD, catalog_fields
+from node.snapshots.saved_indexes import CATALOG_COMMAND, CATALOG_FIELD, catalog_fields
 
 if TYPE_CHECKING:
     from node.engine.requests.engine import Engine

@@ -17,7 +17,7 @@ from node.engine.structures.foreign_types import is_command_of, type_of_payload
 from node.follow.slot_set import CLUSTER_WIDE_SLOT, SlotSet, contains, from_ranges
 from node.follow.source_map import Report
 from node.namespaces.manager import NAMESPACES_COMMAND
-from node.search_hooks import CATALOG_COMMAND
+from node.snapshots.saved_indexes import CATALOG_COMMAND
 
 if TYPE_CHECKING:
     from node.commands.table import CommandSpec

@@ -168,21 +168,32 @@ class AuditLog:
         if command is not None and command.spec.audit:
             self.begin(client, command, name.upper().split(b"|"))(REFUSED)
 
-    def watch(self, engine: Engine) -> None:
-        """Logs this engine's commands. Call it once, when the engine has all of them."""
+    def watch(self, engine: Engine, find_user: Callable[[str], object | None]) -> None:
+        """Logs this engine's commands. Call it once, when the engine has all of them.
+
+        Args:
+            find_user: returns None unless a user has this name.
+        """
         for parent in engine.registry.commands():
             for command in (parent, *(parent.children or {}).values()):
                 if command.spec.audit:
-                    command.handler = partial(self._run, command, command.handler or CompiledHandler(command))
+                    handler = command.handler or CompiledHandler(command)
+                    command.handler = partial(self._run, find_user, command, handler)
 
-    def _run(self, command: Command, handler: Handler, session: Session, args: list[bytes]) -> Reply:
+    def _run(
+        self,
+        find_user: Callable[[str], object | None],
+        command: Command,
+        handler: Handler,
+        session: Session,
+        args: list[bytes],
+    ) -> Reply:
         words = None if session.apply_stream else command.spec.audited(args)
         if words is None:
             return handler(session, args)
         if "user_names" in command.spec.internal_flags:  # any other word may be a mistyped password
-            find = session.engine.context.users.engine_user
             words = [
-                word if find(arg.decode(errors="surrogateescape")) is None else arg
+                word if find_user(arg.decode(errors="surrogateescape")) is None else arg
                 for word, arg in zip(words, args, strict=True)
             ]
         write = self.begin(session, command, words)

@@ -17,15 +17,14 @@ from functools import partial
 from itertools import accumulate, islice
 from typing import TYPE_CHECKING, Final
 
-from node.context import process_of
 from node.engine.requests.reply import HOST_NOTE, POLL_NAME, ROUTER_NAME
 from node.engine.requests.routers import send_notice
 
 if TYPE_CHECKING:
     from node.config.config import Config
-    from node.engine.requests.engine import Engine
     from node.engine.requests.registry import Command
     from node.engine.requests.session import Session
+    from node.engine.sockets.pump import Pump
 
 SAMPLES_KEPT: Final = 160  # per event; the same as in Redis, so that graphs look alike
 # What the console asks on connections with the name POLL_NAME.
@@ -129,7 +128,8 @@ def with_user(name: bytes, user: bytes) -> bytes:
 class SlowCommands:
     """Records the slow and large commands that the engine reports, for SLOWLOG, COMMANDLOG and LATENCY."""
 
-    def __init__(self, engine: Engine, clock_us: Callable[[], int]) -> None:
+    def __init__(self, pump: Pump, clock_us: Callable[[], int]) -> None:
+        self._pump, engine = pump, pump.engine
         self.slow_log = CommandLog()
         self.large_requests = CommandLog()
         self.large_replies = CommandLog()
@@ -193,7 +193,7 @@ class SlowCommands:
         if session.name == ROUTER_NAME and command.name == "hello":  # the answer to a notice, for one
             return
         if session.notes is not None and HOST_NOTE in session.notes:
-            session = process_of(session).pump.sessions.get(session.notes[HOST_NOTE], session)
+            session = self._pump.sessions.get(session.notes[HOST_NOTE], session)
         address = session.address.encode("utf-8", "surrogateescape")
         call = log.add(self._clock_us() // 1_000_000, amount, words, address, session.name)
         if call is not None and session.name == ROUTER_NAME:

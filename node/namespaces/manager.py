@@ -21,21 +21,21 @@ import logging
 import os
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
 
 from gossip.register import ChangeRefused, NoMajority
 from gossip.state import replace_file
-from node.config.config import StartError
+from node.config.config import Config, StartError
 from node.config.namespace_definitions import Definition, Definitions, from_text, to_text
 from node.config.parameter_kinds import BadValue
-from node.context import leads_stream
-from node.monitoring.audit_log import MADE_ANYWAY
 from node.namespaces.catalog import Catalog
 from node.version import is_at_least
 
 if TYPE_CHECKING:
-    from node.context import NodeContext
+    from gossip.topology import Topology
+    from node.cluster.background_jobs import BackgroundJobs
     from node.engine.requests.engine import Engine
+    from node.engine.sockets.pump import Pump
 
 FILE: Final = "namespaces.json"
 FILE_FORMAT: Final = 1
@@ -50,22 +50,47 @@ Edit: TypeAlias = Callable[[Definitions], Definitions]
 log = logging.getLogger("grapevine.node")
 
 
+class Voters(Protocol):
+    """The cluster that decides a member's namespaces."""
+
+    @property
+    def topology(self) -> Topology: ...
+
+    @property
+    def leads(self) -> bool:
+        """Whether this node is its shard's primary."""
+        ...
+
+    async def change(self, edit: Callable[[str], str]) -> None:
+        """See `NamespaceManager.change_in_cluster`."""
+        ...
+
+
 class NamespaceManager:
     """One node's namespaces. Raises StartError as Catalog does.
 
+    Args:
+        leads_stream: whether the node may add to its replication stream now.
+
     Attributes:
+        voters: set when the node has become a member.
         encoded: the changes as other nodes get them; None if there has never been one.
     """
 
-    def __init__(self, node: NodeContext) -> None:
-        self._node = node
-        self._path = Path(node.config.text("dir")) / FILE
-        self.catalog = Catalog(node.engine, node.config)
+    def __init__(
+        self, config: Config, pump: Pump, jobs: BackgroundJobs, leads_stream: Callable[[], bool]
+    ) -> None:
+        self._pump = pump
+        self._jobs = jobs
+        self._leads_stream = leads_stream
+        self.voters: Voters | None = None
+        self._path = Path(config.text("dir")) / FILE
+        self.catalog = Catalog(pump.engine, config)
         self.encoded: bytes | None = None
         self._is_unsent = False  # the readers of our stream may lack the changes
         self._followed: Definitions | None = None  # the source's changes, until they are decided here
         self._is_proposing = False
-        if node.config.is_member and os.path.exists(self._path):  # Path.exists can raise
+        if config.is_member and os.path.exists(self._path):  # Path.exists can raise
             log.warning("a member ignores %s: set those namespaces again, and remove the file", self._path)
 
     def _install(self, changes: Definitions) -> None:
@@ -118,8 +143,7 @@ class NamespaceManager:
 
     def check_members(self) -> None:
         """Raises BadValue if a member would ignore namespaces. One that is down counts: it may return."""
-        cluster = self._node.cluster
-        for member in cluster.topology.members.values() if cluster else ():
+        for member in self.voters.topology.members.values() if self.voters else ():
             if member.status != "left" and not is_at_least(member.version, SINCE):
                 raise BadValue(
                     f"{member.host}:{member.port} runs version {member.version}, which has no namespaces:"
@@ -139,10 +163,8 @@ class NamespaceManager:
             except BadValue as reason:
                 raise ChangeRefused(str(reason)) from None
 
-        assert self._node.settings is not None
-        outcome = await self._node.settings.change_namespaces(edit_text)
-        if outcome.refusal is not None:
-            raise ChangeRefused(f"{MADE_ANYWAY}, but {outcome.refusal.reason}")
+        assert self.voters is not None
+        await self.voters.change(edit_text)
 
     # --- stand-alone replicas and following clusters ------------------------------------------------------
 
@@ -156,16 +178,16 @@ class NamespaceManager:
         self._start_proposal()
 
     def _send(self) -> None:
-        engine = self._node.engine
-        if self._is_unsent and self.encoded is not None and engine.effects.active and leads_stream(engine):
+        engine = self._pump.engine
+        if self._is_unsent and self.encoded is not None and engine.effects.active and self._leads_stream():
             self._is_unsent = False
             engine.effects.append(0, [*NAMESPACES_COMMAND, self.encoded])
-            self._node.pump.interrupt()
+            self._pump.interrupt()
 
     def receive(self, encoded: bytes) -> None:
         """Replaces our changes by those of our primary, or of the source that our cluster follows."""
         try:
-            if self._node.cluster is None and encoded != self.encoded:
+            if self.voters is None and encoded != self.encoded:
                 self._install(from_text(encoded.decode()))  # first, because a replica cannot refuse
                 self._save(self.catalog.changes)
             elif self._follows():
@@ -175,12 +197,12 @@ class NamespaceManager:
             log.warning("cannot keep the namespaces that have arrived by replication: %s", reason)
 
     def _follows(self) -> bool:
-        cluster = self._node.cluster
-        return cluster is not None and cluster.topology.follow.mode == "following" and cluster.election.leads
+        voters = self.voters
+        return voters is not None and voters.topology.follow.mode == "following" and voters.leads
 
     def _start_proposal(self) -> None:
         if self._followed is not None and not self._is_proposing:
-            self._is_proposing = self._node.jobs.start_own(self._propose)
+            self._is_proposing = self._jobs.start_own(self._propose)
 
     async def _propose(self) -> None:
         try:
@@ -189,7 +211,7 @@ class NamespaceManager:
             self._followed = None
         except (ChangeRefused, NoMajority) as error:
             log.warning("the source's namespaces are not shared with the cluster yet: %s", error)
-            await self._node.jobs.pause(RETRY_MS)
+            await self._jobs.pause(RETRY_MS)
             if not self._follows():
                 self._followed = None
         finally:

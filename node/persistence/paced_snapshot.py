@@ -20,8 +20,8 @@ from node.engine.requests.reply import CommandError
 from node.engine.scripts.functions import flush_libraries, library_codes, load_library
 from node.lifecycle.throttle import Throttle
 from node.namespaces.manager import namespace_facts
-from node.search_hooks import CATALOG_FIELD, GRAPH_FIELD, catalog_fields, graph_fields
 from node.slots.slot_marks import mark_facts
+from node.snapshots.saved_indexes import CATALOG_FIELD, GRAPH_FIELD, catalog_fields, indexes_of
 from node.version import GRAPEVINE_VERSION, REDIS_VERSION
 
 SLICE_BYTES: Final = 8 << 10  # the bytes encoded between two reads of the clock
@@ -252,7 +252,8 @@ class PacedSnapshot(Paced):
             summed=summed,
             databases=databases,
         )
-        self._graphs = graph_fields(engine) if graphs and CATALOG_FIELD in every_fact else None
+        indexes = indexes_of(engine) if graphs and CATALOG_FIELD in every_fact else None
+        self._graphs = None if indexes is None else indexes.graph_fields()
         self.version = writer.version
         """The oldest RDB version that can represent all data in this snapshot."""
         keyspace = engine.keyspace

@@ -10,7 +10,7 @@ import msgspec
 
 from client.resp import encode_command
 from gossip.slots import slot_of
-from node.context import leads_stream
+from node.context import leads_stream, process_with
 from node.engine.requests.followed_stream import applying_session
 from node.engine.requests.queries import QUERIES
 from node.engine.requests.reply import CommandError
@@ -19,7 +19,7 @@ from node.search.local_index import LocalIndex
 from node.search.merging import Steps
 from node.search.query import Query
 from node.search.schema import decode_schema
-from node.search_hooks import CATALOG_COMMAND
+from node.snapshots.saved_indexes import CATALOG_COMMAND
 
 if TYPE_CHECKING:
     from node.engine.requests.engine import Engine
@@ -93,7 +93,7 @@ class NodeIndexes:
             self.unsent = False
             if self._engine.effects.active:
                 self._engine.effects.append(0, [*CATALOG_COMMAND, self.encoded])
-                self._engine.context.pump.interrupt()
+                process_with(self._engine).pump.interrupt()
 
     def hold_replies(self) -> None:
         """Makes replies wait until the stream so far is as durable as a command's own effects must be."""
@@ -107,7 +107,9 @@ class NodeIndexes:
         session = applying_session(engine)  # for replication, keyspace events and client tracking
         session.database = index.database
         # Like a proxy's FLUSHDB, it spares the other databases that the proxy stores in database 0.
-        spares = engine.context.cluster is not None and not index.database and b"" in index.schema.prefixes
+        spares = (
+            process_with(engine).cluster is not None and not index.database and b"" in index.schema.prefixes
+        )
         spared, layout = 0, engine.database_layout.for_flush(engine.database_layout)
         while True:
             count = min(KEYS_PER_SEARCH, QUERIES.limit_bytes // ROOM_PER_KEY_BYTES or KEYS_PER_SEARCH)

@@ -38,7 +38,7 @@ from node.search.merging import Steps
 from node.search.node_indexes import NodeIndexes, within
 from node.search.query import Query
 from node.search.schema import encode_schema
-from node.search_hooks import CATALOG_COMMAND, SEARCH_LEVEL, search_service
+from node.snapshots.saved_indexes import CATALOG_COMMAND, SEARCH_LEVEL
 
 if TYPE_CHECKING:
     from node.engine.requests.engine import Engine
@@ -51,11 +51,21 @@ log = logging.getLogger("grapevine.search")
 STATS_TIMEOUT_MS: Final = 5_000
 
 
+def current_service(engine: Engine) -> SearchService:
+    """The node's service, up to date with the cluster's decisions. The first call creates it."""
+    if engine.search is None:
+        engine.search = SearchService(engine)
+    service: SearchService = engine.search
+    if service.cluster is not None:
+        service.cluster.observe()
+    return service
+
+
 def service_of(session: Session) -> SearchService:
     """Raises CommandError in a whole database."""
     if session.prefix or session.engine.database_layout.is_whole(session.database):
         raise CommandError("ERR search indexes need a spread database (spread-databases)")
-    return search_service(session.engine)
+    return current_service(session.engine)
 
 
 _VERSION_OF_LEVEL: Final[dict[int, Literal[1, 2]]] = {1: 1, 2: 2, 3: 2}  # for members of older versions

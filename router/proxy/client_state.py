@@ -25,6 +25,7 @@ from node.acl.users import DEFAULT
 from node.commands.arguments import shown
 from node.commands.client_filters import ConnectionState
 from node.commands.pubsub import SUBSCRIBING, UNSUBSCRIBING
+from node.context import process_with
 from node.engine.data.whole_databases import prefix_of
 from node.engine.proxy.backends import Backend
 from node.engine.proxy.forwarding import Client
@@ -290,7 +291,7 @@ class ClientStates:
             return False
         if not identity.name:  # memcached clients have no layout, and are asked for a login at once
             return identity.layout is not None and not self._engine.default_user.open
-        return not self._engine.context.users.accepts(shown(identity.name), identity.password)
+        return not process_with(self._engine).users.accepts(shown(identity.name), identity.password)
 
     def _close_refused(self, links: NodeConnections, client_id: int) -> None:
         """Closes the client that needed the connection, or with the id 0 all, so that they log in anew.

@@ -26,6 +26,7 @@ from node.acl.log import REASONS
 from node.acl.users import DEFAULT
 from node.cluster.endpoints import member_address
 from node.cluster.spread_databases import SINCE
+from node.context import process_with
 from node.engine.data.whole_databases import prefix_of
 from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT, Backend, Pool
 from node.engine.proxy.messages import ListeningBackend
@@ -452,7 +453,9 @@ class NodeConnections:
             name, words = "client|prefix", identity.selection
         else:
             return None
-        user = engine.context.users.engine_user(identity.name.decode("utf-8", "surrogateescape") or DEFAULT)
+        user = process_with(engine).users.engine_user(
+            identity.name.decode("utf-8", "surrogateescape") or DEFAULT
+        )
         if user is None or not (identity.name or user.open):
             return b"NOAUTH Authentication required."
         command = engine.registry.get(name)

@@ -29,10 +29,11 @@ from typing import Self
 
 from client.ports import free_port
 from node.apply_config import limit_collections, users_of, watch_compaction
+from node.cluster.background_jobs import BackgroundJobs
 from node.commands import all_commands
 from node.commands.table import CommandSpec
 from node.config.config import Config
-from node.context import InfoSection
+from node.context import InfoSection, leads_stream
 from node.engine.requests.engine import Engine
 from node.engine.requests.reply import Push, Reply, SetReply
 from node.engine.requests.session import Session
@@ -43,6 +44,7 @@ from node.engine_factory import assemble_engine, observe
 from node.memory.compression import watch_compression
 from node.monitoring.audit_log import AuditLog
 from node.namespaces.manager import NamespaceManager
+from node.search_hooks import LazyIndexes
 from tests.support import preloaded, timings
 from tests.support.halts import Intruders
 from tests.support.held_clock import HeldClock
@@ -363,9 +365,9 @@ class Ours:
         self.pump = Pump(self.engine)
         self.started_ms = boottime_ms()
         self.engine.set_clock_ms(self.clock_us() // 1000, self.started_ms)
-        self.meter, self.slow_commands = observe(self.engine, self.config, self.clock_us, self.started_ms)
+        self.meter, self.slow_commands = observe(self.pump, self.config, self.clock_us, self.started_ms)
         self.audit = AuditLog(self.clock_us)
-        self.audit.watch(self.engine)
+        self.audit.watch(self.engine, self._find_user)
         limit_collections(self.engine, self.config)
         watch_compaction(self.engine, self.config)
         watch_compression(self.config, self.engine)
@@ -377,7 +379,10 @@ class Ours:
         self.active_expiry = True
         self.info_sections: Mapping[str, InfoSection] = {}
         self.stopped: bool | None = None  # or the `now` of the stop
-        self.namespaces = NamespaceManager(self)
+        self.namespaces = NamespaceManager(
+            self.config, self.pump, BackgroundJobs(), lambda: leads_stream(self.engine)
+        )
+        self.indexes = LazyIndexes(self.engine)
         self.users = users_of(self)
         self.session = self.connect()
         self.intruders: Intruders | None = None
@@ -389,6 +394,9 @@ class Ours:
     def connect(self) -> Session:
         """Another client."""
         return Session(self.engine, address="127.0.0.1:1", local_address="127.0.0.1:2")
+
+    def _find_user(self, name: str) -> object | None:
+        return self.users.engine_user(name)
 
     def clock_us(self) -> int:
         return time.time_ns() // 1000 if self._clock is None else self._clock.now_us

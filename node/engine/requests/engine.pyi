@@ -2,7 +2,6 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
-from node.context import ProcessContext
 from node.engine.data.compaction import Compactor
 from node.engine.data.database_layout import DatabaseLayout
 from node.engine.data.evictor import Evictor
@@ -30,7 +29,7 @@ class Engine:
     log_databases: int
     default_user: User
     acl_log: Any  # receives the denials: node.acl.log.AclLog
-    context: ProcessContext  # after bind_context
+    context: object  # after bind_context; node.context gives it its type
     search: Any
     leases: Any  # Leases, or None until the first one
     serving: bool

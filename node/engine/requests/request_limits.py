@@ -7,10 +7,7 @@ A stand-alone node has no lease and no such limit.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
-
-if TYPE_CHECKING:
-    from node.context import ProcessContext
+from typing import Any, Final
 
 # For each ms of `lease-ms`. A request at a limit holds the thread for about a quarter of the lease.
 ELEMENT_BYTES_PER_MS: Final = 256_000
@@ -22,13 +19,11 @@ ARGUMENTS_ALWAYS_ACCEPTED: Final = 65_536
 COLLECTIONS: Final = frozenset(("geo", "hash", "list", "set", "sorted-set", "stream"))
 
 
-def size_refusal(
-    process: ProcessContext | None, spec: Any, argument_count: int, largest_bytes: int
-) -> bytes | None:
+def size_refusal(process: Any, spec: Any, argument_count: int, largest_bytes: int) -> bytes | None:
     """Returns the error for a client's request that is too large, or None.
 
     Args:
-        process: None for an engine outside of a server.
+        process: `Engine.context`; None for an engine outside of a server.
         spec: the command's row in the table.
         argument_count: with the command's name.
         largest_bytes: the size of the largest argument; 0 if all are small.

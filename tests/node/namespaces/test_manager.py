@@ -102,7 +102,7 @@ def test_the_stream_gets_each_change_once_and_again_for_a_reader_that_resumes(tm
     assert not sent(lambda: resend_namespaces(node.engine))
     assert sent(effects.activate)
     assert b"SELECT\r\n$1\r\n1" not in effects.read(effects.start, 1_000)
-    monkeypatch.setattr(manager, "leads_stream", lambda _engine: False)  # a replica passes on its primary's
+    monkeypatch.setattr(node, "is_replica", True)  # a replica passes on its primary's
     assert not sent(lambda: resend_namespaces(node.engine))
 
 
@@ -167,7 +167,7 @@ async def test_a_following_cluster_decides_on_its_sources_changes_until_that_suc
 
 def test_a_member_that_has_left_does_not_count_as_an_older_one():
     node = Ours()
-    node.cluster = SimpleNamespace(
+    node.cluster = node.namespaces.voters = SimpleNamespace(
         topology=topology_of({}, (), free="ab", b={"status": "left", "version": "0.6.0"})
     )
     node.namespaces.check_members()
