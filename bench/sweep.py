@@ -24,8 +24,8 @@ from bench.harness.measure import cpu_ns
 from bench.harness.samples import plain_word, rows, sample
 from bench.harness.servers import Server, ServerFailed, newest_kinds, running
 from client.resp import encode_command
+from node.command_table import CommandSpec
 from node.commands.syntax import Argument
-from node.commands.table import CommandSpec
 
 SECONDS_MAX: Final = 0.5  # for one command on one server
 PARTS: Final = 5  # the median of so many, because a server's periodic work costs as much as hundreds of calls

@@ -11,7 +11,7 @@ from console.authentication import HttpRefusal, Json, browser_address
 from console.sessions import LoginSession
 from deploy.audit_entries import TOO_OLD, collect, merged
 from node.config.redis_conf import BY_ANY_NAME
-from node.monitoring.audit_log import AuditLog, command_text
+from node.recorders.audit_log import AuditLog, command_text
 
 _STATUSES: Final = {"NOAUTH": 401, "WRONGPASS": 401, "NOPERM": 403, TOO_OLD: 409}
 _NO_FIELDS: Final = ("name", "sure", "typed", "db")

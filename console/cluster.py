@@ -35,8 +35,8 @@ from console.sessions import LoginSession
 from console.survey import Survey, survey
 from console.text import format_reply
 from console.users import list_users
-from node.commands.table import CommandSpec
-from node.monitoring.audit_log import UNCONFIRMED, AuditLog, result_of
+from node.command_table import CommandSpec
+from node.recorders.audit_log import UNCONFIRMED, AuditLog, result_of
 
 log = logging.getLogger("grapevine.console")
 

@@ -11,10 +11,10 @@ from client.databases import enter_database
 from client.resp import ErrorReply, Reply, encode_command
 from client.topology import Address, BadView, moved_target
 from client.units import size
+from node.command_table import CommandSpec
 from node.commands import all_commands, find_command
 from node.commands.help import written
 from node.commands.syntax import parse
-from node.commands.table import CommandSpec
 from node.config.config_file import split_bytes
 
 ANSWER_MS: Final = 5_000

@@ -29,10 +29,10 @@ from console.sessions import LoginSession, is_here
 from deploy.commands.backups import find_kept
 from deploy.harms import harms_of
 from deploy.rolling import canonical
-from node.commands.table import CommandSpec
-from node.monitoring.audit_log import AuditLog
+from node.command_table import CommandSpec
 from node.monitoring.http import HttpRequest, HttpResponse, Page
 from node.network.boundary import boundary
+from node.recorders.audit_log import AuditLog
 
 STATIC: Final = Path(__file__).parent / "static"
 TYPES: Final = {

@@ -12,7 +12,7 @@ from client.connection import NoAnswer
 from client.node_view import NodeView, Views
 from client.resp import ErrorReply, Reply
 from node.engine.requests.reply import POLL_NAME
-from node.monitoring.audit_log import REFUSED, Entry
+from node.recorders.audit_log import REFUSED, Entry
 
 ROWS_MAX: Final = 200
 ENTRIES_MAX: Final = 10_000  # of all members together

@@ -27,8 +27,8 @@ if TYPE_CHECKING:
     from client.topology import Address
     from deploy.screen import Screen
     from node.config.s3_url import Location
-    from node.monitoring.audit_log import AuditLog
     from node.monitoring.http import Page
+    from node.recorders.audit_log import AuditLog
 
 DIRECTORY: Final = Path(".cluster")
 

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from typing import Final
 
 from manage.wire.model import Values
-from node.monitoring.audit_log import REFUSED, AuditLog, command_text
+from node.recorders.audit_log import REFUSED, AuditLog, command_text
 
 # A webhook has its secret in its URL.
 SECRETS: Final = ("AuthToken", "Passwords", "AuthenticationMode", "Token", "Endpoint", "Message")

@@ -25,7 +25,7 @@ from manage.settings import ManagerSettings
 from manage.snapshots import UNFINISHED
 from manage.state import Group, ManagerState, ManagerStateError, Snapshot, encode, load, save, state_file
 from node.config.config_file import read_typed, replace_file
-from node.persistence.disk import Files
+from node.snapshots.disk import Files
 
 SAMPLES_FILE: Final = "samples.db"
 _KEPT: Final = (SHARED_FILE, FOLDER, "encryption.key", "prices.json", "tls", "topics", "buckets")

@@ -30,7 +30,7 @@ from manage.reserved_commands import is_reserved
 from manage.state import Group
 from manage.wire.faults import Fault
 from manage.wire.model import AwsService, Values
-from node.commands.table import CommandSpec
+from node.command_table import CommandSpec
 
 SERVICE: Final = "elasticache"
 POLL_S: Final = 0.5  # while waiting for an operation

@@ -11,9 +11,9 @@ from typing import Final
 
 from node.acl.rules import joined_selectors
 from node.cluster.messages import RELAY
+from node.command_table import CommandSpec
 from node.commands import all_commands
 from node.commands.search_shard import SEARCH_SHARD
-from node.commands.table import CommandSpec
 from node.commands.tags import INVALIDATED
 
 # Administrative commands that show no secret, and change nothing that the manager keeps track of.

@@ -16,7 +16,6 @@ from node.config.config import Config
 if TYPE_CHECKING:
     from node.acl.users import Users
     from node.backups.manager import Backups
-    from node.cluster.background_jobs import BackgroundJobs
     from node.cluster.member import ClusterMember
     from node.cluster.member_node import ClusterNode
     from node.cluster.settings import ClusterSettings
@@ -24,12 +23,13 @@ if TYPE_CHECKING:
     from node.engine.requests.session import Session
     from node.engine.sockets.pump import Pump
     from node.follow.manager import FollowManager
-    from node.monitoring.audit_log import AuditLog
-    from node.monitoring.meter import Meter
-    from node.monitoring.slow_log import SlowCommands
     from node.namespaces.manager import NamespaceManager
+    from node.network.background_jobs import BackgroundJobs
     from node.network.client_ports import ClientPorts
     from node.persistence.manager import Persistence
+    from node.recorders.audit_log import AuditLog
+    from node.recorders.meter import Meter
+    from node.recorders.slow_log import SlowCommands
     from node.replication.manager import ReplicationManager
 
 # Fields of one section of INFO, in order. Values are shown with str(); bools as 1 and 0.

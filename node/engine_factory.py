@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING
 from node.config.config import Config
 from node.engine.compiled_commands import install_compiled
 from node.engine.requests.engine import Engine
-from node.monitoring.meter import Meter
-from node.monitoring.slow_log import SlowCommands
+from node.recorders.meter import Meter
+from node.recorders.slow_log import SlowCommands
 
 if TYPE_CHECKING:
-    from node.commands.table import CommandSpec
+    from node.command_table import CommandSpec
     from node.engine.sockets.pump import Pump
 
 log = logging.getLogger("grapevine.node")

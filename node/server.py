@@ -42,8 +42,6 @@ from node.backups.backup_commands import BackupCommands
 from node.backups.manager import Backups
 from node.backups.scheduler import Scheduler
 from node.cluster.announcement import announced, parse_seeds, watch_announcement
-from node.cluster.background_jobs import BackgroundJobs
-from node.cluster.endpoints import member_address
 from node.cluster.gossip_config import gossip_config
 from node.cluster.gossip_keys import gossip_keyring, reload_on_hangup, restore_choice, watch_gossip_keys
 from node.cluster.hot_keys import HotKeyNews
@@ -87,17 +85,19 @@ from node.lifecycle.supervisor import report_ready, report_stopping
 from node.memcached.listener import MemcachedPort
 from node.memory.compression import watch_compression
 from node.memory.keeper import MemoryKeeper
-from node.monitoring.audit_log import AuditLog
 from node.monitoring.http_port import serve_pages
 from node.namespaces.manager import NamespaceManager
+from node.network.background_jobs import BackgroundJobs
 from node.network.certificate_expiry import CertificateExpiry
 from node.network.client_networks import guard_bus
 from node.network.client_ports import ClientPorts
+from node.network.endpoints import member_address
 from node.network.listeners import addresses_to_bind
 from node.network.member_tls import MemberTls, watch_tls_files
 from node.persistence.file_keys import watch_file_keys
 from node.persistence.manager import Persistence
 from node.persistence.sealed_files import SealedFiles
+from node.recorders.audit_log import AuditLog
 from node.replication import quota, report
 from node.replication.manager import ReplicationManager
 from node.replication.replica_of import ReplicaOf
@@ -567,7 +567,7 @@ class Node:
         }
         await nursery.start(follow.jobs.run)
         await nursery.start(cluster.run)
-        nursery.start_soon(MessageLinks(self.engine, service, self.config).run)
+        nursery.start_soon(MessageLinks(self.pump, service, self.config).run)
         nursery.start_soon(hot_keys.run)
         if self._replica_of:
             nursery.start_soon(_enlist, cluster, service, self._replica_of)

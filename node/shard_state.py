@@ -19,9 +19,9 @@ from node.engine.requests.reply import CommandError
 from node.engine.scripts.functions import flush_libraries, library_codes, load_library
 from node.engine.scripts.scripts import scripts_in
 from node.namespaces.manager import NAMESPACES_FIELD, manager_of
-from node.persistence.paced_snapshot import take_functions
-from node.slots.slot_marks import MARKS_FIELD, parse_marks, role_with_slots
+from node.snapshots.paced_snapshot import take_functions
 from node.snapshots.saved_indexes import indexes_of
+from node.snapshots.slot_marks import MARKS_FIELD, parse_marks, role_with_slots
 
 if TYPE_CHECKING:
     from node.engine.data.keyspace import Keyspace

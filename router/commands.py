@@ -17,11 +17,11 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from gossip.slots import slot_of
-from node.cluster.endpoints import redirection
-from node.commands.table import CommandSpec
+from node.command_table import CommandSpec
 from node.context import process_of
 from node.engine.proxy.forwarding import Client
 from node.engine.requests.reply import CommandError, Reply
+from node.network.endpoints import redirection
 from router.proxy.slot_map import naming_the_proxy
 from router.redirected_clients import ASK_FOR_SLOTS
 

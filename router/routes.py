@@ -14,7 +14,7 @@ from typing import Protocol
 
 from gossip.slots import SLOT_COUNT
 from gossip.topology import MemberView, Topology
-from node.cluster.endpoints import redirection
+from node.network.endpoints import redirection
 
 UNASSIGNED = -1
 
@@ -59,7 +59,7 @@ def redirections_of(topology: Topology, preferred: str = "ip") -> Redirections:
     """Builds the routes of `topology`.
 
     Args:
-        preferred: how redirections name members (node/cluster/endpoints.py).
+        preferred: how redirections name members (node/network/endpoints.py).
     """
     owners, ranges = owners_of(topology)
     return Redirections(

@@ -24,18 +24,18 @@ from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import best_successor, shard_register
 from node.acl.certificate_login import watch_certificate_logins
 from node.apply_config import watch_config
-from node.cluster.endpoints import member_address
+from node.command_table import CommandSpec, command
 from node.commands import all_commands
 from node.commands.arguments import integer, shown
 from node.commands.connection import greet
 from node.commands.help import answer_help
-from node.commands.table import CommandSpec, command
 from node.engine.memory.glob import matches
 from node.engine.requests.acl import Selector, User
 from node.engine.requests.reply import NULL_ARRAY, OK, CommandError, Reply, Status
 from node.engine.sockets.pump import Pump
 from node.engine_factory import assemble_engine
 from node.memory.limits import clients_limit_bytes
+from node.network.endpoints import member_address
 from node.network.listeners import listening
 from node.slots.slot_register import nomination
 from node.version import GRAPEVINE_VERSION, REDIS_VERSION

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from gossip.topology import MemberView, Topology
-from node.cluster.endpoints import client_port, endpoint
+from node.network.endpoints import client_port, endpoint
 from router.single_shard import only_shard
 
 ELECTION_LEASES: Final = 5  # an election takes one or two
@@ -63,7 +63,7 @@ def group_of(
     """The group, or None: there is no primary yet, or there are several shards.
 
     Args:
-        preferred: how members are named to clients (node/cluster/endpoints.py).
+        preferred: how members are named to clients (node/network/endpoints.py).
         secure: the clients ask over TLS, so they get the TLS ports.
         reaches_majority: if False, this router cannot know the primary, and reports the last one as down.
     """

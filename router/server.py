@@ -34,7 +34,6 @@ from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
 from node.acl.cluster_users import ClusterUsers
 from node.apply_config import users_of, watch_config, watch_renames
 from node.cluster.announcement import PORT_MAX, announced, parse_seeds, watch_announcement
-from node.cluster.background_jobs import BackgroundJobs
 from node.cluster.gossip_config import gossip_config
 from node.cluster.gossip_keys import gossip_keyring, reload_on_hangup, restore_choice, watch_gossip_keys
 from node.cluster.health import ClusterHealth
@@ -59,14 +58,15 @@ from node.lifecycle.signals import run_to_end, stop_on_signals
 from node.lifecycle.supervisor import report_ready, report_stopping
 from node.memcached.listener import MemcachedListeners
 from node.memory.keeper import MemoryKeeper
-from node.monitoring.audit_log import AuditLog
 from node.monitoring.http_port import serve_pages
+from node.network.background_jobs import BackgroundJobs
 from node.network.certificate_expiry import CertificateExpiry
 from node.network.client_networks import guard_bus
 from node.network.client_ports import ClientPorts
 from node.network.listeners import addresses_to_bind, allow_clients, listening
 from node.network.member_tls import MemberTls, watch_tls_files
 from node.persistence.file_keys import watch_file_keys
+from node.recorders.audit_log import AuditLog
 from router.commands import router_commands
 from router.drain import Drain
 from router.endpoints import Endpoints

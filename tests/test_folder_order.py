@@ -1,24 +1,35 @@
 """A folder imports only the folders below it (docs/internals/architecture.md)."""
 
+from functools import cache
 from pathlib import Path
 
 import pytest
 
-from tests.support.import_graph import imports
+from tests.support.import_graph import ROOT, imports
 
 # From the ground up. A file belongs to the longest entry that contains it.
+NODE = (
+    *("config", "version.py", "manual.py", "halting.py", "event_loop.py", "write_refusals.py"),
+    *("databases.py", "slot_databases.py", "command_facts.py", "command_table.py"),
+    *("network", "acl", "recorders", "engine_factory.py", "namespaces", "snapshots", "shard_state.py"),
+    *("replication", "persistence", "memory", "tiering", "slots", "cluster", "backups", "follow"),
+    *("lifecycle", "context.py", "search", "search_hooks.py", "memcached", "monitoring", "commands"),
+    *("apply_config.py", "server.py", "__main__.py"),
+)
 ORDER = (
-    *("engine_build", "gossip", "node/engine", "client", "node/config", "node", "router"),
-    *("deploy", "deploy/commands", "console", "manage", "chaos", "bench"),
+    *("engine_build", "gossip", "node/__init__.py", "node/engine", "client"),
+    *(f"node/{name}" for name in NODE),
+    *("router", "deploy", "deploy/commands", "console", "manage", "chaos", "bench"),
 )
 # These name every subcommand, and import one only when it is used.
 DISPATCHERS = {Path("deploy/cli.py"), Path("deploy/commands/completion.py")}
-# The protocol of `Engine.context`. The engine names it in annotations, and never imports it at run time.
-CONTEXT = Path("node/context.py")
 
 
+@cache
 def level_of(path: Path) -> int:
-    return ORDER.index(max((folder for folder in ORDER if path.is_relative_to(folder)), key=len))
+    folders = [folder for folder in ORDER if path.is_relative_to(folder)]
+    assert folders, f"{path} has no place in ORDER"
+    return ORDER.index(max(folders, key=len))
 
 
 def upward(pairs) -> list[str]:
@@ -26,14 +37,14 @@ def upward(pairs) -> list[str]:
         f"{one} imports {other}"
         for one, other in pairs
         if one not in DISPATCHERS and level_of(one) < level_of(other)
-        if not (other == CONTEXT and one.is_relative_to("node/engine"))
     ]
 
 
 @pytest.mark.extended
 def test_no_folder_imports_one_above_it() -> None:
     pairs = list(imports())
-    assert {level_of(one) for one, _ in pairs} == set(range(len(ORDER)))
+    assert len(pairs) > 1_000
+    assert [folder for folder in ORDER if not (ROOT / folder).exists()] == []
     assert upward(pairs) == []
 
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
+from node.command_table import CommandSpec
 from node.commands import all_commands
 from node.commands.syntax import Argument, parse
-from node.commands.table import CommandSpec
 
 _WORDS = {
     "integer": b"1",

@@ -22,7 +22,7 @@ from client.connection import Connection, ConnectionLost
 from client.resp import ErrorReply, Reply
 from deploy import cli
 from deploy.local import processes, record
-from node.persistence.disk import FreshFile
+from node.snapshots.disk import FreshFile
 
 FAULTS: Final = ("step-fails", "refusal", "tool-killed", "failover", "full-disk")
 FULL_S: Final = 3.0

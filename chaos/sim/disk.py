@@ -14,7 +14,7 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
-from node.persistence.disk import Files
+from node.snapshots.disk import Files
 
 ROOT: Final = Path("/")
 PLENTY_BYTES: Final = 1 << 40

@@ -19,7 +19,7 @@ from chaos.sim.streams import End
 from client.resp import encode_command
 from gossip.topology import SLOTS_REGISTER
 from node.engine.data.hidden_databases import ARRIVED
-from node.slots.databases import used_databases
+from node.slot_databases import used_databases
 from node.slots.slot_register import transfer
 
 if TYPE_CHECKING:

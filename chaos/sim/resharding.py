@@ -16,7 +16,7 @@ from client.resp import encode_command
 from gossip.register import RegisterError
 from node.engine.requests.reply import CommandError
 from node.slots.setslot import ManualMoves
-from node.slots.slot_marks import IMPORTING, MIGRATING, STABLE
+from node.snapshots.slot_marks import IMPORTING, MIGRATING, STABLE
 
 if TYPE_CHECKING:
     from chaos.sim.cluster import Cluster

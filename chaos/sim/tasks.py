@@ -8,9 +8,9 @@ from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable
 from typing import Any, Generic, TypeVar
 
 from chaos.sim.streams import End
-from node.cluster.background_jobs import BackgroundJobs, Job, PeerConnection
 from node.engine.requests.reply import BLOCKED, Reply
 from node.engine.requests.session import Session
+from node.network.background_jobs import BackgroundJobs, Job, PeerConnection
 
 T = TypeVar("T")
 

@@ -21,8 +21,8 @@ from node.backups.object_store import ObjectStore
 from node.backups.receiver import BackupTarget, writing
 from node.backups.s3_backup import S3Target
 from node.config.s3_url import Location, S3Url
-from node.persistence.disk import Files, FreshFile
 from node.persistence.sealed_files import SealedFiles
+from node.snapshots.disk import Files, FreshFile
 
 _OWN_FILE: Final = re.compile(rf"(shard-\d+\.rdb|{re.escape(MANIFEST)})(\.new)?")
 

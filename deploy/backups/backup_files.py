@@ -28,9 +28,9 @@ from node.backups.manifest import (
 from node.backups.object_store import ObjectStore, StoredObject
 from node.backups.s3_backup import is_shard_file, read_manifest, read_object
 from node.config.s3_url import Location, S3Url
-from node.persistence.disk import Files
 from node.persistence.file_keys import FileKeys
 from node.persistence.sealed_files import SealedFiles
+from node.snapshots.disk import Files
 
 READ_BYTES: Final = 1 << 20
 ANY_SLOTS: Final[Ranges] = ((0, SLOT_COUNT - 1),)

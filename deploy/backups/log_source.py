@@ -33,11 +33,11 @@ from node.config.s3_url import Location
 from node.engine.data.hidden_databases import ARRIVED, ARRIVING
 from node.engine.files.log_scan import LogScan
 from node.persistence.manifest import BadLogManifest, LogFile, LogManifest
-from node.slots.databases import LOG_HEAD_BYTES, databases_in_head
+from node.slot_databases import LOG_HEAD_BYTES, databases_in_head
 
 if TYPE_CHECKING:
     from deploy.local.report import Reporter
-    from node.persistence.disk import Files
+    from node.snapshots.disk import Files
 
 READ_BYTES: Final = 1 << 20
 DATABASES: Final = 1024

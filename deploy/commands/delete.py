@@ -14,7 +14,7 @@ from client.discovery import explain_no_answer
 from client.errors import Failed
 from client.topology import Address
 from deploy.pattern_deletion import PatternDeletion, glob_of
-from node.monitoring.audit_log import quoted
+from node.recorders.audit_log import quoted
 
 if TYPE_CHECKING:
     from deploy.screen import Screen

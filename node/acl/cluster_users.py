@@ -37,10 +37,10 @@ from node.acl.member_login import ALL_RIGHTS, is_own, login_problem
 from node.acl.rules import Account, CommandCatalogue, RuleError, as_selector, has_blanks, joined_selectors
 from node.acl.user_lists import all_users, read_list, register_of, with_user
 from node.acl.users import DEFAULT, NO_DEFAULT, NO_SPACES, RULE_FOR_ABSENT
-from node.cluster.endpoints import member_address
-from node.cluster.inquiry import SILENT, ask_members
 from node.engine.memory.checkpoints import when_open
 from node.engine.requests.reply import OK, Reply
+from node.network.endpoints import member_address
+from node.network.inquiry import SILENT, ask_members
 from node.version import is_at_least
 
 if TYPE_CHECKING:

@@ -21,7 +21,7 @@ from node.config.config_text import quote
 from node.engine.requests.acl import Selector
 
 if TYPE_CHECKING:
-    from node.commands.table import CommandSpec
+    from node.command_table import CommandSpec
 
 _READ: Final = 1
 _WRITE: Final = 2

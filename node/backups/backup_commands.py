@@ -18,14 +18,14 @@ from node.backups.backup_store import PART, READ_BYTES, BackupStore, is_part
 from node.backups.kept import KeptBackup, take_inventory
 from node.backups.manifest import BadManifest, parse_manifest
 from node.backups.schedule import PREFIX, expendable
-from node.cluster.background_jobs import BackgroundJobs
 from node.config.config import Config
 from node.engine.data.rdb import SnapshotError
 from node.engine.requests.reply import OK, CommandError, Reply
 from node.engine.requests.session import Session
-from node.persistence.disk import Blocking, Files
-from node.persistence.paced_snapshot import PacedSnapshot
-from node.persistence.saving import SaveCancelled, write_snapshot
+from node.network.background_jobs import BackgroundJobs
+from node.snapshots.disk import Blocking, Files
+from node.snapshots.paced_snapshot import PacedSnapshot
+from node.snapshots.saving import SaveCancelled, write_snapshot
 
 log = logging.getLogger("grapevine.backups")
 

@@ -17,7 +17,7 @@ from typing import Final
 
 from node.backups.manifest import BYTES_MAX, MANIFEST, BadManifest, parse_manifest
 from node.engine.memory.crc64 import crc64
-from node.persistence.disk import Files, FreshFile
+from node.snapshots.disk import Files, FreshFile
 
 log = logging.getLogger("grapevine.backups")
 

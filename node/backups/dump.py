@@ -17,7 +17,7 @@ from collections.abc import Callable
 from typing import Final
 
 from node.engine.data.rdb import SnapshotError
-from node.persistence.paced_snapshot import PacedSnapshot
+from node.snapshots.paced_snapshot import PacedSnapshot
 
 # The most that is encoded ahead of the reader. It is one reply, which must fit the reserve of memory-limit.
 AHEAD_BYTES: Final = 1 << 20

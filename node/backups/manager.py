@@ -29,11 +29,11 @@ from node.engine.requests.reply import BLOCKED, OK, CommandError, Failure, Reply
 from node.engine.requests.session import Session
 from node.engine.scripts.functions import flush_libraries, library_codes
 from node.engine.sockets.pump import boottime_ms
-from node.persistence.paced_snapshot import PacedSnapshot, take_functions
 from node.replication.manager import ReplicationManager
 from node.replication.sessions import Sessions
-from node.slots.databases import filled_slots, slot_size
+from node.slot_databases import filled_slots, slot_size
 from node.slots.shard_ids import shard_id_of
+from node.snapshots.paced_snapshot import PacedSnapshot, take_functions
 from node.snapshots.saved_indexes import indexes_of
 from node.version import GRAPEVINE_VERSION
 

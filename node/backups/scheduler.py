@@ -24,9 +24,9 @@ from node.backups.kept import take_inventory
 from node.backups.local_backup import make_kept, send_to_all
 from node.backups.offsite import Result, job_of, password_of, run_job
 from node.backups.schedule import PREFIX, RETRY_S, expendable_in_store, wanted
-from node.cluster.endpoints import member_address
 from node.config.backup_parameters import parse_window
 from node.config.config import Config
+from node.network.endpoints import member_address
 
 if TYPE_CHECKING:
     from node.cluster.member_node import ClusterNode

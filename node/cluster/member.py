@@ -15,10 +15,10 @@ from client.placement import Place, failure_domains, shared_domains
 from gossip.removal import was_removed
 from gossip.service import Service
 from gossip.topology import Topology
-from node.cluster.background_jobs import BackgroundJobs
-from node.cluster.endpoints import client_port
 from node.cluster.health import ClusterHealth
 from node.engine.requests.reply import Reply
+from node.network.background_jobs import BackgroundJobs
+from node.network.endpoints import client_port
 
 
 class TagInvalidator(Protocol):

@@ -25,19 +25,19 @@ from gossip.alarm import Alarm
 from gossip.register import ChangeRefused, NoMajority
 from gossip.service import Service
 from gossip.topology import SLOTS_REGISTER, ShardView, Topology, shard_register
-from node.cluster.background_jobs import BackgroundJobs
 from node.cluster.durability import Durability
 from node.cluster.election import Election
 from node.cluster.member import ClusterMember
-from node.cluster.member_requests import open_member
 from node.cluster.shard_change import join_shard, leave_shard, until_seen
 from node.cluster.shard_role import ShardRole
 from node.config.config import Config
 from node.engine.requests.engine import Engine
 from node.engine.requests.reply import OK, CommandError, Reply, Status
+from node.network.background_jobs import BackgroundJobs
+from node.network.member_requests import open_member
 from node.replication.manager import ReplicationManager
-from node.slots.slot_marks import IMPORTING
 from node.slots.slot_register import assignment, assignments, new_epoch, release
+from node.snapshots.slot_marks import IMPORTING
 from node.write_refusals import WriteRefusals
 
 log = logging.getLogger("grapevine.cluster")

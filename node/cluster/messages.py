@@ -29,14 +29,15 @@ from client.host_names import resolving
 from client.resp import encode_command
 from gossip.service import Service
 from gossip.topology import MemberView, Topology
-from node.cluster.endpoints import member_address
-from node.cluster.member_requests import member_login
-from node.commands.table import command
+from node.command_table import command
 from node.config.config import Config
 from node.engine.requests.engine import Engine
 from node.engine.requests.pubsub import announce_handover
+from node.engine.sockets.pump import Pump
 from node.engine.sockets.tls import TlsStream
+from node.network.endpoints import member_address
 from node.network.member_connection import MemberConnection
+from node.network.member_requests import member_login
 from node.network.member_tls import present_context
 
 log = logging.getLogger("grapevine.messages")
@@ -66,15 +67,16 @@ class MessageLinks:
     """The pub/sub links to the other members. Start `run` as a task after the service.
 
     Args:
-        engine: must have RELAY in its command table.
+        pump: its engine must have RELAY in its command table.
         service: provides the members.
         config: provides `masteruser` and `masterauth` for logging in to them.
     """
 
-    def __init__(self, engine: Engine, service: Service, config: Config) -> None:
+    def __init__(self, pump: Pump, service: Service, config: Config) -> None:
         self._config = config
-        self._engine = engine
-        self._pubsub = engine.observer.pubsub
+        self._pump = pump
+        self._engine = pump.engine
+        self._pubsub = pump.engine.observer.pubsub
         self._service = service
         self._links: dict[str, _Link] = {}
 
@@ -114,7 +116,7 @@ class MessageLinks:
         while True:
             is_primary = any(shard.primary == self._service.id for shard in topology.shards.values())
             if was_primary and not is_primary:
-                announce_handover(self._engine.context.pump.sessions.values())
+                announce_handover(self._pump.sessions.values())
             was_primary = is_primary
             for member_id, link in list(self._links.items()):
                 member = topology.members.get(member_id)

@@ -7,7 +7,7 @@ from gossip.register import ChangeRefused
 from gossip.topology import Topology
 from node.cluster.member_node import ClusterNode
 from node.cluster.settings import ClusterSettings
-from node.monitoring.audit_log import MADE_ANYWAY
+from node.recorders.audit_log import MADE_ANYWAY
 
 
 @dataclass(frozen=True, slots=True)

@@ -28,14 +28,14 @@ from typing import TYPE_CHECKING, Final
 from client.resp import encode_command
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import ShardView, shard_register
-from node.cluster.member_requests import dial_within
 from node.cluster.shard_register import step_down_change
 from node.halting import recent_halt_ms
+from node.network.member_requests import dial_within
 from node.slots.slot_register import nomination
 
 if TYPE_CHECKING:
-    from node.cluster.background_jobs import PeerConnection
     from node.cluster.primary_parts import PrimaryParts
+    from node.network.background_jobs import PeerConnection
 
 log = logging.getLogger("grapevine.cluster")
 

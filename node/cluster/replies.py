@@ -14,8 +14,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 
 from gossip.topology import SLOT_COUNT, MemberView, Topology
-from node.cluster.endpoints import client_port, endpoint
 from node.engine.requests.reply import Reply
+from node.network.endpoints import client_port, endpoint
 from node.slots.shape_planner import due
 from node.slots.shard_ids import shard_id_of
 

@@ -10,7 +10,6 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final
 
-from node.cluster.background_jobs import BackgroundJobs
 from node.cluster.election import (
     Election,
 )
@@ -19,6 +18,7 @@ from node.engine.data.tag_metadata import has_tag_metadata
 from node.engine.memory.checkpoints import stop_halted
 from node.engine.requests.engine import Engine
 from node.halting import STOP_AFTER_MS
+from node.network.background_jobs import BackgroundJobs
 from node.replication.manager import ReplicationManager
 
 FIRST_LEASE_MS: Final = 250  # a new primary holds clients this long for its first lease, then refuses them

@@ -23,12 +23,12 @@ from client.settings import check_words
 from gossip.register import ChangeRefused, NoMajority
 from gossip.settings_register import CHANGING_ROW, NAMESPACES_ROW, SETTINGS_REGISTER, Setting, Settings
 from node.cluster.applied_settings import AppliedSettings
-from node.cluster.inquiry import ask_members
 from node.cluster.shard_numbers import ShardNumbers
 from node.cluster.spread_databases import FREEZE_S, changing_in, check_members, to_freeze, wanted_text
 from node.config.cluster_parameters import compared_values, shared_parameter, shared_values
 from node.config.config import SetError
 from node.databases import SETTING, MemberDatabases, layout_of
+from node.network.inquiry import ask_members
 
 if TYPE_CHECKING:
     from client.login import Login

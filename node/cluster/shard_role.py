@@ -43,7 +43,6 @@ from node.cluster.election import (
     StopStream,
     Withhold,
 )
-from node.cluster.endpoints import client_port
 from node.cluster.failover_log import FailoverLog
 from node.cluster.failover_record import UNKNOWN
 from node.cluster.fitness import Fitness
@@ -55,6 +54,7 @@ from node.cluster.serving import Serving
 from node.config.config import Config
 from node.engine.memory.checkpoints import when_open
 from node.engine.requests.engine import Engine
+from node.network.endpoints import client_port
 from node.persistence.data_files import DataFiles
 from node.replication.actions import Cause, Report, Target
 from node.replication.events import ReplicationListener
@@ -69,7 +69,7 @@ from node.slots.slot_register import founding
 from node.write_refusals import WriteRefusals
 
 if TYPE_CHECKING:
-    from node.cluster.background_jobs import BackgroundJobs
+    from node.network.background_jobs import BackgroundJobs
 
 log = logging.getLogger("grapevine.cluster")
 

@@ -21,10 +21,10 @@ import trio
 from client.call import connect
 from client.connection import NoAnswer
 from gossip.settings_register import CHANGING_ROW, Settings
-from node.cluster.endpoints import member_address
 from node.config.config import SetError
 from node.databases import SETTING, layout_of, memcached_conflict, used_places
 from node.engine.data.database_layout import DatabaseLayout, Place
+from node.network.endpoints import member_address
 from node.version import is_at_least
 
 if TYPE_CHECKING:

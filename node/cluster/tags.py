@@ -23,10 +23,10 @@ import trio
 
 from client.connection import Connection, ConnectionLost, NotConnected
 from client.resp import ErrorReply, Reply
-from node.cluster.endpoints import member_address
-from node.cluster.member_requests import open_member
 from node.engine.requests.reply import OK, CommandError
 from node.engine.requests.reply import Reply as Answer
+from node.network.endpoints import member_address
+from node.network.member_requests import open_member
 from node.shard_state import learn_tags
 
 if TYPE_CHECKING:

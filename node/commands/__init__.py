@@ -1,4 +1,4 @@
-"""The command table: one module per command family. `table` defines a row."""
+"""The command table: one module per command family. `node.command_table` defines a row."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ from node.commands import (
 )
 
 if TYPE_CHECKING:
-    from node.commands.table import CommandSpec
+    from node.command_table import CommandSpec
 
 _FAMILIES = (
     strings.COMMANDS,

@@ -10,12 +10,12 @@ from client.resp import as_bytes
 from node.acl.log import REASONS
 from node.acl.rules import CATEGORIES, Permissions, RuleError
 from node.acl.users import new_password
+from node.command_table import command
 from node.commands.arguments import integer, shown, wrong_subcommand
 from node.commands.audit import user_rules
 from node.commands.help import help_row
 from node.commands.removed import redirect_if_removed
 from node.commands.secret_arguments import all_from
-from node.commands.table import command
 from node.context import process_of
 from node.engine.requests.authorization import selected_database
 from node.engine.requests.reply import OK, CommandError, Reply, SetReply

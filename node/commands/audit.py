@@ -7,14 +7,14 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from node.command_table import Audited, command
 from node.commands.arguments import SYNTAX_ERROR, integer, shown, wrong_subcommand
 from node.commands.help import help_row
-from node.commands.table import Audited, command
 from node.config.redis_conf import BY_ANY_NAME
 from node.context import process_of
 from node.engine.requests.authorization import forbids_like
 from node.engine.requests.reply import OK, CommandError, Reply
-from node.monitoring.audit_log import WORD_BYTES_MAX
+from node.recorders.audit_log import WORD_BYTES_MAX
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session

@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING, Final
 
 from node.backups.manager import HOLD_MS_MAX
 from node.backups.manifest import parse_slots
-from node.cluster.endpoints import member_address
+from node.command_table import command
 from node.commands.arguments import SYNTAX_ERROR, integer, shown
 from node.commands.help import help_row
-from node.commands.table import command
 from node.context import node_of
 from node.engine.requests.reply import CommandError, Reply
 from node.engine.structures.foreign_types import parse_types
+from node.network.endpoints import member_address
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session

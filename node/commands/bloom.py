@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from functools import partial
 
-from node.commands.facts import NO_EVENT, KeyEvent
-from node.commands.table import KeySpec, command
+from node.command_facts import NO_EVENT, KeyEvent
+from node.command_table import KeySpec, command
 
 _bloom = partial(
     command, group="bloom", categories="bloom", since="8.0.0", engine_module="node.engine.bloom.commands"

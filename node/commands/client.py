@@ -8,6 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from client.resp import as_bytes
+from node.command_table import command
 from node.commands.arguments import (
     SYNTAX_ERROR,
     integer,
@@ -19,7 +20,6 @@ from node.commands.arguments import (
 )
 from node.commands.client_filters import SYNTAX, Filter, flags_of, read_filters, split_options, state_of
 from node.commands.help import help_row
-from node.commands.table import command
 from node.commands.tracking import caching, getredir, tracking, trackinginfo
 from node.context import node_of, process_of
 from node.engine.data.whole_databases import database_of

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 from node.commands.arguments import SYNTAX_ERROR, integer, shown
 from node.context import process_of
 from node.engine.memory.checkpoints import with_checkpoints
+from node.engine.requests.connection_state import ConnectionState
 from node.engine.requests.reply import CommandError
 
 if TYPE_CHECKING:
@@ -46,25 +47,6 @@ SYNTAX: Final = (
     *(f"NOT-{name.upper()} not-{name}:string" for name in (*_TEXTS, *_LETTERS, "type")),
     *("NOT-DB not-db:integer", "NOT-ID not-id:integer..."),
 )
-
-
-class ConnectionState(NamedTuple):
-    """What a connection remembers.
-
-    Attributes:
-        subscriptions: the numbers of channels, patterns and shard channels.
-        redirect_id: the client that gets its invalidations. 0: itself; -1: it is not tracked.
-        is_redirect_broken: that client has gone.
-    """
-
-    subscriptions: tuple[int, ...]
-    monitors: bool
-    watched_count: int
-    is_blocked: bool
-    redirect_id: int
-    broadcasts: bool
-    imports: bool
-    is_redirect_broken: bool = False
 
 
 def state_of(session: Session) -> ConnectionState:

@@ -40,6 +40,7 @@ from node.cluster.replies import (
     to_do,
 )
 from node.cluster.shard_role import ShardRole
+from node.command_table import CommandSpec, KeySpec, command
 from node.commands.arguments import integer, shown, timeout, wrong_subcommand
 from node.commands.audit import if_word, parameter_values
 from node.commands.cluster_migration import MIGRATION
@@ -48,15 +49,14 @@ from node.commands.cluster_settings import cluster_config
 from node.commands.help import help_row
 from node.commands.secret_arguments import all_from, secret_parameters
 from node.commands.slot_migration import NO_CLUSTER, SUBCOMMANDS, read_range, read_slot
-from node.commands.table import CommandSpec, KeySpec, command
 from node.context import node_of, process_of
 from node.engine.requests.authorization import forbids_like
 from node.engine.requests.databases import hides
 from node.engine.requests.reply import OK, CommandError, Failure, Reply, Verbatim
-from node.slots.databases import slot_size
+from node.slot_databases import slot_size
 from node.slots.setslot import SLOT_HAS_KEYS
 from node.slots.shard_ids import shard_id_of
-from node.slots.slot_marks import IMPORTING, MIGRATING, STABLE
+from node.snapshots.slot_marks import IMPORTING, MIGRATING, STABLE
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session

@@ -6,12 +6,12 @@ import secrets
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from node.cluster.member_requests import ask_member
+from node.command_table import command
 from node.commands.arguments import shown
 from node.commands.audit import if_word
 from node.commands.slot_migration import read_range, shard_role_of
-from node.commands.table import command
 from node.engine.requests.reply import CommandError, Reply
+from node.network.member_requests import ask_member
 from node.slots.slot_export import CONNECT_MS, READY_MS, Ranges, SlotExport, slots_in, write_ranges
 
 if TYPE_CHECKING:

@@ -15,9 +15,9 @@ from itertools import product
 from typing import TYPE_CHECKING, Final
 
 from gossip.slots import SLOT_COUNT, slot_of
+from node.command_table import KeySpec, command
 from node.commands.arguments import SYNTAX_ERROR, integer, shown
 from node.commands.slot_migration import read_slot, shard_role_of
-from node.commands.table import KeySpec, command
 from node.context import process_of
 from node.engine.data.keyspace import TYPE_NUMBERS
 from node.engine.memory.glob import matches

@@ -19,7 +19,7 @@ from node.config.redis_conf import BY_ANY_NAME
 from node.context import node_of, process_of
 from node.engine.requests.authorization import forbids_like
 from node.engine.requests.reply import CommandError, Reply
-from node.monitoring.audit_log import MADE_ANYWAY
+from node.recorders.audit_log import MADE_ANYWAY
 
 if TYPE_CHECKING:
     from node.cluster.settings import ClusterSettings, Outcome

@@ -5,10 +5,10 @@ from __future__ import annotations
 from functools import lru_cache, partial
 from typing import TYPE_CHECKING
 
+from node.command_table import CommandSpec, KeySpec, command
 from node.commands import syntax
 from node.commands.help import help_row
 from node.commands.secret_arguments import all_from
-from node.commands.table import CommandSpec, KeySpec, command
 from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.memory.glob import matches
 from node.engine.requests.reply import CommandError, Constant, Reply, SetReply, Status

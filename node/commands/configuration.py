@@ -7,11 +7,11 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from client.resp import as_bytes
+from node.command_table import command
 from node.commands.arguments import SYNTAX_ERROR, shown
 from node.commands.audit import parameter_values
 from node.commands.help import help_row
 from node.commands.secret_arguments import secret_parameters
-from node.commands.table import command
 from node.config.config import ConfigError, SetError
 from node.config.redis_conf import BY_ANY_NAME
 from node.context import node_of, process_of

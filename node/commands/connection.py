@@ -8,12 +8,12 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
+from node.command_table import command
 from node.commands import monitor, pubsub
 from node.commands.arguments import SYNTAX_ERROR, integer, shown
 from node.commands.client import check_name
 from node.commands.monitor import MODULE_LIST
 from node.commands.secret_arguments import after_keywords, all_from
-from node.commands.table import command
 from node.context import process_of
 from node.engine.commands.keys import count_whole_keys
 from node.engine.data.database_layout import DatabaseLayout

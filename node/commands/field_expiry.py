@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from functools import partial
 
-from node.commands.facts import BY_HANDLER, KeyEvent
+from node.command_facts import BY_HANDLER, KeyEvent
+from node.command_table import KeySpec, command
 from node.commands.syntax import EXPIRY
-from node.commands.table import KeySpec, command
 
 _hash = partial(command, group="hash", categories="hash")
 

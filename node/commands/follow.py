@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Final
 from client.follow_status import to_json
 from client.topology import BadView, parse_address
 from gossip.follow_setting import FollowSetting
+from node.command_table import command
 from node.commands.arguments import SYNTAX_ERROR, integer, shown
 from node.commands.help import help_row
 from node.commands.removed import redirect_if_removed
 from node.commands.secret_arguments import all_from
-from node.commands.table import command
 from node.context import node_of
 from node.engine.requests.reply import NO_REPLY, CommandError, Reply
 from node.engine.structures.foreign_types import parse_types

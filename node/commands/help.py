@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from node.command_table import CommandSpec
 from node.commands.syntax import Argument, parse
-from node.commands.table import CommandSpec
 from node.engine.requests.reply import Reply, Status
 
 if TYPE_CHECKING:

@@ -10,9 +10,9 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from gossip.slots import SLOT_COUNT, slot_ranges
+from node.command_table import command
 from node.commands.arguments import SYNTAX_ERROR, integer
 from node.commands.help import help_row
-from node.commands.table import command
 from node.config.parameter_kinds import INT32_MAX, INT64_MAX
 from node.engine.requests.key_profile import KeyProfile, TopKeys
 from node.engine.requests.reply import OK, CommandError, Reply

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from functools import partial
 
-from node.commands.facts import KeyEvent, UnlessConditional
+from node.command_facts import KeyEvent, UnlessConditional
+from node.command_table import CommandSpec, KeySpec, command
 from node.commands.help import help_row
-from node.commands.table import CommandSpec, KeySpec, command
 
 _row = partial(command, group="json", categories="json", since="8.0.0")
 _json = partial(

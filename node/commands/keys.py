@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from functools import partial
 
-from node.commands.facts import BY_ARGUMENTS, KeyEvent, UnlessConditional
+from node.command_facts import BY_ARGUMENTS, KeyEvent, UnlessConditional
+from node.command_table import KeySpec, command
 from node.commands.help import help_row
-from node.commands.table import KeySpec, command
 
 _key = partial(command, group="generic", categories="keyspace")
 _server = partial(command, group="server", categories="keyspace")

@@ -7,13 +7,13 @@ from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Final, cast
 
+from node.command_table import command
 from node.commands.arguments import shown
 from node.commands.help import help_row
-from node.commands.table import command
 from node.context import process_of
 from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.requests.reply import CommandError, Reply, Verbatim
-from node.monitoring.slow_log import SAMPLES_KEPT, LatencyMonitor, Series, histogram_us
+from node.recorders.slow_log import SAMPLES_KEPT, LatencyMonitor, Series, histogram_us
 
 if TYPE_CHECKING:
     from node.engine.requests.registry import Command

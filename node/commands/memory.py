@@ -8,9 +8,9 @@ from functools import partial
 from operator import itemgetter
 from typing import TYPE_CHECKING, Final
 
+from node.command_table import KeySpec, command
 from node.commands.arguments import SYNTAX_ERROR, integer
 from node.commands.help import help_row
-from node.commands.table import KeySpec, command
 from node.context import ProcessContext, process_of
 from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.requests.info_lines import human
@@ -18,7 +18,7 @@ from node.engine.requests.reply import OK, CommandError, Reply, Verbatim
 from node.engine.scripts.scripts import scripts_in
 from node.memory.compression import trial_steps
 from node.monitoring.info import MemoryAccount, budget_fields, ratio
-from node.monitoring.meter import resident_bytes
+from node.recorders.meter import resident_bytes
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session

@@ -19,17 +19,17 @@ from functools import partial
 from typing import Final
 
 from client.resp import encode_bulk, encode_command
-from node.cluster.background_jobs import BackgroundJobs, PeerConnection
+from node.command_facts import NO_EVENT
+from node.command_table import KeySpec, command
 from node.commands.arguments import SYNTAX_ERROR, integer, shown
-from node.commands.facts import NO_EVENT
 from node.commands.secret_arguments import after_keywords
-from node.commands.table import KeySpec, command
 from node.context import node_of
 from node.engine.commands.dump import known_to_memcached
 from node.engine.data.tag_metadata import tag_meta_of
 from node.engine.requests.acl import User
 from node.engine.requests.reply import OK, CommandError, Reply, Status
 from node.engine.requests.session import Session
+from node.network.background_jobs import BackgroundJobs, PeerConnection
 
 _WAIT_MS: Final = 200  # timeout of a blocking resend; shorter than a lease
 _RESEND_GAP_MS: Final = 2  # between blocking resends, the node renews its lease and serves clients

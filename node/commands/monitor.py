@@ -5,8 +5,8 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
+from node.command_table import command
 from node.commands.help import help_row
-from node.commands.table import command
 from node.engine.requests.reply import NO_REPLY, OK, CommandError, Constant, Reply
 from node.engine.structures.module_types import MODULES
 

@@ -8,10 +8,10 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from client.resp import as_bytes
+from node.command_table import command
 from node.commands.arguments import SYNTAX_ERROR, shown
 from node.commands.help import help_row
 from node.commands.removed import redirect_if_removed
-from node.commands.table import command
 from node.config.config_text import quote
 from node.config.namespace_definitions import (
     PREFIX_BYTES_MAX,

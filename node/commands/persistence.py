@@ -5,8 +5,8 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
+from node.command_table import command
 from node.commands.arguments import SYNTAX_ERROR
-from node.commands.table import command
 from node.context import node_of
 from node.engine.requests.reply import CommandError, Reply, Status
 

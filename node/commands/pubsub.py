@@ -9,9 +9,9 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from node.command_table import Handler, KeySpec, command
 from node.commands.arguments import wrong_subcommand
 from node.commands.help import help_row
-from node.commands.table import Handler, KeySpec, command
 from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.requests.pubsub import BY_WORD, reports_shared
 from node.engine.requests.reply import NOTED, Reply

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.cluster.endpoints import redirection
 from node.context import process_of
 from node.engine.requests.reply import CommandError
+from node.network.endpoints import redirection
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session

@@ -7,8 +7,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from gossip.recovery_register import generation
+from node.command_table import command
 from node.commands.arguments import SYNTAX_ERROR, integer, shown, timeout
-from node.commands.table import command
 from node.context import node_of
 from node.engine.requests.basics import refusal_at_replica
 from node.engine.requests.reply import NO_REPLY, NOTED, OK, CommandError, Failure, Reply, Status
@@ -192,7 +192,7 @@ def replconf(session: Session, args: list[bytes]) -> Reply:
 
 
 def _on_slot_mark(session: Session, kind: bytes, slot: int, member_id: str) -> None:
-    """REPLCONF SLOTS kind slot member: a mark from our primary or our AOF (node/slots/slot_marks.py)."""
+    """REPLCONF SLOTS kind slot member: a mark from our primary or our AOF (node/snapshots/slot_marks.py)."""
     role = getattr(node_of(session).cluster, "shard_role", None)
     if role is not None and session.engine.cluster:
         role.manual_moves.on_mark(kind, slot, member_id)

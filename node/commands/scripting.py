@@ -5,10 +5,10 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from node.command_table import KeySpec, command
 from node.commands.arguments import shown, wrong_subcommand
 from node.commands.audit import function_load, function_restore
 from node.commands.help import help_row
-from node.commands.table import KeySpec, command
 from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.memory.glob import matches
 from node.engine.memory.resident import is_above_limit

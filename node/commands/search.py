@@ -6,11 +6,11 @@ from functools import cache, partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Final, cast
 
+from node.command_table import command
 from node.commands.removed import redirect_if_removed
-from node.commands.table import command
 
 if TYPE_CHECKING:
-    from node.commands.table import Handler
+    from node.command_table import Handler
     from node.engine.requests.reply import Reply
     from node.engine.requests.session import Session
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from node.commands.table import command
+from node.command_table import command
 from node.engine.requests.reply import CommandError, Reply
 from node.search_hooks import search_service
 from node.snapshots.saved_indexes import SEARCH_LEVEL

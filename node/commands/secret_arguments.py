@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from node.command_table import GetSecrets
 from node.commands.arguments import shown
-from node.commands.table import GetSecrets
 from node.config.redis_conf import BY_ANY_NAME
 
 

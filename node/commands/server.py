@@ -8,8 +8,8 @@ from collections.abc import Generator
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from node.command_table import command
 from node.commands.arguments import SYNTAX_ERROR, shown, wrong_subcommand
-from node.commands.table import command
 from node.context import process_of
 from node.engine.data.audit import audit
 from node.engine.data.digest import digest

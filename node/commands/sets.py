@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from functools import partial
 
-from node.commands.facts import BY_ARGUMENTS, UNLESS_OWN_SOURCE, KeyEvent
-from node.commands.table import KeySpec, command
+from node.command_facts import BY_ARGUMENTS, UNLESS_OWN_SOURCE, KeyEvent
+from node.command_table import KeySpec, command
 
 _set = partial(command, group="set", categories="set")
 

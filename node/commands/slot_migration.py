@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING, Final
 
 from gossip.slots import SLOT_COUNT
 from node.cluster.replies import is_hidden, leads
+from node.command_table import command
 from node.commands.arguments import SYNTAX_ERROR, integer, shown, wrong_subcommand
-from node.commands.table import command
 from node.context import node_of
 from node.engine.commands.keys import propagate_deletions
 from node.engine.data.hidden_databases import SERVED
 from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.requests.reply import OK, CommandError, Reply
-from node.slots.databases import shift_slots, slot_size, used_databases
+from node.slot_databases import shift_slots, slot_size, used_databases
 from node.slots.inherited_marks import imports_slot
 from node.slots.move_rules import check_databases
 from node.slots.slot_export import Ranges, SlotExport, slots_in, write_ranges

@@ -5,15 +5,15 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from node.command_table import command
 from node.commands.arguments import integer, wrong_subcommand
 from node.commands.help import help_row
-from node.commands.table import command
 from node.context import process_of
 from node.engine.requests.reply import OK, CommandError, Reply
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session
-    from node.monitoring.slow_log import CommandLog
+    from node.recorders.slow_log import CommandLog
 
 _COUNT: Final = "ERR count should be greater than or equal to -1"
 _USUAL_COUNT: Final = 10

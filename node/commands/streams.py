@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from functools import partial
 
-from node.commands.facts import BY_HANDLER, NO_EVENT, KeyEvent
+from node.command_facts import BY_HANDLER, NO_EVENT, KeyEvent
+from node.command_table import KeySpec, command
 from node.commands.help import help_row
-from node.commands.table import KeySpec, command
 
 _stream = partial(command, group="stream", categories="stream")
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from functools import partial
 
-from node.commands.facts import BY_ARGUMENTS, BY_HANDLER, KeyEvent, UnlessConditional
+from node.command_facts import BY_ARGUMENTS, BY_HANDLER, KeyEvent, UnlessConditional
+from node.command_table import KeySpec, command
 from node.commands.syntax import EXPIRY
-from node.commands.table import KeySpec, command
 
 _string = partial(command, group="string", categories="string")
 

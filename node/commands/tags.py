@@ -5,10 +5,10 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from node.command_facts import NO_EVENT
+from node.command_table import KeySpec, command
 from node.commands.arguments import SYNTAX_ERROR, integer
-from node.commands.facts import NO_EVENT
 from node.commands.removed import redirect_if_removed
-from node.commands.table import KeySpec, command
 from node.context import process_of
 from node.engine.data.tag_metadata import invalidate, invalidated, invalidated_word
 from node.engine.requests.reply import OK, CommandError, Reply

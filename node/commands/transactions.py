@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from node.commands.table import KeySpec, command
+from node.command_table import KeySpec, command
 
 _transaction = partial(command, group="transactions", categories="transaction")
 

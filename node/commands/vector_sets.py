@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from functools import partial
 
-from node.commands.facts import KeyEvent
-from node.commands.table import KeySpec, command
+from node.command_facts import KeyEvent
+from node.command_table import KeySpec, command
 
 _vectors = partial(
     command,

@@ -15,10 +15,10 @@ from node.engine.data.snapshot import SnapshotBusy
 from node.engine.requests.reply import CommandError
 from node.follow.frames import FRAME_BYTES, FrameWriter
 from node.namespaces.manager import resend_namespaces
-from node.persistence.paced_snapshot import PacedSnapshot
 from node.replication.actions import Position
 from node.replication.capabilities import GRAPEVINE
 from node.replication.history import Continue
+from node.snapshots.paced_snapshot import PacedSnapshot
 from node.snapshots.saved_indexes import resend_indexes
 
 if TYPE_CHECKING:

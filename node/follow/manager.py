@@ -19,12 +19,12 @@ from node.write_refusals import Reason, WriteRefusals
 
 if TYPE_CHECKING:
     from node.acl.cluster_users import ClusterUsers
-    from node.cluster.background_jobs import BackgroundJobs
     from node.cluster.settings import ClusterSettings
     from node.cluster.shard_role import ShardRole
     from node.cluster.tags import Peers
     from node.config.config import Config
     from node.follow.connection import Dial
+    from node.network.background_jobs import BackgroundJobs
 
 log = logging.getLogger("grapevine.follow")
 

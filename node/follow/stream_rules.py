@@ -20,7 +20,7 @@ from node.namespaces.manager import NAMESPACES_COMMAND
 from node.snapshots.saved_indexes import CATALOG_COMMAND
 
 if TYPE_CHECKING:
-    from node.commands.table import CommandSpec
+    from node.command_table import CommandSpec
     from node.engine.requests.engine import Engine
 
 log = logging.getLogger("grapevine.follow")

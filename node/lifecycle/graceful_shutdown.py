@@ -21,8 +21,8 @@ from typing import TYPE_CHECKING, Final
 
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import ShardView, best_successor
-from node.cluster.background_jobs import pause
 from node.cluster.planned_failover import SEEN_MS
+from node.network.background_jobs import pause
 from node.replication.failover_command import FOREVER_MS
 from node.replication.last_writes import LastWrites
 from node.replication.source import Replica, SyncStage

@@ -42,7 +42,7 @@ from node.engine.data.tag_metadata import sweep_tag_metadata
 from node.engine.requests.engine import Engine
 from node.engine.scripts.scripts import scripts_in
 from node.engine.structures.module_types import background_work
-from node.lifecycle.throttle import OPEN_STEP_US, Throttle
+from node.snapshots.throttle import OPEN_STEP_US, Throttle
 
 STEP_US: Final = 200
 SHARE: Final = 0.25

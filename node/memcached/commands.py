@@ -9,7 +9,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from node.commands.table import KeySpec, command
+from node.command_table import KeySpec, command
 
 _row = partial(command, group="memcached", since="1.0.0", summary="A request of a memcached client.")
 

@@ -28,7 +28,7 @@ from node.memory.cgroup import Cgroup, CgroupLimit
 from node.memory.limits import clients_limit_bytes
 from node.memory.usage import measure
 from node.namespaces.statistics import unprotected_bytes
-from node.persistence.paced_snapshot import open_snapshots
+from node.snapshots.paced_snapshot import open_snapshots
 
 if TYPE_CHECKING:
     from node.replication.manager import ReplicationManager

@@ -8,7 +8,7 @@ from node.engine.data.accounts import HeapAccounts
 from node.engine.requests.queries import QUERIES
 from node.engine.scripts.scripts import scripts_in
 from node.memory.budget import Usage
-from node.persistence.paced_snapshot import open_snapshots
+from node.snapshots.paced_snapshot import open_snapshots
 
 if TYPE_CHECKING:
     from node.engine.sockets.pump import Pump

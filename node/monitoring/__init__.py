@@ -1,1 +1,1 @@
-"""What a node reports: INFO, Prometheus metrics, the slow log and readiness probes."""
+"""What a node reports: INFO, Prometheus metrics and readiness probes."""

@@ -28,9 +28,9 @@ from node.memory import compression
 from node.memory.budget import Usage
 from node.memory.usage import measure
 from node.monitoring.hit_ratio import node_fields
-from node.monitoring.meter import resident_bytes
-from node.monitoring.slow_log import percentile_us
 from node.namespaces.statistics import namespace_fields
+from node.recorders.meter import resident_bytes
+from node.recorders.slow_log import percentile_us
 from node.search_hooks import search_info
 from node.version import GRAPEVINE_VERSION, REDIS_VERSION, VALKEY_VERSION
 

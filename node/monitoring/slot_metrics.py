@@ -12,7 +12,7 @@ import trio
 
 from gossip.slots import SLOT_COUNT
 from node.monitoring.prometheus_format import Exposition, Tally
-from node.slots.databases import used_databases
+from node.slot_databases import used_databases
 
 if TYPE_CHECKING:
     from node.engine.requests.engine import Engine

@@ -33,9 +33,9 @@ from node.version import is_at_least
 
 if TYPE_CHECKING:
     from gossip.topology import Topology
-    from node.cluster.background_jobs import BackgroundJobs
     from node.engine.requests.engine import Engine
     from node.engine.sockets.pump import Pump
+    from node.network.background_jobs import BackgroundJobs
 
 FILE: Final = "namespaces.json"
 FILE_FORMAT: Final = 1

@@ -1,1 +1,1 @@
-"""Listening sockets, TLS and the addresses that may connect."""
+"""Listening sockets, TLS, the addresses that may connect, and the jobs that ask other members."""

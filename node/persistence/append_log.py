@@ -35,18 +35,18 @@ from client.resp import encode_command
 from node.config.config import Config
 from node.engine.data.rdb import SnapshotError
 from node.engine.requests.engine import Engine
-from node.persistence.disk import Blocking, Files
 from node.persistence.manifest import BadLogManifest, LogFile, LogManifest
-from node.persistence.paced_snapshot import PacedSnapshot
-from node.persistence.saving import SaveCancelled, write_snapshot
 from node.replication.manager import ReplicationManager
 from node.replication.sessions import Sessions
-from node.slots.databases import log_head
+from node.slot_databases import log_head
+from node.snapshots.disk import Blocking, Files
+from node.snapshots.paced_snapshot import PacedSnapshot
+from node.snapshots.saving import SaveCancelled, write_snapshot
 
 if TYPE_CHECKING:
-    from node.cluster.background_jobs import BackgroundJobs
     from node.engine.files.records import RecordSealer
     from node.engine.structures.effects import Effects
+    from node.network.background_jobs import BackgroundJobs
 
 log = logging.getLogger("grapevine.persistence")
 

@@ -16,9 +16,9 @@ from node.config.config import StartError
 from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb import Decoder, SnapshotError
 from node.engine.requests.engine import Engine
-from node.persistence.disk import Blocking, Files
 from node.persistence.manifest import BadLogManifest
 from node.replication.history import StreamPosition
+from node.snapshots.disk import Blocking, Files
 
 log = logging.getLogger("grapevine.persistence")
 

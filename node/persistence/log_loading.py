@@ -27,11 +27,11 @@ from node.engine.data.rdb import SLOTS_ARRIVING
 from node.engine.files.log_scan import LogScan, find_mark
 from node.engine.requests.engine import Engine
 from node.engine.requests.session import Session
-from node.persistence.disk import NO_ROOM, Blocking, Files
 from node.persistence.loading import READ_BYTES, Loader, LoadError, adopt_state, loading_file
 from node.persistence.manifest import LogFile, LogManifest
 from node.replication.history import StreamPosition, is_replication_id
-from node.slots.databases import LOG_HEAD_BYTES, databases_in_head, databases_of_unmarked_log
+from node.slot_databases import LOG_HEAD_BYTES, databases_in_head, databases_of_unmarked_log
+from node.snapshots.disk import NO_ROOM, Blocking, Files
 
 log = logging.getLogger("grapevine.persistence")
 

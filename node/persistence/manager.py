@@ -31,21 +31,21 @@ from node.engine.requests.session import Session
 from node.engine.sockets.pump import boottime_ms
 from node.persistence.append_log import AppendLog, EffectsWriter
 from node.persistence.data_files import DataFiles
-from node.persistence.disk import NO_ROOM, Blocking, Files
 from node.persistence.loading import Loader, LoadError, adopt_state, loading_file
 from node.persistence.log_loading import LogLoader
 from node.persistence.manifest import BadLogManifest, LogManifest
-from node.persistence.paced_snapshot import PacedSnapshot
 from node.persistence.rules import RETRY_S, due, parse_rules
-from node.persistence.saving import SaveCancelled, write_snapshot
 from node.replication.failover_command import FOREVER_MS
 from node.replication.history import StreamPosition
 from node.replication.manager import ReplicationManager
 from node.replication.sessions import Sessions
+from node.snapshots.disk import NO_ROOM, Blocking, Files
+from node.snapshots.paced_snapshot import PacedSnapshot
+from node.snapshots.saving import SaveCancelled, write_snapshot
 from node.write_refusals import Reason, WriteRefusals
 
 if TYPE_CHECKING:
-    from node.cluster.background_jobs import BackgroundJobs
+    from node.network.background_jobs import BackgroundJobs
 
 log = logging.getLogger("grapevine.persistence")
 

@@ -16,7 +16,7 @@ from typing import Final
 
 from node.config.config_file import split_words
 from node.config.config_text import as_word
-from node.persistence.disk import Files, FreshFile
+from node.snapshots.disk import Files, FreshFile
 
 BYTES_MAX: Final = 64 << 20  # up to 0.6.0, each failed rewrite added a line: 1 MB a day
 _BASE, _HISTORY, _INCREMENT = "b", "h", "i"

@@ -15,8 +15,8 @@ from typing import Final
 
 from gossip.sealing import key_id
 from node.engine.files.records import RecordOpener, RecordSealer, find_record, skip_records, skip_zeros
-from node.persistence.disk import SYNC_BYTES, Files, FreshFile
 from node.persistence.file_keys import HEAD_BYTES, MAGIC, FileKeys, SealError, altered
+from node.snapshots.disk import SYNC_BYTES, Files, FreshFile
 
 _READ_BYTES: Final = 4 * ((256 << 10) + 44)  # four of the largest records
 _HOLE_BYTES: Final = 1 << 20

@@ -5,7 +5,7 @@ return, and after `wake`.
 
 One snapshot serves all replicas that are waiting when it starts and can read its format (capabilities.py). It
 is sent to them in pieces. The slowest replica sets the pace, and one that reads nothing for repl-timeout is
-dropped. Busy clients slow it down further (node/persistence/paced_snapshot.py). Only one such snapshot runs
+dropped. Busy clients slow it down further (node/snapshots/paced_snapshot.py). Only one such snapshot runs
 at a time; a replica that asks meanwhile waits for the next.
 
 A replica that lacks a feature (field expiry, idempotent streams) is served while no key uses it. It is
@@ -43,18 +43,18 @@ from node.engine.requests.reply import (
 )
 from node.engine.requests.session import Session
 from node.engine.scripts.functions import functions_snapshot
-from node.persistence.paced_snapshot import PacedSnapshot
 from node.replication.capabilities import FIELD_EXPIRY, IDEMPOTENCY, Capabilities, Feature, capabilities_of
 from node.replication.events import ReplicationListener
 from node.replication.history import Continue, Full, History, Ring
 from node.replication.link import END_CAPABILITY, RANKING_CAPABILITY
+from node.replication.replica_databases import ReplicaDatabases
 from node.replication.replicator import STREAM_DATABASE
 from node.replication.sessions import Sessions
 from node.replication.settings import ReplicationSettings
 from node.replication.source import Replica, ReplicaAction, ReplicaEvent, Source, SyncStage
 from node.replication.tcp_health import tcp_retransmissions
 from node.replication.write_throttle import Lag
-from node.slots.replica_databases import ReplicaDatabases
+from node.snapshots.paced_snapshot import PacedSnapshot
 
 if TYPE_CHECKING:
     from node.replication.spool import Spool

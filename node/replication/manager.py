@@ -27,7 +27,6 @@ from node.engine.commands.slot_writer import SlotWriter
 from node.engine.requests.engine import Engine
 from node.engine.requests.session import Session
 from node.engine.sockets.pump import boottime_ms
-from node.persistence.paced_snapshot import Paced
 from node.replication.actions import Myself, Position, Report, Target
 from node.replication.copy_states import WITHOUT_PRIMARY, CopyEvent, CopyState
 from node.replication.data_set import DataSet
@@ -41,7 +40,8 @@ from node.replication.sessions import Sessions
 from node.replication.settings import PARAMETERS, settings_of
 from node.replication.standalone_failover import FailoverEvent, Phase
 from node.replication.throttling import Throttling
-from node.slots.databases import used_databases
+from node.slot_databases import used_databases
+from node.snapshots.paced_snapshot import Paced
 
 log = logging.getLogger("grapevine.replication")
 

@@ -58,7 +58,7 @@ class ReplicationSettings:
         replicas_needed: for how many replicas they wait: one, or as many as a write requires.
         step_us: the processor time of one step of a snapshot. Clients are served between steps.
         step_share: the largest share of the time that these steps take while clients are busy
-            (node/lifecycle/throttle.py). A full sync then transfers about 180 MB a second.
+            (node/snapshots/throttle.py). A full sync then transfers about 180 MB a second.
         pending_bytes: the snapshot pauses while a replica has this much unsent output.
     """
 

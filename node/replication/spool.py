@@ -12,13 +12,13 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from node.cluster.background_jobs import BackgroundJobs
 from node.config.config import Config
 from node.engine.data.rdb import SnapshotError
 from node.engine.requests.session import Session
-from node.persistence.disk import Blocking, Files
-from node.persistence.paced_snapshot import PacedSnapshot
-from node.persistence.saving import SaveCancelled, write_snapshot
+from node.network.background_jobs import BackgroundJobs
+from node.snapshots.disk import Blocking, Files
+from node.snapshots.paced_snapshot import PacedSnapshot
+from node.snapshots.saving import SaveCancelled, write_snapshot
 
 log = logging.getLogger("grapevine.replication")
 

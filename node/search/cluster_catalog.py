@@ -18,8 +18,8 @@ from client.connection import NoAnswer
 from client.resp import ErrorReply
 from gossip.register import ChangeRefused, NoMajority
 from gossip.search_register import NO_INDEXES, SEARCH_REGISTER, SearchIndexes
-from node.cluster.endpoints import member_address
 from node.engine.memory.checkpoints import is_halted
+from node.network.endpoints import member_address
 from node.search.catalog import Catalog, CatalogChange, decode, in_register
 from node.search.fan_out import TEMPORARY, UNREADABLE, FanOut, member_refusal
 from node.search.member_connections import MemberConnections

@@ -14,18 +14,18 @@ from msgspec.structs import replace
 from client.connection import ConnectionLost, NoAnswer
 from client.resp import ErrorReply
 from gossip.slots import SLOT_COUNT
-from node.cluster.endpoints import member_address
 from node.engine.requests.reply import CommandError, Reply
 from node.follow.slot_set import from_ranges
 from node.halting import run_as_request
+from node.network.endpoints import member_address
 from node.search.gathering import Gathering, ShardAnswer, ShardRequest, unpack
 from node.search.merging import Steps
 from node.search.node_indexes import timed_out
 
 if TYPE_CHECKING:
-    from node.cluster.background_jobs import BackgroundJobs
     from node.cluster.shard_role import ShardRole
     from node.engine.requests.session import Session
+    from node.network.background_jobs import BackgroundJobs
     from node.search.member_connections import MemberConnections
     from node.search.shard import Shard
 

@@ -12,7 +12,7 @@ from node.engine.requests.reply import CommandError, Reply
 from node.search.gathering import ShardAnswer, ShardRequest, pack
 from node.search.merging import Steps
 from node.search.node_indexes import NodeIndexes, within
-from node.slots.databases import used_databases
+from node.slot_databases import used_databases
 from node.slots.shard_ids import shard_id_of
 
 if TYPE_CHECKING:

@@ -11,9 +11,9 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
-from node.cluster.member_requests import ask_member
 from node.engine.requests.reply import CommandError
-from node.slots.databases import slot_size
+from node.network.member_requests import ask_member
+from node.slot_databases import slot_size
 from node.slots.shard_ids import shard_id_of
 from node.slots.slot_host import SlotHost
 from node.slots.slot_register import await_owners

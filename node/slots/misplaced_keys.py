@@ -17,7 +17,7 @@ from typing import Final
 
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import shard_register
-from node.slots.databases import filled_slots, slot_size
+from node.slot_databases import filled_slots, slot_size
 from node.slots.shape_planner import some
 from node.slots.slot_host import SlotHost
 from node.slots.slot_migrations import SlotMigrations

@@ -16,7 +16,7 @@ from typing import Final
 
 from gossip.topology import ShardView, Topology
 from node.engine.requests.reply import CommandError
-from node.slots.databases import spread_count
+from node.slot_databases import spread_count
 from node.slots.slot_host import SlotHost
 from node.version import takes_moving_slots
 

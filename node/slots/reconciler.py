@@ -22,7 +22,7 @@ from gossip.shape import SHAPE_REGISTER, Shape, Wish, settling
 from gossip.slots import slot_ranges
 from gossip.topology import SLOTS_REGISTER, ShardView, Topology
 from node.engine.requests.reply import CommandError
-from node.slots.databases import filled_slots, used_databases
+from node.slot_databases import filled_slots, used_databases
 from node.slots.shape_planner import ShapeStep, due, nodes_in, some
 from node.slots.slot_balance import Move
 from node.slots.slot_host import SlotHost

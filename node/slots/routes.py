@@ -15,8 +15,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from gossip.topology import SLOT_COUNT, ShardView, Topology
-from node.cluster.endpoints import redirection
 from node.engine.requests.engine import Engine
+from node.network.endpoints import redirection
 from node.replication.feeder import Feeder
 from node.replication.source import SyncStage
 from node.slots.replicated_slots import ReplicatedSlots
@@ -35,7 +35,7 @@ class Routes:
             confirmed.
         own_ranges: the slots of our shard, as installed in the engine.
         replicated: the slots of our shard according to the replication stream.
-        preferred: how redirections name members (node/cluster/endpoints.py).
+        preferred: how redirections name members (node/network/endpoints.py).
     """
 
     def __init__(self, engine: Engine) -> None:

@@ -28,16 +28,16 @@ from typing import Final
 
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import SLOT_COUNT, SLOTS_REGISTER, MemberView
-from node.cluster.member_requests import ask_member
 from node.engine.requests.reply import CommandError
-from node.slots.databases import slot_size
+from node.network.member_requests import ask_member
+from node.slot_databases import slot_size
 from node.slots.inherited_marks import InheritedMarks
 from node.slots.misplaced_keys import MisplacedKeys
 from node.slots.slot_host import SlotHost
 from node.slots.slot_import import QUIET_MS
-from node.slots.slot_marks import IMPORTING, LEAVING, MIGRATING, STABLE
 from node.slots.slot_migrations import SlotMigrations, until_replicas_know
 from node.slots.slot_register import await_owners, transfer, transfers
+from node.snapshots.slot_marks import IMPORTING, LEAVING, MIGRATING, STABLE
 
 log = logging.getLogger("grapevine.cluster")
 

@@ -28,22 +28,22 @@ from typing import TYPE_CHECKING, Final
 from client.resp import encode_command
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import SLOTS_REGISTER, ShardView, shard_register
-from node.cluster.member_requests import LoginRefused, dial_within
 from node.engine.data.rdb import SnapshotError
 from node.engine.data.snapshot import SnapshotBusy
 from node.engine.requests.reply import CommandError
 from node.engine.requests.slot_changes import SlotChanges
 from node.halting import recent_halt_ms
+from node.network.member_requests import LoginRefused, dial_within
 from node.replication.write_throttle import Lag
 from node.shard_state import sent_with_slots
-from node.slots.databases import spread_count
+from node.slot_databases import spread_count
 from node.slots.move_rules import may_export, too_old
 from node.slots.slot_host import SlotHost
 from node.slots.slot_register import await_owners, gift, handover
 
 if TYPE_CHECKING:
-    from node.cluster.background_jobs import PeerConnection
-    from node.persistence.paced_snapshot import Paced
+    from node.network.background_jobs import PeerConnection
+    from node.snapshots.paced_snapshot import Paced
 
 log = logging.getLogger("grapevine.cluster")
 

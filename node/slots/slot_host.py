@@ -7,8 +7,8 @@ from typing import Protocol
 
 from gossip.membership import Membership
 from gossip.topology import ShardView
-from node.cluster.member_requests import Caller
 from node.engine.requests.engine import Engine
+from node.network.member_requests import Caller
 from node.persistence.data_files import DataFiles
 from node.replication.local_copy import LocalCopy
 from node.replication.manager import ReplicationManager

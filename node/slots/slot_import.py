@@ -35,7 +35,7 @@ from node.memory.compression import loaded_bytes
 from node.namespaces.statistics import unprotected_bytes
 from node.replication.source import SyncStage
 from node.shard_state import receive_with_slots
-from node.slots.databases import databases_of, filled_slots, shift_slots, used_databases
+from node.slot_databases import databases_of, filled_slots, shift_slots, used_databases
 from node.slots.import_pace import ImportPace
 from node.slots.move_rules import MIXED_DATABASES, NOT_NOW, check_import, may_import
 from node.slots.slot_export import Ranges, slots_in, write_ranges

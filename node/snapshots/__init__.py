@@ -1,1 +1,1 @@
-"""What a shard holds, and the one mechanism that copies it: for files, replicas, backups and slot moves."""
+"""The one mechanism that copies a shard's data: for files, replicas, backups and slot moves."""

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from node.context import process_of
 from node.engine.requests.reply import CommandError
-from node.monitoring.audit_log import REFUSED, UNCONFIRMED, result_of
+from node.recorders.audit_log import REFUSED, UNCONFIRMED, result_of
 from router.proxy.config_set import FAILED_HALFWAY
 from router.proxy.node_connections import LoginRefused
 

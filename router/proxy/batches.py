@@ -24,7 +24,7 @@ from router.proxy.crossslot import CROSSSLOT
 from router.proxy.split import check_groups, join_of_parts, parts_of
 
 if TYPE_CHECKING:
-    from node.commands.table import CommandSpec
+    from node.command_table import CommandSpec
     from node.config.config import Config
     from node.engine.proxy.forwarding import Client
     from router.proxy.node_connections import NodeConnections

@@ -23,12 +23,12 @@ from typing import TYPE_CHECKING, Final
 
 from node.acl.users import DEFAULT
 from node.commands.arguments import shown
-from node.commands.client_filters import ConnectionState
 from node.commands.pubsub import SUBSCRIBING, UNSUBSCRIBING
 from node.context import process_with
 from node.engine.data.whole_databases import prefix_of
 from node.engine.proxy.backends import Backend
 from node.engine.proxy.forwarding import Client
+from node.engine.requests.connection_state import ConnectionState
 from router.proxy import client_tracking
 from router.proxy.dedicated_connections import keys_of
 from router.proxy.key_events import gets_events

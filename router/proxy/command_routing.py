@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Final
 
+from node.command_facts import ProxyRule
+from node.command_table import CommandSpec
 from node.commands import find_command
-from node.commands.facts import ProxyRule
-from node.commands.table import CommandSpec
 from router.commands import has_keys, stays
 from router.proxy import fan_out
 from router.proxy.reports import JOINS

@@ -17,7 +17,6 @@ from client.login import Login, acting_as
 from client.resp import as_bytes
 from client.settings import config_set, set_at_process
 from gossip.register import ChangeRefused, NoMajority
-from node.cluster.endpoints import member_address
 from node.cluster.settings import Objection
 from node.commands.arguments import shown
 from node.commands.configuration import pairs_of, set_error
@@ -27,6 +26,7 @@ from node.config.redis_conf import BY_ANY_NAME
 from node.databases import SETTING
 from node.engine.proxy.transactions import GUARDS
 from node.engine.requests.reply import CommandError
+from node.network.endpoints import member_address
 
 if TYPE_CHECKING:
     from gossip.topology import MemberView

@@ -10,8 +10,8 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final, cast
 
 from client.resp import ReplyParser, encode_array, encode_bulk
+from node.command_facts import FanOut
 from node.commands import commands_by_name, find_command
-from node.commands.facts import FanOut
 from router.proxy.namespaces import summed_stats
 
 Join = Callable[[Sequence[bytes]], bytes]

@@ -79,7 +79,7 @@ INFO: Final[dict[Rule, str]] = {
     """,
 }
 
-# The fields with the rule `clients` come from ConnectionState (node/commands/client_filters.py).
+# The fields with the rule `clients` come from ConnectionState (node/engine/requests/connection_state.py).
 CLIENT_LIST: Final[dict[Rule, str]] = {
     "clients": "flags sub psub ssub watch redir",
     "router": """

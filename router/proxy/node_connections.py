@@ -24,7 +24,6 @@ from client.resp import encode_command
 from client.topology import Address, parse_address
 from node.acl.log import REASONS
 from node.acl.users import DEFAULT
-from node.cluster.endpoints import member_address
 from node.cluster.spread_databases import SINCE
 from node.context import process_with
 from node.engine.data.whole_databases import prefix_of
@@ -33,6 +32,7 @@ from node.engine.proxy.messages import ListeningBackend
 from node.engine.proxy.pipeline import INVALIDATE_ALL
 from node.engine.requests.reply import ROUTER_NAME
 from node.engine.sockets.tls import TlsStream
+from node.network.endpoints import member_address
 from node.network.member_tls import present_context, shake_hands
 from node.version import is_at_least
 from router.proxy.attempts import Attempts

@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from node.command_facts import ProxyRule
 from node.commands import all_commands, commands_by_name
 from node.commands.arguments import shown
-from node.commands.facts import ProxyRule
 from node.config.config import StartError
 from node.engine.data.database_layout import DatabaseLayout
 from node.engine.proxy.backends import Pool

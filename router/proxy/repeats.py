@@ -10,8 +10,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final, TypeAlias
 
+from node.command_table import CommandSpec
 from node.commands import find_command
-from node.commands.table import CommandSpec
 
 Words: TypeAlias = Sequence[bytes]
 Aspect: TypeAlias = tuple[bytes, str]  # a key, and its "value", "expiry" or "existence"

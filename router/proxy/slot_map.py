@@ -17,15 +17,15 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from client.topology import Address, BadView, parse_address
 from gossip.slots import SLOT_COUNT
-from node.cluster.endpoints import client_port
 from node.commands.cluster import MEMBER_NOTE
 from node.context import process_of
 from node.engine.proxy.forwarding import Client
 from node.engine.requests.reply import POLL_NAME, Reply, Verbatim
+from node.network.endpoints import client_port
 
 if TYPE_CHECKING:
     from gossip.topology import MemberView
-    from node.commands.table import CommandSpec
+    from node.command_table import CommandSpec
     from node.config.config import Config
     from node.engine.requests.session import Session
 

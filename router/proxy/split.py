@@ -14,7 +14,7 @@ from router.proxy.crossslot import CROSSSLOT
 from router.proxy.scratch import content_of, run_apart
 
 if TYPE_CHECKING:
-    from node.commands.table import CommandSpec
+    from node.command_table import CommandSpec
     from node.engine.proxy.forwarding import Client
 
 ROOT_PATHS: Final = (b"$", b".")

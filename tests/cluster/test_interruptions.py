@@ -32,8 +32,8 @@ from deploy.local.record import read_record
 from deploy.local.spawn import grapevine_argv
 from manage.local_platform import LocalPlatform
 from manage.steps import StepOutcome
-from node.persistence.disk import Files
 from node.persistence.manifest import LogManifest
+from node.snapshots.disk import Files
 from tests.cluster.access import logged_in
 from tests.cluster.local import HERE, grapevine, kill_leftovers, running_cluster
 from tests.cluster.local_group import Group

@@ -9,8 +9,8 @@ from dataclasses import replace
 from functools import lru_cache
 
 from client.resp import encode_command
+from node.command_table import CommandSpec
 from node.commands.syntax import Argument, parse
-from node.commands.table import CommandSpec
 from tests.fuzz.mutation import mutate, number_word
 
 Words = list[bytes]

@@ -6,8 +6,8 @@ import random
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 
+from node.command_table import CommandSpec
 from node.commands import backup, follow, migrate, namespaces, persistence, replication
-from node.commands.table import CommandSpec
 from node.engine.data.keyspace import Keyspace
 from tests.fuzz.grammar import encode
 from tests.fuzz.mutation import mutate, number_word

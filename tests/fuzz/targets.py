@@ -6,7 +6,7 @@ import random
 import zlib
 from collections.abc import Sequence
 
-from node.commands.table import command
+from node.command_table import command
 from node.engine.data.active_expiry import expire_keys
 from node.engine.data.audit import audit
 from node.engine.data.digest import digest

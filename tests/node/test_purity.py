@@ -44,7 +44,7 @@ def imported(core: str) -> set[str]:
     [
         *("cluster/election", "cluster/shard_register", "cluster/in_sync"),
         *("cluster/failover_record", "cluster/replica_migration", "cluster/replies"),
-        *("cluster/health", "slots/routes", "slots/move_rules", "lifecycle/throttle"),
+        *("cluster/health", "slots/routes", "slots/move_rules", "snapshots/throttle"),
         *("cluster/disk_health", "slots/import_pace", "slots/replicated_slots"),
     ],
 )

@@ -8,7 +8,7 @@ from functools import partial
 import trio
 
 from gossip.topology import ShardView
-from node.cluster.background_jobs import BackgroundJobs
+from node.network.background_jobs import BackgroundJobs
 from tests.support.in_process import start_scripted
 from tests.support.views import topology_of
 

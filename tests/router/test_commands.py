@@ -2,8 +2,8 @@
 
 import pytest
 
+from node.command_table import CommandSpec, KeySpec, command
 from node.commands import all_commands
-from node.commands.table import CommandSpec, KeySpec, command
 from router.commands import has_keys, redirect, refuse, router_commands, stays
 
 ROWS = all_commands()

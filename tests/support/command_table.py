@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from node.command_table import CommandSpec
 from node.commands import all_commands
-from node.commands.table import CommandSpec
 from node.engine.requests.reply import SetReply, Status
 
 ROWS = {row.name: row for row in all_commands()}

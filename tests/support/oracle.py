@@ -29,9 +29,8 @@ from typing import Self
 
 from client.ports import free_port
 from node.apply_config import limit_collections, users_of, watch_compaction
-from node.cluster.background_jobs import BackgroundJobs
+from node.command_table import CommandSpec
 from node.commands import all_commands
-from node.commands.table import CommandSpec
 from node.config.config import Config
 from node.context import InfoSection, leads_stream
 from node.engine.requests.engine import Engine
@@ -42,8 +41,9 @@ from node.engine.tiering.disk import Disk
 from node.engine.tiering.tier import Tier
 from node.engine_factory import assemble_engine, observe
 from node.memory.compression import watch_compression
-from node.monitoring.audit_log import AuditLog
 from node.namespaces.manager import NamespaceManager
+from node.network.background_jobs import BackgroundJobs
+from node.recorders.audit_log import AuditLog
 from node.search_hooks import LazyIndexes
 from tests.support import preloaded, timings
 from tests.support.halts import Intruders

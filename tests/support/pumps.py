@@ -7,7 +7,7 @@ from typing import Any
 
 import trio
 
-from node.commands.table import CommandSpec, command
+from node.command_table import CommandSpec, command
 from node.engine.requests.reply import Reply
 
 

@@ -2,8 +2,8 @@
 
 from collections.abc import Callable, Iterator, Sequence
 
+from node.command_table import CommandSpec
 from node.commands.syntax import Argument, parse
-from node.commands.table import CommandSpec
 
 # The word for an argument; the number counts its repetitions.
 Fill = Callable[[Argument, int], bytes]

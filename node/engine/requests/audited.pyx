@@ -1,4 +1,4 @@
-"""What the audit log (node/monitoring/audit_log.py) needs from the engine."""
+"""What the audit log (node/recorders/audit_log.py) needs from the engine."""
 
 from node.engine.memory.checkpoints cimport progress
 from node.engine.requests.registry cimport Command

@@ -1,5 +1,5 @@
 # cython: boundscheck=True
-"""Builds the keyspace notifications of a command from the `event` in its row (node/commands/facts.py).
+"""Builds the keyspace notifications of a command from the `event` in its row (node/command_facts.py).
 
     class  what
     g      commands for keys of any type: del, expire, rename_from ...

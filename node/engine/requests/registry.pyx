@@ -1,6 +1,6 @@
 """Commands by name.
 
-The registry joins Python specs (node.commands.table) with compiled functions. A compiled module first registers its functions by
+The registry joins Python specs (node.command_table) with compiled functions. A compiled module first registers its functions by
 name. Then `add` joins each spec with the function of that name, or with the spec's own Python handler. A spec with an
 `engine_module` gets its function later, from `load`.
 """

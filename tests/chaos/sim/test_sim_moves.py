@@ -19,7 +19,7 @@ from gossip.shape import SHAPE_REGISTER, Shape, wanting
 from node.cluster import manual_failover
 from node.engine.requests.reply import CommandError
 from node.engine.requests.session import Session
-from node.slots.slot_marks import IMPORTING, MIGRATING, STABLE
+from node.snapshots.slot_marks import IMPORTING, MIGRATING, STABLE
 from tests.chaos.sim.scenes import process_of
 
 pytestmark = pytest.mark.slow

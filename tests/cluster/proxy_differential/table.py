@@ -15,9 +15,9 @@ from itertools import cycle
 from typing import NamedTuple
 
 from bench.harness.samples import rows
+from node.command_table import CommandSpec
 from node.commands.command import document
 from node.commands.syntax import Argument
-from node.commands.table import CommandSpec
 from tests.cluster.proxy_differential.dialects import DATABASES
 from tests.cluster.proxy_differential.families import REFUSALS
 from tests.cluster.proxy_differential.setting import Setting

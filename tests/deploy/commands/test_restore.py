@@ -19,7 +19,7 @@ from deploy.commands import restore as module
 from deploy.commands.backup import save
 from deploy.commands.restore import fill, restore
 from node.backups.primaries import open_all
-from node.persistence.disk import Files
+from node.snapshots.disk import Files
 from tests.support.in_process import HANG_UP, call, pipeline, start_node, start_scripted
 from tests.support.manifests import WHOLE
 from tests.support.views import node_views

@@ -12,7 +12,7 @@ from deploy.kubernetes.last_copy import MARKER, LastCopy
 from deploy.kubernetes.retry import ApiError
 from deploy.kubernetes.stateful_set import StatefulSet
 from node.config.config import Config
-from node.persistence.disk import Files
+from node.snapshots.disk import Files
 from tests.deploy.kubernetes.loopback_pods import LoopbackPods
 from tests.support.views import topology_of
 

@@ -7,7 +7,7 @@ import pytest
 from node.backups.dump import AHEAD_BYTES, PIECE_BYTES, DumpStage, ShardDump
 from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb import Decoder
-from node.persistence.paced_snapshot import PacedSnapshot
+from node.snapshots.paced_snapshot import PacedSnapshot
 from tests.support.oracle import Ours
 
 SILENCE_MS = 1_000

@@ -18,12 +18,12 @@ import trio
 from client.resp import encode_command
 from node.backups.backup_commands import BackupCommands
 from node.backups.manager import Backups
-from node.cluster.background_jobs import BackgroundJobs
 from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb import Decoder
 from node.engine.requests.session import Session
-from node.persistence.disk import Files
+from node.network.background_jobs import BackgroundJobs
 from node.replication.manager import ReplicationManager
+from node.snapshots.disk import Files
 from tests.support.oracle import Ours
 from tests.support.protocol import parse_reply
 

@@ -14,7 +14,7 @@ from node.backups.scheduler import Scheduler
 from node.config.backup_parameters import Window, parse_window
 from node.config.config import Config
 from node.engine.memory.crc64 import crc64
-from node.persistence.disk import Files
+from node.snapshots.disk import Files
 from tests.node.follow.clusters import start_ours
 from tests.node.persistence.recorded_files import RecordedFiles
 from tests.support.in_process import start_node

@@ -8,13 +8,13 @@ import trio
 from gossip.register import ChangeRefused
 from gossip.settings_register import CHANGING_ROW, SETTINGS_REGISTER, Settings
 from node.cluster import settings as module
-from node.cluster.inquiry import OLDER, SILENT
 from node.cluster.settings import ClusterSettings, Outcome
 from node.commands import cluster_settings
 from node.config.cluster_parameters import why_not_shared
 from node.config.config import SetError
 from node.config.redis_conf import EFFECTIVE_PARAMETERS
 from node.engine.requests.reply import CommandError
+from node.network.inquiry import OLDER, SILENT
 from tests.node.follow.clusters import start_ours
 from tests.support.in_process import call
 from tests.support.waiting import until

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 import pytest
 
 from client.resp import encode_command
+from node.command_table import command
 from node.commands import all_commands
 from node.commands.command import describe, document
-from node.commands.table import command
 from node.config.config import Config
 from node.engine.requests.session import Session
 from node.server import Node

@@ -15,7 +15,7 @@ from node.apply_config import watch_config
 from node.engine.memory.checkpoints import EngineClosed, is_halted
 from node.engine.scripts.scripts import scripts_in
 from node.event_loop import drive_pump
-from node.persistence.paced_snapshot import take_functions
+from node.snapshots.paced_snapshot import take_functions
 from tests.support.long_commands import SANITIZED
 from tests.support.oracle import Ours
 from tests.support.protocol import Incomplete, request, split_replies

@@ -12,8 +12,8 @@ from client.call import connect
 from client.resp import ReplyParser
 from client.topology import Address
 from gossip.slots import slot_of
-from node.cluster.background_jobs import BackgroundJobs, _SocketLine
 from node.engine.requests.request_limits import ARGUMENTS_ALWAYS_ACCEPTED
+from node.network.background_jobs import BackgroundJobs, _SocketLine
 from tests.node.cluster.parts import members
 from tests.support.in_process import call, code_of, pipeline, start_node
 from tests.support.waiting import until

@@ -5,10 +5,10 @@ from typing import Any
 import pytest
 
 from bench.harness.samples import sample
+from node.command_table import CommandSpec, KeySpec, command
 from node.commands.command import describe, document
 from node.commands.help import help_lines, written
 from node.commands.syntax import NotationError, parse
-from node.commands.table import CommandSpec, KeySpec, command
 from node.engine.requests.key_events import events_of
 from node.engine.requests.reply import SetReply, Status
 from tests.support.command_table import ALL, IN_7_0, facts, plain, tokens

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.commands.table import command
+from node.command_table import command
 from node.engine.requests import basics
 from node.engine.requests.engine import Engine
 from node.engine.requests.reply import Status

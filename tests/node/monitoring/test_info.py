@@ -9,7 +9,7 @@ from node.config.cluster_parameters import compared_values
 from node.engine.requests.info_lines import decimal, human
 from node.engine.requests.reply import Verbatim
 from node.monitoring.info import MemoryAccount, render
-from node.monitoring.meter import Meter, Rates
+from node.recorders.meter import Meter, Rates
 from node.version import REDIS_VERSION
 from tests.support.oracle import NodeServer, Ours, Wire, decoded
 

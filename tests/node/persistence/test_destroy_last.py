@@ -17,10 +17,10 @@ from client.connection import Connection, ConnectionLost
 from client.resp import encode_command
 from node.engine.sockets.pump import boottime_ms
 from node.persistence import manager
-from node.persistence.disk import Files
 from node.persistence.loading import LoadError
 from node.persistence.manifest import LogFile, LogManifest
-from node.persistence.saving import SaveCancelled
+from node.snapshots.disk import Files
+from node.snapshots.saving import SaveCancelled
 from tests.support.in_process import TIMEOUT_MS, call, pipeline, start_node
 from tests.support.waiting import LIMIT_S, until
 

@@ -10,9 +10,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gossip.sealing import PLAIN, Keyring
-from node.persistence.disk import Files, FreshFile
 from node.persistence.file_keys import HEAD_BYTES, FileKeys, SealError
 from node.persistence.sealed_files import SealedFiles
+from node.snapshots.disk import Files, FreshFile
 
 OLD, NEW = b"o" * 32, b"n" * 16
 

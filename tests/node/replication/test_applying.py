@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from client.resp import encode_command
-from node.commands.table import command
+from node.command_table import command
 from node.engine.requests.engine import Engine
 from node.engine.requests.reply import CommandError, Reply
 from node.engine.requests.session import Session

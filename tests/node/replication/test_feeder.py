@@ -1,5 +1,5 @@
 """Snapshots beside clients. What replicas get is in test_nodes.py, its pace in
-tests/node/lifecycle/test_throttle.py."""
+tests/node/snapshots/test_throttle.py."""
 
 from __future__ import annotations
 

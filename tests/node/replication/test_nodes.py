@@ -10,7 +10,7 @@ from functools import partial
 import pytest
 import trio
 
-from node.commands.table import command
+from node.command_table import command
 from node.engine.data.audit import audit
 from node.engine.requests.reply import Reply, Status
 from node.engine.requests.session import Session

@@ -6,7 +6,7 @@ from node.engine.data.hidden_databases import ARRIVED, SERVED
 from node.engine.data.rdb import CLUSTER_DATABASES, SLOTS_ARRIVING, Decoder, SnapshotError
 from node.engine.requests.engine import Engine
 from node.engine.requests.reply import CommandError
-from node.slots.databases import databases_of_unmarked_log, shift_slots
+from node.slot_databases import databases_of_unmarked_log, shift_slots
 
 
 def engine(databases):

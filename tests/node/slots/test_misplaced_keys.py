@@ -9,11 +9,11 @@ from hypothesis import strategies as st
 
 from gossip.topology import SLOTS_REGISTER, ShardView, shard_register
 from node.backups.manager import check_keys_placed
-from node.cluster.background_jobs import JOBS_MAX
 from node.cluster.shard_role import ShardRole
 from node.engine.requests.reply import CommandError
-from node.slots.slot_marks import IMPORTING, MIGRATING
+from node.network.background_jobs import JOBS_MAX
 from node.slots.slot_register import emptying
+from node.snapshots.slot_marks import IMPORTING, MIGRATING
 from tests.node.slots.two_shards import AFTER, BEFORE, OTHER_SLOT, SLOT
 
 ALL_GONE = ((0, 16383, "t"),)

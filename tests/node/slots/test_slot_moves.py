@@ -12,10 +12,10 @@ import trio
 
 from gossip.register import ChangeRefused
 from gossip.topology import SLOTS_REGISTER
-from node.cluster.background_jobs import JOBS_MAX
 from node.cluster.shard_role import ShardRole
 from node.engine.data.snapshot import SnapshotBusy
 from node.engine.requests.reply import CommandError
+from node.network.background_jobs import JOBS_MAX
 from node.slots import slot_export
 from node.slots.slot_migrations import OTHERS_MS
 from tests.node.slots.two_shards import AFTER, BEFORE, GIVING, OTHER_SLOT, SILENCE, SLOT, Line

@@ -16,8 +16,8 @@ import trio
 from gossip.register import NoMajority
 from gossip.slots import slot_of
 from gossip.topology import SLOTS_REGISTER, ShardView, ranges_from_data, shard_register
-from node.cluster.background_jobs import BackgroundJobs
 from node.cluster.shard_role import ShardRole
+from node.network.background_jobs import BackgroundJobs
 from node.persistence.data_files import DataFiles
 from node.replication.local_copy import LocalCopy
 from node.replication.manager import ReplicationManager

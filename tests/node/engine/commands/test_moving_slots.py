@@ -17,7 +17,7 @@ from node.engine.requests.session import Session
 from node.engine.requests.slot_changes import SlotChanges
 from node.engine.requests.slot_import import arriving_session
 from node.memcached.listener import make_memcached
-from node.slots.databases import filled_slots, shift_slots
+from node.slot_databases import filled_slots, shift_slots
 
 NOW_MS = 1_700_000_000_000
 SLOTS = range(16384)

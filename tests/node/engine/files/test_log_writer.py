@@ -5,7 +5,7 @@ from pathlib import Path
 
 from node.engine.files.log_writer import LogWriter
 from node.engine.structures.effects import Effects
-from node.persistence.disk import Files
+from node.snapshots.disk import Files
 from tests.support.waiting import wait_until
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from node.commands.table import CommandSpec, command
+from node.command_table import CommandSpec, command
 from node.engine.requests.reply import (
     Reply,
 )

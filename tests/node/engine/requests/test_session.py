@@ -294,7 +294,7 @@ def test_a_watched_key_that_changed_voids_exec(engine: Engine) -> None:
         session.mark_changed()
         return Status(b"OK")
 
-    from node.commands.table import KeySpec
+    from node.command_table import KeySpec
 
     engine.add_command(make("touch1", 2, touch, "write", keys=(KeySpec("RW"),)))
     watcher, writer = Session(engine), Session(engine)

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from client.resp import encode_command
-from node.commands.table import KeySpec
+from node.command_table import KeySpec
 from node.engine.requests.reply import CommandError, Failure, Reply
 from node.engine.requests.session import Session
 from node.engine.requests.waiters import TYPE_LIST

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from node.commands.table import command
+from node.command_table import command
 from node.engine.requests import basics
 from node.engine.requests.engine import Engine
 from node.engine.requests.session import Session

@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING, Protocol
 from client.connection import Connection
 from client.login import Login, acting_as
 from client.resp import encode_command
-from node.cluster.endpoints import member_address
+from node.network.endpoints import member_address
 
 if TYPE_CHECKING:
     from client.topology import Address
     from gossip.topology import Topology
-    from node.cluster.background_jobs import BackgroundJobs, PeerConnection
     from node.config.config import Config
+    from node.network.background_jobs import BackgroundJobs, PeerConnection
 
 
 class Caller(Protocol):

@@ -5,7 +5,7 @@ import os
 
 import pytest
 
-from node.persistence.disk import Files, FreshFile
+from node.snapshots.disk import Files, FreshFile
 from tests.node.persistence.recorded_files import RecordedFiles
 
 
@@ -40,7 +40,7 @@ def test_a_discarded_file_leaves_the_old_one(path):
 
 @pytest.mark.parametrize(("options", "flushes"), [({}, [0, 1, 1, 2]), ({"sync_often": False}, [0] * 4)])
 def test_a_large_file_is_flushed_on_the_way(path, monkeypatch, options, flushes):
-    monkeypatch.setattr("node.persistence.disk.SYNC_BYTES", 2)
+    monkeypatch.setattr("node.snapshots.disk.SYNC_BYTES", 2)
     with RecordedFiles() as disk:
         file = FreshFile(Files(), path, **options)
         for count in flushes:

@@ -12,8 +12,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from node.persistence.disk import Blocking, Files, FreshFile
-from node.persistence.paced_snapshot import PacedSnapshot
+from node.snapshots.disk import Blocking, Files, FreshFile
+from node.snapshots.paced_snapshot import PacedSnapshot
 
 # The size of one write. The kernel copies it without yielding, so with few processors a write of 1 MB would
 # delay clients by 2 ms.

@@ -9,7 +9,7 @@ import pytest
 from node.engine.requests.reply import Verbatim
 from node.engine.sockets.pump import Pump
 from node.monitoring.info import render
-from node.monitoring.slow_log import (
+from node.recorders.slow_log import (
     SAMPLES_KEPT,
     CommandLog,
     LatencyMonitor,

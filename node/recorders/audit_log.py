@@ -24,7 +24,7 @@ from node.engine.requests.reply import OUTCOME_NOTE, ROUTER_NAME, CommandError, 
 from node.engine.requests.routers import send_audit_notice
 
 if TYPE_CHECKING:
-    from node.commands.table import Handler
+    from node.command_table import Handler
     from node.engine.requests.engine import Engine
     from node.engine.requests.registry import Command
     from node.engine.requests.session import Session

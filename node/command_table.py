@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, TypeAlias
 
-from node.commands.facts import (
+from node.command_facts import (
     COMPARISONS,
     INTERNAL_FLAGS,
     UNLESS_OWN_SOURCE,
@@ -144,7 +144,7 @@ class CommandSpec:
         proxy: how the proxy routes the command. Required if it can have several keys.
         fan_out: set if the proxy sends the command to all primaries.
         console: overrides the console's default rule for asking twice.
-        internal_flags: flags that COMMAND does not show. `node.commands.facts` lists the values of these six.
+        internal_flags: flags that COMMAND does not show. `node.command_facts` lists the values of these six.
         engine_module: the compiled module with the command's function, if it is imported at the first call.
         audit: True if each call leaves a line in the audit log, or a function that decides for each call.
     """

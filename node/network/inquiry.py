@@ -12,7 +12,7 @@ from client.call import connect
 from client.connection import NoAnswer
 from client.resp import ErrorReply
 from client.settings import as_dict
-from node.cluster.endpoints import member_address
+from node.network.endpoints import member_address
 
 if TYPE_CHECKING:
     from gossip.service import Service

@@ -10,7 +10,7 @@ from client.ports import free_port
 from gossip.membership import Contact
 from gossip.topology import MemberView, ShardView, Topology
 from gossip.votes import VoterSet
-from node.cluster.endpoints import redirection
+from node.network.endpoints import redirection
 from tests.support.oracle import Ours, RedisServer
 from tests.support.protocol import parse_reply
 from tests.support.waiting import wait_until

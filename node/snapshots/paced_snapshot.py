@@ -1,6 +1,6 @@
 """Produces a snapshot for replicas or a file in short steps, so that clients keep low latency.
 
-node/lifecycle/throttle.py decides when a step may start and how long it may take. Each step's output goes to
+node/snapshots/throttle.py decides when a step may start and how long it may take. Each step's output goes to
 the receiver at once. The snapshot holds the data as it was at construction, however long it takes and
 whatever clients change meanwhile.
 """
@@ -18,10 +18,10 @@ from node.engine.data.rdb import CLUSTER_DATABASES, SLOTS_ARRIVING, VERSION_ANY,
 from node.engine.requests.engine import Engine
 from node.engine.requests.reply import CommandError
 from node.engine.scripts.functions import flush_libraries, library_codes, load_library
-from node.lifecycle.throttle import Throttle
 from node.namespaces.manager import namespace_facts
-from node.slots.slot_marks import mark_facts
 from node.snapshots.saved_indexes import CATALOG_FIELD, GRAPH_FIELD, catalog_fields, indexes_of
+from node.snapshots.slot_marks import mark_facts
+from node.snapshots.throttle import Throttle
 from node.version import GRAPEVINE_VERSION, REDIS_VERSION
 
 SLICE_BYTES: Final = 8 << 10  # the bytes encoded between two reads of the clock

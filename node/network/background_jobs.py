@@ -25,7 +25,7 @@ from client.tls import Stream, close_at_once, open_stream, present_tls
 from gossip.register import ChangeRefused, NoMajority
 from node.engine.requests.reply import BLOCKED, OUTCOME_NOTE, CommandError, Failure, Reply
 from node.network.boundary import boundary
-from node.slots.migrate_connections import MigrateConnections
+from node.network.migrate_connections import MigrateConnections
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session

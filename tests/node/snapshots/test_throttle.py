@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.lifecycle.throttle import BUSY_MS, Throttle
+from node.snapshots.throttle import BUSY_MS, Throttle
 
 
 def drive(pace: Throttle, run_ms: int, slice_us: float, *, busy: bool, pressure: float = 0.0) -> list[float]:

@@ -4,7 +4,7 @@ import logging
 
 import pytest
 
-from node.monitoring.audit_log import COMMAND_CHARS_MAX, ENTRIES_MAX, WINDOW_LINES_MAX, WINDOW_MS, AuditLog
+from node.recorders.audit_log import COMMAND_CHARS_MAX, ENTRIES_MAX, WINDOW_LINES_MAX, WINDOW_MS, AuditLog
 from tests.support.oracle import Ours
 
 

@@ -7,8 +7,8 @@ import trio
 
 from gossip.register import ChangeRefused, NoMajority
 from gossip.votes import VoterSet
-from node.cluster.background_jobs import BackgroundJobs
 from node.engine.requests.reply import BLOCKED, OK, CommandError, Failure, Reply
+from node.network.background_jobs import BackgroundJobs
 
 
 class Waiting:
