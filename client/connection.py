@@ -162,14 +162,14 @@ class Connection:
 
     async def _exchange(self, commands: Sequence[bytes], timeout_ms: float) -> list[Reply]:
         whole = False
+        replies: list[Reply] = []
         try:
             with trio.fail_after(timeout_ms / 1000):
                 await self._stream.send_all(b"".join(commands))
-                replies: list[Reply] = []
                 while len(replies) < len(commands):
                     data = await self._stream.receive_some(RECEIVE_BYTES)
                     if not data:
-                        raise ConnectionLost(f"{self.address} closed the connection")
+                        raise ConnectionLost(f"{self.address} closed the connection{_last_words(replies)}")
                     if self.on_received is not None:
                         self.on_received(len(data))
                     replies += self._parser.feed(data)
@@ -179,7 +179,7 @@ class Connection:
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
             cause = error.__cause__
             reason = failure_reason(cause) if isinstance(cause, OSError) else "the connection broke"
-            raise ConnectionLost(f"{self.address}: {reason}") from None
+            raise ConnectionLost(f"{self.address}: {reason}{_last_words(replies)}") from None
         except ProtocolError as error:
             raise ConnectionLost(f"{self.address}: {error}") from None
         finally:
@@ -198,6 +198,11 @@ class Connection:
         """Closes at once, without waiting for anything."""
         self.usable = False
         close_at_once(self._stream)
+
+
+def _last_words(replies: Sequence[Reply]) -> str:
+    """A server that refuses a connection, as at maxclients, sends one error and closes."""
+    return f" after: {replies[0].text}" if len(replies) == 1 and isinstance(replies[0], ErrorReply) else ""
 
 
 def _for_members(command: bytes) -> bytes:
