@@ -125,7 +125,7 @@ async def send_and_watch(
 ) -> list[bytes]:
     """`send_and_wait` on a borrowed connection. The pool ends it if its primary is replaced."""
     if half_closes:
-        backend.on_drained = Backend.half_close
+        backend.on_drained = lambda _: backend.half_close()
     try:
         return await send_and_wait(backend, request, replies, on_answered, links.pacer)
     except trio.Cancelled:  # the client disconnected, so its command must not pop anything

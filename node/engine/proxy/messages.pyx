@@ -53,6 +53,15 @@ cdef class ListeningBackend(Backend):
     def __dealloc__(self):
         buf_free(&self.message)
 
+    def say(self, bytes request not None):
+        """Within a turn of the pump, the request leaves at the end of that turn."""
+        if not self.pump._running:
+            return Backend.say(self, request)
+        self.pump._lend(self)
+        buf_append_span(&self.out, span_of(<const char *> request, len(request)))
+        self.written_bytes += len(request)
+        self.pump._queue_replies(self)
+
     cdef int _on_reply(self, Span reply) except -1:
         cdef int kind = _kind_of(reply)
         if self.receivers is None:

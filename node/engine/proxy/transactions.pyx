@@ -84,7 +84,7 @@ cdef bint _sets_a_guard(Pipeline client, Command command) except -1:
 cdef bint _needs_the_router(Pipeline client, Command command) except -1:
     if command.name in CHANGES_CONNECTION or command.name in ACTS_ON_ROUTER:
         return True
-    if len(client.pool.backends) <= 1 or command.first_key > 0:
+    if len(client.pool.backends) <= 1 or command.first_key > 0 or command.name == "publish":
         return False
     if command.name in WHOLE_DATABASE:
         return client.home < 0

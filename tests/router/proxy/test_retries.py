@@ -7,6 +7,8 @@ import trio
 
 from bench.harness.samples import rows, sample
 from client.ports import free_port
+from node.engine.proxy.messages import ListeningBackend
+from node.engine.requests.pubsub import HANDOVER_NOTICE
 from tests.node.replication.parts import Client
 from tests.router.proxy.scripted_nodes import CLOSED, Cluster
 from tests.support.views import topology_of
@@ -150,13 +152,35 @@ async def test_a_subscriber_goes_on_at_the_successor_of_a_silent_node(cluster):
     assert await cluster.outcome() == [b"subscribe", b"c", 1]
 
 
+async def test_a_subscriber_outlives_a_primary_that_has_handed_over(cluster):
+    def route(*names):
+        members = {name: {"host": "127.0.0.1", "port": cluster.ports[name]} for name in names}
+        topology = topology_of({"s": "".join(names)}, [(0, 16_383, "s")], voters="b", **members)
+        cluster.router.proxy.apply_topology(topology)
+
+    def uplinks():
+        return [each for each in cluster.router.pump.sessions.values() if isinstance(each, ListeningBackend)]
+
+    route("a", "b")
+    await cluster.send("SUBSCRIBE c")
+    await cluster.outcome()
+    await until(lambda: len(uplinks()) == 2)
+    old = next(each for each in uplinks() if each.address.endswith(f":{cluster.ports['a']}"))
+    old.feed(HANDOVER_NOTICE)
+    cluster.kill("a")
+    await until(lambda: old.closing)
+    route("b")
+    await cluster.send("SUBSCRIBE d")
+    assert await cluster.outcome() == [b"subscribe", b"d", 2]
+
+
 async def test_an_older_node_gets_plain_subscriptions_until_it_is_upgraded(cluster):
     cluster.promote("a", version="0.8.0")
     confirmation = b">3\r\n$10\r\nssubscribe\r\n$1\r\nc\r\n:1\r\n"
     cluster.replies["a"] = [b"-MOVED 1 127.0.0.1:%d\r\n" % cluster.ports["b"], confirmation]
     await cluster.send("SSUBSCRIBE c")
     assert (await cluster.outcome(), cluster.received) == ([b"ssubscribe", b"c", 1], ["a", "a"])
-    await cluster.last_stream.send_all(b">3\r\n$8\r\nsmessage\r\n$1\r\nc\r\n$1\r\nm\r\n")
+    await cluster.last_stream.socket.send(b">3\r\n$8\r\nsmessage\r\n$1\r\nc\r\n$1\r\nm\r\n")
     assert await cluster.outcome() == [b"smessage", b"c", b"m"]
     cluster.promote("a")
     assert await cluster.outcome() == CLOSED
