@@ -31,6 +31,8 @@ EXTRAS = {
     "node/backups/object_store.py": ("s3",),
     "deploy/kubernetes/kubeconfig.py": ("kubernetes",),
     "deploy/site.py": ("site",),
+    "chaos/lifecycle/application": ("examples",),
+    "bench/harness/celery_jobs.py": ("test",),
     "bench/cluster_size.py": ("examples",),
     "bench/namespace_flood.py": ("examples",),
 }
