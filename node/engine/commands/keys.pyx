@@ -536,21 +536,24 @@ cdef int _flushall(Session s) except -1:
 
 
 # FLUSHDB for a client that shares its node database with others: deletes its keys one by one.
+# In a cluster, each replicated DEL keeps to one slot, because a slot move forwards a command by its first key.
 cdef int _delete_own(Session s) except -1:
     cdef Entry *found[GATHER_MAX]
-    cdef uint64_t cursor = 0
+    cdef uint64_t cursor = 0, slot
     cdef uint32_t index
     cdef int64_t count = 0
     cdef list names = []
     cdef Span name
     layout = layout_of(s).for_flush(s.engine.database_layout) if s.key_prefix is None else None
     while True:
+        slot = cursor >> 32
         for index in range(_walk(s, &cursor, found)):
             name = entry_key(found[index])
             if _is_own(s, &name) if layout is None else named_database(name) < 0 or not layout.is_whole(named_database(name)):
                 names.append(span_bytes(entry_key(found[index])))
         checkpoint(LOOKUP_WORK)
-        if names and (cursor == 0 or len(names) >= DELETED_TOGETHER):
+        ends_slot = s.engine.cluster and s.key_prefix is None and cursor >> 32 != slot
+        if names and (cursor == 0 or ends_slot or len(names) >= DELETED_TOGETHER):
             if cursor != 0 and count == 0:
                 begin_effects(s)
             count += _delete_names(s, names)

@@ -40,4 +40,4 @@ class SlotWriter:
         """
 
     def take(self) -> bytes:
-        """Returns the complete commands written since the last call."""
+        """Returns the next complete commands. What clients' writes have added may take several calls."""

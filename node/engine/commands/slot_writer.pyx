@@ -54,6 +54,7 @@ cdef enum:
     ENTRIES_PER_SIZE_CHECK = 32  # entries written between two checks of the buffer size
     TOGETHER = 128  # arguments per command for a large collection
     TOGETHER_BYTES = 16384
+    EARLY_PIECE_BYTES = 262144
     KIND_STREAM = 19
     PAYLOAD_MODULES = 9
     PAYLOAD_IDEMPOTENCY = 13  # the version of a payload with any other kind of stream
@@ -79,6 +80,10 @@ cdef int _note(Buf *out, const Entry *entry) except -1:
 
 cdef class _CommandSink(SnapshotSink):
     cdef Buf out  # owned; complete commands that wait for `take`
+    # One write, such as a flush, can deliver most of the snapshot early. In one piece, that would hold up both nodes past a lease.
+    cdef list early_pieces  # they precede `out`
+    cdef Py_ssize_t early_bytes
+    cdef bint is_in_step
     cdef Buf payload  # owned
     cdef Py_ssize_t limit_bytes
     cdef Py_ssize_t want_bytes  # the current step ends when `out` holds this many bytes
@@ -101,11 +106,18 @@ cdef class _CommandSink(SnapshotSink):
         buf_free(&self.words)
 
     cdef int _check_room(self) except -1:
-        if self.out.used_bytes > self.limit_bytes:
-            raise SnapshotError(
-                f"{self.out.used_bytes} bytes wait for the target of the slots, the limit is {self.limit_bytes}"
-            )
+        cdef Py_ssize_t waiting_bytes = self.early_bytes + self.out.used_bytes
+        if waiting_bytes > self.limit_bytes:
+            raise SnapshotError(f"{waiting_bytes} bytes wait for the target of the slots, the limit is {self.limit_bytes}")
         return 0
+
+    cdef bytes take_out(self):
+        taken = PyBytes_FromStringAndSize(<const char *> self.out.data, self.out.used_bytes)
+        if self.out.cap_bytes > KEPT_BUFFER_BYTES:
+            buf_free(&self.out)
+        else:
+            self.out.used_bytes = 0
+        return taken
 
     cdef int _select(self, int database) except -1:
         if database != self.selected:
@@ -130,6 +142,9 @@ cdef class _CommandSink(SnapshotSink):
     cdef int entry(self, int database, uint32_t slot, Entry *entry) except -1:
         cdef bytes tag_meta = self.next_tag_meta
         self.next_tag_meta = None
+        if self.out.used_bytes >= EARLY_PIECE_BYTES and not self.is_in_step:
+            self.early_bytes += self.out.used_bytes
+            self.early_pieces.append(self.take_out())
         self._select(database)
         self._write_entry(entry)
         return self._write_tag_meta(entry_key(entry), tag_meta)
@@ -286,6 +301,7 @@ cdef class SlotWriter:
     def __init__(self, Keyspace keyspace not None, slots, *, Py_ssize_t limit_bytes):
         self._sink = _CommandSink()
         self._sink.takes_commands = True
+        self._sink.early_pieces = []
         self._sink.limit_bytes = limit_bytes
         self._snapshot = Snapshot(keyspace, self._sink, databases=range(keyspace.shown_count), slots=slots)
 
@@ -298,7 +314,7 @@ cdef class SlotWriter:
 
     @property
     def waiting_bytes(self):
-        return self._sink.out.used_bytes
+        return self._sink.early_bytes + self._sink.out.used_bytes
 
     @property
     def entry_count(self):
@@ -307,16 +323,17 @@ cdef class SlotWriter:
     def step(self, Py_ssize_t want_bytes):
         cdef bint more = True
         self._sink.want_bytes = want_bytes
-        while more and not self._sink.full():
+        self._sink.is_in_step = True
+        while more and not self._sink.early_pieces and not self._sink.full():
             more = self._snapshot.step(ENTRIES_PER_SIZE_CHECK)
+        self._sink.is_in_step = False
         return more
 
     def take(self):
-        cdef Buf *out = &self._sink.out
-        taken = PyBytes_FromStringAndSize(<const char *> out.data, out.used_bytes)
-        self.written_bytes += <uint64_t> out.used_bytes
-        if out.cap_bytes > KEPT_BUFFER_BYTES:
-            buf_free(out)
+        if self._sink.early_pieces:
+            taken = self._sink.early_pieces.pop(0)
+            self._sink.early_bytes -= len(taken)
         else:
-            out.used_bytes = 0
+            taken = self._sink.take_out()
+        self.written_bytes += <uint64_t> len(taken)
         return taken

@@ -11,6 +11,7 @@ from node.commands import all_commands
 from node.engine.commands.slot_writer import SlotWriter
 from node.engine.compiled_commands import install_compiled
 from node.engine.data.audit import audit
+from node.engine.data.database_layout import DatabaseLayout
 from node.engine.data.digest import digest
 from node.engine.requests.engine import Engine
 from node.engine.requests.session import Session
@@ -184,6 +185,31 @@ def test_memcached_metadata_moves_with_its_key() -> None:
             there.keyspace.shift_slot(1, 0, slot)
         assert make_memcached(there)(there).feed(b"gets small\r\ngets large\r\ngets later\r\n") == wanted
         assert make_memcached(there)(there).feed(b"get plain\r\n") == b"VALUE plain 0 1\r\nx\r\nEND\r\n"
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_a_flush_beside_a_whole_database_reaches_the_target_in_small_pieces(seed: int) -> None:
+    rng = random.Random(seed)
+    source, target = engine(b"a" * 16), engine(b"b" * 16)
+    source.set_database_layout(DatabaseLayout(16, frozenset({0})))
+    client = Session(source)
+    for name in ("{db1}:job", *range(3_000)):
+        client.feed(encode_command("SET", name, "v" * 1_000))
+    slots = sorted({*rng.sample(SLOTS, 8_000), source.keyspace.slot_of(b"db1")})
+    offset = source.effects.offset
+    writer, arriving = SlotWriter(source.keyspace, slots, limit_bytes=1 << 30), arriving_session(target, 1)
+    more = writer.step(rng.randrange(1, 100_000))
+    assert client.feed(encode_command("FLUSHDB")) == b"+OK\r\n"
+    assert writer.waiting_bytes > 1_000_000
+    while more:
+        more = writer.step(5_000)
+        piece = writer.take()
+        assert len(piece) < 300_000
+        arriving.feed(piece)
+    assert target.keyspace.size(1) == writer.entry_count
+    arriving.feed(SlotChanges(source.registry, slots).take(source.effects.read(offset, 1 << 30)))
+    assert arriving.applied_failure == ""
+    assert target.keyspace.size(1) == source.keyspace.size(0) == 1
 
 
 def test_only_changes_of_the_chosen_slots_are_sent() -> None:
