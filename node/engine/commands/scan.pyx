@@ -148,7 +148,7 @@ cdef void scan_begin_members(Session s, Scan *scan, Members *members) noexcept:
     _begin(scan, salted(s.keyspace.store.hash_key, members.salt))
     if _is_foreign(scan, POSITION):
         # A proxy that asks a primary sends all calls there.
-        if (s.keyspace.replica_mode or not is_router(s)) and _pass_on(scan, members_count(members)):
+        if (s.keyspace.replica_mode or s.proxy_layout is None) and _pass_on(scan, members_count(members)):
             return
         if restarts == RESTARTS_MAX:  # the collection is replaced faster than it is scanned, so only one call can finish it
             scan.count = scan.steps_left = INT64_MAX
