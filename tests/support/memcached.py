@@ -260,7 +260,8 @@ class Routed:
     def _answer(self, client: Client, name: str, words: list[bytes]) -> None:
         assert name == "memcached"
         assert isinstance(client, MemcachedClient)
-        answer = self._whole.answer(client, None, words)  # type: ignore[arg-type]
+        # Of the node connections, it needs only `pool`.
+        answer = self._whole.answer(client, self, words)  # type: ignore[arg-type]
         try:
             answer.send(None)
         except StopIteration as ended:
