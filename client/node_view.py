@@ -12,7 +12,7 @@ from typing import Final
 import trio
 
 from client.call import connect
-from client.connection import NoAnswer
+from client.connection import TIMEOUT_MS, NoAnswer
 from client.placement import Place
 from client.problems import has_link, is_syncing, majority_problem, write_refusal
 from client.resp import ErrorReply, Reply, encode_command
@@ -303,9 +303,14 @@ def _slot_ranges(owned: tuple[tuple[int, int, Address], ...]) -> tuple[SlotRange
 
 async def client_map(address: Address) -> tuple[SlotRange, ...]:
     """CLUSTER SLOTS of one member, which has the addresses that clients use. Raises as `observe`."""
-    async with connect(address) as connection:
-        _, reply = await connection.pipeline([POLLING, encode_command("CLUSTER", "SLOTS")])
-    return parse_slots(reply, address)
+    return parse_slots(await call_as_tool(address, "CLUSTER", "SLOTS"), address)
+
+
+async def call_as_tool(address: Address, *words: str, timeout_ms: float = TIMEOUT_MS) -> Reply:
+    """Like `call`, but a proxy names the members instead of itself."""
+    async with connect(address, timeout_ms) as connection:
+        _, reply = await connection.pipeline([POLLING, encode_command(*words)])
+    return reply
 
 
 async def observe_all(

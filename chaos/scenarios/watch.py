@@ -16,11 +16,10 @@ import trio
 from chaos.checkers.losses import Loss, ghosts, missing_writes
 from chaos.workloads.history import History, Write
 from chaos.workloads.writers import Load, SlotGroup, write_steadily
-from client.call import call
 from client.cluster_view import ClusterView
 from client.connection import ClusterClient, EndpointClient, WriteOutcome
 from client.health import CONVERGENCE, MEMBER_STATES, judge
-from client.node_view import observe_all
+from client.node_view import call_as_tool, observe_all
 from client.problems import ProblemKind
 from client.topology import Address, parse_nodes
 
@@ -74,7 +73,7 @@ async def members(entry: Address, timeout_ms: float) -> list[Address]:
     Raises:
         NotConnected, ConnectionLost, BadView: `entry` is not a reachable cluster member.
     """
-    lines = parse_nodes(await call(entry, "CLUSTER", "NODES", timeout_ms=timeout_ms), entry)
+    lines = parse_nodes(await call_as_tool(entry, "CLUSTER", "NODES", timeout_ms=timeout_ms), entry)
     owners = {line.id for line in lines if line.slot_count}
     return sorted(line.address for line in lines if line.id in owners or line.primary_id in owners)
 
@@ -102,7 +101,7 @@ async def way_in(entry: Address, members: Sequence[Address], timeout_ms: float) 
     Raises:
         NotConnected, ConnectionLost, BadView: as `members`.
     """
-    lines = parse_nodes(await call(entry, "CLUSTER", "NODES", timeout_ms=timeout_ms), entry)
+    lines = parse_nodes(await call_as_tool(entry, "CLUSTER", "NODES", timeout_ms=timeout_ms), entry)
     itself = any("myself" in line.flags and line.address.port == entry.port for line in lines)
     return Way(tuple(members), None if itself else entry)
 

@@ -33,6 +33,9 @@ _TOOL_NOTE: Final = "tool"  # in Session.notes
 # These libraries enter cluster mode unasked, and take an empty host for the one that they have dialled. That
 # also works behind a published port or a load balancer. Not every cluster client understands an empty host.
 _DETECT_CLUSTERS: Final = frozenset({b"rueidis", b"valkey"})
+# This one understands it too. Given a router's IP address, it would forget the name that it has dialled, and
+# never find the router that replaces this one.
+_FORGETS_ITS_SEEDS: Final = b"redis-py"
 
 
 class _Primary(NamedTuple):
@@ -105,7 +108,8 @@ def address_for(
         dialled = Address(member.host, client_port(member, secure=secure) if is_first_port else dialled.port)
     if preferred == "hostname" and member.hostname:
         return Address(member.hostname, dialled.port)
-    return Address("", dialled.port) if preferred == "unknown-endpoint" else dialled
+    keeps_host = dialled.port == proxy_port and library.startswith(_FORGETS_ITS_SEEDS)
+    return Address("", dialled.port) if keeps_host or preferred == "unknown-endpoint" else dialled
 
 
 def _is_behind_nat(announced_host: str) -> bool:

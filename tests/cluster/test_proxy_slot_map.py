@@ -5,11 +5,15 @@ from __future__ import annotations
 import json
 
 import pytest
+import trio
+from redis.cluster import RedisCluster
 
+from chaos.scenarios import watch
 from client.topology import Address
 from gossip.topology import MemberView
 from node.config.config import Config
 from router.proxy.slot_map import address_for
+from tests.cluster.access import client_options, logged_in
 from tests.cluster.asking import ask, last, until
 from tests.cluster.local import grapevine, running_cluster
 
@@ -52,6 +56,14 @@ def test_a_cluster_client_stays_and_sees_all_shards(cluster):
 
 
 @pytest.mark.slow
+def test_redis_py_keeps_the_name_that_it_has_dialled(cluster):
+    # redis-py resolves the name in lower case by itself.
+    with RedisCluster("LOCALHOST", cluster.proxy_port, **client_options(cluster.port)) as client:
+        assert client.set("a", 1)
+        assert [node.host for node in client.get_nodes()] == ["LOCALHOST"]
+
+
+@pytest.mark.slow
 def test_an_operator_names_the_address(cluster):
     port, change = cluster.proxy_port, "GRAPEVINE CONFIG SET router-proxy-address"
     for wrong in ("cache", "cache:0", "cache:65536", "a,b:1"):
@@ -78,6 +90,15 @@ def test_tools_find_the_nodes(cluster, tmp_path):
     assert ask(cluster.proxy_port, "DBSIZE|SELECT 1|DBSIZE") == [0, "OK", 0]
     run("restore", "--from", str(tmp_path / "saved"))
     assert ask(cluster.proxy_port, "DBSIZE|SELECT 1|DBSIZE") == [2, "OK", 1]
+
+
+@pytest.mark.slow
+def test_chaos_finds_the_nodes_and_writes_through_the_proxy(cluster):
+    entry = Address("127.0.0.1", cluster.proxy_port)
+    with logged_in(cluster.port):
+        nodes = trio.run(watch.members, entry, 30_000)
+        assert [node.port for node in nodes] == cluster.ports
+        assert trio.run(watch.way_in, entry, nodes, 30_000).endpoint == entry
 
 
 @pytest.mark.slow
