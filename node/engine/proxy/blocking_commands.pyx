@@ -71,5 +71,6 @@ cdef class BlockingAttempt(FirstAttempt):
     cdef bint concludes(self, Pipeline client) except -1:
         if client.node_wait.is_stopped:  # the connection is half closed
             return False
+        client.node_wait.backends.clear()  # a closing client gets no reply, so its wait can still be stopped
         give_back(self.backend)
         return True

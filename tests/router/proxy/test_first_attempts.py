@@ -130,3 +130,20 @@ async def test_the_replies_before_a_wait_do_not_wait(shard):
         await client.stream.send_all(lines)
         with trio.fail_after(10):
             assert await client.reply() == b"OK"
+
+
+async def test_a_closing_worker_cannot_end_the_wait_of_its_connections_next_borrower(shard):
+    admin, closing, worker = [await shard.connect() for _ in range(3)]
+    number = await say(closing, "CLIENT ID")
+    session = shard.router.pump.sessions[number]
+    await closing.stream.send_all(b"BRPOP q 0\r\n")
+    await shard.until_waiting(1)
+    session.write(bytes(16 << 20))  # unread output delays the close
+    session.close_after_reply("a test")
+    await say(admin, "LPUSH q first")
+    await until(lambda: session.pool.idle[0])
+    await worker.stream.send_all(b"BRPOP q 0\r\n")
+    await shard.until_waiting(1)
+    await say(admin, f"CLIENT UNBLOCK {number}")
+    await say(admin, "PING|GET k|LPUSH q second")
+    assert await worker.reply() == [b"q", b"second"]
