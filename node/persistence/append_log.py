@@ -394,6 +394,7 @@ class AppendLog:
         self._progress = (-1, self._clock_ms())
         self._attach(writer)
         self._watch_disk(writer, self._clock_ms())
+        self._on_refusal()  # with `fsync`, writes were refused for lack of a log
 
     async def close(self) -> None:
         """Writes the queued changes and stops the writer. The files stay."""
