@@ -287,6 +287,7 @@ class Election:
         slotless: the shard that we are to lead owns no slots, so it has no data to lose.
         missing_copy_timeout_ms: the parameter of that name; 0 for no limit.
         deposed: the primary that we replaced without its cooperation; '' after a handover.
+        leads_from_disk: we began this epoch with data from our disk, so our replicas may be starting too.
         forced: an operator's CLUSTER FAILOVER FORCE or TAKEOVER is being voted on.
         promotable: False with `replica-priority 0`. Such a replica never campaigns and is never chosen. If it
             has the fullest copy, a returning primary waits for it as for an unreachable member.
@@ -309,6 +310,7 @@ class Election:
     wake_ms: int | None = None
     why_not: str = ""
     deposed: str = ""
+    leads_from_disk: bool = False
     forced: bool = False
     promotable: bool = True
     last_choice: bool = False
@@ -656,6 +658,7 @@ class Election:
 
     def _lead(self, shard: ShardView, deposed: str = "") -> None:
         self.deposed = "" if deposed == self.member_id else deposed
+        self.leads_from_disk = not self.copy.is_current
         self.state, self.shard, self.wake_ms = "leading", shard, None
         self.copy.lead(shard.id, shard.epoch)
         self.why_not = ""
@@ -672,6 +675,7 @@ class Election:
         moved = (event.shard.id, event.shard.epoch) != (self.shard.id, self.shard.epoch)
         self.shard = event.shard
         if moved:
+            self.leads_from_disk = False
             self.copy.lead(event.shard.id, event.shard.epoch)
             self._actions.append(Lead(event.shard.id, event.shard.epoch))
 

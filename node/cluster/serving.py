@@ -10,9 +10,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final
 
-from node.cluster.election import (
-    Election,
-)
+from node.cluster.election import Election
 from node.cluster.health import ClusterHealth
 from node.engine.data.tag_metadata import has_tag_metadata
 from node.engine.memory.checkpoints import stop_halted
@@ -20,6 +18,7 @@ from node.engine.requests.engine import Engine
 from node.halting import STOP_AFTER_MS
 from node.network.background_jobs import BackgroundJobs
 from node.replication.manager import ReplicationManager
+from node.replication.source import SyncStage
 
 FIRST_LEASE_MS: Final = 250  # a new primary holds clients this long for its first lease, then refuses them
 LEARN_MS: Final = 250  # how long a new primary holds clients while it fetches missed tag invalidations
@@ -37,6 +36,7 @@ class Serving:
 
     Attributes:
         handing_over: a planned failover is holding our clients. Topology changes are ignored until it ends.
+        awaits_replicas: we refuse clients, because a write would run and then not be confirmed.
         learn_missed: fetches the tag invalidations that we missed while not serving. Returns True if another
             shard answered.
     """
@@ -53,7 +53,7 @@ class Serving:
         self._engine, self._replication, self._election = engine, replication, election
         self._health, self._service = health, health.service
         self._jobs, self._on_lease = jobs, on_lease
-        self.handing_over = False
+        self.handing_over = self.awaits_replicas = False
         self._paused_until_ms = 0  # clients are paused until this time at the latest
         self._leaseless_since_ms = 0  # since when we have led without a lease; 0 otherwise
         self.learn_missed: Callable[[], Awaitable[bool]] | None = None
@@ -77,6 +77,22 @@ class Serving:
         """Holds a new primary's clients for a moment, if it has no lease yet."""
         if self._service.lease_valid_until_ms() <= self._service.now_ms():
             self.pause_clients(self._service.now_ms() + FIRST_LEASE_MS)
+
+    def await_replicas(self) -> None:
+        """With `quorum`, lets a primary that has restarted serve only once its in-sync set is back."""
+        self.awaits_replicas = self._election.leads_from_disk and self._lacks_replica
+
+    def mind_replicas(self, *, refuses_writes: bool) -> None:
+        """Ends that wait. After write-quorum-timeout-ms, a replica is voted out or writes are refused."""
+        if self.awaits_replicas and (refuses_writes or not self._lacks_replica):
+            self.awaits_replicas = False
+            self.serve_or_not()
+
+    @property
+    def _lacks_replica(self) -> bool:
+        shard, replicas = self._election.shard, self._replication.feeder.source.attached()
+        present = {shard.primary, *(each.member_id for each in replicas if each.stage is SyncStage.ONLINE)}
+        return self._election.leads and shard.quorum and not present.issuperset(shard.in_sync)
 
     def pause_clients(self, until_ms: int) -> None:
         """Holds commands that would otherwise be refused briefly: during a handover, or without a lease.
@@ -135,6 +151,8 @@ class Serving:
             engine.set_serving(
                 False, b"The cluster is down: this primary came back and looks for its newest data"
             )
+        elif self.awaits_replicas:
+            engine.set_serving(False, b"The cluster is down: this primary came back and awaits its replicas")
         elif not self._health.covered and not self._health.only_redirects:
             engine.set_serving(False, b"The cluster is down: some slots have no owner")
         elif not self._election.leads and not self._health.reaches_majority:

@@ -155,7 +155,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
 
     @property
     def ok(self) -> bool:
-        if self.election.is_returning:
+        if self.election.is_returning or self.serving.awaits_replicas:
             return False
         return (
             self.covered
@@ -242,6 +242,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self._tell_slots()
         self._failover_log.update(now_ms, self.engine.now_ms, serves=self.election.leads and self.has_lease)
         self.duties.tick(now_ms)
+        self.serving.mind_replicas(refuses_writes=self.durability.write_refusal is not None)
         self.serving.mind_lease(now_ms)
         self._consider_moving(now_ms)
         if self.engine.cluster and self.election.leads and self.has_lease:
@@ -421,6 +422,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self.replication.identify(member_id=self.id, shard_id=action.shard_id, epoch=action.epoch)
         self._lead_data()
         self.service.update_self(shard_id=action.shard_id)
+        self.serving.await_replicas()
         self.serving.await_first_lease()
         self.durability.lead(self.election.shard, self.election.deposed)
         self.note_data()
