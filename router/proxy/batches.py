@@ -8,7 +8,7 @@ key's value and TTL change together, but other clients may see a part of the key
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -104,13 +104,18 @@ class Plan:
             counts.append(len(sent))
         return requests, counts
 
-    def reply(self, replies: Sequence[bytes]) -> bytes:
+    async def reply(self, replies: Sequence[bytes]) -> bytes:
         """The reply to the client's EXEC, given the last reply to each of `requests`."""
         results = {
-            slot: iter(_results(reply, len(commands)))
+            slot: _results(reply, len(commands))
             for (slot, commands), reply in zip(self.commands.items(), replies, strict=True)
         }
-        return encode_array([join([next(results[slot]) for slot in slots]) for slots, join in self.steps])
+        joined = []
+        for number, (slots, join) in enumerate(self.steps, 1):
+            joined.append(join([next(results[slot]) for slot in slots]))
+            if number % COMMANDS_PER_TURN == 0:
+                await trio.lowlevel.checkpoint()
+        return encode_array(joined)
 
 
 def _is_plain_read(spec: CommandSpec) -> bool:
@@ -125,18 +130,18 @@ def _is_plain_write(spec: CommandSpec, words: list[bytes], positions: list[int])
     return spec.may_retry(spec.part(words, positions[:1]) if len(positions) > 1 else words)
 
 
-def _results(reply: bytes, count: int) -> list[bytes]:
+def _results(reply: bytes, count: int) -> Iterator[bytes]:
     """The replies to the `count` commands of one slot."""
     if count == 1:
-        return [reply]
-    if reply.startswith(b"-"):  # EXECABORT would tell the client that nothing has run
-        return [b"-" + reply[1:].removeprefix(DISCARDED)] * count
-    results, start = [], reply.index(b"\n") + 1
-    for _ in range(count):
-        end = _end_of_reply(reply, start)
-        results.append(reply[start:end])
-        start = end
-    return results
+        yield reply
+    elif reply.startswith(b"-"):  # EXECABORT would tell the client that nothing has run
+        yield from [b"-" + reply[1:].removeprefix(DISCARDED)] * count
+    else:
+        start = reply.index(b"\n") + 1
+        for _ in range(count):
+            end = _end_of_reply(reply, start)
+            yield reply[start:end]
+            start = end
 
 
 def _end_of_reply(data: bytes, at: int) -> int:
@@ -187,4 +192,4 @@ class Batches:
         for slot in plan.commands if plan.writes else ():
             client.wrote_to(slot)
         self.count += 1
-        return plan.reply(await self._retries.ask_each(links, *plan.requests(lead)))
+        return await plan.reply(await self._retries.ask_each(links, *plan.requests(lead)))
