@@ -119,6 +119,12 @@ def crash(cluster: LocalCluster) -> None:
     os.kill(cluster.pid(ports_of(cluster)[0]), signal.SIGKILL)
 
 
+def restart_shard(cluster: LocalCluster) -> None:
+    for pid in [cluster.pid(port) for port in ports_of(cluster)[:2]]:
+        os.kill(pid, signal.SIGKILL)
+    cluster.whole(60)
+
+
 def move_at_once(cluster: LocalCluster) -> None:
     source, _, target = ports_of(cluster)
     node = cluster.node(source)
@@ -126,7 +132,7 @@ def move_at_once(cluster: LocalCluster) -> None:
     assert until_over(node)["state"] == b"success"
 
 
-@pytest.mark.parametrize("event", [hand_over, crash, move_at_once])
+@pytest.mark.parametrize("event", [hand_over, crash, restart_shard, move_at_once])
 def test_scans_at_the_proxy_miss_nothing(
     cluster: LocalCluster, event: Callable[[LocalCluster], None]
 ) -> None:
