@@ -100,13 +100,13 @@ async def require(plan: ClusterPlan, observe: Observe) -> None:
 
 
 async def _wait_healthy(observe: Observe) -> ObservedGroup:
-    """Waits until the group is healthy, and returns its state."""
+    """Waits until the group is healthy and each replica could take over. Returns its state."""
     observed = ObservedGroup()
     with trio.move_on_after(PATIENCE_S):
-        while not (observed := await observe()).healthy:  # noqa: ASYNC110  no event to await
+        while not (observed := await observe()).healthy or observed.unfit:  # noqa: ASYNC110  no event to await
             await trio.sleep(POLL_S)
         return observed
-    raise Refused(f"TLS cannot change until the group is healthy: {'; '.join(observed.troubles)}")
+    raise Refused(f"TLS cannot change until the group is healthy: {'; '.join(observed.problems)}")
 
 
 async def _gone(pid: int, observe: Observe) -> None:

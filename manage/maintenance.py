@@ -18,7 +18,7 @@ def maintain(reconciler: GroupReconciler, now_s: float) -> None:
     """Starts the next restart in each group that is in its window or being updated."""
     for group in reconciler.state.groups.values():
         observed = reconciler.observed.get(group.id)
-        if group.status != "available" or observed is None:
+        if group.status != "available" or observed is None or observed.unfit:
             continue
         is_open = in_weekly_window(group.maintenance_window, now_s)
         due = set(group.outdated) if is_open else set()

@@ -443,3 +443,14 @@ def test_a_group_with_an_unfit_replica_is_available_and_keeps_its_primary() -> N
     cluster.unfit = ()
     driver.settle()
     assert cluster.primaries != before
+
+
+def test_maintenance_waits_until_every_replica_could_take_over() -> None:
+    driver = with_own_parameters()
+    cluster = driver.world.clusters["prod"]
+    cluster.unfit = ("a replica cannot write its files",)
+    own_parameters(driver, "databases", "4")
+    driver.settle()
+    driver.now_s = SUNDAY_S
+    driver.settle()
+    assert (status(driver), cluster.restarted) == ("available", [])
