@@ -9,6 +9,7 @@ import json
 import math
 import os
 import re
+import resource
 import shutil
 import signal
 import socket
@@ -165,6 +166,25 @@ def set_locally(client, *words):
     client.execute_command("GRAPEVINE", "CONFIG", "LOCAL", *words)
 
 
+def weaken_a_shard(cluster, prometheus):
+    """Its replica loses its disk, and then its link. Each is mended again."""
+    primary = cluster.node(cluster.primaries()[0].port)
+    port = primary.info("replication")["slave0"]["port"]
+    replica, pid = cluster.node(port), cluster.pid(port)
+    limits = resource.prlimit(pid, resource.RLIMIT_FSIZE)
+    with prometheus.expecting("DiskFailed"):
+        resource.prlimit(pid, resource.RLIMIT_FSIZE, (0, limits[1]))
+        primary.set("{b}logged", "value")
+    resource.prlimit(pid, resource.RLIMIT_FSIZE, limits)
+    with prometheus.expecting("ReplicaBehind", "RefusesWrites"):
+        primary.config_set("min-replicas-to-write", 1)
+        replica.config_set("masteruser", "nobody", "masterauth", "secret")
+        primary.client_kill_filter(_type="replica")
+    replica.config_set("masteruser", "", "masterauth", "")
+    primary.config_set("min-replicas-to-write", 0)
+    wait_until(lambda: not prometheus.firing(), within_s=60, describe=prometheus.firing)
+
+
 def prepare_trouble(cluster, prometheus, spare_port):
     """Faults that hurt only later. Each is mended again."""
     port = cluster.primaries()[0].port
@@ -303,6 +323,7 @@ def test_operators_see_a_cluster_work_and_fail(tmp_path):
     ):
         check_dashboard(cluster, prometheus)
         assert prometheus.firing() == set()
+        weaken_a_shard(cluster, prometheus)
         prepare_trouble(cluster, prometheus, ports[-1])
         overload(cluster, prometheus, tmp_path)
         break_backups(cluster, prometheus)
