@@ -114,6 +114,12 @@ class Durability:
             return self._config.integer("write-quorum-timeout-ms")
         return ASYNC_BOUND_MS
 
+    def has_lagged(self, member_id: str) -> bool:
+        """As `InSync.has_lagged`; False unless we lead."""
+        if self._in_sync is None:
+            return False
+        return member_id in self._feeder.source.overrun or self._in_sync.has_lagged(member_id)
+
     def info_fields(self, shard: ShardView) -> Iterator[tuple[str, object]]:
         """Fields for INFO cluster. `shard` is this node's shard, as primary or as replica."""
         gate = self._engine.gate
@@ -189,6 +195,8 @@ class Durability:
             return False
         now_ms = self._clock_ms()
         self.replica_acknowledged()
+        while self._feeder.source.overrun:
+            in_sync.note_overrun(self._feeder.source.overrun.pop(), now_ms)
         behind = self._behind()
         self.awaits_catch_up = bool(behind)
         if topology is not None:

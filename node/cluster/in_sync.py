@@ -13,6 +13,7 @@ needs the members of both.
 
 Under steady writes, a replica that is farther away than the members never has every committed write. So once
 it lags by less than the timeout, commits wait for it for a moment (it is *awaited*), and it becomes ready.
+A member that is never overdue but sets the writers' pace is removed too (slow_members.py).
 
 With `quorum` off (write-durability async) no write waits for acknowledgements. A member then keeps up as long
 as it is connected and at most ASYNC_LEAVE_MS behind, and the set shows which replicas would lose little.
@@ -36,6 +37,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from node.cluster.slow_members import SlowMembers
 from node.replication.timeline import Timeline
 
 # Lags with `async`, where replicas acknowledge once a second. The gap keeps the set from flapping.
@@ -127,6 +129,7 @@ class InSync:
     _members: dict[str, _Judged] = field(default_factory=dict)
     _stream: Timeline = field(default_factory=Timeline)
     _lagged_ms: dict[str, int] = field(default_factory=dict)  # with `async`: when a slow one last fell short
+    _slow: SlowMembers = field(default_factory=SlowMembers)
     _awaited: frozenset[str] = frozenset()
     _outside_since_ms: dict[str, int] = field(default_factory=dict)  # or since its last wait began
 
@@ -146,6 +149,11 @@ class InSync:
     def note_proposed(self, in_sync: Iterable[str]) -> None:
         """Records a proposed set. It may be the decided one until `note_decided` is called."""
         self._proposed |= frozenset(in_sync)
+
+    def note_overrun(self, member_id: str, now_ms: int) -> None:
+        """A replica has lost its link because it fell too far behind. It must prove that it keeps up."""
+        if not self.quorum:
+            self._lagged_ms[member_id] = now_ms
 
     def tick(self, copies: Mapping[str, Copy], offset: int, now_ms: int, *, dead: frozenset[str]) -> None:
         """Updates the state of every replica.
@@ -179,6 +187,8 @@ class InSync:
         for member_id in self._lagged_ms.keys() - copies.keys():
             self._lagged_ms[member_id] = now_ms
         self._await_near_ones(copies if self.quorum else {}, now_ms)
+        offsets = {name: copy.ack_offset for name, copy in copies.items() if name in self.decided}
+        self._slow.note(offsets if self.quorum else {}, self._replicas_needed, now_ms)
 
     def _async_due(self, member_id: str, copy: Copy | None, offset: int, now_ms: int) -> int:
         """The offset that a replica needs to stay in the set with `async`, or to enter it."""
@@ -186,9 +196,11 @@ class InSync:
         due = self._stream.at(now_ms - (ASYNC_LEAVE_MS if is_member else ASYNC_JOIN_MS))
         if copy is not None and copy.usable and copy.ack_offset < due:
             self._lagged_ms[member_id] = now_ms
-        elif copy is not None and now_ms - self._lagged_ms.get(member_id, now_ms) >= ASYNC_LEAVE_MS:
-            del self._lagged_ms[member_id]
-        return offset if member_id in self._lagged_ms and not is_member else due
+        elif copy is not None and member_id in self._lagged_ms:
+            has_kept_up = now_ms - self._lagged_ms[member_id] >= ASYNC_LEAVE_MS
+            if has_kept_up or copy.ack_offset >= offset:
+                del self._lagged_ms[member_id]
+        return offset if member_id in self._lagged_ms else due
 
     def _await_near_ones(self, copies: Mapping[str, Copy], now_ms: int) -> None:
         self._outside_since_ms = since_ms = {
@@ -231,6 +243,14 @@ class InSync:
         return self._proposed.union(self.decided, self._awaited) - {self.member_id}
 
     @property
+    def _replicas_needed(self) -> int:
+        return max(1, self.copies_min - 1)
+
+    def has_lagged(self, member_id: str) -> bool:
+        """With `async`: whether a replica is outside the set, or has fallen behind lately."""
+        return member_id in self._lagged_ms or member_id not in self.decided
+
+    @property
     def has_applicants(self) -> bool:
         """Whether a usable replica is outside the set with `quorum`. Its lag needs frequent ticks."""
         return bool(self._outside_since_ms)
@@ -249,8 +269,10 @@ class InSync:
     def wanted(self) -> tuple[str, ...]:
         """The set to propose, with this primary first. It equals the decided set if no change is needed."""
         staying = self._staying()
-        sure = sum(1 for name in staying if self._members[name].sure)
-        if self.quorum and 1 + sure < self.copies_min:
+        sure = {name for name in staying if self._members[name].sure}
+        if len(sure - self._slow.found) >= self._replicas_needed:
+            staying -= self._slow.found
+        elif self.quorum and 1 + len(sure) < self.copies_min:
             staying |= {name for name, each in self._members.items() if each.state == OVERDUE}
         return (self.member_id, *sorted(staying))
 

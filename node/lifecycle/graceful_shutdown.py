@@ -2,7 +2,7 @@
 
     a primary with an in-sync replica   hands its shard over, as with CLUSTER FAILOVER; redirects its clients
                                         for a moment, then closes their connections
-    a primary whose replicas all lag    first pauses writes, and waits while a replica comes closer
+    a primary whose replicas all lag    first pauses writes, and waits while one connects or comes closer
     any other primary                   pauses writes until its online replicas have caught up
     a replica                           disconnects: its primary continues without it
 
@@ -20,7 +20,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from gossip.register import ChangeRefused, NoMajority
-from gossip.topology import ShardView, best_successor
+from gossip.topology import MemberView, ShardView, best_successor
 from node.cluster.planned_failover import SEEN_MS
 from node.network.background_jobs import pause
 from node.replication.failover_command import FOREVER_MS
@@ -73,12 +73,40 @@ class Departure:
         replication, role = self._replication, self._shard_role
         replication.ending = True
         if role is not None and role.election.leads:
-            if not await role.background_jobs.within(NEAR_MS, self._until_safe(self._last_writes())):
+            is_near = await role.background_jobs.within(NEAR_MS, self._until_safe(self._last_writes()))
+            if not is_near or self._expected():
                 log.info("no replica has the last writes: new ones wait until one has caught up")
                 await self._pass_writes_on()
             await hand_over(role, self._resume_writes)
         if not replication.is_replica:
             await self._drain()
+            for member in self._absent():
+                log.warning("replica %s is not connected, and may lack the last writes", member.id)
+
+    def _absent(self) -> list[MemberView]:
+        """Our shard's replicas, if none is connected and none is known to have all acknowledged writes."""
+        role = self._shard_role
+        if role is None or not role.election.leads or role.election.shard.quorum:
+            return []
+        replicas = role.topology.replicas_of(role.election.shard.id)
+        connected = {each.member_id for each in self._feeder.source.attached()}
+        if any(each.id in connected or max(0, each.offset) >= self._engine.gate.written for each in replicas):
+            return []
+        return list(replicas)
+
+    def _expected(self) -> list[MemberView]:
+        """The absent replicas that would be elected. One that has just left in sync is stopping with us."""
+        role = self._shard_role
+        running = [each for each in self._absent() if each.status == "alive" and each.promotable]
+        return [each for each in running if role is not None and role.durability.has_lagged(each.id)]
+
+    async def _until_connected(self) -> None:
+        try:
+            while self._expected():
+                await self._pause(POLL_INTERVAL_MS)
+        finally:
+            if expected := self._expected():
+                self.loss = f"replica {expected[0].host}:{expected[0].port} runs, but is not connected"
 
     def _heirs(self) -> list[Replica]:
         """The replicas that may lead after us; without any, all that read the stream."""
@@ -104,6 +132,7 @@ class Departure:
     async def _pass_writes_on(self) -> None:
         """Pauses writes, and waits until one heir has them all."""
         self._engine.pause(FOREVER_MS, False, "shutdown")
+        await self._until_connected()
         writes, role = self._last_writes(), self._shard_role
         if role is None or role.election.shard.quorum or not any(each.member_id for each in writes.heirs):
             await self._until_safe(writes)  # no failover follows, or it loses no acknowledged write
@@ -117,6 +146,7 @@ class Departure:
 
     def _resume_writes(self) -> None:
         """After a handover, the writers that have waited are redirected."""
+        self.loss = ""  # a heir that we had given up may have returned
         self._engine.unpause("shutdown")
         self._replication.pump.resume_stalled()
 

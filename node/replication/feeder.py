@@ -316,8 +316,12 @@ class Feeder:
         """Called when a session of the pump has ended."""
         self.databases.forget(session.id)
         if session.id in self.source.replicas:
-            stage = self.source.replicas[session.id].stage
-            self.source.happened(session.id, ReplicaEvent.CLOSED)
+            replica = self.source.replicas[session.id]
+            stage = replica.stage
+            # The engine itself closes an online replica at the limit.
+            behind_bytes = self._engine.effects.offset - max(replica.offset, replica.ack_offset)
+            is_overrun = stage is SyncStage.ONLINE and behind_bytes >= self._settings().window_bytes
+            self.source.happened(session.id, ReplicaEvent.OVERRUN if is_overrun else ReplicaEvent.CLOSED)
             self.check_ring()
             self._wake()
             if stage is not SyncStage.GREETING:

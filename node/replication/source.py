@@ -154,9 +154,14 @@ class Replica:
 
 @dataclass(slots=True)
 class Source:
-    """All attached replicas, in the order they came."""
+    """All attached replicas, in the order they came.
+
+    Attributes:
+        overrun: the members that were dropped at their limit. The keeper of the in-sync set takes them out.
+    """
 
     replicas: dict[int, Replica] = field(default_factory=dict)
+    overrun: set[str] = field(default_factory=set)
 
     def greet(self, session_id: int, address: str, now_ms: int) -> Replica:
         """Returns a connection's replica record. The first REPLCONF or PSYNC creates it."""
@@ -179,6 +184,8 @@ class Source:
             raise LookupError(f"a replica in stage {replica.stage.name} cannot see {event.name}") from None
         if stage is None:
             del self.replicas[session_id]
+            if event is ReplicaEvent.OVERRUN and replica.member_id:
+                self.overrun.add(replica.member_id)
         else:
             replica.stage = stage
         return action

@@ -42,7 +42,7 @@ def imported(core: str) -> set[str]:
 @pytest.mark.parametrize(
     "core",
     [
-        *("cluster/election", "cluster/shard_register", "cluster/in_sync"),
+        *("cluster/election", "cluster/shard_register", "cluster/in_sync", "cluster/slow_members"),
         *("cluster/failover_record", "cluster/replica_migration", "cluster/replies"),
         *("cluster/health", "slots/routes", "slots/move_rules", "snapshots/throttle"),
         *("cluster/disk_health", "slots/import_pace", "slots/replicated_slots"),

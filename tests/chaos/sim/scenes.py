@@ -54,10 +54,13 @@ class BusyShard:
             node.engine, node.replication, node.cluster, lambda: progress_ms.append(self.events.now_ms)
         )
 
+        departing = departure.run()
+
         async def run() -> None:
-            ended.append(await departure.run())
+            ended.append(await departing)
 
         assert node.jobs.start_own(run)
         assert self.within(120_000, lambda: ended or self.events.now_ms > progress_ms[-1] + limit_ms)
+        departing.close()  # as the node's deadline cancels it
         self.cluster.kill(self.primary)
         return departure

@@ -73,7 +73,7 @@ def test_a_shutdown_waits_for_the_full_sync_of_the_only_replica():
     shard.cluster.kill(slow)
     shard.within(2_000)
     shard.cluster.restart(slow, lose_disk=False)
-    assert shard.within(5_000, lambda: process_of(slow).node.replication.is_syncing)
+    assert shard.within(5_000, process_of(shard.primary).node.replication.feeder.source.syncing)
     shard.shut_down(5_000)
     assert shard.takes_writes(slow)
     assert shard.cluster.terms.lost == 0
@@ -128,3 +128,27 @@ def test_slots_move_at_its_pace_and_no_replica_misses_a_key(uplink):
 
     assert shard.within(8_000, has_arrived), move.message
     assert shard.within(4_000, lambda: any(value in each.content for each in replica.data.names.values()))
+
+
+@pytest.mark.extended
+def test_with_quorum_it_leaves_the_set_beside_a_good_replica():
+    shard = BusyShard(replicas=2, durability="quorum")
+    good, slow = shard.replicas
+    shard.network.uplinks[slow.number] = Uplink(bytes_per_s=300_000)
+    shard.start_clients(4, value_bytes=30_000)
+    assert shard.within(12_000, lambda: not shard.is_in_sync(slow))
+    assert shard.is_in_sync(good)
+
+
+@pytest.mark.parametrize("returns", [True, False])
+def test_a_shutdown_waits_for_a_running_replica_to_connect(returns):
+    shard = BusyShard()
+    (replica,) = shard.replicas
+    replication = process_of(shard.primary).node.replication
+    feeder = replication.feeder
+    shard.start_clients()
+    feeder.may_be_deposed = lambda: not (returns and replication.ending)  # it refuses PSYNC meanwhile
+    feeder.drop_all("a test")
+    assert shard.within(5_000, lambda: not shard.is_in_sync(replica))
+    departure = shard.shut_down(5_000)
+    assert ("is not connected" in departure.loss, shard.takes_writes(replica)) == (not returns, returns)

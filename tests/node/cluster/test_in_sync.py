@@ -291,3 +291,37 @@ def test_what_is_committed_is_in_every_set_that_may_be_decided(seed: int) -> Non
                 assert has[name] >= made.committed, f"{name[0]} could be elected and lacks {made.committed}"
         assert len(made.wanted) >= 2
     assert made.committed > 0
+
+
+@pytest.mark.parametrize(
+    ("bytes_per_ms", "lag_ms", "copies_min", "leaves"),
+    [(2_000, 50, 2, True), (2_000, 50, 3, False), (20, 200, 2, False), (100_000, 2, 2, False)],
+    ids=["slow", "needed", "far with light writers", "next zone"],
+)
+def test_a_member_that_paces_heavy_writers_leaves(bytes_per_ms, lag_ms, copies_min, leaves) -> None:
+    made, departures = keeper(Q, R, copies_min=copies_min), 0
+    for now_ms in range(200, 30_000, 100):
+        offset = now_ms * bytes_per_ms
+        tick(made, now_ms, offset, q=offset, r=offset - lag_ms * bytes_per_ms)
+        if made.wanted != made.decided:
+            departures += R not in made.wanted
+            made.note_decided(made.wanted, now_ms)
+    assert (departures, made.decided) == (leaves, (P, Q, R)), "one that keeps up outside returns and stays"
+
+
+def test_a_slow_member_stays_if_the_good_one_dies_first() -> None:
+    made = keeper(Q, R)
+    for now_ms in range(100, 6_000, 100):
+        tick(made, now_ms, now_ms * 2_000, q=now_ms * 2_000, r=(now_ms - 50) * 2_000)
+    assert made.wanted == (P, Q)
+    tick(made, 6_000, 12_000_000, r=11_900_000, dead=frozenset({Q}))
+    assert made.wanted == (P, R)
+
+
+def test_async_leaves_out_a_replica_that_lives_on_full_syncs() -> None:
+    made = keeper(Q, quorum=False, bound_ms=1000)
+    for now_ms in range(0, 20_000, 250):
+        if now_ms % 1_000 == 0:
+            made.note_overrun(Q, now_ms)
+        tick(made, now_ms, now_ms + 10, q=now_ms // 1_000 * 1_000)
+        assert now_ms < 1_000 or made.wanted == (P,)
