@@ -10,6 +10,8 @@ import argparse
 import os
 import resource
 import signal
+import socket
+import ssl
 import tempfile
 import threading
 import time
@@ -17,11 +19,14 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 
 from bench.harness.measure import cpu_ns, resident_bytes
 from client.resp import encode_command
-from tests.cluster.access import open_socket
+from client.tls import trusting
+from deploy.local.tls_files import ca_file
+from tests.cluster.access import HOST, PASSWORD, open_socket
 from tests.cluster.local import LocalCluster, running_cluster
 from tests.support.waiting import wait_until
 
@@ -70,6 +75,17 @@ def reading_other_shard(cluster: LocalCluster) -> Iterator[list[float]]:
         reader.result()
 
 
+def connect(context: ssl.SSLContext | None, port: int) -> socket.socket:
+    """Unlike `open_socket`, it shares one TLS context among all connections."""
+    connection = socket.create_connection((HOST, port), PATIENCE_S)
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    if context is not None:
+        connection = context.wrap_socket(connection)
+        connection.sendall(encode_command("AUTH", PASSWORD))
+        assert connection.recv(200) == b"+OK\r\n"
+    return connection
+
+
 def await_crowd(cluster: LocalCluster, port: int, kind: str, count: int) -> None:
     node = cluster.node(port)
 
@@ -115,11 +131,13 @@ def measure(directory: Path, kind: str, count: int, *, tls: bool, kills: bool = 
         router, proxy = cluster.pid(cluster.router_port), cluster.node(cluster.router_port)
         proxy.exists(OTHER_KEY)
         empty_bytes = resident_bytes(router)
-        crowd = []
-        for _ in range(count):
-            crowd.append(stack.enter_context(open_socket(cluster.router_port)))
-            crowd[-1].sendall(REQUESTS[kind])
-            assert kind == "workers" or b"subscribe" in crowd[-1].recv(200)
+        context = trusting(str(ca_file(directory))) if tls else None
+        with ThreadPoolExecutor(16) as pool:
+            connections = pool.map(partial(connect, context), [cluster.router_port] * count)
+            crowd = [stack.enter_context(each) for each in connections]
+        for client in crowd:
+            client.sendall(REQUESTS[kind])
+        assert kind == "workers" or all(b"subscribe" in client.recv(200) for client in crowd)
         await_crowd(cluster, cluster.primaries()[0].port, kind, count)
         figures.client_bytes.append((resident_bytes(router) - empty_bytes) // count)
         figures.failovers = [fail_over(cluster, kind, count, kills=kills) for _ in range(2)]

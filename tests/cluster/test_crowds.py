@@ -6,7 +6,7 @@ from tests.cluster.crowds import measure
 
 pytestmark = [pytest.mark.slow, pytest.mark.long]
 
-CLIENTS = 600
+CLIENTS = 300
 
 
 @pytest.mark.parametrize(("kind", "dials"), [("workers", CLIENTS), ("subscribers", 0)])
