@@ -35,6 +35,7 @@ from node.persistence.loading import Loader, LoadError, adopt_state, loading_fil
 from node.persistence.log_loading import LogLoader
 from node.persistence.manifest import BadLogManifest, LogManifest
 from node.persistence.rules import RETRY_S, due, parse_rules
+from node.replication.copy_states import CopyEvent
 from node.replication.failover_command import FOREVER_MS
 from node.replication.history import StreamPosition
 from node.replication.manager import ReplicationManager
@@ -758,7 +759,8 @@ class Persistence(DataFiles):
     def _note_progress(self, more_bytes: int) -> None:
         assert self._loading is not None
         self._loading.progress(more_bytes)
-        if self._manifest is None and self._single is None:  # the commands of an AOF need every key
+        # The commands of an AOF need every key. A replica would only fetch the evicted ones again.
+        if self._manifest is None and self._single is None and not self._replication.is_replica:
             self._replication.data.trim_if_full()
 
     def _note_evictions(self, loaded_keys: int) -> None:
@@ -810,6 +812,7 @@ class Persistence(DataFiles):
         try:
             if save and (trouble := await self._write(self._begin())):
                 return Failure(f"ERR {trouble}".encode())
+            self._replication.data.happened(CopyEvent.RELOAD)
             take_back = shard_state.set_aside(engine)
             try:
                 self._loading = _Loading(int(self._now_s()), 0)

@@ -18,6 +18,7 @@ from typing import Final, NamedTuple
 class CopyState(enum.Enum):
     LOADING = "is being loaded from disk"
     TRIMMING = "is being loaded from a snapshot that is too large, and loses keys to eviction"
+    RELOADING = "is a primary's, and is loaded again for DEBUG RELOAD"
     UNDECIDED = "neither leads nor knows its primary"
     WITHHELD = "is a returning primary's, which looks for a better copy"
     WITHHELD_BROKEN = "is a returning primary's, and is not whole"
@@ -61,6 +62,7 @@ class Modes(NamedTuple):
 
 class CopyEvent(enum.Enum):
     LOAD = "loading from disk begins"
+    RELOAD = "a primary loads its snapshot again, while its writes are paused"
     OVERFLOW = "the snapshot does not fit"
     LOADED = "loading has ended"
     LEAD = "this node leads"
@@ -83,6 +85,7 @@ S, E = CopyState, CopyEvent
 MODES: Final[Mapping[CopyState, Modes]] = {
     S.LOADING:         Modes(True,  Reads.LOADING,    Writer.FILES),
     S.TRIMMING:        Modes(True,  Reads.LOADING,    Writer.NODE),
+    S.RELOADING:       Modes(True,  Reads.LOADING,    Writer.NODE),
     S.UNDECIDED:       Modes(True,  Reads.DATA,       Writer.NOBODY),
     S.WITHHELD:        Modes(True,  Reads.LOADING,    Writer.NOBODY),
     S.WITHHELD_BROKEN: Modes(False, Reads.LOADING,    Writer.NOBODY),
@@ -98,7 +101,7 @@ MODES: Final[Mapping[CopyState, Modes]] = {
     S.BROKEN:          Modes(False, Reads.MASTERDOWN, Writer.NOBODY),
 }  # fmt: skip
 
-FROM_DISK: Final = (S.LOADING, S.TRIMMING)
+FROM_DISK: Final = (S.LOADING, S.TRIMMING, S.RELOADING)
 IN_FULL_SYNC: Final = (S.SYNCING, S.SWAPPING, S.SWAPPING_HIDDEN)
 WITHOUT_PRIMARY: Final = (S.LEADING, S.UNDECIDED, S.WITHHELD)
 _WHOLE: Final = (*WITHOUT_PRIMARY, S.FOLLOWING, S.UNLINKED, S.HIDDEN)
@@ -108,6 +111,7 @@ _NOT_WHOLE: Final = (S.DIVERGED, S.BROKEN, S.WITHHELD_BROKEN)
 # loading, when the role is applied again. It ends a full sync or a restore first.
 TRANSITIONS: Final[Mapping[CopyEvent, Mapping[CopyState, CopyState]]] = {
     E.LOAD: dict.fromkeys(_WHOLE, S.LOADING),
+    E.RELOAD: {S.LEADING: S.RELOADING},
     E.OVERFLOW: {S.LOADING: S.TRIMMING},
     E.LOADED: dict.fromkeys(FROM_DISK, S.UNDECIDED),
     E.LEAD: dict.fromkeys((*_WHOLE, *_NOT_WHOLE), S.LEADING),

@@ -102,3 +102,22 @@ async def test_a_log_does_not_bring_back_what_was_evicted_from_its_first_base(re
     await until(lambda: not log.rewriting and log.holds(node.replication.offset))
     again, _ = await restart(2, "appendonly=yes", like=node)
     assert again.engine.keyspace.size(0) == 0
+
+
+async def test_a_blocked_client_keeps_waiting_through_debug_reload(nursery, tmp_path, monkeypatch):
+    node, address = await start_node(nursery, tmp_path, "enable-debug-command=yes")
+    replies, begin_loading = [], node.replication.data.begin_loading
+
+    async def pop():
+        replies.append(await call(address, "BLPOP queue 0"))
+
+    def with_a_beat():
+        begin_loading()
+        node.engine.review_waiters()
+
+    monkeypatch.setattr(node.replication.data, "begin_loading", with_a_beat)
+    nursery.start_soon(pop)
+    await until(lambda: node.engine.waiters.pair_count)
+    await pipeline(address, "DEBUG RELOAD", "RPUSH queue job")
+    assert await until(lambda: replies) == [[b"queue", b"job"]]
+    assert node.replication.copy.state is CopyState.LEADING
