@@ -569,6 +569,10 @@ async def test_a_replica_that_changes_its_version_while_it_waits_is_dropped(vers
     async with running(1) as (node,), clients(node, node) as (client, replica):
         await client(b"HSETEX", b"hash", b"EX", b"1000", b"FIELDS", b"1", b"field", b"value")
         await replica(b"REPLCONF", b"capa", b"eof", b"version", b"9.0.0")
-        await replica.stream.send_all(f"PSYNC ? -1\r\nREPLCONF version {version}\r\n".encode())
+        commands = node.engine.statistics()["commands"]
+        with pytest.MonkeyPatch.context() as patch:  # a turn may end between the two commands
+            patch.setattr(node.replication.feeder, "advance", lambda: 1)
+            await replica.stream.send_all(f"PSYNC ? -1\r\nREPLCONF version {version}\r\n".encode())
+            await until(lambda: node.engine.statistics()["commands"] >= commands + 2)
         await until(lambda: not node.replication.feeder.source.replicas)
         assert await client(b"HLEN", b"hash") == 1

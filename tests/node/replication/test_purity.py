@@ -31,6 +31,7 @@ SHELLS = (
     "feeder",
     "replicator",
     "manager",
+    "replica_databases",
     "replica_of",
     "report",
     "sessions",
