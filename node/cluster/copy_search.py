@@ -6,9 +6,7 @@ import logging
 from typing import Final
 
 from gossip.membership import Membership
-from node.cluster.election import (
-    Election,
-)
+from node.cluster.election import Election
 
 log = logging.getLogger("grapevine.cluster")
 

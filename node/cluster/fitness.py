@@ -6,9 +6,7 @@ from collections.abc import Callable
 
 from gossip.membership import Membership
 from node.cluster.disk_health import DISTRUST_MAX_MS, DiskHealth
-from node.cluster.election import (
-    Election,
-)
+from node.cluster.election import Election
 from node.config.config import Config
 from node.persistence.data_files import DataFiles
 

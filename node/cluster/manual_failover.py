@@ -8,9 +8,7 @@ from typing import Final
 
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import ShardView, shard_register
-from node.cluster.election import (
-    Replicate,
-)
+from node.cluster.election import Replicate
 from node.cluster.planned_failover import PAUSE_MS, POLL_INTERVAL_MS, SEEN_MS
 from node.cluster.shard_register import promotion, renewal
 from node.cluster.shard_role import ShardRole

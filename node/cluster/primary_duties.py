@@ -10,9 +10,7 @@ from typing import Final, Protocol
 
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import ShardView, best_successor, shard_register
-from node.cluster.election import (
-    Action,
-)
+from node.cluster.election import Action
 from node.cluster.fitness import Fitness
 from node.cluster.isolated_primary import IsolatedPrimary
 from node.cluster.planned_failover import PlannedFailover

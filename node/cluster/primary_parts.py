@@ -7,9 +7,7 @@ from dataclasses import dataclass
 from gossip.membership import Membership
 from gossip.topology import Topology
 from node.cluster.durability import Durability
-from node.cluster.election import (
-    Election,
-)
+from node.cluster.election import Election
 from node.cluster.serving import Serving
 from node.engine.requests.engine import Engine
 from node.network.background_jobs import BackgroundJobs

@@ -29,6 +29,7 @@ from typing import TYPE_CHECKING
 from gossip.member_role import MemberRole
 from gossip.membership import Membership
 from gossip.register import ChangeRefused, NoMajority
+from gossip.slots import slot_ranges
 from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
 from gossip.topology import MemberView, ShardView, shard_register
 from node.cluster.copy_search import CopySearch
@@ -58,7 +59,9 @@ from node.network.endpoints import client_port
 from node.persistence.data_files import DataFiles
 from node.replication.actions import Cause, Report, Target
 from node.replication.events import ReplicationListener
+from node.replication.local_copy import Freshness
 from node.replication.manager import ReplicationManager
+from node.slot_databases import filled_slots
 from node.slots.misplaced_keys import MisplacedKeys
 from node.slots.reconciler import Reconciler
 from node.slots.routes import Routes
@@ -209,6 +212,8 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         """Called when the data from disk is in memory."""
         if self.election.state == "alone":  # the files are another node's
             self.manual_moves.replace(())
+        if self.engine.cluster and self.copy.freshness is Freshness.STORED:
+            self.routes.replicated.stored = tuple(slot_ranges(filled_slots(self.engine.keyspace)))
         self.observe()
         # Data that is being loaded takes no role, so it takes ours now.
         if self.election.state in ("alone", "leading"):
@@ -227,6 +232,9 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
     def tick(self, now_ms: int) -> int:
         """Does the work that is due. Returns the latest time for the next call."""
         self.note_data()
+        if self.routes.replicated.stored is not None and self.copy.is_current:
+            self.routes.replicated.stored = None
+            self.route()
         self.fitness.tick(self.files, now_ms)
         self.election.refresh(self.service.topology)
         verdict = self.service.pre_vote(self.election.shard if self.election.is_candidate else None)

@@ -5,6 +5,7 @@ answers for a slot only while both say that the slot is its shard's. It redirect
 Otherwise it would report keys as missing that have not arrived yet, or have just left.
 
 The note is a REPLCONF capa, which older members and redis-server ignore. Without one, the slot map decides.
+Data from disk may be older than a slot's arrival, so it answers only for the slots of which it has keys.
 """
 
 from __future__ import annotations
@@ -24,12 +25,19 @@ class ReplicatedSlots:
 
     Attributes:
         heard: the slots that our primary's stream has named last; None if it has named none.
+        stored: the slots that had keys on our disk; None once a primary has confirmed or replaced that data.
     """
 
     def __init__(self) -> None:
         self.heard: Ranges | None = None
+        self.stored: Ranges | None = None
         self._told: Ranges | None = None
         self._told_to: frozenset[int] = frozenset()
+
+    @property
+    def held(self) -> Ranges | None:
+        """The slots that a replica's data is known to cover; None if the slot map decides."""
+        return self.stored if self.heard is None else self.heard
 
     def tell(self, own: Ranges, readers: frozenset[int]) -> list[bytes]:
         """The command that a primary must append to its stream now; empty if there is no news.
@@ -50,17 +58,17 @@ class ReplicatedSlots:
 
     def lacking(self, own: Ranges) -> Iterator[tuple[int, int]]:
         """The parts of a replica's slots, in ascending order, for which its data cannot answer."""
-        if self.heard is None:
+        if self.held is None:
             return
-        heard = list(reversed(self.heard))
+        held = list(reversed(self.held))
         for first, last in own:
             at = first
             while at <= last:
-                if heard and heard[-1][1] < at:
-                    heard.pop()
-                elif heard and heard[-1][0] <= at:
-                    at = heard[-1][1] + 1
+                if held and held[-1][1] < at:
+                    held.pop()
+                elif held and held[-1][0] <= at:
+                    at = held[-1][1] + 1
                 else:
-                    end = min(last, heard[-1][0] - 1) if heard else last
+                    end = min(last, held[-1][0] - 1) if held else last
                     yield at, end
                     at = end + 1

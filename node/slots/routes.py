@@ -85,8 +85,8 @@ class Routes:
             tuple(sorted(self.importing)),
             tuple(sorted(self.leaving | self.unsettled)),
         )
-        heard = self.replicated.heard if follows else None
-        wanted = (ranges, endpoints, secure_endpoints, tuple(index_of), own, leads, follows, moves, heard)
+        held = self.replicated.held if follows else None
+        wanted = (ranges, endpoints, secure_endpoints, tuple(index_of), own, leads, follows, moves, held)
         if wanted == self._installed:
             return False
         self._installed = wanted
