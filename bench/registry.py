@@ -75,7 +75,9 @@ BENCHMARKS: Final = {
     "connection_storm": Benchmark(
         "latency while thousands of clients connect by TLS", "bench.connection_storm"
     ),
-    "crowds": Benchmark("thousands of workers or subscribers through a failover", "tests.cluster.crowds"),
+    "crowds": Benchmark(
+        "thousands of workers or subscribers through a failover", "tests.cluster.crowd_figures"
+    ),
     "endpoint": Benchmark("the primary endpoint's share of a node's requests, and why", "bench.endpoint"),
     "fairness": Benchmark("the longest wait of one client beside a greedy one", "bench.fairness"),
     "follow": Benchmark("moving in under load, and a second region behind a slow link", "bench.follow"),

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.cluster.crowds import measure
+from tests.cluster.crowd_figures import measure
 
 pytestmark = [pytest.mark.slow, pytest.mark.long]
 

@@ -15,7 +15,7 @@ import pytest
 from client.resp import ReplyParser, encode_command
 from node.engine.requests.pubsub import HANDOVER_NOTICE
 from tests.cluster.access import open_socket
-from tests.cluster.crowds import replica_of
+from tests.cluster.crowd_figures import replica_of
 from tests.cluster.local import grapevine, running_cluster
 from tests.support.oracle import NodeServer
 from tests.support.waiting import wait_until
