@@ -321,6 +321,8 @@ class Proxy:
                     f"ERR DEBUG {shown(words[1]).upper()} needs data, and this is a router, which holds none:"
                     " send it to each primary (GRAPEVINE CLUSTER SLOTS names them)"
                 )
+            if name == "hello" and words[1:3] == [b"ROUTER", b"SUBSCRIBERS"]:
+                raise CommandError("ERR only a node takes shared subscriptions: use SUBSCRIBE")
             reply = run_here(client, words)
         except CommandError as error:
             return client.unblock(error.failure)

@@ -261,7 +261,12 @@ class SharedSubscriptions:
         self._stop_receiving(subscriptions)
         for kind in KINDS:
             if of_kind := [each for each in subscriptions if each.kind == kind]:
-                self._tell_nodes(kind, of_kind, -1, _reopen_after_error)
+                self._tell_nodes(kind, of_kind, -1, self._on_withdrawn)
+
+    def _on_withdrawn(self, uplink: Uplink, error: bytes) -> None:
+        # A node of 0.8 refuses it to a user who lacks UNSUBSCRIBE. The name stays there, and nothing is lost.
+        if self.routes.shares_subscriptions:
+            _reopen_after_error(uplink, error)
 
     def _close_clients(self, may_miss: Callable[[Subscription], bool]) -> None:
         for client, known in self._confirmed.items():

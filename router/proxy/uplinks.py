@@ -146,7 +146,7 @@ class Uplink:
 
         if self.address in routes.owners and self.address not in self.proven_routes.owners:
             self._has_handed_over = False
-        self.send([HELLO], note)
+        self.send([HELLO] if routes.shares_subscriptions else [], note)  # `send` adds one for older nodes
 
     def tick(self, now_ms: int, timeout_ms: int, *, is_primary: bool) -> None:
         """Notes a silent node. A primary keeps its connection, because it may only be paused."""

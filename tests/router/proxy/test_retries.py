@@ -186,6 +186,26 @@ async def test_an_older_node_gets_plain_subscriptions_until_it_is_upgraded(clust
     assert await cluster.outcome() == CLOSED
 
 
+async def test_a_subscriber_stays_if_an_older_node_refuses_to_unsubscribe_another(cluster):
+    cluster.promote("a", version="0.8.0")
+    cluster.replies["a"] = [b"", b"", b"-NOPERM no permissions to run the 'unsubscribe' command\r\n", b""]
+    await cluster.send("SUBSCRIBE stays")
+    await cluster.outcome()
+    async with await trio.open_tcp_stream(*cluster.client.stream.socket.getpeername()) as other:
+        await other.send_all(b"SUBSCRIBE leaves\r\n")
+        assert b"leaves" in await other.receive_some()
+    await until(lambda: len(cluster.received) == 3, "the router has unsubscribed")
+    await cluster.send("SUBSCRIBE more")
+    assert await cluster.outcome() == [b"subscribe", b"more", 2]
+
+
+async def test_a_client_cannot_share_subscriptions(cluster):
+    await cluster.send("CLIENT SETNAME grapevine-router|HELLO ROUTER SUBSCRIBERS")
+    assert "only a node" in str(await cluster.outcome(2))
+    await cluster.send("UNSUBSCRIBE c")
+    assert await cluster.outcome() == [b"unsubscribe", b"c", 0]
+
+
 async def test_idle_node_connections_expire(cluster, monkeypatch):
     await cluster.send("GET k")
     await cluster.outcome()
