@@ -21,12 +21,12 @@ import logging
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Final
+from typing import Final, cast
 
 import trio
 
 from client.host_names import resolving
-from client.resp import encode_command
+from client.resp import ReplyParser, encode_command
 from gossip.service import Service
 from gossip.topology import MemberView, Topology
 from node.command_table import command
@@ -94,8 +94,9 @@ class MessageLinks:
         # A removed node still has clients, and relays their messages by its last map.
         members = self._service.client_topology.members
         shard_id = self._service.topology.members[self._service.id].shard_id
+        stand_in = self._stand_in()
         for member in members.values():
-            data = for_members
+            data = for_members + _for_routers(for_members) if member is stand_in else for_members
             if for_shard and shard_id and member.shard_id == shard_id:
                 data += for_shard
             # A router has no subscribers of its own: a proxy subscribes at the nodes.
@@ -106,6 +107,13 @@ class MessageLinks:
                 link = self._links[member.id] = _Link(member, self._greeting)
                 nursery.start_soon(link.run)
             link.send(data)
+
+    def _stand_in(self) -> MemberView | None:
+        """The node that gives our messages to the routers, if we are removed and they have left us."""
+        last = self._service.client_topology
+        if last is self._service.topology or self._pubsub.of_routers.subscription_count:
+            return None
+        return last.primary_of(last.slot_owner(0))
 
     def _greeting(self) -> bytes:
         login = member_login(self._config).words()
@@ -124,6 +132,12 @@ class MessageLinks:
                     self._links.pop(member_id).end()
             self._pubsub.keep_shard_channels(_served(self._engine, topology, self._service.id))
             topology = await self._service.wait_changed(topology.version)
+
+
+def _for_routers(relays: bytes) -> bytes:
+    """The same RELAY commands, for the receiver's shared subscriptions."""
+    commands = cast("list[list[bytes]]", ReplyParser().feed(relays))
+    return b"".join(encode_command("RELAY", "ROUTERS", *words[2:]) for words in commands)
 
 
 def _served(engine: Engine, topology: Topology, member_id: str) -> Callable[[bytes], bool]:

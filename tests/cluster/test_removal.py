@@ -50,11 +50,14 @@ def test_what_del_node_and_forget_remove_stays_away(own_cluster: LocalCluster) -
         assert raw(second, line)[0].startswith("-MOVED 0 "), line
     for line in ("FOLLOW START 127.0.0.1:1", "FOLLOW FENCE x", "FOLLOW STOP FORCE"):
         assert raw(second, line)[0].startswith("-MOVED 0 "), line
-    with cluster.node(entry).pubsub() as subscriber:
-        subscriber.subscribe("news")
-        assert subscriber.get_message(timeout=30)["type"] == "subscribe"
-        cluster.node(second).publish("news", "still heard")
-        assert subscriber.get_message(timeout=30)["data"] == b"still heard"
+    wait_until(lambda: ids[second] not in listed(cluster, cluster.router_port))
+    for port in (entry, cluster.proxy_port):
+        with cluster.node(port).pubsub() as subscriber:
+            subscriber.subscribe(f"news:{port}")
+            assert subscriber.get_message(timeout=30)["type"] == "subscribe"
+            for text in (b"still heard", b"and only once"):
+                cluster.node(second).publish(f"news:{port}", text)
+                assert subscriber.get_message(timeout=30)["data"] == text
     assert len(cluster.node(second).cluster("SLOTS")) == cluster.shards
     assert listed(cluster, second) >= kept
     assert raw(second, "CLUSTER RESET") == ["+OK"]

@@ -61,6 +61,8 @@ cdef int _relay(Session s) except -1:
         return s.reply_int64(pubsub.publish(s.argv[2], s.argv[3]))
     if span_is(s.argv[1], "SPUBLISH"):
         return s.reply_int64(pubsub.publish_in_shard(s.argv[2], s.argv[3]))
+    if span_is(s.argv[1], "ROUTERS"):  # from a removed node, where no router listens
+        return s.reply_int64(pubsub.of_routers.publish(s.argv[2], s.argv[3]))
     return s.reply_syntax_error()
 
 
