@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import time
 from collections.abc import AsyncIterator, Iterator, Sequence
 from functools import partial
 from pathlib import Path
@@ -19,6 +20,20 @@ from tests.support import timings
 from tests.support.waiting import until
 
 PATIENCE_S = 30
+
+
+class ThreadsTurn(trio.abc.Instrument):
+    """Lets worker threads take the interpreter's lock.
+
+    Several nodes in one process never sleep, because each finds the others ready to run. They give the lock
+    up too briefly for a thread to wake, so saving a vote would take half a second.
+    """
+
+    def before_io_wait(self, timeout: float) -> None:
+        time.sleep(0.00005)
+
+
+THREADS_TURN = ThreadsTurn()
 
 
 class Member:
@@ -76,6 +91,7 @@ class Members:
     """The nodes of one test."""
 
     def __init__(self, nursery: trio.Nursery, directory: Path, settings: Sequence[str]) -> None:
+        trio.lowlevel.add_instrument(THREADS_TURN)
         self._nursery = nursery
         self._settings = settings
         self._directory = directory
