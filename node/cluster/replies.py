@@ -106,7 +106,7 @@ def slots_reply(topology: Topology, preferred: str = "ip", *, secure: bool = Fal
     """CLUSTER SLOTS: for each range its primary and the replicas that can be read.
 
     Args:
-        preferred: cluster-preferred-endpoint-type; see endpoints.py.
+        preferred: cluster-preferred-endpoint-type; see node/network/endpoints.py.
         secure: for a client that speaks TLS.
     """
     reply: list[Reply] = []

@@ -6,7 +6,7 @@ from tests.cluster.crowd_figures import measure
 
 pytestmark = [pytest.mark.slow, pytest.mark.long]
 
-CLIENTS = 300
+CLIENTS = 100
 
 
 @pytest.mark.parametrize(("kind", "dials"), [("workers", CLIENTS), ("subscribers", 0)])

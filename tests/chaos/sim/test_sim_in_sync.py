@@ -23,6 +23,7 @@ def test_one_change_at_a_time(seed: int, monkeypatch: pytest.MonkeyPatch) -> Non
     primary = cluster.primary_of("s0")
     assert primary is not None
     process = process_of(primary)
+    events.run_until(events.now_ms + 1_000)  # the last change of the start is decided
     under_way: list[tuple[str, ...]] = []
     most = 0
     propose, decided = Durability.propose, Durability.decided

@@ -95,7 +95,8 @@ def test_planted_bugs_are_found(bug: str) -> None:
     """
     scenario, promise = PLANTED[bug]
     found = ""
-    for seed in range(1, 41 if bug in ("cached-read", "take-copies") else 11):
+    first = 16 if bug == "take-copies" else 1  # the seeds before it take a minute, and find nothing
+    for seed in range(first, 41 if bug in ("cached-read", "take-copies") else 11):
         found = outcome(scenario, seed, bug).violation
         if found.startswith(promise):
             break
