@@ -57,7 +57,8 @@ from node.commands.tags import INVALIDATED
 from node.config.command_line import EPILOG, ServerParser
 from node.config.config import Config, ConfigError, StartError
 from node.config.parameters import LOG_LEVELS
-from node.config.redis_defaults import DEFAULTS, GRAPEVINE_ONLY, differing_defaults
+from node.config.redis_conf import EFFECTIVE_PARAMETERS
+from node.config.redis_defaults import DEFAULTS, differing_defaults
 from node.config.service_parameters import UNIX_SOCKETS
 from node.config.system_call_filter import is_permitted
 from node.context import InfoSection, leads_stream
@@ -807,7 +808,8 @@ def _is_redis_form(arguments: argparse.Namespace) -> bool:
     if arguments.file or arguments.piped:
         return True
     names = {words[0] for words in arguments.directives}
-    return bool(names) and not (names & GRAPEVINE_ONLY or any(getattr(arguments, each) for each in own))
+    ours = {each.name for each in EFFECTIVE_PARAMETERS if each.grapevine_only}
+    return bool(names) and not (names & ours or any(getattr(arguments, each) for each in own))
 
 
 def main(argv: Sequence[str] | None = None) -> int:

@@ -12,7 +12,7 @@ from typing import Final
 
 from gossip.settings_register import NAMESPACES_ROW, NO_PARAMETERS, NO_SETTINGS, Setting, Settings
 from gossip.topology import Topology
-from node.config.cluster_parameters import CONFIDENTIAL, why_not_shared
+from node.config.cluster_parameters import why_not_shared
 from node.config.config import Config, SetError
 from node.config.redis_conf import BY_ANY_NAME
 
@@ -99,12 +99,12 @@ class AppliedSettings:
             else:
                 self._applied[name] = setting
             if (held := config.held(name)).value != (old := before[name]).value:
-                show = BY_ANY_NAME[name].kind.show
+                row = BY_ANY_NAME[name]
                 how = (
                     "by the cluster's setting" if held.source == "cluster" else "without a cluster's setting"
                 )
                 now, then = (
-                    "(not shown)" if name in CONFIDENTIAL else show(each.value) for each in (held, old)
+                    "(not shown)" if row.confidential else row.kind.show(each.value) for each in (held, old)
                 )
                 log.info("%s is %r %s; it was %r", name, now, how, then)
         return True

@@ -14,56 +14,17 @@ from node.config.redis_conf import BY_ANY_NAME, EFFECTIVE_PARAMETERS
 VALUE_BYTES_MAX: Final = 16 << 10
 _SHOWN_CHARACTERS_MAX: Final = 60
 
-_OWN_VALUE: Final = "each process has its own. Put it into that process's configuration"
-_NOT_SHARED: Final = {
-    **dict.fromkeys(
-        (
-            *("zone", "replica-priority", "replica-announced", "memory-limit", "tls-port", "rdma-port"),
-            *("replica-announce-ip", "replica-announce-port", "bind-source-addr", "rdma-bind"),
-            *("cluster-announce-ip", "cluster-announce-port", "cluster-announce-bus-port"),
-            *("cluster-announce-tls-port", "cluster-announce-hostname", "cluster-announce-human-nodename"),
-            *("cluster-announce-client-ipv4", "cluster-announce-client-ipv6"),
-            *("cluster-announce-client-port", "cluster-announce-client-tls-port"),
-            *("server-cpulist", "bio-cpulist", "aof-rewrite-cpulist", "bgsave-cpulist"),
-        ),
-        _OWN_VALUE,
-    ),
-    **dict.fromkeys(
-        (
-            *("tls-cert-file", "tls-key-file", "tls-client-cert-file", "tls-client-key-file"),
-            *("tls-ca-cert-file", "tls-ca-cert-dir", "tls-dh-params-file"),
-            *("gossip-key-file", "encryption-key-file", "iam-key-file"),
-        ),
-        "it names a file of one machine. Put it into each process's configuration",
-    ),
-    "requirepass": "the cluster stores no secrets. Use ACL SETUSER default '>PASSWORD'",
-    "cluster-allow": "a wrong value would cut off the vote that corrects it. Put it into each process's"
-    " configuration",
-}
 # A rename of these would also block `grapevine config reset`.
 _NEEDED_TO_RESET: Final = frozenset({"config", "grapevine", "auth", "hello", "info", "cluster"})
-
-# Members may differ in these without surprising anybody at a failover: they tune, or help to diagnose.
-_HARMLESS: Final = (
-    *("hz", "log", "slowlog-", "commandlog-", "latency-", "acllog-", "debug-", "active-defrag-"),
-    *("look-before-sleep-us", "cluster-slot-stats-enabled", "cluster-replica-no-failover", "tls-session-"),
-    *("shutdown-on-", "memcached-nodes"),
-)
-_ALIKE_FROM_START: Final = frozenset(
-    {"databases", "cluster-databases", "spread-databases-limit", "lease-ms", "probe-interval-ms", "namespace"}
-)
-# INFO and the log have more readers than CONFIG GET, so they do not show these.
-CONFIDENTIAL: Final = frozenset(
-    {"rename-commands", "snapshot-target", "client-allow", "http-allow", "cluster-allow"}
-)
 
 
 def why_not_shared(parameter: Parameter) -> str:
     """Why a cluster cannot set this parameter for all members; '' if it can."""
     if not parameter.runtime:
         return "a process reads it only at its start. Change the configuration, then run grapevine restart"
-    secret = "the cluster stores no secrets. Put it into each process's configuration"
-    return _NOT_SHARED.get(parameter.name, secret if parameter.secret else "")
+    if parameter.secret and not parameter.not_shared:
+        return "the cluster stores no secrets. Put it into each process's configuration"
+    return parameter.not_shared
 
 
 def shared_parameter(name: str) -> Parameter:
@@ -109,11 +70,11 @@ def shared_values(pairs: Iterable[tuple[str, str]], present: Mapping[str, str]) 
     return values
 
 
-COMPARED: Final = tuple(
-    each
-    for each in EFFECTIVE_PARAMETERS
-    if each.name in _ALIKE_FROM_START or not (why_not_shared(each) or each.name.startswith(_HARMLESS))
-)
+def _is_compared(parameter: Parameter) -> bool:
+    return not why_not_shared(parameter) if parameter.compared is None else parameter.compared
+
+
+COMPARED: Final = tuple(filter(_is_compared, EFFECTIVE_PARAMETERS))
 """Members of one kind should agree in these, or clients notice a failover."""
 
 
@@ -126,6 +87,6 @@ def compared_values(config: Config) -> str:
             if each.name == "rename-commands":  # a checksum would let a reader test guesses of the new names
                 value = " ".join(value.split()[::2])
             data = value.encode(errors="surrogateescape")
-            hides = each.name in CONFIDENTIAL or len(value) > _SHOWN_CHARACTERS_MAX
+            hides = each.confidential or len(value) > _SHOWN_CHARACTERS_MAX
             fields.append(f"{each.name}={f'#{zlib.crc32(data):08x}' if hides else quote(data, safe='')}")
     return ",".join(fields)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import ClassVar, TypeAlias
+from typing import ClassVar, Final, TypeAlias
 
 Value: TypeAlias = "int | bool | str | OutputLimits"
 
@@ -302,6 +302,11 @@ def parse_memory(text: str) -> int:
     return min(int(found[1] or "0") * _UNITS[found[2]], INT64_MAX + 1)
 
 
+# The usual reasons for `Parameter.not_shared`.
+OWN_VALUE: Final = "each process has its own. Put it into that process's configuration"
+LOCAL_FILE: Final = "it names a file of one machine. Put it into each process's configuration"
+
+
 @dataclass(frozen=True, slots=True)
 class Parameter:
     """One row.
@@ -313,6 +318,12 @@ class Parameter:
         alias: an older name that CONFIG GET and SET know too.
         secret: its value is a credential: the slow log, MONITOR and the console never show it.
         hidden: CONFIG GET does not show it either.
+        confidential: INFO and the log, which have more readers than CONFIG GET, do not show its value.
+        grapevine_only: Redis and Valkey lack it, so a command line with it does not get Redis's defaults.
+        not_shared: why a cluster cannot set it for all members, and what to do instead. A secret, or one
+            that is read only at the start, needs no reason.
+        compared: whether members should agree in it, because clients would notice a failover otherwise.
+            None: if a cluster can set it. False suits one that only tunes, or helps to diagnose.
     """
 
     name: str
@@ -324,3 +335,7 @@ class Parameter:
     alias: str = ""
     secret: bool = False
     hidden: bool = False
+    confidential: bool = False
+    grapevine_only: bool = False
+    not_shared: str = ""
+    compared: bool | None = None

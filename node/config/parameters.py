@@ -14,6 +14,7 @@ from node.config.parameter_kinds import (
     INT32_MAX,
     INT64_DIGITS,
     INT64_MAX,
+    OWN_VALUE,
     BadSize,
     BadValue,
     Choice,
@@ -109,22 +110,22 @@ PROCESS_PARAMETERS = (
         doc="Directory for all files that the node writes. Each node needs its own.",
     ),
     Parameter(
-        "databases", Integer(1, 16384), 16, runtime=False,
+        "databases", Integer(1, 16384), 16, runtime=False, compared=True,
         doc="Number of databases for SELECT. In a cluster, use the same value on all nodes and routers;"
         " cluster clients can select only the spread ones (`spread-databases`).",
     ),
     Parameter(
-        "hz", Integer(0, INT32_MAX, taken=(1, 500)), 10, unit="1/s",
+        "hz", Integer(0, INT32_MAX, taken=(1, 500)), 10, unit="1/s", compared=False,
         doc="How often per second background work runs (active expiry, closing idle clients). A higher value"
         " frees expired keys sooner and uses more CPU when idle.",
     ),
     Parameter(
-        "loglevel", Choice(tuple(LOG_LEVELS)), "notice",
+        "loglevel", Choice(tuple(LOG_LEVELS)), "notice", compared=False,
         doc="Lowest severity that is logged. `verbose` is the same as `notice`."
         " `warning` keeps the audit lines.",
     ),
     Parameter(
-        "log-format", Choice(("legacy", "json", "logfmt")), "legacy",
+        "log-format", Choice(("legacy", "json", "logfmt")), "legacy", compared=False,
         doc="Format of log lines. `legacy` is plain text. `json` and `logfmt` have the fields timestamp,"
         " level, logger, pid and message.",
     ),
@@ -191,13 +192,13 @@ CLIENT_PARAMETERS = (
         " allowed above the soft limit. 0: no limit.",
     ),
     Parameter(
-        "look-before-sleep-us", Integer(0, 200), 0, unit="us",
+        "look-before-sleep-us", Integer(0, 200), 0, unit="us", grapevine_only=True, compared=False,
         doc="Maximum time that the node polls busy clients before it sleeps. 0: no polling. Polling saves"
         " clients the latency of a wake-up and costs CPU time: try 48 if the node has a core of its own and"
         " no CPU quota.",
     ),
     Parameter(
-        "close-on-replica-write", _YES_NO, False,
+        "close-on-replica-write", _YES_NO, False, grapevine_only=True,
         doc="Close a connection after a replica has refused its write, so that the client reconnects and"
         " finds the new primary.",
     ),
@@ -210,7 +211,7 @@ MEMORY_PARAMETERS = (
         " `maxmemory-policy`. 0: no limit.",
     ),
     Parameter(
-        "memory-limit", MemoryOrAuto(), -1, unit="bytes",
+        "memory-limit", MemoryOrAuto(), -1, unit="bytes", grapevine_only=True, not_shared=OWN_VALUE,
         doc="Memory limit for the whole process. Near it the node frees memory, and then evicts keys or"
         " refuses writes (docs/operate/memory.md). `auto`: the limit of its cgroup or container, if there"
         " is one. 0: no limit.",
@@ -232,7 +233,7 @@ MEMORY_PARAMETERS = (
         doc="Number of keys in a sample for eviction. More find colder keys; each costs a memory access.",
     ),
     Parameter(
-        "hit-ratio-forecast", _YES_NO, True,
+        "hit-ratio-forecast", _YES_NO, True, grapevine_only=True,
         doc="Follow a sample of the keys, so that INFO hitratio can show the hit ratio at other memory sizes"
         " and the reasons for misses.",
     ),
@@ -316,7 +317,7 @@ SCRIPT_PARAMETERS = (
         " can stop the script. 0: never.",
     ),
     Parameter(
-        "script-memory-limit", Memory(1 << 20), 256 << 20, unit="bytes",
+        "script-memory-limit", Memory(1 << 20), 256 << 20, unit="bytes", grapevine_only=True,
         doc="Memory limit for all scripts and functions together, separate from `maxmemory`. A script that"
         " exceeds it fails with an error.",
     ),
@@ -325,53 +326,53 @@ SCRIPT_PARAMETERS = (
 MONITORING_PARAMETERS = (
     Parameter(
         "slowlog-log-slower-than", Integer(-1, INT64_MAX), 10000, unit="us",
-        alias="commandlog-execution-slower-than",
+        alias="commandlog-execution-slower-than", compared=False,
         doc="Commands that take at least this long enter the slow log (SLOWLOG GET). At 1000 and above, up"
         " to sixteen simple commands of a pipeline are timed together, and their entry is marked"
         " accordingly. 0: log every command, which makes fast commands several times slower. -1: off.",
     ),
     Parameter(
         "slowlog-max-len", Integer(0, INT64_MAX), 128, unit="calls",
-        alias="commandlog-slow-execution-max-len",
+        alias="commandlog-slow-execution-max-len", compared=False,
         doc="Number of entries in the slow log; the oldest are dropped. Each keeps up to 4 KB of arguments.",
     ),
     Parameter(
-        "commandlog-request-larger-than", Integer(-1, INT64_MAX), 1 << 20, unit="bytes",
+        "commandlog-request-larger-than", Integer(-1, INT64_MAX), 1 << 20, unit="bytes", compared=False,
         doc="Requests of at least this size enter the log `large-request` of COMMANDLOG. -1: off.",
     ),
     Parameter(
-        "commandlog-large-request-max-len", Integer(0, INT64_MAX), 128, unit="calls",
+        "commandlog-large-request-max-len", Integer(0, INT64_MAX), 128, unit="calls", compared=False,
         doc="Number of entries in the log of large requests; the oldest are dropped.",
     ),
     Parameter(
-        "commandlog-reply-larger-than", Integer(-1, INT64_MAX), 1 << 20, unit="bytes",
+        "commandlog-reply-larger-than", Integer(-1, INT64_MAX), 1 << 20, unit="bytes", compared=False,
         doc="Replies of at least this size enter the log `large-reply` of COMMANDLOG. -1: off.",
     ),
     Parameter(
-        "commandlog-large-reply-max-len", Integer(0, INT64_MAX), 128, unit="calls",
+        "commandlog-large-reply-max-len", Integer(0, INT64_MAX), 128, unit="calls", compared=False,
         doc="Number of entries in the log of large replies; the oldest are dropped.",
     ),
     Parameter(
-        "latency-monitor-threshold", Integer(0, INT64_MAX), 0, unit="ms",
+        "latency-monitor-threshold", Integer(0, INT64_MAX), 0, unit="ms", compared=False,
         doc="LATENCY HISTORY records commands that take at least this long, the slowest of each second. 0:"
         " off.",
     ),
     Parameter(
-        "latency-tracking", _YES_NO, True,
+        "latency-tracking", _YES_NO, True, compared=False,
         doc="Keep a latency histogram per command, for LATENCY HISTOGRAM and INFO latencystats. Each takes 3"
         " KB.",
     ),
     Parameter(
-        "latency-tracking-info-percentiles", Percentiles(), "50 99 99.9", unit="%",
+        "latency-tracking-info-percentiles", Percentiles(), "50 99 99.9", unit="%", compared=False,
         doc="Percentiles that INFO latencystats shows, separated by spaces. Each is accurate to 12.5%.",
     ),
     Parameter(
-        "cluster-slot-stats-enabled", Measures(), False,
+        "cluster-slot-stats-enabled", Measures(), False, compared=False,
         doc="Measure CPU time and network traffic per slot, for CLUSTER SLOT-STATS. Each command is then"
         " timed separately, which costs a few percent of throughput.",
     ),
     Parameter(
-        "http-port", _PORT, 0, runtime=False,
+        "http-port", _PORT, 0, runtime=False, grapevine_only=True,
         doc="HTTP port for /metrics (Prometheus), /healthz and /readyz. A router also serves the web console"
         " there, at /console. `grapevine up` gives its processes consecutive ports. 0: off.",
     ),
@@ -403,13 +404,13 @@ REPLICATION_PARAMETERS = (
         " Redis's file-based `disabled` and `on-empty-db` are treated as `auto`.",
     ),
     Parameter(
-        "repl-assumed-version", Choice(("7.2", "7.4", "8.6")), "7.2",
+        "repl-assumed-version", Choice(("7.2", "7.4", "8.6")), "7.2", grapevine_only=True,
         doc="Oldest version among the Redis replicas, which do not report theirs. The node refuses a replica"
         " while it holds data that this version cannot load. Hash fields with a TTL need `7.4` (Redis 8 is"
         " recognized without it), and streams with idempotency data need `8.6`.",
     ),
     Parameter(
-        "repl-throttling-enabled", _YES_NO, True,
+        "repl-throttling-enabled", _YES_NO, True, grapevine_only=True,
         doc="Slows down writing clients while a replica, or the target of a slot move, makes progress but has"
         " filled half of `client-output-buffer-limit replica`. With `no`, it is dropped at the limit and"
         " starts again. Writers wait only for replicas that the shard needs, and for at most `repl-timeout`"
@@ -430,16 +431,16 @@ REPLICATION_PARAMETERS = (
         " MASTERDOWN.",
     ),
     Parameter(
-        "replica-announce-ip", _TEXT, "", alias="slave-announce-ip",
+        "replica-announce-ip", _TEXT, "", alias="slave-announce-ip", not_shared=OWN_VALUE,
         doc="Address that the primary lists for this replica in INFO and ROLE, from the next connection on"
         " (NAT, containers). Empty: `cluster-announce-ip`, or else the source address.",
     ),
     Parameter(
-        "replica-announce-port", _PORT, 0, alias="slave-announce-port",
+        "replica-announce-port", _PORT, 0, alias="slave-announce-port", not_shared=OWN_VALUE,
         doc="The same for the port. 0: the port that it listens on.",
     ),
     Parameter(
-        "replica-announced", _YES_NO, True,
+        "replica-announced", _YES_NO, True, not_shared=OWN_VALUE,
         doc="Shown in INFO. With `no`, Redis Sentinel hides this replica from clients; a router does not.",
     ),
     Parameter(
@@ -460,20 +461,20 @@ DURABILITY_PARAMETERS = (
         " that check off.",
     ),
     Parameter(
-        "write-durability", Choice(("async", "quorum", "fsync")), "async",
+        "write-durability", Choice(("async", "quorum", "fsync")), "async", grapevine_only=True,
         doc="When a write is acknowledged (docs/operate/durability.md). `async`: once the primary has"
         " executed it. `quorum` (cluster only): once every member of the shard's in-sync set has it, so"
         " that it survives a failover. `fsync`: once they have it on disk; needs `appendonly yes`. Use"
         " the same value on all nodes of a shard.",
     ),
     Parameter(
-        "write-quorum", Integer(1, 6), 2, unit="copies",
+        "write-quorum", Integer(1, 6), 2, unit="copies", grapevine_only=True,
         doc="Minimum size of the in-sync set, including the primary, with `write-durability` quorum or"
         " fsync. With fewer copies the primary refuses writes (NOREPLICAS). With a value of N,"
         " acknowledged writes survive the loss of N - 1 copies at once.",
     ),
     Parameter(
-        "write-quorum-timeout-ms", Integer(50, 60000), 500, unit="ms",
+        "write-quorum-timeout-ms", Integer(50, 60000), 500, unit="ms", grapevine_only=True,
         doc="With `write-durability` quorum or fsync, a replica that does not acknowledge within this time"
         " is voted out of the in-sync set. Writes wait until then. A lower value shortens such stalls, but"
         " also removes replicas that are only busy.",
@@ -482,7 +483,7 @@ DURABILITY_PARAMETERS = (
 
 CLUSTER_PARAMETERS = (
     Parameter(
-        "zone", _TEXT, "", alias="availability-zone",
+        "zone", _TEXT, "", alias="availability-zone", grapevine_only=True, not_shared=OWN_VALUE,
         doc="Failure domain of this node, such as a rack. Voters and the copies of a shard are spread over"
         " zones (docs/use/endpoints.md).",
     ),
@@ -491,48 +492,48 @@ CLUSTER_PARAMETERS = (
         doc="Run as a member of a cluster, with slots, gossip and automatic failover.",
     ),
     Parameter(
-        "join", _TEXT, "", runtime=False,
+        "join", _TEXT, "", runtime=False, grapevine_only=True,
         doc="Members of the cluster to join, as `host:port` with their client ports, separated by commas or"
         " spaces. Add `@bus-port` for a member with a `cluster-port`. All members can have the same list, and"
         " start in any order (docs/operate/several-machines.md). Empty: this member starts a new cluster.",
     ),
     Parameter(
-        "spread-databases", DatabaseNumbers(), "",
+        "spread-databases", DatabaseNumbers(), "", grapevine_only=True,
         doc="The databases of a cluster that use all shards, such as `1` or `0 2`, or `none`. Each of the"
         " others is whole: it lives on one shard, where any keys go together (docs/use/endpoints.md). Change"
         " it with `grapevine config set`, which checks that no key is lost. Empty: database 0 is spread.",
     ),
     Parameter(
-        "spread-databases-limit", Integer(1, 1024), 1, runtime=False,
+        "spread-databases-limit", Integer(1, 1024), 1, runtime=False, grapevine_only=True, compared=True,
         doc="Only the databases below this number can be spread. Use the same value on all nodes."
         " `grapevine up`, `setup` and the chart give new clusters 16.",
     ),
     Parameter(
-        "cluster-databases", Integer(1, 1024), 1, runtime=False,
+        "cluster-databases", Integer(1, 1024), 1, runtime=False, compared=True,
         doc="While `spread-databases` is empty, the databases below this number are spread, as in Valkey. It"
         " also raises `spread-databases-limit`. Use the same value on all nodes and routers.",
     ),
     Parameter(
-        "replication-group", _YES_NO, False, runtime=False,
+        "replication-group", _YES_NO, False, runtime=False, grapevine_only=True,
         doc="Run as a member of a replication group, which fails over like a cluster but looks like a"
         " stand-alone Redis (docs/use/endpoints.md). Ignored with `cluster-enabled`.",
     ),
     Parameter(
-        "cluster-announce-ip", _TEXT, "",
+        "cluster-announce-ip", _TEXT, "", not_shared=OWN_VALUE,
         doc="Address announced to clients and members, if it differs from the listening address (NAT,"
         " containers). Empty: the first address of `bind` that other machines can reach; for 0.0.0.0, the"
         " address of the outgoing interface.",
     ),
     Parameter(
-        "cluster-announce-port", _PORT, 0,
+        "cluster-announce-port", _PORT, 0, not_shared=OWN_VALUE,
         doc="Port announced to clients. 0: `port`.",
     ),
     Parameter(
-        "cluster-announce-bus-port", _PORT, 0,
+        "cluster-announce-bus-port", _PORT, 0, not_shared=OWN_VALUE,
         doc="Cluster bus port announced to members. 0: the port on which the bus listens.",
     ),
     Parameter(
-        "cluster-announce-hostname", _TEXT, "",
+        "cluster-announce-hostname", _TEXT, "", not_shared=OWN_VALUE,
         doc="Host name announced to clients in addition to the address, for TLS or the DNS of a container"
         " platform. It may contain letters, digits, hyphens and dots.",
     ),
@@ -556,13 +557,13 @@ FAILOVER_PARAMETERS = (
         " and not yet replaced.",
     ),
     Parameter(
-        "replica-priority", Integer(0), 100, unit="rank", alias="slave-priority",
+        "replica-priority", Integer(0), 100, unit="rank", alias="slave-priority", not_shared=OWN_VALUE,
         doc="0: never promote this replica, except by CLUSTER FAILOVER on it"
         " (docs/operate/failover.md). Other values matter only to Redis Sentinel: the cluster elects the"
         " replica with the newest data.",
     ),
     Parameter(
-        "cluster-replica-no-failover", _YES_NO, False, alias="cluster-slave-no-failover",
+        "cluster-replica-no-failover", _YES_NO, False, alias="cluster-slave-no-failover", compared=False,
         doc="`yes` is the same as `replica-priority 0`.",
     ),
     Parameter(
@@ -580,17 +581,18 @@ FAILOVER_PARAMETERS = (
     ),
     Parameter(
         "probe-interval-ms", Integer(10, 60000), 400, unit="ms", runtime=False,
+        grapevine_only=True, compared=True,
         doc="Interval at which a member probes one random other member. Detecting a failure takes about this"
         " interval plus the probe timeout plus the suspicion time. Probing costs one small packet per"
         " interval, at any cluster size.",
     ),
     Parameter(
-        "probe-timeout-ms", Integer(5, 60000), 100, unit="ms", runtime=False,
+        "probe-timeout-ms", Integer(5, 60000), 100, unit="ms", runtime=False, grapevine_only=True,
         doc="How long a member waits for the reply to a probe before it asks others to probe too. Use three"
         " times the p99 round-trip time. Must be shorter than `probe-interval-ms`.",
     ),
     Parameter(
-        "lease-ms", Integer(100, 600000), 1000, unit="ms", runtime=False,
+        "lease-ms", Integer(100, 600000), 1000, unit="ms", runtime=False, grapevine_only=True, compared=True,
         doc="A primary stops serving after this long without contact with a majority of the voters. A frozen"
         " or partitioned primary is replaced only when its lease has expired, so a short lease gives fast"
         " failover and a long one tolerates a bad network. The lease is renewed after two fifths of this"
@@ -599,7 +601,7 @@ FAILOVER_PARAMETERS = (
         " `probe-interval-ms`.",
     ),
     Parameter(
-        "missing-copy-timeout-ms", Integer(0), 60000, unit="ms",
+        "missing-copy-timeout-ms", Integer(0), 60000, unit="ms", grapevine_only=True,
         doc="A primary that restarted without data waits this long for unreachable nodes that may have a"
         " copy. Then it serves empty, and their copies are lost (docs/operate/failover.md). 0: no limit.",
     ),
@@ -607,107 +609,107 @@ FAILOVER_PARAMETERS = (
 
 ROUTER_PARAMETERS = (
     Parameter(
-        "router-mode", Choice(("redirect", "proxy")), "redirect", runtime=False,
+        "router-mode", Choice(("redirect", "proxy")), "redirect", runtime=False, grapevine_only=True,
         doc="How a router handles commands with keys. `redirect` sends the client to the node that owns the"
         " key. `proxy` forwards the command, so clients without cluster support see one server.",
     ),
     Parameter(
-        "router-proxy-port", _PORT, 0, runtime=False,
+        "router-proxy-port", _PORT, 0, runtime=False, grapevine_only=True,
         doc="A second port of a router, which forwards commands in any `router-mode`. Clients without cluster"
         " support see one server there. It uses TLS if the router has no plain `port`. 0: off.",
     ),
     Parameter(
-        "router-proxy-address", Endpoint(), "",
+        "router-proxy-address", Endpoint(), "", grapevine_only=True,
         doc="The `host:port` that the port for plain clients gives as its own in CLUSTER SLOTS, SHARDS and"
         " NODES, such as that of a load balancer. `router-reader-port` gives the same host. Empty: the"
         " address at which the connection arrived (docs/reference/proxy.md).",
     ),
     Parameter(
-        "router-prefix-databases", _YES_NO, False, runtime=False,
+        "router-prefix-databases", _YES_NO, False, runtime=False, grapevine_only=True,
         doc="While `spread-databases` is empty, this router keeps every database beyond 0 whole, even if"
         " `cluster-databases` is above 1.",
     ),
     Parameter(
-        "router-database", Integer(0, 16383), 0, runtime=False,
+        "router-database", Integer(0, 16383), 0, runtime=False, grapevine_only=True,
         doc="The database in which the Redis clients of a proxy start. `spread-databases` can make database 0"
         " whole instead, which keeps the databases apart.",
     ),
     Parameter(
-        "router-timeout-ms", Integer(100, 600000), 10000, unit="ms",
+        "router-timeout-ms", Integer(100, 600000), 10000, unit="ms", grapevine_only=True,
         doc="With `router-mode proxy`, how long a request waits for a node's reply, including failovers and"
         " slot migrations. After that the client gets an error.",
     ),
     Parameter(
-        "router-split-batches", _YES_NO, True,
+        "router-split-batches", _YES_NO, True, grapevine_only=True,
         doc="In a spread database, the proxy splits a transaction by slot if it has only reads, or only"
         " unconditional sets, deletes and expiries. It is then atomic within each slot. `no`: such a"
         " transaction fails with `CROSSSLOT`, like any other with keys of several slots.",
     ),
     Parameter(
-        "router-hot-key-ms", Integer(0, 1000), 0, unit="ms",
+        "router-hot-key-ms", Integer(0, 1000), 0, unit="ms", grapevine_only=True,
         doc="With `router-mode proxy`, how long a router may answer GET of a hot key from its own cache."
         " Reads may be this stale after a write that did not pass through this router. 0: off.",
     ),
     Parameter(
-        "hot-key-replica-ms", Integer(0, 10000), 0, unit="ms",
+        "hot-key-replica-ms", Integer(0, 10000), 0, unit="ms", grapevine_only=True,
         doc="How long replicas may serve reads of a hot key without contact with the primary. Reads may be"
         " this stale. Routers with `router-mode proxy` spread such reads over the replicas. 0: only the"
         " primary serves them.",
     ),
     Parameter(
-        "router-primary-port", _PORT, 0, runtime=False,
+        "router-primary-port", _PORT, 0, runtime=False, grapevine_only=True,
         doc="Router port that forwards connections to the current primary, for clients without cluster"
         " support. The cluster must have one shard. 0: off.",
     ),
     Parameter(
-        "router-reader-port", _PORT, 0, runtime=False,
+        "router-reader-port", _PORT, 0, runtime=False, grapevine_only=True,
         doc="Router port that forwards connections to a replica, preferably in the router's zone, or to the"
         " primary if there is no replica. With `router-mode proxy` it serves any number of shards and"
         " accepts writes too. 0: off.",
     ),
     Parameter(
-        "router-tunnels", _YES_NO, True,
+        "router-tunnels", _YES_NO, True, grapevine_only=True,
         doc="Carry new clients of the primary and reader endpoints over one connection per node, which is"
         " faster. `no`: one connection per client.",
     ),
     Parameter(
-        "sentinel-port", _PORT, 0, runtime=False,
+        "sentinel-port", _PORT, 0, runtime=False, grapevine_only=True,
         doc="Router port for the Redis Sentinel protocol, by which clients find their primary. Use the same"
         " port on all routers, usually 26379. 0: off.",
     ),
     Parameter(
-        "sentinel-master-name", _TEXT, "mymaster", runtime=False,
+        "sentinel-master-name", _TEXT, "mymaster", runtime=False, grapevine_only=True,
         doc="Master name that Sentinel clients use for this cluster.",
     ),
 )  # fmt: skip
 
 MEMCACHED_PARAMETERS = (
     Parameter(
-        "memcached-port", _PORT, 0, runtime=False,
+        "memcached-port", _PORT, 0, runtime=False, grapevine_only=True,
         doc="Port for the memcached protocols. Its clients share one data set with Redis clients"
         " (docs/use/memcached.md). Set it on a node without cluster mode, or on a router. 0: off.",
     ),
     Parameter(
-        "memcached-tls-port", _PORT, 0, runtime=False,
+        "memcached-tls-port", _PORT, 0, runtime=False, grapevine_only=True,
         doc="Port for the memcached protocols over TLS. `tls-cert-file` and `tls-auth-clients` apply to"
         " it. 0: off.",
     ),
     Parameter(
-        "memcached-unixsocket", _TEXT, "", runtime=False,
+        "memcached-unixsocket", _TEXT, "", runtime=False, grapevine_only=True,
         doc="Path of a Unix socket for the memcached protocols, like `memcached -s`. Empty: none.",
     ),
     Parameter(
-        "memcached-port-shared", _YES_NO, False, runtime=False,
+        "memcached-port-shared", _YES_NO, False, runtime=False, grapevine_only=True,
         doc="Share the memcached ports with other routers on this machine. The kernel spreads connections"
         " over the routers, so one port can use several cores.",
     ),
     Parameter(
-        "item-size-max", Memory(1 << 10, 1 << 30), 1 << 20, unit="bytes",
+        "item-size-max", Memory(1 << 10, 1 << 30), 1 << 20, unit="bytes", grapevine_only=True,
         doc="Largest item that memcached clients may store. As in memcached, the size includes the key and"
         " about 60 bytes of overhead.",
     ),
     Parameter(
-        "memcached-nodes", _TEXT, "",
+        "memcached-nodes", _TEXT, "", grapevine_only=True, compared=False,
         doc="Nodes that memcached auto discovery (`config get cluster`) returns, as `host:port` separated by"
         " spaces. Clients spread their keys over them. Empty: only this node.",
     ),

@@ -5,7 +5,17 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import ClassVar, Final
 
-from node.config.parameter_kinds import BadValue, Choice, Integer, Kind, Memory, Parameter, Value, YesNo
+from node.config.parameter_kinds import (
+    LOCAL_FILE,
+    BadValue,
+    Choice,
+    Integer,
+    Kind,
+    Memory,
+    Parameter,
+    Value,
+    YesNo,
+)
 
 _YES_NO: Final = YesNo()
 _TEXT: Final = Kind()
@@ -62,7 +72,7 @@ PERSISTENCE_PARAMETERS: Final = (
         doc="Compress long strings in snapshots (LZF). This saves disk space and costs CPU time.",
     ),
     Parameter(
-        "rdb-dialect", Choice(("redis", "valkey")), "redis",
+        "rdb-dialect", Choice(("redis", "valkey")), "redis", grapevine_only=True,
         doc="Format of hash fields with a TTL in snapshot files, AOF base files, backups and DUMP payloads."
         " Redis 7.4 and later read `redis`, Valkey 9 reads `valkey`, and Grapevine reads both. Replication"
         " and MIGRATE choose the format automatically.",
@@ -123,7 +133,7 @@ PERSISTENCE_PARAMETERS: Final = (
         doc="Like `rdb-save-incremental-fsync`, for the base files of the append-only log.",
     ),
     Parameter(
-        "encryption-key-file", _TEXT, "",
+        "encryption-key-file", _TEXT, "", grapevine_only=True, not_shared=LOCAL_FILE,
         doc="File with the keys for encryption at rest (AES-256-GCM) of snapshots, the append-only log,"
         " backups and the state file. Each line holds 32, 48 or 64 hexadecimal digits (`openssl rand -hex"
         " 32`), or `none` for unencrypted files. The first key encrypts new files; all keys decrypt."

@@ -28,6 +28,8 @@ from node.config.parameter_kinds import (
     ANY_MEMORY,
     INT32_MAX,
     INT64_MAX,
+    LOCAL_FILE,
+    OWN_VALUE,
     Choice,
     Integer,
     Kind,
@@ -73,22 +75,27 @@ class DirectiveGroup:
     parameters: tuple[Parameter, ...]
 
 
-def _moot(why: str, *rows: tuple[str, Kind, Value], fixed: tuple[str, ...] = ()) -> DirectiveGroup:
-    """Each row has a name (and alias), a kind and a default. `fixed`: those that Redis reads only at
-    start."""
-    parameters = []
-    for names, kind, default in rows:
-        name, _, alias = names.partition(" ")
-        parameters.append(Parameter(name, kind, default, why, runtime=name not in fixed, alias=alias))
-    return DirectiveGroup(why, tuple(parameters))
+def _row(
+    names: str, kind: Kind, default: Value, not_shared: str = "", *, doc: str, fixed: tuple[str, ...] = ()
+) -> Parameter:
+    name, _, alias = names.partition(" ")
+    return Parameter(name, kind, default, doc, runtime=name not in fixed, alias=alias, not_shared=not_shared)
 
 
-def _not_there(reason: str, *rows: tuple[str, str]) -> DirectiveGroup:
-    """Rows of name (and older name) and the one possible value."""
-    parameters = []
-    for names, value in rows:
-        name, _, alias = names.partition(" ")
-        parameters.append(Parameter(name, Only(value, reason), value, reason, alias=alias))
+def _moot(
+    why: str, *rows: tuple[str, Kind, Value] | tuple[str, Kind, Value, str], fixed: tuple[str, ...] = ()
+) -> DirectiveGroup:
+    """Rows of name (and older name), kind, default and perhaps `not_shared`.
+
+    Args:
+        fixed: those that Redis reads only at start.
+    """
+    return DirectiveGroup(why, tuple(_row(*row, doc=why, fixed=fixed) for row in rows))
+
+
+def _not_there(reason: str, *rows: tuple[str, str] | tuple[str, str, str]) -> DirectiveGroup:
+    """Rows of name (and older name), the one possible value and perhaps `not_shared`."""
+    parameters = (_row(names, Only(value, reason), value, *rest, doc=reason) for names, value, *rest in rows)
     return DirectiveGroup(reason, tuple(parameters))
 
 
@@ -129,7 +136,7 @@ NEWER_MOOT: Final = (
         ("array-slice-size", _COUNT, 4096),
         ("array-sparse-kmax", _COUNT, 10),
         ("array-sparse-kmin", _COUNT, 5),
-        ("rdma-bind", _TEXT, ""),
+        ("rdma-bind", _TEXT, "", OWN_VALUE),
         ("rdma-completion-vector", Integer(-1), -1),
         ("rdma-rx-size", _MEMORY, 1 << 20),
     ),
@@ -170,12 +177,14 @@ NEWER_IGNORED: Final = (
 NEWER_NOT_THERE: Final = (
     _not_there(
         "clients and members are told the same address: use cluster-announce-ip, -port and -hostname",
-        ("cluster-announce-client-ipv4", ""),
-        ("cluster-announce-client-ipv6", ""),
-        ("cluster-announce-client-port", "0"),
-        ("cluster-announce-client-tls-port", "0"),
+        ("cluster-announce-client-ipv4", "", OWN_VALUE),
+        ("cluster-announce-client-ipv6", "", OWN_VALUE),
+        ("cluster-announce-client-port", "0", OWN_VALUE),
+        ("cluster-announce-client-tls-port", "0", OWN_VALUE),
     ),
-    _not_there("clients cannot connect by RDMA or Gopher", ("rdma-port", "0"), ("gopher-enabled", "no")),
+    _not_there(
+        "clients cannot connect by RDMA or Gopher", ("rdma-port", "0", OWN_VALUE), ("gopher-enabled", "no")
+    ),
 )
 
 MOOT: Final = (
@@ -227,7 +236,7 @@ MOOT: Final = (
         "The node keeps its cluster state in `dir`, limits its bus queues itself, and logs members by id"
         " and address.",
         ("cluster-config-file", _TEXT, "nodes.conf"),
-        ("cluster-announce-human-nodename", _TEXT, ""),
+        ("cluster-announce-human-nodename", _TEXT, "", OWN_VALUE),
         ("cluster-link-sendbuf-limit", ANY_MEMORY, 0),
         fixed=("cluster-config-file",),
     ),
@@ -254,7 +263,7 @@ MOOT: Final = (
         "The log never shows keys or values, except what a script writes with `redis.log`.",
         ("hide-user-data-from-log", _YES_NO, True),
     ),
-    _moot("OpenSSL chooses the Diffie-Hellman parameters.", ("tls-dh-params-file", _TEXT, "")),
+    _moot("OpenSSL chooses the Diffie-Hellman parameters.", ("tls-dh-params-file", _TEXT, "", LOCAL_FILE)),
     _moot(
         "Every payload of RESTORE is checked.",
         ("sanitize-dump-payload", Choice(("no", "yes", "clients")), "yes"),
@@ -279,14 +288,14 @@ IGNORED: Final = (
         "Set this where you start the node (systemd: OOMScoreAdjust=, CPUAffinity=; choom, taskset).",
         ("oom-score-adj", Choice(("no", "yes", "relative", "absolute")), "no"),
         ("oom-score-adj-values", _TEXT, "0 200 800"),
-        ("server-cpulist server_cpulist", _TEXT, ""),
-        ("bio-cpulist bio_cpulist", _TEXT, ""),
-        ("aof-rewrite-cpulist aof_rewrite_cpulist", _TEXT, ""),
-        ("bgsave-cpulist bgsave_cpulist", _TEXT, ""),
+        ("server-cpulist server_cpulist", _TEXT, "", OWN_VALUE),
+        ("bio-cpulist bio_cpulist", _TEXT, "", OWN_VALUE),
+        ("aof-rewrite-cpulist aof_rewrite_cpulist", _TEXT, "", OWN_VALUE),
+        ("bgsave-cpulist bgsave_cpulist", _TEXT, "", OWN_VALUE),
     ),
     _moot(
         "The kernel chooses the source address and the route of outgoing connections.",
-        ("bind-source-addr", _TEXT, ""),
+        ("bind-source-addr", _TEXT, "", OWN_VALUE),
         ("socket-mark-id", _LONG, 0),
     ),
     _moot(

@@ -57,24 +57,6 @@ DEFAULTS: Final[Mapping[str, Mapping[str, str]]] = {
     "redis": _OF_REDIS,
     "redis-image": _OF_REDIS | {"protected-mode": "no"},
 }
-# The parameters that redis-server and valkey-server lack. A command line with one was not written for them.
-GRAPEVINE_ONLY: Final = frozenset({
-    "accept-unneeded-auth", "client-allow", "close-on-replica-write", "cluster-allow", "debug-compaction",
-    "debug-halts",
-    "encryption-key-file", "gossip-key-file", "hot-key-replica-ms", "http-allow", "http-port", "iam-key-file",
-    "item-size-max", "join", "lease-ms", "look-before-sleep-us", "memcached-nodes", "memcached-port",
-    "memcached-port-shared", "memcached-tls-port", "memcached-unixsocket", "memory-limit",
-    "missing-copy-timeout-ms", "probe-interval-ms", "probe-timeout-ms", "rdb-dialect", "rename-commands",
-    "repl-assumed-version", "replication-group", "router-database", "router-hot-key-ms", "router-mode",
-    "router-prefix-databases", "router-primary-port", "router-reader-port", "router-timeout-ms",
-    "router-tunnels", "script-memory-limit", "sentinel-master-name", "sentinel-port",
-    "snapshot-retention-limit", "snapshot-target", "snapshot-window", "syslog-socket", "write-durability",
-    "write-quorum", "write-quorum-timeout-ms", "zone", "namespace", "hit-ratio-forecast",
-    "debug-tiering", "debug-tiering-delay-ms", "tiering-dir", "tiering-max-bytes",
-    "debug-compression", "value-compression", "repl-throttling-enabled",
-    "router-proxy-address",
-    "router-proxy-port", "router-split-batches", "spread-databases", "spread-databases-limit",
-})  # fmt: skip
 
 
 def differing_defaults(config: Config) -> Iterator[str]:

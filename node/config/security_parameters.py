@@ -11,6 +11,7 @@ from node.config.config_file import split_words
 from node.config.config_text import quote
 from node.config.parameter_kinds import (
     INT64_MAX,
+    LOCAL_FILE,
     BadValue,
     Choice,
     Integer,
@@ -79,6 +80,7 @@ _NETWORKS: Final = Networks()
 SECURITY_PARAMETERS: Final = (
     Parameter(
         "requirepass", _TEXT, "", secret=True,
+        not_shared="the cluster stores no secrets. Use ACL SETUSER default '>PASSWORD'",
         doc="Password of the user `default`, which applies to clients that send no user name"
         " (docs/operate/security.md). Empty: no password.",
     ),
@@ -92,7 +94,7 @@ SECURITY_PARAMETERS: Final = (
         doc="Password of `masteruser`. Empty: the process sends no password.",
     ),
     Parameter(
-        "accept-unneeded-auth", YesNo(), False,
+        "accept-unneeded-auth", YesNo(), False, grapevine_only=True,
         doc="Answer `AUTH password` with OK instead of an error while the user `default` has no password."
         " You can then give clients a password before the server requires it.",
     ),
@@ -103,23 +105,25 @@ SECURITY_PARAMETERS: Final = (
         " then have no `user` lines.",
     ),
     Parameter(
-        "iam-key-file", _TEXT, "",
+        "iam-key-file", _TEXT, "", grapevine_only=True, not_shared=LOCAL_FILE,
         doc="File with the keys that verify AWS IAM tokens sent as passwords"
         " (docs/operate/elasticache-api.md). `grapevine"
         " manage` writes it. Empty: no IAM authentication.",
     ),
     Parameter(
-        "client-allow", _NETWORKS, "",
+        "client-allow", _NETWORKS, "", grapevine_only=True, confidential=True,
         doc="Networks from which clients may connect, separated by spaces: `10.1.0.0/16 fd00:1::/32`. This"
         " machine and the members of the cluster are always allowed. Existing connections are kept. Empty:"
         " all networks.",
     ),
     Parameter(
-        "http-allow", _NETWORKS, "",
+        "http-allow", _NETWORKS, "", grapevine_only=True, confidential=True,
         doc="Like `client-allow`, for `http-port`: scrapers, probes and the console. Empty: all networks.",
     ),
     Parameter(
-        "cluster-allow", _NETWORKS, "",
+        "cluster-allow", _NETWORKS, "", grapevine_only=True, confidential=True,
+        not_shared="a wrong value would cut off the vote that corrects it. Put it into each process's"
+        " configuration",
         doc="Like `client-allow`, for the cluster bus. Messages from other addresses are dropped unread, so"
         " include the networks of future members. Empty: all networks.",
     ),
@@ -128,7 +132,7 @@ SECURITY_PARAMETERS: Final = (
         doc="Pub/sub channels that a new user may access: none (`resetchannels`) or all (`allchannels`).",
     ),
     Parameter(
-        "acllog-max-len", Integer(0, INT64_MAX), 128, unit="entries",
+        "acllog-max-len", Integer(0, INT64_MAX), 128, unit="entries", compared=False,
         doc="Number of entries in `ACL LOG`; the oldest are dropped.",
     ),
     Parameter(
@@ -137,7 +141,7 @@ SECURITY_PARAMETERS: Final = (
         " members of the cluster. Existing connections are kept.",
     ),
     Parameter(
-        "rename-commands", NamePairs(), "",
+        "rename-commands", NamePairs(), "", grapevine_only=True, confidential=True,
         doc="Pairs of a command and the name that clients must use for it: `flushall wipe keys blocked`. The"
         " name `blocked` disables a command. Replication and the user of `masteruser` keep the real names:"
         " give members such a user before you rename what they send (PING, INFO, CLUSTER, PSYNC). ACL rules"
@@ -153,7 +157,7 @@ SECURITY_PARAMETERS: Final = (
         doc="Allow DEBUG for no client (`no`), for clients on this machine (`local`) or for all (`yes`).",
     ),
     Parameter(
-        "gossip-key-file", _TEXT, "",
+        "gossip-key-file", _TEXT, "", grapevine_only=True, not_shared=LOCAL_FILE,
         doc="File with the keys that encrypt the cluster bus (AES-GCM). Each line holds 32, 48 or 64"
         " hexadecimal digits (`openssl rand -hex 32`), or `none` for unencrypted messages. The first key"
         " encrypts; all keys decrypt. Setting it again or sending SIGHUP reloads the file. Empty: no"

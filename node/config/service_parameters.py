@@ -67,10 +67,10 @@ SERVICE_PARAMETERS: Final = (
         "syslog-facility", Choice(tuple(SYSLOG_FACILITIES)), "local0", runtime=False,
         doc="Facility in syslog.",
     ),
-    Parameter("syslog-socket", _TEXT, "/dev/log", runtime=False, doc="Unix datagram socket of syslog."),
+    Parameter("syslog-socket", _TEXT, "/dev/log", runtime=False, grapevine_only=True, doc="Unix datagram socket of syslog."),
     Parameter(
-        "shutdown-on-sigterm", ShutdownOptions(), "default",
+        "shutdown-on-sigterm", ShutdownOptions(), "default", compared=False,
         doc="Options of SHUTDOWN that a node applies at SIGTERM, such as `nosave now`.",
     ),
-    Parameter("shutdown-on-sigint", ShutdownOptions(), "default", doc="The same for SIGINT."),
+    Parameter("shutdown-on-sigint", ShutdownOptions(), "default", compared=False, doc="The same for SIGINT."),
 )  # fmt: skip

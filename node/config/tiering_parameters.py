@@ -14,21 +14,21 @@ TIERING_BYTES_MIN: Final = 16 << 20
 
 TIERING_PARAMETERS: Final = (
     Parameter(
-        "tiering-dir", Kind(), "", runtime=False,
+        "tiering-dir", Kind(), "", runtime=False, grapevine_only=True,
         doc="Directory on a local SSD for the values that do not fit into `maxmemory`"
         " (docs/operate/tiering.md). Each node needs its own. A relative path starts at `dir`. Empty: all"
         " values stay in RAM.",
     ),
     Parameter(
-        "tiering-max-bytes", Memory(0), 0, unit="bytes",
+        "tiering-max-bytes", Memory(0), 0, unit="bytes", grapevine_only=True,
         doc="Size limit of the file in `tiering-dir`; at least 16mb. Values fill up to 7/8 of it.",
     ),
     Parameter(
-        "debug-tiering", YesNo(), False,
+        "debug-tiering", YesNo(), False, grapevine_only=True, compared=False,
         doc="For tests. Moves every value to `tiering-dir` before each command.",
     ),
     Parameter(
-        "debug-tiering-delay-ms", Integer(0, 3_600_000), 0, unit="ms",
+        "debug-tiering-delay-ms", Integer(0, 3_600_000), 0, unit="ms", grapevine_only=True, compared=False,
         doc="For tests. Delays each read and write in `tiering-dir`.",
     ),
 )  # fmt: skip

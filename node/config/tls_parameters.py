@@ -4,14 +4,23 @@ from __future__ import annotations
 
 from typing import Final
 
-from node.config.parameter_kinds import INT64_MAX, Choice, Integer, Kind, Parameter, YesNo
+from node.config.parameter_kinds import (
+    INT64_MAX,
+    LOCAL_FILE,
+    OWN_VALUE,
+    Choice,
+    Integer,
+    Kind,
+    Parameter,
+    YesNo,
+)
 
 _TEXT: Final = Kind()
 _YES_NO: Final = YesNo()
 
 TLS_PARAMETERS: Final = (
     Parameter(
-        "tls-port", Integer(0, 65535), 0,
+        "tls-port", Integer(0, 65535), 0, not_shared=OWN_VALUE,
         doc="Port for TLS clients (docs/operate/security.md). With `port 0` the node accepts only TLS. 0:"
         " off.",
     ),
@@ -25,12 +34,12 @@ TLS_PARAMETERS: Final = (
         " Always on without a plain port. Requires `gossip-key-file`, which encrypts the cluster bus.",
     ),
     Parameter(
-        "tls-client-cert-file", _TEXT, "",
+        "tls-client-cert-file", _TEXT, "", not_shared=LOCAL_FILE,
         doc="Certificate that this process presents when it connects to other nodes. Set it if"
         " `tls-cert-file` is valid for servers only. Empty: `tls-cert-file`.",
     ),
     Parameter(
-        "tls-client-key-file", _TEXT, "",
+        "tls-client-key-file", _TEXT, "", not_shared=LOCAL_FILE,
         doc="Private key of `tls-client-cert-file`.",
     ),
     Parameter(
@@ -38,16 +47,16 @@ TLS_PARAMETERS: Final = (
         doc="Passphrase of `tls-client-key-file`.",
     ),
     Parameter(
-        "cluster-announce-tls-port", Integer(0, 65535), 0,
+        "cluster-announce-tls-port", Integer(0, 65535), 0, not_shared=OWN_VALUE,
         doc="Port announced to TLS clients. 0: `tls-port`.",
     ),
     Parameter(
-        "tls-cert-file", _TEXT, "",
+        "tls-cert-file", _TEXT, "", not_shared=LOCAL_FILE,
         doc="Server certificate and its intermediate certificates, in PEM format. Setting it again reloads"
         " the file.",
     ),
     Parameter(
-        "tls-key-file", _TEXT, "",
+        "tls-key-file", _TEXT, "", not_shared=LOCAL_FILE,
         doc="Private key of `tls-cert-file`. Setting it again reloads the file.",
     ),
     Parameter(
@@ -55,11 +64,11 @@ TLS_PARAMETERS: Final = (
         doc="Passphrase of `tls-key-file`. Empty: none.",
     ),
     Parameter(
-        "tls-ca-cert-file", _TEXT, "",
+        "tls-ca-cert-file", _TEXT, "", not_shared=LOCAL_FILE,
         doc="CA certificates that verify clients and other nodes. Setting it again reloads the file.",
     ),
     Parameter(
-        "tls-ca-cert-dir", _TEXT, "",
+        "tls-ca-cert-dir", _TEXT, "", not_shared=LOCAL_FILE,
         doc="Directory of CA certificates that verify clients and other nodes, prepared with `openssl"
         " rehash`.",
     ),
@@ -91,15 +100,15 @@ TLS_PARAMETERS: Final = (
         doc="Choose the cipher by the server's order of preference instead of the client's.",
     ),
     Parameter(
-        "tls-session-caching", _YES_NO, True,
+        "tls-session-caching", _YES_NO, True, compared=False,
         doc="Let clients resume a TLS session, which shortens the handshake.",
     ),
     Parameter(
-        "tls-session-cache-size", Integer(0, INT64_MAX), 20480, unit="sessions",
+        "tls-session-cache-size", Integer(0, INT64_MAX), 20480, unit="sessions", compared=False,
         doc="Maximum number of cached TLS sessions.",
     ),
     Parameter(
-        "tls-session-cache-timeout", Integer(0, INT64_MAX), 300, unit="s",
+        "tls-session-cache-timeout", Integer(0, INT64_MAX), 300, unit="s", compared=False,
         doc="Lifetime of a cached TLS session.",
     ),
 )  # fmt: skip

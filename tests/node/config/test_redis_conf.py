@@ -23,7 +23,6 @@ from node.config.redis_conf import (
     NOT_THERE,
     OUTDATED,
 )
-from node.config.redis_defaults import GRAPEVINE_ONLY
 from tests.support.oracle import Ours
 from tests.support.peers import NEWEST, PROGRAMS, needs, peers, program
 from tests.support.waiting import wait_until
@@ -71,13 +70,13 @@ def test_every_parameter_of_a_peer_is_obeyed_or_has_a_reason(peer: str, tmp_path
 @pytest.mark.oracle
 @needs("redis-8.8")
 @needs("valkey-9")
-def test_the_parameters_that_no_peer_has_are_listed(tmp_path: Path) -> None:
+def test_the_parameters_that_no_peer_has_say_so(tmp_path: Path) -> None:
     theirs = {"rename-command", *(each.name for each in MODULE_PARAMETERS)}  # CONFIG GET does not show these
     for peer in ("redis-8.8", "valkey-9"):
         (tmp_path / peer).mkdir()
         with peer_at(tmp_path / peer, peer) as client:
             theirs |= client.config_get("*").keys()
-    assert {each.name for each in EFFECTIVE_PARAMETERS} - theirs == GRAPEVINE_ONLY
+    assert [each.name for each in EFFECTIVE_PARAMETERS if each.grapevine_only == (each.name in theirs)] == []
 
 
 def refused_words(client: redis.Redis, name: str) -> Iterator[str]:
