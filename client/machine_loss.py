@@ -8,6 +8,7 @@ from typing import NamedTuple
 from client.cluster_view import build_rows
 from client.node_view import NodeView, Views
 from client.ports import LOCAL_HOST
+from gossip.machine import UNKNOWN_MACHINE
 
 
 class MachineLoss(NamedTuple):
@@ -24,6 +25,9 @@ class MachineLoss(NamedTuple):
 def machine_loss(members: Views) -> MachineLoss:
     """Judges the members as they are now, so one that does not answer counts as lost already."""
     views = [each for each in members.values() if isinstance(each, NodeView)]
+    if len(views) > 1 and (unplaced := _unplaced(views)):
+        others = f" and {len(unplaced) - 1} more" if len(unplaced) > 1 else ""
+        return MachineLoss(None, f"the parameter machine names none at {min(unplaced)}{others}")
     machines = sorted({_machine(each) for each in views})
     if len(machines) < 2:
         return MachineLoss(False, "all members that answer run on one")
@@ -44,9 +48,16 @@ def machine_loss(members: Views) -> MachineLoss:
     return MachineLoss(True, f"any one of {len(machines)}{_about_routers(views)}")
 
 
+def _unplaced(views: Sequence[NodeView]) -> list[str]:
+    """The members that may be on any machine. An address cannot be compared with the others' names."""
+    has_names = any(each.place.machine != each.announced_host for each in views)
+    unknown = (UNKNOWN_MACHINE, "") if has_names else (UNKNOWN_MACHINE,)
+    return [str(each.address) for each in views if each.info.get("machine", "") in unknown]
+
+
 def _machine(view: NodeView) -> str:
     """All loopback addresses belong to one machine."""
-    return LOCAL_HOST if view.place.host.startswith("127.") else view.place.host
+    return LOCAL_HOST if view.place.machine.startswith("127.") else view.place.machine
 
 
 def _can_replace(view: NodeView, primary_id: str) -> bool:

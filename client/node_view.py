@@ -28,6 +28,7 @@ from client.topology import (
     parse_nodes,
     parse_slots,
 )
+from gossip.machine import machine_of
 from gossip.slots import SLOT_COUNT
 from node.engine.requests.reply import POLL_NAME
 
@@ -102,10 +103,14 @@ class NodeView:
         return int(text) if text.isdecimal() else 0
 
     @property
+    def announced_host(self) -> str:
+        """The address that the member announces, which need not be the one that we have used."""
+        return next((line.address for line in self.lines if line.id == self.id), self.address).host
+
+    @property
     def place(self) -> Place:
-        """By the address that the node announces, which need not be the one that we have used."""
-        own = next((line.address for line in self.lines if line.id == self.id), self.address)
-        return Place(own.host, self.info.get("availability_zone", ""))
+        machine = machine_of(self.info.get("machine", ""), self.announced_host)
+        return Place(machine, self.info.get("availability_zone", ""))
 
     @property
     def removed(self) -> bool:

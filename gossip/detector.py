@@ -660,7 +660,7 @@ class Detector:
         """
         if claim.incarnation < self.incarnation:
             self._stale_accuser = not isinstance(claim, Alive)  # the sender missed our refutation: repeat it
-        elif self.leaving or claim == Alive(self.me, self.incarnation, self.meta):
+        elif self.leaving or self._is_true(claim):
             return
         elif not isinstance(claim, Alive):
             self.awareness.worse()  # the accuser may have a reason
@@ -669,6 +669,10 @@ class Detector:
             self._out.append(DuplicateFound(claim.meta.bus_address))
         else:
             self._raise_above(self._duplicates.leap(claim, self.meta))
+
+    def _is_true(self, claim: MemberClaim) -> bool:
+        is_current = claim.incarnation == self.incarnation
+        return is_current and isinstance(claim, Alive) and self.meta.extends(claim.meta)
 
     def _raise_above(self, incarnation: int) -> None:
         self.incarnation = max(self.incarnation, incarnation) + 1

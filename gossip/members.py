@@ -19,7 +19,7 @@ lists are bounded.
 
 from collections import OrderedDict
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from enum import Enum
 from typing import Final
 
@@ -299,11 +299,7 @@ class Members:
             or claim.incarnation != listed.incarnation
         ):
             return False
-        if claim.meta == listed.meta:
-            return False
-        old = replace(claim.meta, last_choice=False)
-        older = replace(old, promotable=True)
-        return listed.meta in (old, older, replace(older, tls_port=0))
+        return claim.meta != listed.meta and claim.meta.extends(listed.meta)
 
     def exchanged(self, status: str, claim: Alive, accuser: str, now_ms: int) -> list[Change]:
         """Merges one member's record and status from a state exchange with `accuser`."""

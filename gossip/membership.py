@@ -52,6 +52,7 @@ class SelfMeta:
         hostname: a name for clients; '' for none.
         bind_port: the local port of the bus; 0 for `bus_port`.
         tls_port: the port for TLS clients; 0 for none. It equals `port` if there is no plain port.
+        machine: the name of the machine; '' if `host` stands for it.
     """
 
     host: str
@@ -65,6 +66,7 @@ class SelfMeta:
     hostname: str = ""
     bind_port: int = 0
     tls_port: int = 0
+    machine: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -260,6 +262,7 @@ class Membership(ABC):
         offset: int | None = None,
         stored: tuple[int, int] | None = None,
         zone: str | None = None,
+        machine: str | None = None,
         host: str | None = None,
         port: int | None = None,
         bus_port: int | None = None,
@@ -287,6 +290,8 @@ class Membership(ABC):
             meta = replace(meta, shard_id=shard_id)
         if zone is not None:
             meta = replace(meta, zone=zone)
+        if machine is not None:
+            meta = replace(meta, machine=machine)
         if host is not None:
             meta = replace(meta, host=host)
         if port is not None:

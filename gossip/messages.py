@@ -15,7 +15,7 @@ A message travels as a UDP datagram or as a TCP frame (four bytes of big-endian 
              [3, id, incarnation]                left
              [4, register, version, data | nil]  a decided value; nil if it is too big and must be fetched
      meta:   [host, port, bus port, kind, zone, shard id, started ms, software, hostname,
-              TLS port] (the last two are optional)
+              TLS port, promotable, last choice, machine] (the last five are optional)
 
 These rules let versions mix: numbers are never reused, fields are only appended, a reader ignores unknown
 trailing fields, and every appended field has a default for older senders. VERSION changes only if these rules
@@ -75,6 +75,7 @@ class Meta:
         tls_port: its port for TLS clients; 0 for none. It equals `port` if there is no plain port.
         promotable: if False, only an operator may make it the primary of its shard.
         last_choice: its disk fails or has failed lately, so any other replica in sync is promoted first.
+        machine: the name of its machine, a failure domain within the zone; '' if `host` stands for it.
     """
 
     host: str
@@ -89,10 +90,16 @@ class Meta:
     tls_port: int = 0
     promotable: bool = True
     last_choice: bool = False
+    machine: str = ""
 
     @property
     def bus_address(self) -> Address:
         return (self.host, self.bus_port)
+
+    def extends(self, other: "Meta") -> bool:
+        """Whether `other` is this, or what is left of it when an older member has forwarded it."""
+        theirs = _meta_to_wire(other)
+        return _meta_to_wire(self)[: len(theirs)] == theirs
 
 
 @dataclass(frozen=True, slots=True)
@@ -434,8 +441,10 @@ def _array(value: Any, least: int) -> tuple[Any, ...]:
 @lru_cache(maxsize=4096)
 def _meta_to_wire(meta: Meta) -> tuple[Any, ...]:
     items = tuple(getattr(meta, field.name) for field in fields(meta))
-    if meta.last_choice:
+    if meta.machine:
         return items
+    if meta.last_choice:
+        return items[:12]
     return items[: 11 if not meta.promotable else 10 if meta.tls_port else 9 if meta.hostname else 8]
 
 
@@ -458,6 +467,7 @@ def _meta(value: Any) -> Meta:
         tls_port=_port(items[9]) if len(items) > 9 else 0,
         promotable=len(items) <= 10 or items[10] is not False,
         last_choice=len(items) > 11 and items[11] is True,
+        machine=_text(items[12]) if len(items) > 12 else "",
     )
 
 

@@ -379,5 +379,5 @@ def _view(report: SurvivorReport) -> MemberView:
     meta = report.record.meta
     return MemberView(
         report.id, meta.host, meta.port, meta.bus_port, "node" if report.copy else "router",
-        zone=meta.zone, started_ms=meta.started_ms,
+        zone=meta.zone, machine_name=meta.machine, started_ms=meta.started_ms,
     )  # fmt: skip

@@ -181,6 +181,7 @@ class Service(Membership):
             bus_port=me.bus_port or me.port + BUS_PORT_OFFSET,
             kind=me.kind,
             zone=me.zone,
+            machine=me.machine,
             shard_id=me.shard_id or saved_state.shard_id,
             started_ms=time.time_ns() // 1_000_000,
             software=me.software,

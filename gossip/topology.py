@@ -19,6 +19,7 @@ from types import MappingProxyType
 from typing import Final, Literal, TypeAlias
 
 from gossip.follow_setting import FOLLOW_REGISTER, NOT_FOLLOWING, FollowSetting
+from gossip.machine import machine_of
 from gossip.recovery_register import RECOVERY_REGISTER, Recovery
 from gossip.search_register import NO_INDEXES, SEARCH_REGISTER, SearchIndexes
 from gossip.settings_register import NO_SETTINGS, SETTINGS_REGISTER, Settings
@@ -53,6 +54,7 @@ class MemberView:
         tls_port: its port for TLS clients; 0 for none. It equals `port` if there is no plain port.
         promotable: if False, only an operator may promote it.
         last_choice: its disk fails or has failed lately, so it may not take writes as a primary.
+        machine_name: its parameter `machine`.
     """
 
     id: str
@@ -74,6 +76,12 @@ class MemberView:
     tls_port: int = 0
     promotable: bool = True
     last_choice: bool = False
+    machine_name: str = ""
+
+    @property
+    def machine(self) -> str:
+        """What the members on one machine have in common."""
+        return machine_of(self.machine_name, self.host)
 
     @property
     def usable(self) -> bool:

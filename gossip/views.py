@@ -191,6 +191,7 @@ def _view(
         incarnation=incarnation,
         shard_id=meta.shard_id,
         zone=meta.zone,
+        machine_name=meta.machine,
         offset=offset,
         epoch_seen=epoch_seen,
         started_ms=meta.started_ms,

@@ -9,9 +9,9 @@ Principles, in order:
 2. Keep the set odd and small: 1, 3, 5 or 7. An even set needs as many votes as the next odd size, and
    survives no more failures than the previous one. So a cluster of two has one voter: with two, losing either
    would stop it.
-3. Spread the voters over zones, so that a lost zone costs as few votes as possible. A working set is changed
-   for this only if one zone holds a majority and that can be avoided, because losing that zone would stop all
-   decisions. Voters then move one at a time.
+3. Spread the voters over zones, and then over machines, so that the loss of one costs as few votes as
+   possible. A working set is changed for this only if one of them holds a majority and that can be avoided,
+   because losing it would stop all decisions. Voters then move one at a time, or become fewer.
 4. Replace dead voters only after a long time, and only while a majority is alive to decide it. A restart is
    no reason.
 5. Prefer routers, which hold no data and act as witnesses. Among nodes, prefer a long uptime.
@@ -88,6 +88,10 @@ def next_voters(
     if not kept and not candidates:
         return None
     size = _odd_at_most(min(policy.wanted, len(kept) + len(candidates)))
+    if fewer := _size_that_spreads([*(members[voter] for voter in kept), *candidates], size):
+        if len(current.voters) > fewer:
+            return _choose(kept, candidates, members, fewer)
+        size = fewer
     if not gone and len(current.voters) == size:
         return _moved_out(kept, candidates, members)
     if not gone and len(current.voters) > size and len(current.voters) % 2 == 1:
@@ -115,60 +119,80 @@ def _odd_at_most(count: int) -> int:
     return max(1, count if count % 2 == 1 else count - 1)
 
 
+def _size_that_spreads(pool: Sequence[MemberView], size: int) -> int:
+    """A smaller size, if only that keeps the majority off each machine, as with 3 + 1 + 1 members; else 0."""
+    if not all(member.machine_name for member in pool):  # an older member would enlarge the set again
+        return 0
+    counts = Counter(member.machine for member in pool).values()
+    spreading = (each for each in range(size, 1, -2) if sum(min(n, each // 2) for n in counts) >= each)
+    largest = next(spreading, size)
+    return largest if largest < size else 0
+
+
 def _choose(
     kept: list[str], candidates: list[MemberView], members: Mapping[str, MemberView], size: int
 ) -> tuple[str, ...]:
-    """Grows or shrinks `kept` to `size`, one pick at a time, always evening out the zones."""
+    """Grows or shrinks `kept` to `size`, one pick at a time, evening out the zones and machines."""
     chosen = list(kept)
     pool = list(candidates)
     while len(chosen) < size and pool:
-        best = _next_to_join(pool, _load(chosen, members))
+        best = _next_to_join(pool, _Load(chosen, members))
         pool.remove(best)
         chosen.append(best.id)
     while len(chosen) > size:
-        chosen.remove(_next_to_go(chosen, members))
+        chosen.remove(_next_to_go(chosen, members, _Load(chosen, members)))
     return tuple(sorted(chosen))
 
 
 def _moved_out(
     voters: list[str], candidates: list[MemberView], members: Mapping[str, MemberView]
 ) -> tuple[str, ...] | None:
-    """Swaps one voter out of a zone that holds a majority. Returns None if that would not help."""
-    load = _load(voters, members)
-    fullest, most = max(load.items(), key=lambda item: (item[1], item[0]))
-    elsewhere = [member for member in candidates if load[member.zone] + 1 < most]
-    if 2 * most <= len(voters) or not elsewhere:
+    """Swaps one voter out of a zone or machine that holds a majority. None if that would not help."""
+    crowding = _Load(voters, members).crowding
+    in_zone, on_machine = crowding
+    zones = {members[voter].zone for voter in voters} | {each.zone for each in candidates}
+    if not on_machine and not (in_zone and len(zones) > 1):
         return None
-    goes = _next_to_go([voter for voter in voters if _zone(voter, members) == fullest], members)
-    return tuple(sorted([*(voter for voter in voters if voter != goes), _next_to_join(elsewhere, load).id]))
+    places = {(each.zone, each.machine): each.id for each in candidates}
+    untried = list(voters)
+    while untried:
+        goes = _next_to_go(untried, members, _Load(voters, members))
+        untried.remove(goes)
+        staying = [voter for voter in voters if voter != goes]
+        helps = {at for at, each in places.items() if _Load([*staying, each], members).crowding < crowding}
+        if better := [each for each in candidates if (each.zone, each.machine) in helps]:
+            return tuple(sorted([*staying, _next_to_join(better, _Load(staying, members)).id]))
+    return None
 
 
-def _zone(member_id: str, members: Mapping[str, MemberView]) -> str:
-    member = members.get(member_id)
-    return "" if member is None else member.zone
+class _Load:
+    """The number of voters in each zone and on each machine."""
+
+    def __init__(self, voters: Sequence[str], members: Mapping[str, MemberView]) -> None:
+        self._zones = Counter(members[voter].zone for voter in voters)
+        self._machines = Counter(members[voter].machine for voter in voters)
+        self._minority = len(voters) // 2
+
+    def beside(self, member: MemberView) -> tuple[int, int]:
+        """The voters in this member's zone, and on its machine."""
+        return self._zones[member.zone], self._machines[member.machine]
+
+    @property
+    def crowding(self) -> tuple[int, ...]:
+        """The votes beyond a minority in the fullest zone, and on the fullest machine."""
+        return tuple(max(0, max(each.values()) - self._minority) for each in (self._zones, self._machines))
 
 
-def _load(voters: list[str], members: Mapping[str, MemberView]) -> Counter[str]:
-    """The number of voters in each zone."""
-    return Counter(_zone(member_id, members) for member_id in voters)
-
-
-def _next_to_join(pool: list[MemberView], load: Counter[str]) -> MemberView:
-    """The best new voter: from the zone with the fewest voters, then a router, then the longest uptime."""
+def _next_to_join(pool: list[MemberView], load: _Load) -> MemberView:
+    """The best new voter: from where the fewest voters are, then a router, then the longest uptime."""
     return min(
-        pool, key=lambda member: (load[member.zone], member.kind != "router", member.started_ms, member.id)
+        pool, key=lambda member: (load.beside(member), member.kind != "router", member.started_ms, member.id)
     )
 
 
-def _next_to_go(chosen: list[str], members: Mapping[str, MemberView]) -> str:
-    """The voter to drop: a dead one first, then from the zone with the most voters, then a node."""
-    load = _load(chosen, members)
+def _next_to_go(among: list[str], members: Mapping[str, MemberView], load: _Load) -> str:
+    """The voter to drop: a dead one first, then from where the most voters are, then a node."""
     return max(
-        chosen,
-        key=lambda member_id: (
-            member_id not in members or not members[member_id].usable,
-            load[_zone(member_id, members)],
-            member_id in members and members[member_id].kind != "router",
-            member_id,
-        ),
-    )
+        (members[voter] for voter in among),
+        key=lambda member: (not member.usable, load.beside(member), member.kind != "router", member.id),
+    ).id

@@ -24,7 +24,8 @@ RESERVED: Final = "reserved-memory-percent"
 AWS_DEFAULTS: Final = {"maxmemory-policy": "volatile-lru"}
 # The manager sets these for each process, or equally for all groups.
 _OWN: Final = frozenset({
-    "port", "bind", "dir", "zone", "logfile", "daemonize", "pidfile", "supervised", "maxmemory", "dbfilename",
+    "zone", "machine",
+    "port", "bind", "dir", "logfile", "daemonize", "pidfile", "supervised", "maxmemory", "dbfilename",
     "appenddirname", "appendfilename", "aclfile", "requirepass", "masteruser", "masterauth", "replicaof",
     "accept-unneeded-auth", "rename-command", "replication-group", "protected-mode", "http-port",
     "gossip-key-file", "iam-key-file", "encryption-key-file", "lease-ms", "locale-collate", "cluster-port",

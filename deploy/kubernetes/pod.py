@@ -34,6 +34,7 @@ from deploy.kubernetes.placement import Assignment, part_of
 from deploy.kubernetes.pod_shape import PodShape
 from deploy.kubernetes.service_account import NoAccount, ServiceAccount
 from gossip.errors import PeerError
+from gossip.machine import UNKNOWN_MACHINE
 from gossip.register import ChangeRefused, NoMajority
 from gossip.service import BUS_PORT_OFFSET, MeetRefused, Service
 from gossip.shape import Shape, ShapeError
@@ -60,6 +61,7 @@ log = logging.getLogger("grapevine.pod")
 
 POLL_INTERVAL_MS: Final = 100  # while the cluster is being formed
 POLL_INTERVAL_MAX_MS: Final = 5_000  # while a member is missing
+MACHINE_VARIABLE: Final = "GRAPEVINE_MACHINE"  # not an argument, which an older image would refuse
 SETTLED_MS: Final = 500  # a node takes a role once the topology has been stable for this long
 REPORT_INTERVAL_S: Final = 30.0
 
@@ -128,6 +130,9 @@ def main(argv: Sequence[str], start_console: StartConsole | None = None) -> int:
         options.port = given.integer("port") if options.port is None else options.port
         options.dir = options.dir or given.text("dir")
         set_log_format(given.text("log-format"))
+        if not given.text("machine"):  # a pod's address says nothing about its machine
+            machine = os.environ.get(MACHINE_VARIABLE) or options.zone_of_node or UNKNOWN_MACHINE
+            options.set.append(f"machine={machine}")
         if options.zone_of_node:
             options.set.append(f"zone={trio.run(zone_of_node, options.zone_of_node)}")
         if options.password_file and (password := _read(options.password_file)):

@@ -50,7 +50,7 @@ def announced(config: Config, kind: str, port: int = 0) -> SelfMeta:
         port: the client port bound at startup; 0 for the configured one. The default bus port derives from
             it.
     Raises:
-        StartError: the bus port is out of range, or the hostname or zone is invalid.
+        StartError: the bus port is out of range, or the hostname, zone or machine is invalid.
     """
     tls_port = config.integer("tls-port")
     port = port or config.integer("port") or tls_port
@@ -59,7 +59,7 @@ def announced(config: Config, kind: str, port: int = 0) -> SelfMeta:
         raise StartError(f"port {port} leaves no room for the bus at {bus_port}: set cluster-port")
     addresses = addresses_to_bind(config)
     try:
-        hostname, zone = _hostname(config), _zone(config)
+        hostname, zone, machine = _hostname(config), _domain(config, "zone"), _domain(config, "machine")
     except ValueError as error:
         raise StartError(str(error)) from error
     announced_port = config.integer("cluster-announce-port") or port
@@ -73,6 +73,7 @@ def announced(config: Config, kind: str, port: int = 0) -> SelfMeta:
         bus_port=config.integer("cluster-announce-bus-port") or bus_port,
         kind=kind,
         zone=zone,
+        machine=machine,
         software=GRAPEVINE_VERSION,
         hostname=hostname,
         bind=tuple(addresses),
@@ -106,7 +107,7 @@ def parse_seeds(text: str) -> list[tuple[str, int]]:
 
 
 def watch_announcement(config: Config, service: Membership, port: int, prefer: Callable[[str], None]) -> None:
-    """Announces each CONFIG SET of the announced addresses and the zone to the cluster.
+    """Announces each CONFIG SET of the announced addresses, the zone and the machine to the cluster.
 
     Args:
         port: the client port.
@@ -125,15 +126,16 @@ def watch_announcement(config: Config, service: Membership, port: int, prefer: C
 
     for name in ANNOUNCED:
         config.on_change(name, on_change, now=False)
-    config.on_change("zone", lambda _: service.update_self(zone=_zone(config)), now=False)
+    config.on_change("zone", lambda _: service.update_self(zone=_domain(config, "zone")), now=False)
+    config.on_change("machine", lambda _: service.update_self(machine=_domain(config, "machine")), now=False)
     config.on_change(PREFERRED, lambda _: prefer(config.text(PREFERRED)))
 
 
-def _zone(config: Config) -> str:
-    zone = config.text("zone")
-    if len(zone.encode(errors="replace")) > TEXT_BYTES_MAX or not zone.isprintable():
-        raise ValueError(f"a zone must be printable text of at most {TEXT_BYTES_MAX} bytes")
-    return zone
+def _domain(config: Config, parameter: str) -> str:
+    name = config.text(parameter)
+    if len(name.encode(errors="replace")) > TEXT_BYTES_MAX or not name.isprintable():
+        raise ValueError(f"a {parameter} must be printable text of at most {TEXT_BYTES_MAX} bytes")
+    return name
 
 
 def _hostname(config: Config) -> str:

@@ -108,8 +108,8 @@ class ClusterMember:
         if shard is not None and topology.ranges_of(shard.id):
             nodes = [each for each in topology.members.values() if each.kind == "node" and each.usable]
             copies = [each for each in nodes if each.shard_id == shard.id or each.id == self.id]
-            domains = failure_domains([Place(each.host, each.zone) for each in nodes])
-            shared = shared_domains([Place(each.host, each.zone) for each in copies], domains)
+            domains = failure_domains([Place(each.machine, each.zone) for each in nodes])
+            shared = shared_domains([Place(each.machine, each.zone) for each in copies], domains)
             yield "grapevine_copies_together", int(bool(shared))
 
     def _voter_fields(self) -> Iterator[tuple[str, object]]:

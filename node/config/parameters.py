@@ -488,6 +488,12 @@ CLUSTER_PARAMETERS = (
         " zones (docs/use/endpoints.md).",
     ),
     Parameter(
+        "machine", _TEXT, "", grapevine_only=True, not_shared=OWN_VALUE,
+        doc="Name of the machine that runs this process: the failure domain within its `zone`. If it is"
+        " empty, the announced IP address stands for the machine. In a container with an address of its own,"
+        " give the host's name, or `unknown` (docs/operate/scaling.md).",
+    ),
+    Parameter(
         "cluster-enabled", _YES_NO, False, runtime=False,
         doc="Run as a member of a cluster, with slots, gossip and automatic failover.",
     ),

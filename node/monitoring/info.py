@@ -205,7 +205,8 @@ def _resolved(file: Path, *_identity: int) -> Path:
 
 def _location(config: Config) -> str:
     zone = config.text("zone")
-    return _as_lines([*_listeners(config), ("zone", zone), ("availability_zone", zone)])
+    place = [("zone", zone), ("availability_zone", zone), ("machine", config.text("machine"))]
+    return _as_lines([*_listeners(config), *place])
 
 
 def _listeners(config: Config) -> Fields:

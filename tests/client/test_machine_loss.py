@@ -39,3 +39,14 @@ def test_a_replica_without_its_link_is_no_copy_and_older_members_leave_it_open()
     last = max(views)
     assert machine_loss({**views, last: replace(views[last], link_up=False)}).is_survived is False
     assert machine_loss({**views, last: replace(views[last], info={})}).is_survived is None
+
+
+@pytest.mark.parametrize(
+    ("machines", "is_survived"),
+    [("x,y,z,x", True), ("x,y,x,z", False), ("x,y,z,", None), ("unknown,,,", None), ("a,b,,", True)],
+)
+def test_names_of_machines_count_instead_of_addresses(machines, is_survived):
+    views = cluster("a b c d", "1110")
+    for view, machine in zip(views.values(), machines.split(","), strict=True):
+        view.info["machine"] = machine
+    assert machine_loss(views).is_survived is is_survived

@@ -1,5 +1,6 @@
 """The detector core, event by event: what goes in, which actions come out."""
 
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -298,6 +299,15 @@ def test_a_member_refutes_only_false_claims_about_itself(claim: Claim, effect: s
         assert raised == [IncarnationRaised(core.incarnation)]
         assert core.news.take(1_000, 1) == [Alive(ME, core.incarnation, meta(ME))]
     assert core.awareness.score == (1 if effect == "refute" else 0)
+
+
+def test_a_member_does_not_refute_what_an_older_one_has_shortened() -> None:
+    core = detector(A)
+    core.meta = replace(meta(ME), machine="m1")
+    deliver(core, A, News(), Alive(ME, 3, meta(ME)))
+    assert core.incarnation == 3
+    deliver(core, A, News(), Alive(ME, 3, replace(meta(ME), machine="m2")))
+    assert core.incarnation > 3
 
 
 def test_a_stale_accuser_hears_our_denial_with_the_answer() -> None:

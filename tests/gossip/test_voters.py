@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import Counter
+
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -179,3 +181,18 @@ def test_policy_is_sound_and_comes_to_rest(
     following = VoterSet(2, chosen)
     again = next_voters(members, following, dead_since, 1, policy)
     assert again is None or sorted(again) != sorted(chosen), "a change to itself"
+
+
+@settings(max_examples=60, deadline=None, derandomize=True)
+@given(st.lists(st.integers(0, 3), min_size=3, max_size=9), st.integers(1, 3))
+def test_no_machine_of_three_keeps_a_majority(machines: list[int], zones: int) -> None:
+    members = {
+        str(at): MemberView(str(at), f"h{at}", 1, 2, zone=str(each % zones), machine_name=f"m{each}")
+        for at, each in enumerate(machines)
+    }
+    voters = tuple(members)[: 5 if len(members) >= 5 else 3]
+    for _ in range(6):
+        voters = next_voters(members, VoterSet(1, voters), {}, 0, POLICY) or voters
+    assert next_voters(members, VoterSet(1, voters), {}, 0, POLICY) is None
+    if len(set(machines)) >= 3:
+        assert 2 * max(Counter(members[each].machine for each in voters).values()) < len(voters)

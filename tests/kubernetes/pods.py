@@ -351,6 +351,7 @@ class Running:
                 "status.podIP": self.address,
                 "metadata.name": self.name,
                 "metadata.uid": self.uid,
+                "spec.nodeName": f"machine-{self.zone}",
                 "metadata.labels['topology.kubernetes.io/zone']": self.zone,
             }
             found[each["name"]] = fields[path] if path else self._expand(each["value"], found)

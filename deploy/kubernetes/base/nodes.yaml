@@ -90,6 +90,8 @@ spec:
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
             - name: ZONE # pods carry their machine's label since Kubernetes 1.35
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+            - name: GRAPEVINE_MACHINE
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
           startupProbe:
             httpGet: {path: /healthz, port: http}
             periodSeconds: 1

@@ -131,6 +131,8 @@ spec:
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
             - name: ZONE # pods carry their machine's label since Kubernetes 1.35
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+            - name: GRAPEVINE_MACHINE
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
             {{- if $values.zones.readFromNodes }}
             - name: NODE
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}

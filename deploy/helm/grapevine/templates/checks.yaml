@@ -85,7 +85,7 @@
   "tls" (list "tls-port" "tls-cert-file" "tls-key-file" "tls-ca-cert-file" "tls-auth-clients" "tls-replication" "tls-cluster")
   "service" (list "port" "cluster-announce-ip")
   "metrics" (list "http-port")
-  "zones" (list "zone")
+  "zones" (list "zone" "machine")
   "architecture" (list "cluster-enabled" "replication-group" "router-mode" "router-proxy-port" "router-primary-port" "router-reader-port" "sentinel-port" "memcached-port")
 }}
 {{- range $parameters }}
