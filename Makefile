@@ -108,10 +108,10 @@ interruptions: ## interrupt every operation at every step with every fault, on r
 
 site: ## build the documentation as a searchable site in build/site
 	@sh deploy/prepare.sh site
-	@$(BIN)/python -m deploy.site && echo "grapevine: build/site/index.html"
+	@$(BIN)/python -m deploy.packaging.site && echo "grapevine: build/site/index.html"
 
 image: ## build the container image, with docker, podman or buildah
-	@sh deploy/image.sh $(ARGS)
+	@sh deploy/packaging/image.sh $(ARGS)
 
 build: ## build only: .venv, the engine, the grapevine command
 	$(PREPARE) run
@@ -119,7 +119,7 @@ build: ## build only: .venv, the engine, the grapevine command
 
 wheel: ## build a manylinux wheel in dist/ that installs without a compiler
 	$(PREPARE) wheel
-	@$(BIN)/python -m deploy.wheel
+	@$(BIN)/python -m deploy.packaging.wheel
 
 bench: ## run the benchmarks beside Redis, Valkey and memcached
 	$(PREPARE) run

@@ -31,12 +31,12 @@ from bench.harness.measure import peak_resident_bytes, reset_peak_resident, resi
 from bench.harness.result_files import write_figures
 from bench.harness.servers import Kind, ServerFailed, newest_kinds
 from bench.harness.traces import BadTrace, Trace
-from client.cluster_view import ClusterView
-from client.discovery import members_at
+from client.inspection.cluster_view import ClusterView
+from client.inspection.discovery import members_at
 from client.resp import encode_command
 from client.topology import Address
-from deploy.compression_advice import compression_advice
-from deploy.hit_ratio_advice import hit_ratio_advice
+from deploy.advice.compression import compression_advice
+from deploy.advice.hit_ratio import hit_ratio_advice
 from node.config.config import Config
 from node.engine.requests.session import Session
 from node.server import Node

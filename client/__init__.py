@@ -1,7 +1,6 @@
-"""The client library that all tools use. It imports only gossip/.
+"""How nodes, routers and tools talk to a node. Applications use their own Redis or memcached client.
 
-call.py         send commands to a node
-node_view.py    fetch one member's view; discovery.py finds all members
-health.py       judge a cluster from those views; problems.py lists the reasons
+call.py         sends commands to a node
 connection.py   long-lived connections and a cluster client
+inspection/     finds a cluster's members, and judges its health
 """

@@ -8,7 +8,7 @@ from typing import Final
 
 from client.call import Refused, call
 from client.connection import NoAnswer
-from client.node_view import NodeView, Views
+from client.inspection.node_view import NodeView, Views
 from client.resp import ErrorReply, Reply
 from client.topology import Address, parse_fields
 

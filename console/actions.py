@@ -15,11 +15,11 @@ from typing import Final
 import trio
 
 from client.call import call
-from client.cluster_view import build_rows, parse_slot_text, slot_text
 from client.connection import TIMEOUT_MS, NoAnswer
 from client.errors import Failed
-from client.health import SPARES_ALLOWED, UNFIT, find_troubles, judge
-from client.node_view import NodeView, Views
+from client.inspection.cluster_view import build_rows, parse_slot_text, slot_text
+from client.inspection.health import SPARES_ALLOWED, UNFIT, find_troubles, judge
+from client.inspection.node_view import NodeView, Views
 from client.resp import ErrorReply, Reply
 from client.settings import member_with_settings, set_in_cluster, values_at
 from client.slot_moves import move_slots

@@ -1,4 +1,4 @@
-"""Adds a severity and a remedy to the problems that client/health.py finds. Pure."""
+"""Adds a severity and a remedy to the problems that client/inspection/health.py finds. Pure."""
 
 from __future__ import annotations
 
@@ -6,12 +6,12 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, Literal
 
-from client.cluster_view import Row
-from client.crashes import recent_crash
-from client.health import MEMBER_STATES, UNFIT, Problem, judge
-from client.node_view import NodeView, Views
-from client.problems import ProblemKind
-from client.risks import find_risks
+from client.inspection.cluster_view import Row
+from client.inspection.crashes import recent_crash
+from client.inspection.health import MEMBER_STATES, UNFIT, Problem, judge
+from client.inspection.node_view import NodeView, Views
+from client.inspection.problems import ProblemKind
+from client.inspection.risks import find_risks
 from client.units import size
 
 Level = Literal["bad", "warn"]

@@ -6,10 +6,10 @@ from collections.abc import Sequence
 from itertools import chain
 from typing import Final
 
-from client.node_view import Views
+from client.inspection.node_view import Views
 from console.authentication import HttpRefusal, Json, browser_address
 from console.sessions import LoginSession
-from deploy.audit_entries import TOO_OLD, collect, merged
+from deploy.operations.audit_entries import TOO_OLD, collect, merged
 from node.config.redis_conf import BY_ANY_NAME
 from node.recorders.audit_log import AuditLog, command_text
 

@@ -10,7 +10,7 @@ import trio
 
 from client.call import connect
 from client.connection import NoAnswer
-from client.node_view import POLLING
+from client.inspection.node_view import POLLING
 from client.resp import ErrorReply, encode_command
 from client.topology import Address
 from console.authentication import HttpRefusal

@@ -11,8 +11,8 @@ from typing import Final, Protocol
 
 import trio
 
+from client.inspection.node_view import NodeView, Views
 from client.login import Login
-from client.node_view import NodeView, Views
 from client.resp import ErrorReply
 from client.topology import Address
 from console import actions, command_box

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import argparse
 import os
 import signal
 import webbrowser
@@ -9,17 +10,32 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from client.discovery import explain_no_answer
-from client.node_view import NodeView
+from client.inspection.discovery import explain_no_answer
+from client.inspection.node_view import NodeView
 from client.ports import LOCAL_HOST
 from client.topology import Address
 from console.members import observe_cluster
 from console.pages import Console
+from deploy.commands.access import add_access
+from deploy.commands.target import any_member
 from node.lifecycle.daemon import log_to_stderr
 from node.monitoring.http import serve_http
 
 if TYPE_CHECKING:
-    from deploy.screen import Screen
+    from deploy.commands.screen import Screen
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.description = (
+        "Prints the URL of a running cluster's console, and opens it if there is a desktop. If no router"
+        " serves a console (parameter http-port), this command serves one to this machine only, until"
+        " Ctrl-C."
+    )
+    add_access(parser)
+
+
+def run(options: argparse.Namespace, screen: Screen) -> int:
+    return open_console(any_member(options), screen)
 
 
 def open_console(address: Address, screen: Screen) -> int:

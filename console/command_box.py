@@ -7,7 +7,7 @@ from typing import Final, TypeGuard
 
 from client.call import connect
 from client.connection import REDIRECTS_MAX, Connection, ConnectionLost, NotConnected
-from client.databases import enter_database
+from client.inspection.databases import enter_database
 from client.resp import ErrorReply, Reply, encode_command
 from client.topology import Address, BadView, moved_target
 from client.units import size

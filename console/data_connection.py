@@ -8,8 +8,8 @@ from typing import Final, TypeAlias
 
 from client.call import connect
 from client.connection import REDIRECTS_MAX, Connection, NoAnswer
-from client.databases import enter_database, layout_of, slot_in
-from client.node_view import NodeView, Views
+from client.inspection.databases import enter_database, layout_of, slot_in
+from client.inspection.node_view import NodeView, Views
 from client.resp import ErrorReply, Reply, encode_command
 from client.topology import Address, moved_target
 from client.units import size

@@ -9,8 +9,8 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from client.cluster_view import build_rows
-from client.node_view import NodeView, Views
+from client.inspection.cluster_view import build_rows
+from client.inspection.node_view import NodeView, Views
 from console.members import Sample, SampleRates, between, failovers_of, percentile, sample_of
 from console.text import many
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import struct
 from typing import Final
 
-from client.node_view import Views
+from client.inspection.node_view import Views
 from client.resp import ErrorReply, Reply
 from console.authentication import HttpRefusal, Json
 from console.data_connection import (

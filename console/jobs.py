@@ -11,7 +11,7 @@ from typing import Any, Final, TypeAlias
 
 import trio
 
-from client.cluster_view import Row
+from client.inspection.cluster_view import Row
 from console.actions import ActionFailed, ConfirmedAction
 from node.network.boundary import boundary
 

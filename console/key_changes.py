@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from client.node_view import Views
+from client.inspection.node_view import Views
 from client.resp import Reply
 from console.actions import ActionFailed, ConfirmedAction
 from console.authentication import Json

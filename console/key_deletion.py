@@ -7,14 +7,14 @@ from typing import Final
 import trio
 
 from client.errors import Failed
-from client.node_view import NodeView, Views
+from client.inspection.node_view import NodeView, Views
 from console.actions import ActionFailed, ConfirmedAction, primaries
 from console.authentication import Json
 from console.data_connection import bytes_argument, database_argument
 from console.key_search import glob_argument
 from console.text import many, plain
 from deploy.local.report import Reporter
-from deploy.pattern_deletion import PatternDeletion
+from deploy.operations.pattern_deletion import PatternDeletion
 
 COUNT_S: Final = 5.0  # then the question names the keys counted so far
 

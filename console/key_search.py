@@ -8,8 +8,8 @@ from typing import Final
 
 import trio
 
-from client.cluster_view import build_rows
-from client.node_view import NodeView, Views
+from client.inspection.cluster_view import build_rows
+from client.inspection.node_view import NodeView, Views
 from client.resp import ErrorReply
 from console.authentication import HttpRefusal, Json
 from console.data_connection import (
@@ -23,7 +23,7 @@ from console.data_connection import (
     open_key,
 )
 from console.text import cell
-from deploy.pattern_deletion import glob_of
+from deploy.operations.pattern_deletion import glob_of
 from gossip.slots import slot_of
 
 PAGE_KEYS: Final = 50  # a page ends with the SCAN step that reaches this number

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from client.node_view import Views
+from client.inspection.node_view import Views
 from client.resp import Reply
 from client.units import size
 from console.authentication import HttpRefusal, Json
@@ -25,7 +25,7 @@ from console.data_connection import (
 from console.json_tree import JSON_TYPE, json_children
 from console.key_search import describe, literal_of
 from console.text import CELL_BYTES_MAX, cell, escape, plain
-from deploy.pattern_deletion import glob_of
+from deploy.operations.pattern_deletion import glob_of
 
 PAGE_ITEMS: Final = 50
 PAGE_BYTES: Final = 256_000  # a key with larger items gets shorter pages

@@ -10,8 +10,8 @@ from typing import Final
 
 from client.call import connect
 from client.connection import NoAnswer
-from client.failover_history import ElectionReport, parse_accounts
-from client.node_view import POLLING, QUESTIONS, NodeView, Views, observe_all
+from client.inspection.failover_history import ElectionReport, parse_accounts
+from client.inspection.node_view import POLLING, QUESTIONS, NodeView, Views, observe_all
 from client.resp import ErrorReply, Reply, encode_command
 from client.topology import Address, BadView, parse_info
 from node.commands import all_commands

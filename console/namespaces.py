@@ -6,10 +6,10 @@ from dataclasses import asdict
 
 import trio
 
-from client.cluster_view import ClusterView
 from client.errors import Failed
-from client.namespace_usage import node_usage, total_usage
-from client.node_view import Views
+from client.inspection.cluster_view import ClusterView
+from client.inspection.namespace_usage import node_usage, total_usage
+from client.inspection.node_view import Views
 from console.actions import ActionFailed, ConfirmedAction
 from console.authentication import Json
 from console.data_connection import (
@@ -21,9 +21,16 @@ from console.data_connection import (
 from console.members import denied_commands
 from console.survey import pattern_of
 from console.text import plain
-from deploy.hit_ratio_advice import hit_ratio_advice
+from deploy.advice.hit_ratio import hit_ratio_advice
 from deploy.local.report import Reporter
-from deploy.namespaces import OPTIONS, changed, parse_listing, quota_harms, read_definitions, set_words
+from deploy.operations.namespaces import (
+    OPTIONS,
+    changed,
+    parse_listing,
+    quota_harms,
+    read_definitions,
+    set_words,
+)
 from node.config.namespace_definitions import Definition
 from node.config.parameter_kinds import BadValue
 

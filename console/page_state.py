@@ -7,16 +7,16 @@ from collections.abc import Iterable, Mapping
 from dataclasses import asdict, replace
 from typing import Any, Final
 
-from client.cluster_view import Row, build_rows, parse_slot_text
-from client.databases import databases_of
-from client.failover_history import ElectionReport
-from client.health import read_only_state
-from client.node_view import NodeView, Views
+from client.inspection.cluster_view import Row, build_rows, parse_slot_text
+from client.inspection.databases import databases_of
+from client.inspection.failover_history import ElectionReport
+from client.inspection.health import read_only_state
+from client.inspection.node_view import NodeView, Views
 from console.advice import advise
 from console.members import SampleRates, failovers_of, percentile, slow_log_of
 from console.text import many, plain
-from deploy.compression_advice import compression_in_use
-from deploy.hit_ratio_advice import hit_ratio_advice
+from deploy.advice.compression import compression_in_use
+from deploy.advice.hit_ratio import hit_ratio_advice
 from gossip.shape import Shape
 from gossip.slots import SLOT_COUNT
 

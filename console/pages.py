@@ -15,8 +15,8 @@ from typing import Final
 import trio
 
 from client.errors import Failed
+from client.inspection.node_view import NodeView, Views
 from client.login import Login, acting_as, present_login
-from client.node_view import NodeView, Views
 from client.topology import Address
 from console import actions
 from console.actions import ActionFailed, ConfirmedAction
@@ -26,9 +26,9 @@ from console.jobs import Jobs
 from console.members import observe_cluster
 from console.scaling import plan_scale
 from console.sessions import LoginSession, is_here
+from deploy.advice.harms import harms_of
 from deploy.commands.backups import find_kept
-from deploy.harms import harms_of
-from deploy.rolling import canonical
+from deploy.operations.rolling import canonical
 from node.command_table import CommandSpec
 from node.monitoring.http import HttpRequest, HttpResponse, Page
 from node.network.boundary import boundary

@@ -19,10 +19,10 @@ import trio
 from client.call import connect
 from client.connection import NoAnswer
 from client.errors import Failed
-from client.node_view import NodeView, Views
+from client.inspection.node_view import NodeView, Views
 from client.topology import Address, BadView
 from console.actions import ActionFailed, ConfirmedAction
-from deploy.commands.scale import forecast, scalable
+from deploy.commands.scale_local import forecast, scalable
 from deploy.commands.scale_remote import reach
 from deploy.local.ports import cluster_directory
 from deploy.local.record import RecordError, read_record

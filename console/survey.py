@@ -19,7 +19,7 @@ import trio
 
 from client.call import connect
 from client.connection import NoAnswer
-from client.node_view import Views
+from client.inspection.node_view import Views
 from client.resp import Reply
 from client.topology import Address
 from console.authentication import HttpRefusal

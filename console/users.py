@@ -8,7 +8,7 @@ from typing import Final
 
 import trio
 
-from client.node_view import NodeView, Views
+from client.inspection.node_view import NodeView, Views
 from client.resp import Reply
 from client.topology import Address
 from console.authentication import HttpRefusal, Json

@@ -1,1 +1,1 @@
-"""The grapevine command and the launcher of local clusters."""
+"""Everything that installs, starts and operates a cluster (docs/internals/architecture.md)."""

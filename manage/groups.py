@@ -14,7 +14,7 @@ from client.login import Login
 from client.ports import BUS_OFFSET
 from client.topology import Address, EndpointPorts
 from deploy.local.plan import MEMCACHED, ClusterPlan
-from deploy.stopping import saves_data
+from deploy.operations.stopping import saves_data
 from manage.aws_parameters import OVERHEAD, for_nodes
 from manage.catalogue import CATALOGUE, GIB
 from manage.kubernetes.plan import PodPlan, name_of

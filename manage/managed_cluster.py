@@ -12,7 +12,7 @@ from typing import Final
 
 import trio
 
-from client.node_view import Views
+from client.inspection.node_view import Views
 from console import actions
 from console.actions import ActionFailed, ConfirmedAction
 from console.authentication import Json, browser_address

@@ -11,7 +11,7 @@ import trio
 
 from client.call import call
 from client.connection import NoAnswer
-from client.node_view import POLL_TIMEOUT_MS
+from client.inspection.node_view import POLL_TIMEOUT_MS
 from client.tls import speak_tls_in_task
 from client.topology import Address, BadView, parse_info
 from deploy.local.plan import MEMCACHED, ClusterPlan

@@ -7,7 +7,7 @@ import uuid
 from collections.abc import Mapping
 from typing import Final
 
-from deploy.autoscaling import Autoscaler, Bounds, ScalingPolicy
+from deploy.operations.autoscaling import Autoscaler, Bounds, ScalingPolicy
 from manage.group_reconciler import GroupReconciler
 from manage.groups import CacheNode, members_of, plan_of
 from manage.metrics_store import PERIOD_S

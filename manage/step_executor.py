@@ -14,13 +14,13 @@ from typing import Final
 import trio
 
 from client.call import Refused, call_ok, promote
-from client.cluster_view import Row, build_rows
-from client.discovery import first_answering
 from client.errors import Failed
-from client.health import UNFIT, UNWRITABLE, judge, summarize
+from client.inspection.cluster_view import Row, build_rows
+from client.inspection.discovery import first_answering
+from client.inspection.health import UNFIT, UNWRITABLE, judge, summarize
+from client.inspection.node_view import NodeView, Views, observe_all
+from client.inspection.problems import ProblemKind
 from client.login import log_in_task_as
-from client.node_view import NodeView, Views, observe_all
-from client.problems import ProblemKind
 from client.settings import set_at_process
 from client.tls import present_tls, speak_tls_in_task, trusting
 from client.topology import Address

@@ -63,7 +63,7 @@ def build(python, place, sources):
         run(python, "-m", "venv", place / "tools")
     run(builder, "-m", "pip", "install", *tools)
     run(builder, "setup.py", "--quiet", "build_ext", "--inplace", cwd=checkout)
-    wheel = checkout / run(builder, "-m", "deploy.wheel", cwd=checkout).strip()
+    wheel = checkout / run(builder, "-m", "deploy.packaging.wheel", cwd=checkout).strip()
     assert "manylinux" in wheel.name
     return wheel
 

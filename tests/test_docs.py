@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from deploy.cli import main
-from deploy.site import INDEX, first_page, menu
+from deploy.packaging.site import INDEX, first_page, menu
 from node.config.redis_conf import FIRST_WORDS
 from node.monitoring.metrics import BUDGET_GAUGES
 

@@ -30,7 +30,7 @@ EXTRAS = {
     "manage/kubernetes": ("manage", "kubernetes"),
     "node/backups/object_store.py": ("s3",),
     "deploy/kubernetes/kubeconfig.py": ("kubernetes",),
-    "deploy/site.py": ("site",),
+    "deploy/packaging/site.py": ("site",),
     "chaos/lifecycle/application": ("examples",),
     "bench/harness/celery_jobs.py": ("test",),
     "bench/cluster_size.py": ("examples",),

@@ -19,7 +19,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - if: github.event_name == 'push'
-        run: sh deploy/release.sh check "$GITHUB_REF_NAME"
+        run: sh deploy/packaging/release.sh check "$GITHUB_REF_NAME"
 
   wheel:
     needs: version
@@ -48,7 +48,7 @@ jobs:
     timeout-minutes: 40
     steps:
       - uses: actions/checkout@v4
-      - run: sh deploy/release.sh sdist
+      - run: sh deploy/packaging/release.sh sdist
       - uses: actions/upload-artifact@v4
         with:
           name: sdist
@@ -67,8 +67,8 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: make image
-      - run: sh deploy/release.sh test-image
-      - run: docker save --output "image-${{ matrix.arch }}.tar" "grapevine:$(sh deploy/release.sh version)"
+      - run: sh deploy/packaging/release.sh test-image
+      - run: docker save --output "image-${{ matrix.arch }}.tar" "grapevine:$(sh deploy/packaging/release.sh version)"
       - uses: actions/upload-artifact@v4
         with:
           name: image-${{ matrix.arch }}
@@ -82,7 +82,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: azure/setup-helm@v4
-      - run: sh deploy/release.sh chart
+      - run: sh deploy/packaging/release.sh chart
       - uses: actions/download-artifact@v4
         with:
           name: image-amd64
@@ -91,7 +91,7 @@ jobs:
           cluster_name: release
       - name: Install the packed chart with the image of this run, under the name that it will have
         run: |
-          version=$(sh deploy/release.sh version)
+          version=$(sh deploy/packaging/release.sh version)
           docker load --input image-amd64.tar
           docker tag "grapevine:$version" "${REPOSITORY:+$REPOSITORY/}grapevine:$version"
           kind load docker-image --name release "${REPOSITORY:+$REPOSITORY/}grapevine:$version"
@@ -128,7 +128,7 @@ jobs:
         env:
           REGISTRY_USER: ${{ secrets.REGISTRY_USER }}
           REGISTRY_PASSWORD: ${{ secrets.REGISTRY_PASSWORD }}
-        run: sh deploy/release.sh push
+        run: sh deploy/packaging/release.sh push
       # Last, because a published wheel cannot be replaced.
       - uses: pypa/gh-action-pypi-publish@release/v1
         with:

@@ -11,7 +11,7 @@ from chaos.lifecycle.kinds import DATABASES, KINDS, items_of, now_ms
 from chaos.lifecycle.model import Failure, Item, Model, Value
 from chaos.lifecycle.region import APP, Region, owns, until
 from client.connection import REFUSALS, Connection, NoAnswer
-from client.node_view import NodeView
+from client.inspection.node_view import NodeView
 from client.resp import ErrorReply, encode_command
 from client.topology import parse_info
 

@@ -42,11 +42,11 @@ from chaos.lifecycle.kinds import (
 from chaos.lifecycle.model import Failure
 from chaos.lifecycle.region import Region, owns, until
 from chaos.lifecycle.world import MAXMEMORY, World
-from client.node_view import NodeView
+from client.inspection.node_view import NodeView
+from client.inspection.survivors import survey_members
 from client.ports import BUS_OFFSET
 from client.resp import ErrorReply
 from client.settings import has_settings
-from client.survivors import survey_members
 from client.topology import parse_info
 from deploy.local.adoption import Adopted
 from deploy.local.processes import ProcessKey, command_line, is_alive, send_signal

@@ -16,10 +16,10 @@ from chaos.lifecycle.interruption import HIT, Interruption
 from chaos.lifecycle.kinds import DATABASES
 from chaos.lifecycle.model import Failure
 from client.connection import Connection, NoAnswer
-from client.health import CONVERGENCE, STATUS, find_troubles
+from client.inspection.health import CONVERGENCE, STATUS, find_troubles
+from client.inspection.node_view import NodeView, observe_all
+from client.inspection.problems import ProblemKind
 from client.login import Login, acting_as
-from client.node_view import NodeView, observe_all
-from client.problems import ProblemKind
 from client.resp import ErrorReply
 from client.tls import trusting, using_tls
 from client.topology import Address

@@ -39,9 +39,9 @@ from chaos.scenarios.watch import (
 from chaos.workloads.history import History, Write
 from chaos.workloads.writers import Load, SlotGroup
 from client.call import call
-from client.cluster_view import ClusterView
 from client.connection import NoAnswer, WriteOutcome
-from client.node_view import observe
+from client.inspection.cluster_view import ClusterView
+from client.inspection.node_view import observe
 from client.resp import ErrorReply
 from client.topology import Address, BadView, NodeLine
 

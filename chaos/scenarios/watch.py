@@ -16,11 +16,11 @@ import trio
 from chaos.checkers.losses import Loss, ghosts, missing_writes
 from chaos.workloads.history import History, Write
 from chaos.workloads.writers import Load, SlotGroup, write_steadily
-from client.cluster_view import ClusterView
 from client.connection import ClusterClient, EndpointClient, WriteOutcome
-from client.health import CONVERGENCE, MEMBER_STATES, judge
-from client.node_view import call_as_tool, observe_all
-from client.problems import ProblemKind
+from client.inspection.cluster_view import ClusterView
+from client.inspection.health import CONVERGENCE, MEMBER_STATES, judge
+from client.inspection.node_view import call_as_tool, observe_all
+from client.inspection.problems import ProblemKind
 from client.topology import Address, parse_nodes
 
 POLL_INTERVAL_S: Final = 0.2

@@ -11,7 +11,7 @@ from chaos.sim.events import Events
 from chaos.sim.streams import End
 from chaos.sim.tasks import Pending, SimulatedJobs
 from client.errors import Failed
-from client.node_view import NodeView, Views, read_view
+from client.inspection.node_view import NodeView, Views, read_view
 from client.resp import Reply, ReplyParser, encode_command
 from client.topology import Address, BadView
 from deploy.following.actions import Action, Done, Expired, Request, Send, Sleep, Steps, Survey

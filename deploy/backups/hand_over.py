@@ -9,7 +9,7 @@ from client.call import Refused, call_ok
 from node.backups.local_backup import WRITE_MS, send_to_all
 
 if TYPE_CHECKING:
-    from client.node_view import NodeView
+    from client.inspection.node_view import NodeView
     from deploy.local.report import Reporter
 
 

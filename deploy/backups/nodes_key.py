@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 import trio
 
 from client.call import call_ok
-from client.discovery import discover, explain_no_answer
 from client.errors import Failed
-from client.node_view import NodeView
+from client.inspection.discovery import discover, explain_no_answer
+from client.inspection.node_view import NodeView
 from gossip.sealing import key_id
 from node.config.key_file import load_keyring
 from node.persistence.file_keys import PARAMETER

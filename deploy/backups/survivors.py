@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING
 
 from client.connection import TIMEOUT_MS, NoAnswer
 from client.errors import Failed, NotYet
-from client.node_view import observe
-from client.problems import majority_problem
-from client.survivors import survey_members
+from client.inspection.node_view import observe
+from client.inspection.problems import majority_problem
+from client.inspection.survivors import survey_members
 from client.topology import Address, BadView
 from gossip.recovery_plan import ShardPlan, address_of, copy_of, find_survivors, plan_shards
 from gossip.slots import SLOT_COUNT

@@ -1,1 +1,1 @@
-"""One module for each `grapevine` subcommand."""
+"""The command line. table.py lists the subcommands, and each has a module with its options and its code."""

@@ -2,23 +2,53 @@
 
 from __future__ import annotations
 
+import argparse
 import json
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Final
 
 import trio
 
-from client.cluster_view import ClusterView
-from client.discovery import discover, explain_no_answer
+from client.inspection.cluster_view import ClusterView
+from client.inspection.discovery import discover, explain_no_answer
 from client.topology import Address
 from client.units import duration, percent, size
-from deploy.compression_advice import compression_advice
-from deploy.hit_ratio_advice import Measured, hit_ratio_advice
+from deploy.advice.compression import compression_advice
+from deploy.advice.hit_ratio import Measured, hit_ratio_advice
+from deploy.commands.access import add_access
+from deploy.commands.target import any_member
 
 if TYPE_CHECKING:
-    from deploy.screen import Screen
+    from deploy.commands.screen import Screen
 
 BAR_WIDTH: Final = 40  # of a hit ratio of 1
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.description = (
+        "Shows the hit ratio that a running cluster or node would have with a quarter to four times its"
+        " memory, and why its reads miss. The nodes simulate that on a sample of the recent requests. It"
+        " changes nothing. See docs/start/sizing.md."
+    )
+    add_access(parser)
+    parser.add_argument(
+        "--target", type=_hit_ratio, metavar="RATIO", help="name the memory for this hit ratio, such as 0.95"
+    )
+    parser.add_argument("--json", action="store_true", help="print JSON")
+
+
+def _hit_ratio(text: str) -> float:
+    try:
+        ratio = float(f"{text[:-1]}e-2" if text.endswith("%") else text)
+    except ValueError:
+        ratio = 0
+    if not 0 < ratio <= 1:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a hit ratio: write it as 0.95 or 95%")
+    return ratio
+
+
+def run(options: argparse.Namespace, screen: Screen) -> int:
+    return advise(any_member(options), screen, target=options.target, as_json=options.json)
 
 
 def advise(address: Address, screen: Screen, *, target: float | None, as_json: bool) -> int:

@@ -2,19 +2,43 @@
 
 from __future__ import annotations
 
+import argparse
 import json
 import time
 from typing import TYPE_CHECKING
 
 import trio
 
-from client.discovery import members_at
 from client.errors import Failed
-from deploy.audit_entries import collect, merged
+from client.inspection.discovery import members_at
+from deploy.commands.access import add_access
+from deploy.commands.common_options import whole_number
+from deploy.commands.target import any_member
+from deploy.operations.audit_entries import collect, merged
 
 if TYPE_CHECKING:
     from client.topology import Address
-    from deploy.screen import Screen
+    from deploy.commands.screen import Screen
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.description = (
+        "Shows the newest audit entries of all members, one row for each request. Older ones are in the"
+        " members' logs. See docs/operate/audit-log.md."
+    )
+    add_access(parser)
+    parser.add_argument(
+        "--count",
+        type=whole_number,
+        default=50,
+        metavar="N",
+        help="rows to show, up to 200 (default: %(default)s)",
+    )
+    parser.add_argument("--json", action="store_true", help="print JSON")
+
+
+def run(options: argparse.Namespace, screen: Screen) -> int:
+    return audit(any_member(options), options.count, screen, as_json=options.json)
 
 
 def audit(address: Address, count: int, screen: Screen, *, as_json: bool) -> int:

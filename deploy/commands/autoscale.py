@@ -1,4 +1,4 @@
-"""`grapevine scale --auto`: polls a cluster and applies the decisions of deploy/autoscaling.py.
+"""`grapevine scale --auto`: polls a cluster and applies the decisions of deploy/operations/autoscaling.py.
 
 Stopping it leaves the cluster as it is. It stores no state, so its waiting periods restart with it.
 """
@@ -16,17 +16,17 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from client.errors import Failed
-from client.node_view import NodeView, observe_all
-from deploy.access import enter_own
-from deploy.autoscaling import Autoscaler, Bounds, Decision, ScalingPolicy
-from deploy.commands.scale import scalable, scale_until
+from client.inspection.node_view import NodeView, observe_all
+from deploy.commands.access import enter_own
+from deploy.commands.scale_local import scalable, scale_until
 from deploy.local.interrupts import until_interrupted
 from deploy.local.record import RecordError
+from deploy.operations.autoscaling import Autoscaler, Bounds, Decision, ScalingPolicy
 from gossip.shape import SHARDS_MAX
 from node.config.config import ConfigError
 
 if TYPE_CHECKING:
-    from deploy.screen import Screen
+    from deploy.commands.screen import Screen
 
 POLL_INTERVAL_MS: Final = 5_000
 POLLS_PER_WAIT: Final = 5  # the minimum, so that one poll cannot decide a short wait

@@ -10,25 +10,30 @@ Each step runs on all primaries:
 
 from __future__ import annotations
 
+import argparse
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 import trio
 
 from client.connection import TIMEOUT_MS, NoAnswer
-from client.discovery import explain_no_answer, first_answering, shards_at
 from client.errors import Failed, NotYet
-from client.node_view import client_map, observe
+from client.inspection.discovery import explain_no_answer, first_answering, shards_at
+from client.inspection.node_view import client_map, observe
 from client.topology import Address, BadView
 from deploy.backups.backup_directory import check_place, describe_backup, open_target
 from deploy.backups.nodes_key import find_key_file
 from deploy.backups.survivors import begin_salvage
+from deploy.commands.access import add_access
+from deploy.commands.backup_options import add_encryption, chosen_key_file, location
+from deploy.commands.target import any_member
 from node.backups.manifest import Manifest
 from node.backups.primaries import Primary, close_all, open_all, take_moment
 from node.backups.receiver import BackupTarget, receive_all
 from node.config.s3_url import Location
 
 if TYPE_CHECKING:
+    from deploy.commands.screen import Screen
     from deploy.local.report import Reporter
 
 HOLD_MS: Final = 250  # the first pause of writes; it doubles with each retry
@@ -36,6 +41,30 @@ HOLD_MS_MAX: Final = 2_000
 TRY_FOR_S: Final = 120.0  # how long to retry until all shards can begin
 RETRY_INTERVAL_S: Final = 0.5
 RESTARTS_MAX: Final = 3  # of a download that has outlasted TRY_FOR_S
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.description = (
+        "Saves the data of all shards at one point in time, while clients keep working. The directory gets"
+        " manifest.json and one snapshot file per shard (RDB, which Redis can read too)."
+    )
+    add_access(parser)
+    parser.add_argument(
+        "--to",
+        type=location,
+        required=True,
+        metavar="DIR",
+        dest="directory",
+        help="a new directory for the backup, or s3://BUCKET/PREFIX (AWS_ENDPOINT_URL_S3 names the store)",
+    )
+    add_encryption(parser, "the backup")
+
+
+def run(options: argparse.Namespace, screen: Screen) -> int:
+    address = any_member(options)
+    if options.dry_run:
+        return describe_save(address, options.directory, screen)
+    return backup(address, options.directory, screen, chosen_key_file(options))
 
 
 def backup(address: Address, directory: Location, reporter: Reporter, key_file: str | None = None) -> int:

@@ -2,22 +2,28 @@
 
 from __future__ import annotations
 
+import argparse
 import json
 import time
 from dataclasses import replace
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import trio
 
 from client.call import call_ok, connect
 from client.connection import NotConnected
-from client.discovery import discover, explain_no_answer
 from client.errors import Failed
-from client.node_view import NodeView
+from client.inspection.discovery import discover, explain_no_answer
+from client.inspection.node_view import NodeView
 from client.topology import Address
 from deploy.backups.backup_directory import check_place, describe_backup, open_target
 from deploy.backups.backup_files import keys_in
 from deploy.backups.nodes_key import find_key_file
+from deploy.commands.access import add_access
+from deploy.commands.backup_options import add_encryption, chosen_key_file, location
+from deploy.commands.common_options import BadOptions
+from deploy.commands.target import any_member
 from node.backups.kept import Inventory, KeptBackup, take_inventory
 from node.backups.manifest import Manifest, ShardFile
 from node.backups.object_store import ObjectStore
@@ -27,9 +33,43 @@ from node.backups.s3_backup import ListedBackup, inspect_backup
 from node.config.s3_url import Location, S3Url
 
 if TYPE_CHECKING:
-    from deploy.screen import Screen
+    from deploy.commands.screen import Screen
 
 COLUMNS: Final = ("backup", "moment", "shards", "keys", "size", "state")
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.description = (
+        "Lists the automatic backups of a cluster (parameters snapshot-retention-limit and"
+        " snapshot-window): each shard stores its own part. --copy downloads all parts of one backup."
+    )
+    add_access(parser)
+    parser.add_argument(
+        "--copy", metavar="NAME", default="", help="download this backup into the directory given by --to"
+    )
+    parser.add_argument(
+        "--to", type=location, metavar="DIR", dest="directory", help="a new directory, or s3://BUCKET/PREFIX"
+    )
+    parser.add_argument(
+        "--from", type=location, metavar="URL", dest="store",
+        help="list the backups below s3://BUCKET/PREFIX instead; this needs no cluster",
+    )  # fmt: skip
+    parser.add_argument("--json", action="store_true", help="print JSON")
+    add_encryption(parser, "the download")
+
+
+def run(options: argparse.Namespace, screen: Screen) -> int:
+    address = any_member(options)
+    key_file = chosen_key_file(options)
+    if url := options.store:
+        if isinstance(url, Path) or options.copy or options.directory:
+            raise BadOptions("--from takes s3://BUCKET/PREFIX, without --copy or --to", 2)
+        return stored_listing(url, screen, key_file or "", as_json=options.json)
+    if bool(options.copy) != bool(options.directory):
+        raise BadOptions("--copy NAME and --to DIR must be used together", 2)
+    if options.copy:
+        return copy(address, options.copy, options.directory, screen, key_file, dry_run=options.dry_run)
+    return listing(address, screen, as_json=options.json)
 
 
 async def find_kept(address: Address) -> Inventory:

@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import argparse
 from collections.abc import Iterator
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import shtab
 
 from chaos.cli import build_parser as chaos_parser
-from deploy.cli import build_parser
+from deploy.commands.main import build_parser
 from deploy.kubernetes.pod import parser as pod_parser
 from node.config.redis_conf import EFFECTIVE_PARAMETERS
 from node.server import build_parser as node_parser
 from router.server import build_parser as router_parser
+
+if TYPE_CHECKING:
+    from deploy.commands.screen import Screen
+
 
 PLACES: Final = {
     "--dir": shtab.DIRECTORY,
@@ -29,6 +33,18 @@ FUNCTIONS: Final = {
   compadd -S = -- %s
 }""",
 }
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.description = (
+        'Run eval "$(grapevine completion bash)", or add that line to ~/.bashrc (with zsh: ~/.zshrc).'
+    )
+    parser.add_argument("shell", choices=("bash", "zsh"))
+
+
+def run(options: argparse.Namespace, _screen: Screen) -> int:
+    print(completion(options.shell))
+    return 0
 
 
 def completion(shell: str) -> str:

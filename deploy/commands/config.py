@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import argparse
 import json
 from collections.abc import Mapping, Sequence
 from fnmatch import fnmatchcase
@@ -10,9 +11,9 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from client.call import call_ok
-from client.discovery import discover, explain_no_answer
 from client.errors import Failed
-from client.node_view import NodeView, Views
+from client.inspection.discovery import discover, explain_no_answer
+from client.inspection.node_view import NodeView, Views
 from client.settings import (
     check_at,
     cluster_settings,
@@ -22,7 +23,10 @@ from client.settings import (
     values_at,
 )
 from client.topology import Address
-from deploy.harms import harms_of
+from deploy.advice.harms import harms_of
+from deploy.commands.access import add_access
+from deploy.commands.target import any_member
+from node.config.argument_parser import Parser
 from node.config.cluster_parameters import shared_parameter, shared_values
 from node.config.config import SetError, describe_unknown
 from node.config.parameter_kinds import BadSize, BadValue
@@ -33,11 +37,40 @@ from node.slots.shape_planner import some
 from node.version import GRAPEVINE_VERSION, is_at_least
 
 if TYPE_CHECKING:
-    from deploy.screen import Screen
+    from deploy.commands.screen import Screen
 
 SECRET: Final = "(secret)"
 _MAJOR, _MINOR = map(int, GRAPEVINE_VERSION.split(".")[:2])
 _NEXT_VERSION: Final = (_MAJOR, _MINOR + 1)
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.description = (
+        "The cluster stores a setting, and gives it to all nodes and routers, also to later ones. It"
+        " overrides their configuration files. See docs/operate/settings.md."
+    )
+    actions = parser.add_subparsers(dest="action", metavar="ACTION", required=True, parser_class=Parser)
+    change = actions.add_parser("set", help="set parameters for all members: all of them or none")
+    change.add_argument(
+        "words", nargs="+", metavar="NAME=VALUE", help="a parameter and its value; also as two words"
+    )
+    show = actions.add_parser("get", help="show the cluster's settings and the members' values")
+    show.add_argument(
+        "words", nargs="*", metavar="NAME", help="a parameter or a pattern (default: those that are set)"
+    )
+    show.add_argument("--json", action="store_true", help="print JSON")
+    reset = actions.add_parser("reset", help="return all members to their own configuration")
+    reset.add_argument("words", nargs="+", metavar="NAME", help="a parameter")
+    parser.set_defaults(json=False)
+    for each in (change, show, reset):
+        add_access(each)
+
+
+def run(options: argparse.Namespace, screen: Screen) -> int:
+    address = any_member(options)
+    return config(
+        address, options.action, options.words, screen, as_json=options.json, dry_run=options.dry_run
+    )
 
 
 def config(

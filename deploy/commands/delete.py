@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import argparse
 import os
 from typing import TYPE_CHECKING
 
@@ -9,15 +10,42 @@ import trio
 
 from client.call import connect
 from client.connection import NoAnswer
-from client.databases import selection_of
-from client.discovery import explain_no_answer
 from client.errors import Failed
+from client.inspection.databases import selection_of
+from client.inspection.discovery import explain_no_answer
 from client.topology import Address
-from deploy.pattern_deletion import PatternDeletion, glob_of
+from deploy.commands.access import add_access
+from deploy.commands.common_options import database
+from deploy.commands.target import any_member
+from deploy.operations.pattern_deletion import PatternDeletion, glob_of
 from node.recorders.audit_log import quoted
 
 if TYPE_CHECKING:
-    from deploy.screen import Screen
+    from deploy.commands.screen import Screen
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.description = (
+        "Counts the matching keys, shows some, asks, and then deletes them with your user's rights, also"
+        " through failovers and slot moves. See docs/use/deleting-keys.md."
+    )
+    parser.add_argument(
+        "--match", required=True, metavar="PATTERN",
+        help="a pattern as for SCAN, such as 'user:*'; \\xff stands for a byte",
+    )  # fmt: skip
+    parser.add_argument(
+        "--db", type=database, metavar="N", help="the database (default: the one in --url, or 0)"
+    )
+    parser.add_argument("--yes", action="store_true", help="delete without asking")
+    add_access(parser)
+
+
+def run(options: argparse.Namespace, screen: Screen) -> int:
+    address = any_member(options)
+    # Clients send no SELECT for a URL's database 0, so they stay where `router-database` has put them.
+    in_url = (options.url.database or None) if options.url else 0
+    number = in_url if options.db is None else options.db
+    return delete(address, options.match, number, screen, agreed=options.yes, dry_run=options.dry_run)
 
 
 def delete(

@@ -4,18 +4,23 @@ If the launcher has died, this command stops the processes in the same order. It
 cluster.json identifies by pid and start time, or that hold the lock of a node directory.
 """
 
+from __future__ import annotations
+
+import argparse
 import contextlib
 import signal
 import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import trio
 
 from client.call import call
 from client.connection import NoAnswer
-from deploy.access import enter_own
+from deploy.commands.access import enter_own
+from deploy.commands.common_options import add_directory
+from deploy.commands.target import local_directory
 from deploy.local.adoption import Adopted, find_running, holder
 from deploy.local.last_save import LastSave
 from deploy.local.launcher import Launcher
@@ -25,13 +30,26 @@ from deploy.local.record import DirectoryLock, RecordError, existing_record, rea
 from deploy.local.report import Reporter
 from deploy.local.stop_mark import is_stopping
 from deploy.local.supervision import TERMINATE_MS
-from deploy.stopping import Unsaved, stop_again
+from deploy.operations.stopping import Unsaved, stop_again
 from node.config.config import ConfigError
+
+if TYPE_CHECKING:
+    from deploy.commands.screen import Screen
+
 
 # The launcher stops three groups in turn, and each may take TERMINATE_MS before it is killed.
 LAUNCHER_MS: Final = 3 * TERMINATE_MS + 12_000
 LAST_MS: Final = 12_000  # the end of that time, in which nodes that cannot be asked are dealt with
 POLL_INTERVAL_S: Final = 1
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    add_directory(parser)
+    parser.add_argument("--force", action="store_true", help="also stop a primary that cannot save its data")
+
+
+def run(options: argparse.Namespace, screen: Screen) -> int:
+    return down(local_directory(options), screen, force=options.force, dry_run=options.dry_run)
 
 
 def down(directory: Path, reporter: Reporter, *, force: bool = False, dry_run: bool = False) -> int:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import os
+import re
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
@@ -14,11 +15,13 @@ from client.errors import Failed
 from client.login import Login, present_login
 from client.tls import open_stream, present_tls, trusting, using_tls
 from client.topology import Address, BadView, parse_address
+from deploy.commands.access import add_access, password_file, url
+from deploy.commands.backup_options import add_skip_types
+from deploy.commands.target import named_member
 from deploy.following.check import check, follows, histories, product
 from deploy.following.findings import Finding, accepting
 from deploy.following.follower import FollowProgress, promote, read_progress, start
 from deploy.following.left_behind import list_left_behind
-from deploy.following.options import ACTIONS, PASSWORD_VARIABLE
 from deploy.following.side import Layout, Side, for_each, survey
 from deploy.following.switch import switch
 from deploy.following.switch_core import SAMPLE_KEYS, TIMEOUT_S
@@ -26,7 +29,7 @@ from deploy.following.way_back import close_way_back, open_way_back, restore_log
 from deploy.local.interrupts import until_interrupted
 
 if TYPE_CHECKING:
-    from deploy.screen import Screen
+    from deploy.commands.screen import Screen
 
 POLL_S: Final = 0.25
 TROUBLE_S: Final = 30.0  # how long to wait for a copy that reports errors
@@ -44,6 +47,86 @@ OPTIONS_OF: Final = {
     "release": _SOURCE,
     "promote": ("force",),
 }
+PASSWORD_VARIABLE: Final = "GRAPEVINE_SOURCE_AUTH"
+ACTIONS: Final = {
+    "check": "report what would not work, and change nothing",
+    "finish": "take over the writes without losing one; the source then follows this cluster if it can",
+    "back": "undo --finish: SOURCE takes the writes again, and this cluster follows it",
+    "release": "give up the way back: SOURCE stops following, and goes on refusing writes",
+    "promote": "take writes at once because the source is gone; prints what may be missing",
+}
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.description = (
+        "Makes a running cluster follow Redis, Valkey or another Grapevine, with any number of shards on"
+        " either side. It serves reads and refuses writes until --finish or --promote. Without arguments,"
+        " shows the lag. See docs/start/migration.md and docs/operate/regions.md."
+    )
+    parser.add_argument(
+        "source", type=url, nargs="?", metavar="SOURCE",
+        help="any node of the other side, as redis://user:password@host:port or rediss:// for TLS; the"
+        f" password can also come from {PASSWORD_VARIABLE} or --source-password-file",
+    )  # fmt: skip
+    actions = parser.add_mutually_exclusive_group()
+    for name, text in ACTIONS.items():
+        actions.add_argument(f"--{name}", action="store_const", const=name, dest="action", help=text)
+    parser.add_argument(
+        "--source-cacert", default="", metavar="FILE", help="connect to the source with TLS and trust this CA"
+    )
+    parser.add_argument(
+        "--source-password-file", type=password_file, metavar="FILE",
+        help="read the source's password from this file",
+    )  # fmt: skip
+    parser.add_argument(
+        "--accept", type=_names, action="extend", default=[], metavar="NAMES",
+        help="go on in spite of these problems; the check shows their names, such as command:ts.add",
+    )  # fmt: skip
+    add_skip_types(parser)
+    parser.add_argument(
+        "--force", action="store_true",
+        help="start although the check fails, or promote although the source answers or the copy is partial",
+    )  # fmt: skip
+    starting = parser.add_argument_group("when starting")
+    starting.add_argument("--replace", action="store_true", help="discard the keys that this cluster has")
+    starting.add_argument("--no-users", action="store_true", help="do not copy the source's ACL users")
+    starting.add_argument("--no-wait", action="store_true", help="return before the copy is complete")
+    starting.add_argument(
+        "--compress", choices=("auto", "yes", "no"),
+        help="compress the link to a Grapevine source (default: auto)",
+    )  # fmt: skip
+    switching = parser.add_argument_group("with --finish or --back")
+    switching.add_argument(
+        "--sample", type=_count, metavar="N", help="keys to compare; 0: no comparison (default: 1000)"
+    )
+    switching.add_argument(
+        "--timeout", type=_count, metavar="S",
+        help="call the switch off after writers have waited this many seconds (default: 10)",
+    )  # fmt: skip
+    switching.add_argument(
+        "--no-way-back", action="store_true", help="leave the old side's data as it was at the switch"
+    )
+    switching.add_argument(
+        "--writers-stopped", action="store_true",
+        help="confirm that no client writes to a source that refuses CONFIG",
+    )  # fmt: skip
+    add_access(parser)
+
+
+def _count(text: str) -> int:
+    if not text.isdecimal() or int(text) > 100_000:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a number from 0 to 100000")
+    return int(text)
+
+
+def _names(text: str) -> list[str]:
+    if not re.fullmatch(r"[\w.:%~-]+(,[\w.:%~-]+)*", text, re.ASCII):
+        raise argparse.ArgumentTypeError("write the names that the check shows in brackets, with commas")
+    return text.split(",")
+
+
+def run(options: argparse.Namespace, screen: Screen) -> int:
+    return follow(named_member(options), options, screen)
 
 
 def follow(address: Address, options: argparse.Namespace, screen: Screen) -> int:

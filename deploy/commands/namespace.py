@@ -9,11 +9,14 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from client.discovery import shards_at
 from client.errors import Failed
-from client.namespace_usage import total_usage
+from client.inspection.discovery import shards_at
+from client.inspection.namespace_usage import total_usage
 from client.units import size
-from deploy.namespaces import (
+from deploy.commands.access import add_access
+from deploy.commands.common_options import database
+from deploy.commands.target import any_member
+from deploy.operations.namespaces import (
     OPTIONS,
     changed,
     check_definition,
@@ -22,13 +25,51 @@ from deploy.namespaces import (
     send,
     set_words,
 )
+from node.config.argument_parser import Parser
 from node.config.namespace_definitions import Definition
 from node.config.parameter_kinds import BadValue
 
 if TYPE_CHECKING:
-    from client.node_view import NodeView
+    from client.inspection.node_view import NodeView
     from client.topology import Address
-    from deploy.screen import Screen
+    from deploy.commands.screen import Screen
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.description = (
+        "A namespace counts the keys with certain prefixes or in one database, and can give them a quota,"
+        " TTLs or protection from eviction. See docs/use/namespaces.md."
+    )
+    actions = parser.add_subparsers(dest="action", metavar="ACTION", required=True, parser_class=Parser)
+    show = actions.add_parser("list", help="show each namespace's definition, keys and memory")
+    show.add_argument("--json", action="store_true", help="print JSON")
+    change = actions.add_parser("set", help="define a namespace, or change the options that you name")
+    change.add_argument("name", metavar="NAME")
+    change.add_argument(
+        "--prefix",
+        action="append",
+        metavar="PREFIX",
+        help="its keys begin with this; repeatable, replaces all",
+    )
+    change.add_argument(
+        "--db", type=database, metavar="N", help="its database; without --prefix, all of that"
+    )
+    change.add_argument(
+        "--maxmemory", metavar="SIZE", help="quota on each shard, such as 1.5gb or 10%%; 0: none"
+    )
+    change.add_argument(
+        "--evict", choices=("yes", "no"), help="no: refuse its writes, and never evict its keys"
+    )
+    change.add_argument("--default-ttl", metavar="S", help="seconds for keys that are written without a TTL")
+    change.add_argument("--max-ttl", metavar="S", help="the longest TTL in seconds; 0: none")
+    delete = actions.add_parser("delete", help="delete a namespace; its keys stay")
+    delete.add_argument("name", metavar="NAME")
+    for each in (show, change, delete):
+        add_access(each)
+
+
+def run(options: argparse.Namespace, screen: Screen) -> int:
+    return namespace(any_member(options), options, screen)
 
 
 def namespace(address: Address, options: argparse.Namespace, screen: Screen) -> int:

@@ -9,15 +9,15 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from client.call import call_ok
-from client.discovery import discover
 from client.errors import Failed
-from client.health import SPARES_ALLOWED, find_troubles
-from client.node_view import NodeView, observe_all
-from client.risks import crowded_shards
+from client.inspection.discovery import discover
+from client.inspection.health import SPARES_ALLOWED, find_troubles
+from client.inspection.node_view import NodeView, observe_all
+from client.inspection.risks import crowded_shards
 from client.slot_moves import Interrupted
 from client.topology import Address
 from deploy.machines.repair import Copy, next_repair
-from deploy.rolling import HEALTHY_S, POLL_S, is_in_sync, is_loading, parameters, wait_healthy
+from deploy.operations.rolling import HEALTHY_S, POLL_S, is_in_sync, is_loading, parameters, wait_healthy
 
 if TYPE_CHECKING:
     from deploy.local.report import Reporter

@@ -2,23 +2,26 @@
 
 from __future__ import annotations
 
+import argparse
 from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
 import trio
 
 from client.call import call
-from client.cluster_view import slot_text
 from client.connection import NoAnswer
-from client.discovery import discover, explain_no_answer
 from client.errors import Failed
-from client.health import SPARES_ALLOWED, STATUS, find_troubles
-from client.namespace_usage import node_usage
-from client.node_view import NodeView
+from client.inspection.cluster_view import slot_text
+from client.inspection.discovery import discover, explain_no_answer
+from client.inspection.health import SPARES_ALLOWED, STATUS, find_troubles
+from client.inspection.namespace_usage import node_usage
+from client.inspection.node_view import NodeView
 from client.slot_moves import Interrupted, move_slots
 from client.topology import Address
+from deploy.commands.access import add_access
+from deploy.commands.consent import is_accepted
 from deploy.commands.placement import repair_placement
-from deploy.harms import is_accepted
+from deploy.commands.target import any_member
 from deploy.local.interrupts import until_interrupted
 from deploy.local.reshaping import dead_nodes, missed_replicas, nodes_of, shortages
 from gossip.slots import SLOT_COUNT, slot_ranges
@@ -27,7 +30,7 @@ from node.slots.slot_balance import Move, plan_moves
 from node.version import takes_moving_slots
 
 if TYPE_CHECKING:
-    from deploy.screen import Screen
+    from deploy.commands.screen import Screen
 
 RANGES_SHOWN: Final = 6
 
@@ -35,6 +38,27 @@ RANGES_SHOWN: Final = 6
 MEASURES: Final = {"slots": "", "keys": "key-count", "memory": "memory-bytes", "ops": "cpu-usec"}
 """The quantities that can be balanced, with their names in CLUSTER SLOT-STATS."""
 SLOT_STATS_TIMEOUT_MS: Final = 10_000  # the reply has a row for each slot
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.description = (
+        "Moves slots between the shards of any running cluster until they are balanced, while clients keep"
+        " working. Moves a replica if one machine or zone has all copies of a shard. Prints the plan first."
+        " Ctrl-C is safe."
+    )
+    add_access(parser)
+    parser.add_argument("--use-empty", action="store_true", help="turn unassigned nodes into new shards")
+    parser.add_argument(
+        "--by", choices=("slots", "keys", "memory", "ops"), default="slots",
+        help="the quantity to balance; ops is CPU time and needs cluster-slot-stats-enabled (default:"
+        " %(default)s)",
+    )  # fmt: skip
+    parser.add_argument("--dry-run", action="store_true", help="print the plan and change nothing")
+
+
+def run(options: argparse.Namespace, screen: Screen) -> int:
+    address = any_member(options)
+    return rebalance(address, screen, by=options.by, dry_run=options.dry_run, use_empty=options.use_empty)
 
 
 def rebalance(address: Address, screen: Screen, *, by: str, dry_run: bool, use_empty: bool) -> int:

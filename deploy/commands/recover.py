@@ -5,6 +5,7 @@ gossip/recovery_plan.py decides. This module asks the members, asks the operator
 
 from __future__ import annotations
 
+import argparse
 import secrets
 import time
 from dataclasses import replace
@@ -13,15 +14,17 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from client.call import call
-from client.cluster_view import build_rows, slot_text
 from client.connection import NoAnswer
 from client.errors import Failed
-from client.health import SPARES_ALLOWED, find_troubles
-from client.node_view import NodeView, observe_all
-from client.problems import ProblemKind
+from client.inspection.cluster_view import build_rows, slot_text
+from client.inspection.health import SPARES_ALLOWED, find_troubles
+from client.inspection.node_view import NodeView, observe_all
+from client.inspection.problems import ProblemKind
+from client.inspection.survivors import Survey, survey_members
 from client.resp import ErrorReply
-from client.survivors import Survey, survey_members
 from client.topology import Address
+from deploy.commands.access import add_access
+from deploy.commands.target import named_member
 from gossip.messages import ID_BYTES
 from gossip.recovery_plan import (
     RecoveryPlan,
@@ -34,12 +37,26 @@ from gossip.recovery_plan import (
 )
 
 if TYPE_CHECKING:
-    from deploy.screen import Screen
+    from deploy.commands.screen import Screen
 
 UNCLEAR_S: Final = 20.0  # survivors need three leases to notice that the others are gone
 SERVING_S: Final = 60.0
 POLL_S: Final = 0.2
 RUN_AGAIN: Final = "Run grapevine recover again"
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.description = (
+        "Finds the surviving members, shows which copy of each shard would lead and what may be missing,"
+        " and asks before it changes anything. Refuses while a majority answers. If it is interrupted, run"
+        " it again. See docs/operate/recovery.md."
+    )
+    add_access(parser)
+    parser.add_argument("--yes", action="store_true", help="do not ask")
+
+
+def run(options: argparse.Namespace, screen: Screen) -> int:
+    return recover(named_member(options), screen, agreed=options.yes, dry_run=options.dry_run)
 
 
 def recover(address: Address, screen: Screen, *, agreed: bool, dry_run: bool = False) -> int:

@@ -1,382 +1,61 @@
-"""`grapevine restart`: a rolling restart of a cluster that `grapevine up` supervises.
-
-One process at a time gets SIGTERM, and the launcher starts it again: replicas, then primaries, which hand
-their shard over before they end, then routers. The next one follows when every replica is in sync.
-
-New parameters that fail on the way are taken back, also at the processes that have them already. They may
-also be the remedy for an unhealthy cluster. Then every process must answer before another is stopped, and a
-primary needs a replica in sync or its files, but other troubles are borne until they end.
-"""
+"""`grapevine restart`: its options, and the way to restart each kind of cluster."""
 
 from __future__ import annotations
 
-import signal
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
-from functools import partial
+import argparse
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
-import trio
-
-from client.errors import Failed
-from client.node_view import NodeView, observe_all
-from client.settings import settings_at
-from client.topology import Address
-from deploy.access import enter_own
-from deploy.commands.scale import scaling_alone
-from deploy.harms import harms_of
-from deploy.local.adoption import Adopted
-from deploy.local.default_user import WantedPassword, require_password
-from deploy.local.interrupts import until_interrupted
-from deploy.local.launcher import RESIZE, log_path
-from deploy.local.password import shared_config
-from deploy.local.plan import MEMCACHED, OWN_TO_EACH, PlanError, ProcessPlan, last_settings
-from deploy.local.processes import ProcessKey, command_line, is_alive, send_signal
-from deploy.local.proxy_port import refuse_other_layout
-from deploy.local.record import (
-    ClusterRecord,
-    RecordError,
-    WantedNodes,
-    existing_record,
-    write_wanted,
-)
-from deploy.local.shared_settings import for_existing_cluster, settings_of, with_changes
-from deploy.local.spawn import last_line
-from deploy.local.supervision import BACKOFF_MOST_MS
-from deploy.rolling import (
-    END_S,
-    ORDER,
-    POLL_S,
-    Unhealthy,
-    canonical,
-    describe_changes,
-    is_in_sync,
-    overridden,
-    own_parameters,
-    wait_healthy,
-    wait_out_leases,
-)
-from deploy.stopping import Unsaved, find_unsaved, refuse_data_loss
-from node.config.config import Config, ConfigError
-from node.slots.shape_planner import some
-from node.version import GRAPEVINE_VERSION
+from deploy.commands.access import add_access
+from deploy.commands.common_options import BadOptions, add_directory
+from deploy.commands.restart_local import restart
+from deploy.commands.restart_remote import restart_remote
+from deploy.commands.target import given_address, is_remote, keep_login_for_directory
 
 if TYPE_CHECKING:
-    from deploy.local.report import Reporter
-
-REFUSAL_S: Final = 2.0  # between two checks whether a process has failed to save
-LAUNCHER_S: Final = 10.0
-PATIENCE_S: Final = 5.0  # for troubles to pass by themselves, before they are borne
-REVIVE_S: Final = 2.5 * BACKOFF_MOST_MS / 1000  # for the launcher to start a dead process again
+    from deploy.commands.screen import Screen
 
 
-def restart(
-    directory: Path,
-    file: Path | None,
-    settings: Sequence[str],
-    reporter: Reporter,
-    *,
-    force: bool,
-    dry_run: bool = False,
-    accepts: Callable[[Sequence[str]], bool] = lambda _harms: True,
-) -> int:
-    """Returns 0 when every process has restarted and the cluster is healthy.
-
-    Args:
-        file, settings: the parameters to change during the restart. All others stay.
-        force: also restart a node whose data would be lost.
-        accepts: gets the harm that the new parameters would do, and says whether to go on.
-    """
-    try:
-        rolling = RollingRestart(directory, reporter, settings)
-        with scaling_alone(directory):
-            wanted = _merged(rolling.record.settings, file, settings, reporter)
-            shared_config(directory, wanted)  # a wrong value is refused before all waiting
-            if not accepts(trio.run(rolling.harms, wanted)):
-                return 1
-            if dry_run:
-                trio.run(partial(rolling.describe, wanted, force=force))
-                return 0
-            return trio.run(until_interrupted, partial(rolling.run, wanted, force=force))
-    except (Failed, RecordError, ConfigError, OSError) as error:
-        reporter.failed(str(error))
-        return 1
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.description = (
+        "A rolling restart: replicas, then primaries, which hand over first, then routers. It waits until"
+        " all replicas are in sync before each step. With --url, each process gets SHUTDOWN, and systemd or"
+        " the container engine starts it again."
+    )
+    add_directory(parser)
+    parser.add_argument(
+        "--config", type=Path, metavar="FILE", help="apply this configuration file during the restart"
+    )
+    parser.add_argument(
+        "--set", action="append", default=[], metavar="NAME=VALUE", dest="settings",
+        help="change one parameter during the restart; overrides the file",
+    )  # fmt: skip
+    parser.add_argument("--force", action="store_true", help="also restart nodes that would lose their data")
+    parser.add_argument(
+        "--exec", metavar="COMMAND", dest="program",
+        help="with --url: restart each process with this command instead of SHUTDOWN; {host}, {port} and"
+        " {kind} (node or router) stand for the process",
+    )  # fmt: skip
+    add_access(parser, optional=True)
 
 
-def _merged(
-    before: Sequence[str], file: Path | None, settings: Sequence[str], reporter: Reporter
-) -> tuple[str, ...]:
-    """The cluster's settings with these changes. Raises ConfigError."""
-    changes = (*(settings_of(Config.load(file, settings)) if file else ()), *settings)
-    for setting in changes:
-        if setting.partition("=")[0].strip().lower() in OWN_TO_EACH:
-            raise ConfigError(f"{setting}: each process has its own, so it cannot be set for all")
-    try:
-        refuse_other_layout(before, changes)
-    except PlanError as error:
-        raise ConfigError(str(error)) from None
-    changes, left_out = for_existing_cluster(changes, before)
-    if left_out:
-        reporter.note(left_out)
-    return with_changes(before, changes)
-
-
-class RollingRestart:
-    """Restarts the processes of the cluster in a directory.
-
-    Args:
-        named: the `name=value` of --set. They count as changes even if the launcher has them: an interrupted
-            run has left them there.
-    Raises:
-        Failed, RecordError, ConfigError: the cluster has no launcher that would restart the processes.
-    """
-
-    def __init__(self, directory: Path, reporter: Reporter, named: Sequence[str] = ()) -> None:
-        self._directory = directory
-        self._named = last_settings(named).keys()
-        self._reporter = reporter
-        record = self.record
-        if record.launcher is None or not is_alive(record.launcher):
-            raise Failed(
-                f"no launcher supervises the cluster in {directory}: start it with grapevine up --dir"
-                f" {directory}"
-            )
-        if any(word.startswith("--no-re") for word in command_line(record.launcher.pid)):
-            raise Failed("the cluster runs with --no-restart: a stopped process would not restart")
-        if record.engine == MEMCACHED:
-            raise Failed("memcached nodes have no replicas to take over: use grapevine down and grapevine up")
-        enter_own(directory, record.settings)
-        self._launcher = record.launcher
-        self._plan = record.plan(directory)
-        self._processes = {self._plan.address_of(each.port): each for each in self._plan.processes()}
-        self._names = {address: process.name for address, process in self._processes.items()}
-        self._bears_troubles = False
-
-    @property
-    def record(self) -> ClusterRecord:
-        """The launcher's latest record of the cluster."""
-        return existing_record(self._directory)
-
-    def _changes(self, settings: Sequence[str]) -> list[str]:
-        """The settings that give a parameter another value than the launcher does now, or were named."""
-        before = last_settings(self.record.settings)
-        return [
-            f"{name}={value}"
-            for name, value in last_settings(settings).items()
-            if before.get(name) != value or name in self._named
-        ]
-
-    async def harms(self, settings: Sequence[str]) -> list[str]:
-        """What these settings would do to the data or the clients."""
-        if not (values := canonical(self._changes(settings))):
-            return []
-        members = await observe_all(self._names)
-        with suppress(Failed, StopIteration):
-            decided = await settings_at(
-                next(at for at, each in members.items() if isinstance(each, NodeView))
-            )
-            values = {name: value for name, value in values.items() if name not in decided}
-        return await harms_of(members, values)
-
-    async def describe(self, settings: tuple[str, ...], *, force: bool) -> None:
-        """Says what `run` would do. Raises Failed where that would refuse at once."""
-        views = {
-            at: view for at, view in (await observe_all(self._names)).items() if isinstance(view, NodeView)
-        }
-        try:
-            views = await wait_healthy(self._names, limit_s=PATIENCE_S)
-        except Unhealthy as error:
-            if not self._changes(settings):
-                raise
-            self._reporter.note(f"the cluster is not healthy, which the change may mend: {error.troubles}")
-        await self.refuse_data_loss(() if force else views.values(), views, settings)
-        names = [self._names[each.address] for each in sorted(views.values(), key=_order)]
-        changed = ", ".join(canonical(self._changes(settings))) or "no parameter"
-        self._reporter.note(f"would restart {', '.join(names)}, and change {changed}")
-
-    async def run(self, settings: tuple[str, ...], stop: trio.Event, *, force: bool) -> int:
-        """Restarts all processes with these settings, unless `stop` is set. Returns the exit status."""
-        old_settings, changes = self.record.settings, self._changes(settings)
-        touched: list[Address] = []  # may have started with the new settings
-        try:
-            views = await (self._prepare(settings, touched) if changes else self.wait_healthy())
-            await self.refuse_data_loss(() if force else views.values(), views, settings)
-            await self._use(settings)
-            if left := await self._roll(set(views), views, touched, stop, force=force):
-                self._reporter.note(f"interrupted: {left} processes have not restarted")
-                return 130
-            views = await self.wait_healthy()
-        except Failed as error:
-            if self.record.settings == old_settings:
-                raise
-            self._reporter.note(f"{error}. Going back to the old parameters")
-            raise Failed(
-                f"{error}. {await self._go_back(old_settings, touched, stop, force=force)}"
-            ) from None
-        if others := {view.version for view in views.values()} - {GRAPEVINE_VERSION}:
-            self._reporter.note(f"the launcher still starts version {min(others)}, not {GRAPEVINE_VERSION}")
-        if password := last_settings(changes).get("requirepass"):
-            await require_password(list(views), WantedPassword(password, is_new=True, replaces=True))
-        for text in await overridden(min(views), changes):
-            self._reporter.note(f"warning: {text}")
-        self._reporter.note(f"all {len(views)} processes have restarted, and the cluster is healthy")
-        return 0
-
-    async def _prepare(self, settings: tuple[str, ...], touched: list[Address]) -> dict[Address, NodeView]:
-        """The views of all members. Processes that do not start get the new settings first."""
-        try:
-            return await wait_healthy(self._names, limit_s=PATIENCE_S)
-        except Unhealthy as error:
-            self._reporter.note(f"the cluster is not healthy, which the change may mend: {error.troubles}")
-        self._bears_troubles = True
-        touched += (at for at, view in (await observe_all(self._names)).items() if isinstance(view, str))
-        if touched:
-            await self._use(settings)
-            await wait_healthy(self._names, limit_s=REVIVE_S, only_answers=True)
-        return await self._settle()
-
-    async def _roll(
-        self,
-        waiting: set[Address],
-        views: Mapping[Address, NodeView],
-        touched: list[Address],
-        stop: trio.Event,
-        *,
-        force: bool,
-    ) -> int:
-        """Restarts these processes, and adds each to `touched`. Returns how many `stop` has spared."""
-        while (waiting := waiting & views.keys()) and not stop.is_set():
-            view = min((views[at] for at in waiting), key=_order)
-            before = await own_parameters(view)
-            await self.refuse_data_loss(() if force else [view], views)  # its replicas may have changed
-            touched.append(view.address)
-            views = await self.restart_one(view)
-            waiting.remove(view.address)
-            changes = describe_changes(before, await own_parameters(view))
-            self._reporter.note(f"{self._names[view.address]} restarted{changes}")
-        return len(waiting)
-
-    async def _go_back(
-        self, settings: tuple[str, ...], touched: Sequence[Address], stop: trio.Event, *, force: bool
-    ) -> str:
-        """Gives these processes the old settings again. Returns a sentence on how far that has worked."""
-        await self._use(settings)
-        self._bears_troubles = True
-        silent = {at for at, view in (await observe_all(touched)).items() if isinstance(view, str)}
-        for address in silent.intersection(touched[-1:]):  # it may run, and be out of reach
-            if (key := self._key_of(self._processes[address])) is not None:
-                send_signal(key, signal.SIGTERM)
-        waiting, restarted = set(touched) - silent, list[Address]()
-        try:
-            await wait_healthy(self._names, limit_s=REVIVE_S, only_answers=True)
-            await self._roll(set(waiting), await self._settle(), restarted, stop, force=force)
-        except Failed as error:
-            self._reporter.note(str(error))
-            del restarted[-1:]
-        if names := [self._names[at] for at in sorted(waiting.difference(restarted))]:
-            return f"The old parameters stay, but {some(names)} will have them only after grapevine restart"
-        return "It restarts with the old parameters, which stay"
-
-    async def restart_one(self, view: NodeView) -> dict[Address, NodeView]:
-        """Stops a process and waits for its restart. Returns the result of `wait_healthy`."""
-        process = self._processes[view.address]
-        self._reporter.progress(f"restarting {process.name}")
-        key = self._key_of(process)
-        if key is None or key.pid != view.pid or not send_signal(key, signal.SIGTERM):
-            raise Failed(f"{process.name} is not supervised by the launcher: restart it by hand")
-        with trio.move_on_after(END_S):
-            while is_alive(key):
-                with trio.move_on_after(REFUSAL_S):
-                    await Adopted(key).wait()
-                if is_alive(key) and await find_unsaved(view.address) is Unsaved.REFUSED:
-                    break
-        if is_alive(key):
-            raise Failed(f"{process.name} does not exit, or cannot save: see {log_path(self._plan, process)}")
-        await self._settle((process, key))
-        await wait_out_leases(view.address)
-        return await self._settle()
-
-    async def _settle(self, ended: tuple[ProcessPlan, ProcessKey] | None = None) -> dict[Address, NodeView]:
-        """As `wait_healthy`. While troubles are borne, it is enough that all processes answer."""
-        if not self._bears_troubles:
-            return await self.wait_healthy(ended)
-        await wait_healthy(self._names, partial(self._check_started, ended), only_answers=True)
-        with suppress(Unhealthy):
-            return await wait_healthy(self._names, limit_s=PATIENCE_S)
-        return await wait_healthy(self._names, only_answers=True)
-
-    async def wait_healthy(
-        self, ended: tuple[ProcessPlan, ProcessKey] | None = None
-    ) -> dict[Address, NodeView]:
-        """Waits until all members answer and each replica could take over. Returns their views.
-
-        Args:
-            ended: a process that is restarting, and the key of its previous run.
-        Raises:
-            Failed: the cluster is not healthy within HEALTHY_S, or that process does not start.
-        """
-        return await wait_healthy(self._names, partial(self._check_started, ended))
-
-    def _key_of(self, process: ProcessPlan) -> ProcessKey | None:
-        return next((each.key for each in self.record.started if each.name == process.name), None)
-
-    def _check_started(self, ended: tuple[ProcessPlan, ProcessKey] | None) -> None:
-        if ended is None:
-            return
-        process, before = ended
-        key = self._key_of(process)
-        if key is not None and key != before and not is_alive(key):
-            raise Failed(f"{process.name} does not start: {last_line(log_path(self._plan, process))}")
-
-    async def refuse_data_loss(
-        self,
-        restarting: Iterable[NodeView],
-        views: Mapping[Address, NodeView],
-        settings: Sequence[str] | None = None,
-    ) -> None:
-        """Raises Failed if one of these nodes would lose data, and ConfigError for a bad setting.
-
-        Args:
-            settings: those of the next processes; None for the launcher's.
-        """
-        settings = self.record.settings if settings is None else settings
-        then = shared_config(self._directory, settings).shown()
-        able = [
-            each
-            for each in views.values()
-            if not self._bears_troubles
-            or (each.role == "replica" and each.link_up and await is_in_sync(each))
-        ]
-        for view in restarting:
-            await refuse_data_loss(view, able, self._processes[view.address].name, then)
-            if self._bears_troubles and view.role == "replica" and view.keys and not _is_led(view, views):
-                raise Failed(
-                    f"{self._names[view.address]} may have its shard's only copy: accept that with --force"
-                )
-
-    async def _use(self, settings: tuple[str, ...]) -> None:
-        """Makes the launcher start processes with these settings."""
-        plan = self._plan
-        if settings == self.record.settings:
-            return
-        write_wanted(
-            self._directory, WantedNodes(plan.shards, plan.replicas, tuple(plan.node_ports), settings)
+def run(options: argparse.Namespace, screen: Screen) -> int:
+    keep_login_for_directory(options)
+    if is_remote(options):
+        if options.config or options.settings:
+            raise BadOptions("--config and --set need --dir: with --url, change each process's file first")
+        return restart_remote(
+            given_address(options), options.program, screen, force=options.force, dry_run=options.dry_run
         )
-        send_signal(self._launcher, RESIZE)
-        deadline_s = trio.current_time() + LAUNCHER_S
-        while self.record.settings != settings:
-            if trio.current_time() > deadline_s:
-                raise Failed(
-                    "the launcher does not accept new parameters; if it runs an older version, replace it:"
-                    f" kill -9 {self._launcher.pid}, then grapevine up --detach --dir {self._directory}"
-                )
-            await trio.sleep(POLL_S / 4)
-
-
-def _is_led(replica: NodeView, views: Mapping[Address, NodeView]) -> bool:
-    return any(each.id == replica.primary_id and each.owned and each.keys for each in views.values())
-
-
-def _order(view: NodeView) -> tuple[int, int]:
-    return ORDER.index(view.role), view.pid
+    if options.program is not None:
+        raise BadOptions("--exec needs --url: the launcher restarts a local cluster by itself")
+    directory = options.directory.absolute()
+    return restart(
+        directory,
+        options.config,
+        options.settings,
+        screen,
+        force=options.force,
+        dry_run=options.dry_run,
+        accepts=screen.accepts,
+    )

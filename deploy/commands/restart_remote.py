@@ -17,15 +17,15 @@ import trio
 
 from client.call import call
 from client.connection import TIMEOUT_MS, ConnectionLost, NoAnswer
-from client.discovery import discover, explain_no_answer
 from client.errors import Failed
-from client.health import SPARES_ALLOWED, find_troubles
-from client.node_view import NodeView, observe_all
+from client.inspection.discovery import discover, explain_no_answer
+from client.inspection.health import SPARES_ALLOWED, find_troubles
+from client.inspection.node_view import NodeView, observe_all
 from client.resp import ErrorReply
 from client.topology import Address, BadView
 from deploy.local.interrupts import until_interrupted
 from deploy.local.spawn import describe_exit, last_words
-from deploy.rolling import (
+from deploy.operations.rolling import (
     END_S,
     HEALTHY_S,
     ORDER,
@@ -36,7 +36,7 @@ from deploy.rolling import (
     wait_healthy,
     wait_out_leases,
 )
-from deploy.stopping import Unsaved, find_unsaved, refuse_data_loss
+from deploy.operations.stopping import Unsaved, find_unsaved, refuse_data_loss
 
 if TYPE_CHECKING:
     from deploy.local.report import Reporter

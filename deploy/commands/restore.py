@@ -6,24 +6,30 @@ until all primaries are done. After a failure, all primaries are empty again, an
 
 from __future__ import annotations
 
+import argparse
 from collections.abc import Sequence
 from dataclasses import dataclass
+from datetime import datetime
 from typing import TYPE_CHECKING, Final
 
 import trio
 
 from client.connection import TIMEOUT_MS, ConnectionLost
-from client.discovery import discover, shards_at
 from client.errors import Failed, NotYet
-from client.health import SPARES_ALLOWED, find_troubles
-from client.node_view import NodeView
+from client.inspection.discovery import discover, shards_at
+from client.inspection.health import SPARES_ALLOWED, find_troubles
+from client.inspection.node_view import NodeView
 from client.resp import as_bytes, encode_command
 from client.topology import Address
 from deploy.backups.backup_directory import unreachable_warnings
 from deploy.backups.backup_files import BackupSource, SnapshotFile
 from deploy.backups.log_source import PartlyRestored, open_source
+from deploy.backups.nodes_key import find_key_file_if_here
+from deploy.commands.access import add_access
 from deploy.commands.backup import Members, find_primaries
-from deploy.commands.verify import read_source
+from deploy.commands.backup_options import add_key_file, add_skip_types, location
+from deploy.commands.target import named_member
+from deploy.commands.verify import read_source, verify
 from node.backups.manifest import Ranges, slot_set, write_slots
 from node.backups.primaries import Primary, all_learn, check_slots, close_all, first_failure
 from node.config.config_file import split_words
@@ -31,6 +37,7 @@ from node.config.s3_url import Location
 from node.version import is_at_least
 
 if TYPE_CHECKING:
+    from deploy.commands.screen import Screen
     from deploy.local.report import Reporter
 
 TRY_FOR_S: Final = 30.0  # how long to wait until every shard has a primary that can load data
@@ -43,6 +50,48 @@ SYNC_S: Final = 60.0  # time for the replicas to sync, plus one second per SYNC_
 SYNC_BYTES: Final = 10_000_000
 STRAYS_SINCE: Final = (0, 8)
 RETRY: Final = "send FLUSHALL and FUNCTION FLUSH to each primary and retry"
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.description = (
+        "Restores a backup into an empty running cluster with any number of shards. Also accepts snapshot"
+        " files (RDB) from Redis, Valkey and ElastiCache, with any distribution of slots."
+    )
+    add_access(parser)
+    add_skip_types(parser)
+    parser.add_argument(
+        "--from", type=location, nargs="+", required=True, metavar="DIR", dest="sources",
+        help="the backup's directory, snapshot files, or logs (appendonlydir); or s3://BUCKET/PREFIX",
+    )  # fmt: skip
+    parser.add_argument(
+        "--until", type=_moment, metavar="TIME",
+        help="restore a log (appendonlydir) only up to this time, such as '2026-03-01 12:00:00'",
+    )  # fmt: skip
+    parser.add_argument(
+        "--verify", action="store_true", help="only check that the backup is complete and undamaged"
+    )
+    add_key_file(
+        parser, "key file for an encrypted backup (default: the nodes' key file, if it is on this machine)"
+    )
+
+
+def _moment(text: str) -> int:
+    """Parses a Unix time, or a date and time in the local time zone."""
+    try:
+        return int(text) if text.isdecimal() else int(datetime.fromisoformat(text).timestamp())
+    except ValueError:
+        raise argparse.ArgumentTypeError(
+            f"{text!r} is not a time: use the format '2026-03-01 12:00:00'"
+        ) from None
+
+
+def run(options: argparse.Namespace, screen: Screen) -> int:
+    address = named_member(options)
+    keys = str(options.key_file) if options.key_file else find_key_file_if_here(address)
+    if options.verify or options.dry_run:
+        status = verify(options.sources, options.until, screen, keys, skip_types=options.skip_types)
+        return status if status or options.verify else describe_restore(address, screen)
+    return restore(address, options.sources, options.until, screen, keys, skip_types=options.skip_types)
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,16 +8,16 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from client.call import Refused, call_ok
-from client.discovery import discover
 from client.errors import Failed
-from client.node_view import NodeView
+from client.inspection.discovery import discover
+from client.inspection.node_view import NodeView
 from client.topology import Address
 from deploy.machines.roles import FirstRoles, first_roles, planned_nodes
 from gossip.shape import Shape
 from node.slots.shape_planner import PlannedNode, some
 
 if TYPE_CHECKING:
-    from deploy.screen import Screen
+    from deploy.commands.screen import Screen
 
 POLL_INTERVAL_S: Final = 0.3
 JOIN_S: Final = 60.0  # time for newly started processes to join

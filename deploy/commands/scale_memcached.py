@@ -17,8 +17,8 @@ from client.call import call
 from client.connection import NoAnswer
 from client.errors import Failed
 from client.resp import ErrorReply
-from deploy.access import enter_own
-from deploy.commands.scale import ports_for_new_nodes, resize, scaling_alone
+from deploy.commands.access import enter_own
+from deploy.commands.scale_local import ports_for_new_nodes, resize, scaling_alone
 from deploy.local.plan import (
     MEMCACHED,
     SHARDS_MAX,
@@ -36,7 +36,7 @@ from node.backups.primaries import first_failure
 from node.config.config import ConfigError
 
 if TYPE_CHECKING:
-    from deploy.screen import Screen
+    from deploy.commands.screen import Screen
 
 POLL_INTERVAL_S: Final = 0.05
 START_S: Final = 45.0  # time for new nodes to answer

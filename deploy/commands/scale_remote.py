@@ -12,29 +12,30 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from client.call import call
-from client.cluster_view import timed_out
 from client.connection import ConnectionLost, NotConnected
-from client.discovery import BUSY_TIMEOUT_MS, discover, explain_no_answer
 from client.errors import Failed
-from client.health import SPARES_ALLOWED, find_troubles
-from client.node_view import NodeView, observe, observe_all
+from client.inspection.cluster_view import timed_out
+from client.inspection.discovery import BUSY_TIMEOUT_MS, discover, explain_no_answer
+from client.inspection.health import SPARES_ALLOWED, find_troubles
+from client.inspection.node_view import NodeView, observe, observe_all
 from client.resp import ErrorReply
 from client.slot_moves import Interrupted
 from client.topology import Address, BadView
+from deploy.advice.harms import harms_of
 from deploy.backups.hand_over import hand_over_backups
+from deploy.commands.consent import is_accepted
 from deploy.commands.placement import repair_placement, replace_replica
 from deploy.commands.rebalance import check_copies, room_warning, see
 from deploy.commands.scale_first import form, wait_for_nodes
-from deploy.harms import harms_of, is_accepted
 from deploy.local.interrupts import until_interrupted
 from deploy.local.reshaping import dead_nodes, foresee, missed_replicas, nodes_of, shape_of
 from deploy.machines.roles import next_trade, planned_nodes
-from deploy.rolling import wait_healthy
+from deploy.operations.rolling import wait_healthy
 from gossip.shape import Shape, ShapeError
 
 if TYPE_CHECKING:
+    from deploy.commands.screen import Screen
     from deploy.local.report import Reporter
-    from deploy.screen import Screen
 
 SHAPE_TIMEOUT_MS: Final = 15_000  # the node waits for a vote, or is busy moving slots
 POLL_INTERVAL_S: Final = 0.3

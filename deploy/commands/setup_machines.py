@@ -11,6 +11,7 @@ Each run keeps the secrets and the earlier options, and writes everything else a
 
 from __future__ import annotations
 
+import argparse
 import json
 import re
 import shlex
@@ -18,13 +19,14 @@ import shutil
 import socket
 import zipfile
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass, fields, replace
 from ipaddress import ip_address
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from client.login import MEMBER_PASSWORD_FILE
 from client.ports import BUS_OFFSET
+from deploy.commands.access import port
 from deploy.local.certificates import make_authority, write_certificate
 from deploy.local.password import empty_password_notice, make_password, password_file, read_password
 from deploy.local.plan import PROXY_PORT, PlanError
@@ -38,6 +40,7 @@ from node.config.config_file import ConfigFile, UnreadableFile, read_typed, repl
 from router.proxy.config_set import conflict_of
 
 if TYPE_CHECKING:
+    from deploy.commands.screen import Screen
     from deploy.local.report import Reporter
 
 DEPLOY: Final = Path(__file__).parents[1]
@@ -47,6 +50,44 @@ SHARED_FILE: Final = "shared.conf"
 ENVIRONMENT_FILE: Final = "environment"
 WHEELS: Final = "grapevine_cache-*.whl"
 ZONES_MIN: Final = 3  # with fewer, one zone holds a majority of the voters
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.description = (
+        "Writes a directory for each machine, with configuration files, a password, TLS certificates, a"
+        " gossip key, systemd units and a script that installs them. It contacts no machine. A later run"
+        " keeps the secrets, the machines and the options. See docs/operate/several-machines.md."
+    )
+    parser.add_argument(
+        "hosts", nargs="*", metavar="HOST[=ZONE]",
+        help="machines to add, by name or IP address (default zone: one for each machine)",
+    )  # fmt: skip
+    parser.add_argument(
+        "--dir", type=Path, default=Path("cluster"), metavar="DIR", dest="directory",
+        help="directory for the files; keep it, and keep it secret (default: %(default)s)",
+    )  # fmt: skip
+    parser.add_argument("--wheel", type=Path, metavar="FILE", help="the wheel to install on the machines")
+    parser.add_argument(
+        "--set", action="append", default=[], metavar="NAME=VALUE", dest="settings",
+        help="set a parameter for all processes; it is kept in DIR/shared.conf",
+    )  # fmt: skip
+    parser.add_argument(
+        "--nodes", type=int, metavar="N", help="nodes on each machine (default: 2; with --compose, 6 in all)"
+    )
+    parser.add_argument("--port", type=port, metavar="P", help="port of the first node (default: 7000)")
+    parser.add_argument("--router-port", type=port, metavar="P", help="port of the routers (default: 6379)")
+    parser.add_argument(
+        "--without", action="append", default=[], metavar="HOST", help="drop a machine from the files"
+    )
+    parser.add_argument(
+        "--compose", action="store_true", help="write a Compose file for containers on one host instead"
+    )
+    parser.add_argument("--subnet", metavar="CIDR", help="the containers' network (default: 172.30.77.0/24)")
+
+
+def run(options: argparse.Namespace, screen: Screen) -> int:
+    wanted = SetupOptions(**{each.name: getattr(options, each.name) for each in fields(SetupOptions)})
+    return setup(wanted, screen, dry_run=options.dry_run)
 
 
 @dataclass(frozen=True, slots=True)

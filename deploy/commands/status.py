@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import argparse
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict
 from pathlib import Path
@@ -9,24 +10,26 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from client.cluster_view import ClusterView, Row, build_rows
-from client.crashes import recent_crash
-from client.databases import Database, databases_of
-from client.discovery import BUSY_TIMEOUT_MS, discover, explain_no_answer
 from client.errors import Failed
-from client.failover_history import collect
-from client.health import REPORTED, find_troubles, judge, majority_trouble, read_only_state
+from client.inspection.cluster_view import ClusterView, Row, build_rows
+from client.inspection.crashes import recent_crash
+from client.inspection.databases import Database, databases_of
+from client.inspection.discovery import discover, explain_no_answer
+from client.inspection.failover_history import collect
+from client.inspection.health import REPORTED, find_troubles, judge, majority_trouble, read_only_state
+from client.inspection.machine_loss import machine_loss
+from client.inspection.namespace_usage import Usage, total_usage
+from client.inspection.node_view import NodeView
+from client.inspection.problems import ProblemKind
+from client.inspection.risks import find_risks
 from client.login import present_login
-from client.machine_loss import machine_loss
-from client.namespace_usage import Usage, total_usage
-from client.node_view import NodeView, observe_all
-from client.problems import ProblemKind
-from client.risks import find_risks
 from client.tls import present_tls
 from client.topology import Address
 from client.units import percent, size
+from deploy.advice.compression import compression_in_use
+from deploy.commands.access import add_access
 from deploy.commands.follow import show_progress
-from deploy.compression_advice import compression_in_use
+from deploy.commands.target import any_member, is_here
 from deploy.following.follower import FollowProgress, read_progress
 from deploy.following.side import Side, survey
 from deploy.local.ports import cluster_directory
@@ -35,21 +38,21 @@ from deploy.local.record import RecordError, read_record
 from gossip.shape import Shape
 
 if TYPE_CHECKING:
-    from deploy.screen import Screen
+    from deploy.commands.screen import Screen
 
 NAMESPACES_SHOWN: Final = 20
 _WARNED: Final = frozenset({ProblemKind.SAVE_FAILED, ProblemKind.MEMORY_NEARLY_FULL})
 
 
-def local_directory(address: Address) -> Path | None:
-    """The directory of the cluster that has a member at `address`, if a local launcher started it."""
-    view = trio.run(observe_all, [address], BUSY_TIMEOUT_MS)[address]
-    directory = cluster_directory(view.pid) if isinstance(view, NodeView) and _is_here(address) else ""
-    return Path(directory) if directory else None
+def add_options(parser: argparse.ArgumentParser) -> None:
+    add_access(parser)
+    parser.add_argument("--json", action="store_true", help="print JSON")
+    parser.add_argument("--failovers", action="store_true", help="show the failover history instead")
 
 
-def _is_here(address: Address) -> bool:
-    return address.host.startswith("127.") or address.host == "localhost"
+def run(options: argparse.Namespace, screen: Screen) -> int:
+    show = failovers if options.failovers else status
+    return show(any_member(options), screen, as_json=options.json)
 
 
 def failovers(address: Address, screen: Screen, *, as_json: bool) -> int:
@@ -92,7 +95,7 @@ def status(address: Address, screen: Screen, *, as_json: bool) -> int:
     troubles = find_troubles(seen, REPORTED, plain=plain)
     if lost := majority_trouble(seen):
         troubles.append(lost)
-    orphaned = _without_launcher(view) if _is_here(address) else ""
+    orphaned = _without_launcher(view) if is_here(address) else ""
     namespaces = total_usage(each.info for each in ClusterView.of(seen).shards())
     databases, routers = databases_of(seen), _client_addresses(answered)
     usage, loss = _shard_usage(rows, answered), machine_loss(seen) if view.cluster else None

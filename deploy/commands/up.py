@@ -6,6 +6,7 @@ detached.
 
 from __future__ import annotations
 
+import argparse
 import contextlib
 import os
 import signal
@@ -18,14 +19,16 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from client.errors import Failed
-from client.node_view import observe_all
+from client.inspection.node_view import observe_all
 from client.ports import BUS_OFFSET, LOCAL_HOST, is_free, reserve_ports
 from client.topology import Address, EndpointPorts
-from deploy.access import enter_own
+from deploy.advice.harms import RELEVANT, harms_of_files, harms_of_values, present_harms
 from deploy.backups.backup_files import BackupSource
 from deploy.backups.log_source import open_source
+from deploy.commands.access import enter_own, port
+from deploy.commands.backup_options import location
+from deploy.commands.common_options import DIRECTORY, BadOptions, whole_number
 from deploy.commands.restore import fill
-from deploy.harms import RELEVANT, harms_of_files, harms_of_values, present_harms
 from deploy.local.adoption import find_running
 from deploy.local.default_user import Unconfirmed, WantedPassword, password_hint, require_password
 from deploy.local.encryption_key import key_file_in_use, make_encryption_key
@@ -66,20 +69,22 @@ from deploy.local.report import PipeReporter, Reporter, relay
 from deploy.local.secret_settings import hide_typed_secrets
 from deploy.local.shared_settings import (
     for_existing_cluster,
+    settings_of,
     with_changes,
     with_member_login,
     without_member_login,
 )
 from deploy.local.tls_files import ca_file
-from deploy.rolling import canonical, overridden
+from deploy.operations.rolling import canonical, overridden
 from gossip.state import STATE_FILE
 from node.config.config import Config, ConfigError, StartError
+from node.config.redis_defaults import differing_defaults
 from node.config.s3_url import Location
 from node.network.listeners import addresses_to_bind
 from node.slots.shape_planner import some
 
 if TYPE_CHECKING:
-    from deploy.screen import Screen
+    from deploy.commands.screen import Screen
 
 SHARDS: Final = 3
 REPLICAS: Final = 1
@@ -89,6 +94,167 @@ MEMCACHED_PORT: Final = 11211
 NO_ROUTER: Final = 0
 ANY_PORT: Final = 0
 FORK_ABOVE_NODES: Final = 12  # loading the program takes each process most of a second of processor time
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.description = (
+        "Starts a cluster on this machine, with one process per node. Prints a table when every slot is"
+        " served and every replica is in sync, restarts processes that die, and shuts down gracefully on"
+        " Ctrl-C. Run it again with the same --dir to restart the same cluster."
+    )
+    parser.add_argument(
+        "--engine", choices=("redis", "memcached"),
+        help="memcached: independent nodes for memcached clients (default: redis)",
+    )  # fmt: skip
+    shards = parser.add_mutually_exclusive_group()
+    shards.add_argument("--shards", type=int, metavar="N", help="number of shards (default: 3)")
+    shards.add_argument(
+        "--nodes", type=int, metavar="N", dest="shards",
+        help="with --engine memcached: number of nodes (default: 1)",
+    )  # fmt: skip
+    parser.add_argument(
+        "--threads", type=int, metavar="N",
+        help="with --engine memcached: number of cores for one cache at one address, like memcached -t"
+        " (default: 1)",
+    )  # fmt: skip
+    parser.add_argument("--replicas", type=int, metavar="N", help="replicas of each shard (default: 1)")
+    parser.add_argument(
+        "-p",
+        "--port",
+        type=int,
+        metavar="P",
+        help="port of the first node; the others follow. 0: free ports for all processes, listed in"
+        " DIR/cluster.json (default: 7000, for memcached 11211)",
+    )
+    parser.add_argument(
+        "--host", metavar="H",
+        help="give each process its own IP address, and all nodes the same port: the router gets this"
+        " address, such as 127.1.0.1, and the nodes the following ones (default: all use 127.0.0.1)",
+    )  # fmt: skip
+    parser.add_argument(
+        "--dir", type=Path, default=DIRECTORY, metavar="DIR", dest="directory",
+        help="directory for the cluster's state and logs (default: %(default)s)",
+    )  # fmt: skip
+    router = parser.add_mutually_exclusive_group()
+    router.add_argument(
+        "--router-port",
+        type=port,
+        metavar="P",
+        help="port of the router (default: 6379 or the next free one)",
+    )
+    router.add_argument(
+        "--no-router", action="store_const", const=0, dest="router_port", help="do not start a router"
+    )
+    parser.add_argument(
+        "--cluster-mode", choices=("enabled", "disabled"),
+        help="disabled: one shard that clients use as a plain Redis, with all databases, at stable"
+        " addresses (default: enabled)",
+    )  # fmt: skip
+    for name, of in (("primary", "forwards to the primary"), ("reader", "forwards to a replica"),
+                     ("sentinel", "serves the Redis Sentinel protocol")):  # fmt: skip
+        parser.add_argument(
+            f"--{name}-port", type=port, default=0, metavar="P",
+            help=f"with cluster mode disabled: port of the router that {of} (default: the usual or a free"
+            " one)",
+        )  # fmt: skip
+    parser.add_argument(
+        "--router-mode", choices=("redirect", "proxy"),
+        help="proxy: the router forwards requests, so clients without cluster support can use all shards as"
+        " one server (default: redirect)",
+    )  # fmt: skip
+    parser.add_argument(
+        "--memcached-port", type=port, metavar="P",
+        help="router port that serves the whole cluster to memcached clients",
+    )  # fmt: skip
+    parser.add_argument(
+        "--detach", action="store_true", help="run in the background; return when the cluster is ready"
+    )
+    parser.add_argument(
+        "--config",
+        type=Path,
+        metavar="FILE",
+        help="configuration file for all processes; a redis.conf works unchanged",
+    )
+    parser.add_argument(
+        "--set", action="append", default=[], metavar="NAME=VALUE", dest="settings",
+        help="set a parameter for all processes (docs/reference/parameters.md); kept for the next start",
+    )  # fmt: skip
+    parser.add_argument(
+        "--auth", action="store_true",
+        help="require a password; it is generated once and stored in the file `password` in --dir",
+    )  # fmt: skip
+    parser.add_argument(
+        "--tls", action="store_true",
+        help="require TLS on all connections; the CA and certificates are generated once, in `tls` in --dir",
+    )  # fmt: skip
+    parser.add_argument(
+        "--at-rest-encryption", action="store_true",
+        help="encrypt everything that the processes write to disk; the key is generated once, in the file"
+        " `encryption.key` in --dir",
+    )  # fmt: skip
+    parser.add_argument(
+        "--zones", type=_zones, default=(), metavar="A,B,...",
+        help="failure domains to spread the processes over; the copies of a shard go to different ones",
+    )  # fmt: skip
+    parser.add_argument(
+        "--restore", type=location, nargs="+", default=(), metavar="DIR",
+        help="load a backup or snapshot files at startup, also from s3:// (see grapevine restore)",
+    )  # fmt: skip
+    parser.add_argument(
+        "--fork", action="store_true",
+        help="fork the processes from a preloaded one, so they start faster and share memory",
+    )  # fmt: skip
+    parser.add_argument("--no-restart", action="store_true", help="do not restart processes that die")
+    parser.add_argument(
+        "--log-bytes-max",
+        type=whole_number,
+        metavar="N",
+        help="rotate a process's log at this size, keeping one old file; 0: never (default: 64 MiB)",
+    )
+
+
+def _zones(text: str) -> tuple[str, ...]:
+    return tuple(zone.strip() for zone in text.split(","))
+
+
+def run(options: argparse.Namespace, screen: Screen) -> int:
+    how = f"grapevine down --dir {options.directory}" if options.detach else "Ctrl-C"
+    screen.farewell = f"stop it  {how}"
+    screen.directory = options.directory
+
+    try:
+        config = Config.load(options.config, options.settings) if options.config else None
+        said = () if config is None else settings_of(config)
+    except ConfigError as error:
+        raise BadOptions(str(error)) from None
+    for line in () if config is None else differing_defaults(config):
+        print(f"grapevine up: {line}", file=sys.stderr)
+    if config is not None and (own := sorted(config.given & {"port", "dir"})):
+        print(
+            f"grapevine up: {' and '.join(own)} in {options.config}: ignored, because each process has"
+            " its own; use --port and --dir",
+            file=sys.stderr,
+        )
+    directory: Path = options.directory.absolute()
+    mode = (f"router-mode={options.router_mode}",) if options.router_mode else ()
+    requested = UpOptions(
+        directory, options.shards, options.replicas, options.port, options.router_port,
+        settings=(*said, *options.settings, *mode), zones=options.zones, restart=not options.no_restart,
+        log_bytes_max=options.log_bytes_max,
+        cluster_mode=None if options.cluster_mode is None else options.cluster_mode == "enabled",
+        endpoints=EndpointPorts(options.primary_port, options.reader_port, options.sentinel_port),
+        auth=options.auth,
+        engine=options.engine,
+        threads=options.threads,
+        memcached_port=options.memcached_port,
+        tls=options.tls,
+        encrypts=options.at_rest_encryption,
+        restore=tuple(options.restore),
+        host=options.host,
+        fork=options.fork,
+        dry_run=options.dry_run,
+    )  # fmt: skip
+    return up(requested, screen, detach=options.detach)
 
 
 @dataclass(frozen=True, slots=True)
@@ -585,9 +751,9 @@ def _router_port(options: UpOptions, record: ClusterRecord | None, running: Cont
     ports = record.ports if record else ()
     nodes = ClusterPlan(shards, replicas, first, NO_ROUTER, options.directory, ports=ports).node_ports
     if plain:  # the usual port is an endpoint for clients, which never use the router's own port
-        for port in range(nodes[-1] + 1, PORT_MAX - BUS_OFFSET + 1):
-            if port not in options.endpoints.ports() and is_free(port):
-                return port
+        for each in range(nodes[-1] + 1, PORT_MAX - BUS_OFFSET + 1):
+            if each not in options.endpoints.ports() and is_free(each):
+                return each
     return choose_router_port(nodes)
 
 

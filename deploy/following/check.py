@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Collection, Iterator
 from typing import Final
 
-from client.node_view import NodeView
+from client.inspection.node_view import NodeView
 from client.resp import ErrorReply
 from client.topology import parse_info
 from deploy.following.fence import REPLICAS

@@ -17,7 +17,7 @@ from random import Random
 from typing import Final, NamedTuple
 
 from client.errors import Failed
-from client.node_view import NodeView
+from client.inspection.node_view import NodeView
 from client.resp import ErrorReply, Reply
 from deploy.following.actions import Request, Sleep, Steps, call, read_progress, send, send_follow
 from deploy.following.side import SEAL, Layout, Words

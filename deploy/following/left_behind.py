@@ -6,9 +6,9 @@ from collections.abc import AsyncGenerator, Callable, Collection, Iterator
 from contextlib import aclosing
 from typing import Final
 
-from client.databases import held_by
 from client.errors import Failed
-from client.node_view import NodeView
+from client.inspection.databases import held_by
+from client.inspection.node_view import NodeView
 from deploy.following.side import Layout, Side, Words, databases
 from node.engine.data.whole_databases import prefix_of
 

@@ -10,9 +10,9 @@ import json
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from client.databases import held_by, layout_of
 from client.errors import Failed
-from client.node_view import NodeView
+from client.inspection.databases import held_by, layout_of
+from client.inspection.node_view import NodeView
 from client.resp import ErrorReply, Reply
 from deploy.following.follower import read_progress
 from deploy.following.side import Layout, Words, databases, for_each

@@ -13,8 +13,8 @@ import trio
 from client.call import Refused, call_ok, connect
 from client.connection import TIMEOUT_MS, NoAnswer
 from client.errors import Failed
+from client.inspection.node_view import NodeView, Views, observe_all
 from client.login import Login, acting_as
-from client.node_view import NodeView, Views, observe_all
 from client.resp import Reply, encode_command
 from client.tls import using_tls
 from client.topology import Address

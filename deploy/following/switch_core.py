@@ -22,7 +22,7 @@ from random import Random
 from typing import Final
 
 from client.errors import Failed
-from client.node_view import NodeView
+from client.inspection.node_view import NodeView
 from deploy.following.actions import (
     Choose,
     Compare,

@@ -17,8 +17,8 @@ import trio
 
 from client.call import call, connect
 from client.connection import NoAnswer
-from client.databases import selection_of
 from client.errors import Failed
+from client.inspection.databases import selection_of
 from client.login import Login, log_in_as
 from client.resp import ErrorReply
 from client.tls import speak_tls, trusting

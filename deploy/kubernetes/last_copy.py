@@ -21,10 +21,10 @@ from typing import Final
 
 import trio
 
-from client.problems import has_link
+from client.inspection.problems import has_link
 from deploy.kubernetes.events import Record
 from deploy.kubernetes.stateful_set import StatefulSet
-from deploy.stopping import saves_data
+from deploy.operations.stopping import saves_data
 from gossip.transport import resolve
 from node.engine.requests.reply import CommandError
 from node.lifecycle.graceful_shutdown import hand_over

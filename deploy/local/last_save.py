@@ -10,12 +10,12 @@ from typing import Final
 import trio
 
 from client.errors import Failed
-from client.node_view import NodeView, observe_all
+from client.inspection.node_view import NodeView, observe_all
 from client.settings import settings_at
 from deploy.local.password import shared_config
 from deploy.local.plan import MEMCACHED, ClusterPlan, ProcessPlan
-from deploy.rolling import parameters
-from deploy.stopping import Unsaved, find_unsaved, finds_data_again, saves_at_sigterm
+from deploy.operations.rolling import parameters
+from deploy.operations.stopping import Unsaved, find_unsaved, finds_data_again, saves_at_sigterm
 from node.config.config import ConfigError
 from node.slots.shape_planner import some
 

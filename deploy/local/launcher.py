@@ -35,11 +35,11 @@ from typing import Final
 import trio
 
 from client.call import call
-from client.cluster_view import build_rows
 from client.connection import NoAnswer
-from client.discovery import first_answering
 from client.errors import Failed
-from client.node_view import NodeView, observe_all
+from client.inspection.cluster_view import build_rows
+from client.inspection.discovery import first_answering
+from client.inspection.node_view import NodeView, observe_all
 from client.ports import LOCAL_HOST
 from client.resp import ErrorReply
 from client.settings import settings_at
@@ -93,7 +93,7 @@ from deploy.local.supervision import (
     Supervision,
 )
 from deploy.local.tls_files import process_settings
-from deploy.stopping import Unsaved, stop_again
+from deploy.operations.stopping import Unsaved, stop_again
 from gossip.pacing import pause_ms
 from node.cluster.announcement import announced
 from node.config.config import ConfigError, StartError
@@ -115,7 +115,7 @@ LOCKED_OUT_S: Final = 5  # by then, every member knows the cluster's users
 RECORD_RETRY_S: Final = 1
 SAVE_RETRY_S: Final = 2  # between two attempts to stop a primary that cannot save
 ENABLE_CLUSTER: Final = signal.SIGUSR1  # from deploy/commands/cluster_mode.py
-RESIZE: Final = signal.SIGUSR2  # from deploy/commands/scale.py
+RESIZE: Final = signal.SIGUSR2  # from deploy/commands/scale_local.py
 KEPT_FOLDER: Final = "backups"  # survives the removal of a node, because its shard's backups need these files
 STRAY_S: Final = TERMINATE_MS / 1000
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import trio
 
-from client.discovery import first_answering
+from client.inspection.discovery import first_answering
 from client.topology import Address
 from deploy.local.adoption import find_running
 from deploy.local.processes import is_alive

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from client.cluster_view import Row
+from client.inspection.cluster_view import Row
 from client.ports import BUS_OFFSET
 from client.topology import Address, parse_address
 from deploy.local.client_options import ClientOptions

@@ -35,7 +35,7 @@ from gossip.slots import SLOT_COUNT
 from node.config.service_parameters import UNIX_SOCKETS
 
 if TYPE_CHECKING:
-    from client.node_view import NodeView
+    from client.inspection.node_view import NodeView
 
 PORT_MAX = 65_535
 SHARDS_MAX = 500

@@ -6,7 +6,7 @@ from collections.abc import Container, Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
-from client.node_view import NodeView, observe_all
+from client.inspection.node_view import NodeView, observe_all
 from client.ports import BUS_OFFSET, LOCAL_HOST, can_bind, is_free
 from deploy.local.plan import ClusterPlan, is_beside_bus
 from deploy.local.processes import PROC, command_line

@@ -17,7 +17,7 @@ from collections.abc import Sequence
 from dataclasses import asdict
 from typing import IO, Final, Protocol
 
-from client.cluster_view import Row
+from client.inspection.cluster_view import Row
 
 UNSAID_BYTES_MAX: Final = 16_384
 

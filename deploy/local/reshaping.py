@@ -7,8 +7,8 @@ from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
-from client.namespace_usage import node_usage
-from client.node_view import NodeView
+from client.inspection.namespace_usage import node_usage
+from client.inspection.node_view import NodeView
 from client.topology import Address, NodeLine
 from deploy.local.formation import Command
 from gossip.shape import COPIES_MAX, Shape

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from client.placement import MACHINE, ZONE, Place, failure_domains, shared_domains
+from client.inspection.placement import MACHINE, ZONE, Place, failure_domains, shared_domains
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
-from client.node_view import NodeView
+from client.inspection.node_view import NodeView
 from deploy.local.reshaping import nodes_of
 from gossip.shape import Shape
 from gossip.slots import SLOT_COUNT

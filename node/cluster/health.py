@@ -1,6 +1,6 @@
 """`cluster_state` as one member computes it: slot coverage, live primaries, and contact with the voters.
 
-client/health.py reads these values through CLUSTER INFO, and /readyz reads them directly.
+client/inspection/health.py reads these values through CLUSTER INFO, and /readyz reads them directly.
 """
 
 from __future__ import annotations

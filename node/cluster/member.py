@@ -11,7 +11,7 @@ from typing import Protocol
 
 import trio
 
-from client.placement import Place, failure_domains, shared_domains
+from client.inspection.placement import Place, failure_domains, shared_domains
 from gossip.removal import was_removed
 from gossip.service import Service
 from gossip.topology import Topology

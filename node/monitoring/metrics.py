@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from client.problems import CERTIFICATE_FIELDS, disk_failure, is_left_out, write_refusal
+from client.inspection.problems import CERTIFICATE_FIELDS, disk_failure, is_left_out, write_refusal
 from client.topology import parse_fields
 from node.cluster.member_node import ClusterNode
 from node.monitoring.http import HttpRequest, HttpResponse, Page
@@ -439,7 +439,7 @@ def _add_backups(out: Exposition, info: Mapping[str, str]) -> None:
 
 
 def _add_health(out: Exposition, info: Mapping[str, str]) -> None:
-    """Adds what the rules need that match the problems of client/health.py."""
+    """Adds what the rules need that match the problems of client/inspection/health.py."""
     if "grapevine_disk_failure" not in info:  # a router
         return
     text = "Whether this primary refuses all writes, because of its disk or for lack of replicas."
@@ -452,7 +452,7 @@ def _add_health(out: Exposition, info: Mapping[str, str]) -> None:
 
 
 def _add_risks(out: Exposition, process: ProcessContext, info: Mapping[str, str]) -> None:
-    """Adds what the rules need that match the warnings of client/risks.py."""
+    """Adds what the rules need that match the warnings of client/inspection/risks.py."""
     out.add("grapevine_clock_seconds", process.clock_us() / 1e6, text="Unix time on this process's machine.")
     if "grapevine_parameters" not in info:
         return

@@ -10,7 +10,7 @@ from typing import Final
 
 import trio
 
-from client.namespace_usage import Usage, node_usage
+from client.inspection.namespace_usage import Usage, node_usage
 from node.monitoring.hit_ratio import CURVE, NAMESPACE_PREFIX, PERCENTS, REASONS, namespace_fields
 from node.monitoring.prometheus_format import Exposition
 

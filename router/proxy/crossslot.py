@@ -10,7 +10,7 @@ import time
 from collections.abc import Iterator
 from typing import Final
 
-from client.crossslot import LOSES_WORK
+from client.inspection.crossslot import LOSES_WORK
 
 # The proxy adds the remedy, which depends on the client's database.
 CROSSSLOT: Final = b"CROSSSLOT Keys in request don't hash to the same slot"

@@ -10,18 +10,18 @@ from chaos.lifecycle import machine
 from chaos.lifecycle.operator.look import Look
 from chaos.lifecycle.operator.steps import DRAWS, PARAMETERS_LEFT_OUT, first_options
 from client.topology import Address
-from deploy.cli import OTHER_PACKAGES, build_parser
-from deploy.common_options import command_parsers
+from deploy.commands.common_options import command_parsers
+from deploy.commands.main import build_parser
 from deploy.local.spawn import child_environment, grapevine_argv
 from node.config.redis_conf import EFFECTIVE_PARAMETERS
 from tests.support.views import node_views
 
-# The runner adds these to any command, but for --tls and the password's file (tests/deploy/test_access.py).
+# The runner adds these to any command, but for --tls and the password's file (test_access.py).
 COMMON = "--help --dir --host --port --url --user -a --no-auth-warning --dry-run --yes"
 COMMON += " --tls --cacert --cert --key --password-file"
 LEFT_OUT = {
     "the lifecycle's own events run it": "recover follow enable-cluster",
-    "it changes no cluster": f"console completion setup {' '.join(OTHER_PACKAGES)}",
+    "it changes no cluster": "console completion setup node router pod manage chaos bench",
     "another kind of cluster, with its own tests": "up--engine up--nodes up--threads up--zones"
     " up--cluster-mode up--primary-port up--reader-port up--sentinel-port up--memcached-port scale--nodes"
     " up--at-rest-encryption up--no-restart up--log-bytes-max up--restore",

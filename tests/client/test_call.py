@@ -11,7 +11,7 @@ import trio
 
 from client.call import Refused, call, call_ok, connect
 from client.connection import NO_CLUSTER, ConnectionLost, NotConnected
-from client.node_view import observe
+from client.inspection.node_view import observe
 from client.resp import ErrorReply
 from client.tls import trusting, using_tls
 from client.topology import Address

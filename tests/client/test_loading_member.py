@@ -1,6 +1,6 @@
 """`scale` waits for a new replica, so it needs a view of one that answers LOADING."""
 
-from client.node_view import observe
+from client.inspection.node_view import observe
 from tests.support.in_process import TIMEOUT_MS, call, code_of, start_node
 
 

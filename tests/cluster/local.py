@@ -22,7 +22,7 @@ import trio
 from redis.cluster import RedisCluster
 
 from chaos.scenarios.watch import Timeouts, members, wait_whole
-from client.cluster_view import ClusterView
+from client.inspection.cluster_view import ClusterView
 from client.ports import free_ports
 from client.topology import Address
 from deploy.local.plan import proxy_port_in

@@ -9,7 +9,7 @@ import trio
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from client.survivors import survey_members
+from client.inspection.survivors import survey_members
 from client.topology import Address
 from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import read_record

@@ -16,9 +16,9 @@ import trio
 from client.ports import free_ports
 from client.tls import trusting
 from client.topology import Address
-from deploy import pattern_deletion
 from deploy.local.tls_files import ca_file
-from deploy.pattern_deletion import PatternDeletion
+from deploy.operations import pattern_deletion
+from deploy.operations.pattern_deletion import PatternDeletion
 from gossip.slots import slot_of
 from tests.cluster.access import PASSWORD, logged_in
 from tests.cluster.group import running_group

@@ -19,12 +19,12 @@ import trio
 from chaos.lifecycle.interruption import HIT, Interruption
 from client.connection import Connection, ConnectionLost
 from client.errors import Failed
-from client.node_view import observe
+from client.inspection.node_view import observe
 from client.ports import free_ports
 from client.resp import ErrorReply
 from client.topology import Address
 from deploy.backups.log_source import open_source
-from deploy.commands import backup, down, recover, restore, scale
+from deploy.commands import backup, down, recover, restore, scale_local
 from deploy.commands.verify import read_source
 from deploy.local.adoption import find_running
 from deploy.local.processes import send_signal
@@ -270,8 +270,8 @@ def test_a_scale_that_fails_names_the_cause_and_withdraws_its_target(tmp_path, m
         with cluster.client() as client:
             for number in range(800):
                 client.set(f"key:{number}", os.urandom(10_000))
-        monkeypatch.setattr(scale, "STALL_TIMEOUT_S", 3)
-        assert scale.scale(tmp_path, 1, None, screen := Mock(), dry_run=False) == 1
+        monkeypatch.setattr(scale_local, "STALL_TIMEOUT_S", 3)
+        assert scale_local.scale(tmp_path, 1, None, screen := Mock(), dry_run=False) == 1
         assert "maxmemory" in screen.failed.call_args[0][0]
         with logged_in(cluster.port):
             assert trio.run(observe, Address("127.0.0.1", cluster.port), 10_000).shape is None

@@ -12,8 +12,8 @@ from unittest.mock import AsyncMock
 import pytest
 
 from client.call import connect
+from client.inspection.node_view import observe_all, parse_view
 from client.login import Login, acting_as
-from client.node_view import observe_all, parse_view
 from client.resp import ErrorReply
 from client.topology import Address
 from console import command_box

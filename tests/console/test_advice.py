@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from client.cluster_view import build_rows
+from client.inspection.cluster_view import build_rows
 from client.topology import Address
 from console.advice import advise
 from tests.support.views import node_views

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 import trio
 
-from client.node_view import NodeView
+from client.inspection.node_view import NodeView
 from client.topology import Address
 from console.cluster import REFUSED_PAUSE_S, ClusterPages
 from console.history import CLUSTER, INTERVAL_S, KEPT_S, SHOWN_POINTS_MAX, History

@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from deploy.cli import build_parser
-from deploy.common_options import CHANGING, GROUPS, TALKING, command_parsers
+from deploy.commands.common_options import command_parsers
+from deploy.commands.main import build_parser
+from deploy.commands.table import CHANGING, TALKING
 from deploy.local.spawn import child_environment, grapevine_argv
 
 
@@ -71,7 +72,7 @@ def test_a_folder_of_the_caller_does_not_replace_ours(tmp_path: Path) -> None:
 
 
 def test_the_command_imports_nothing_a_node_does_not_need() -> None:
-    heavy = {"rich", "trio", "deploy.local.launcher", "bench.compare"}
+    heavy = {"rich", "trio", "deploy.commands", "deploy.local.launcher", "bench.compare"}
     code = f"import sys, deploy.cli; print({heavy} & set(sys.modules))"
     done = subprocess.run(
         [sys.executable, "-c", code], env=child_environment(), capture_output=True, text=True, check=True
@@ -94,10 +95,8 @@ def test_a_typing_error_gets_a_suggestion(typed: str, meant: str, capsys) -> Non
     assert f"did you mean {meant}?" in capsys.readouterr().err
 
 
-def test_all_commands_have_a_group_and_the_common_options() -> None:
+def test_all_commands_have_the_common_options() -> None:
     parsers = dict(command_parsers(build_parser()))
-    grouped = [name for names in GROUPS.values() for name in names]
-    assert sorted(grouped) == sorted({name.split()[0] for name in parsers})
     assert parsers.keys() >= CHANGING
     for name, parser in parsers.items():
         wanted = ["--dir", "-p", "-u", "-a"] * (name.split()[0] in TALKING) + ["--dry-run", "--yes"] * (

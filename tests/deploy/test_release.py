@@ -23,7 +23,7 @@ def needs(tool: str) -> pytest.MarkDecorator:
 def checkout(tmp_path: Path) -> Path:
     """What the script reads, with a changelog that is ready."""
     shutil.copytree(ROOT / "deploy/helm/grapevine", tmp_path / "deploy/helm/grapevine")
-    shutil.copy(ROOT / "deploy/release.sh", tmp_path / "deploy")
+    shutil.copytree(ROOT / "deploy/packaging", tmp_path / "deploy/packaging")
     shutil.copy(ROOT / "pyproject.toml", tmp_path)
     (tmp_path / "CHANGELOG.md").write_text(f"## {GRAPEVINE_VERSION} (2027-01-31)\n")
     return tmp_path
@@ -31,7 +31,7 @@ def checkout(tmp_path: Path) -> Path:
 
 def release(checkout: Path, *words: str, repository: str = REPOSITORY) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        ["sh", checkout / "deploy/release.sh", *words],
+        ["sh", checkout / "deploy/packaging/release.sh", *words],
         env={**os.environ, "REPOSITORY": repository}, capture_output=True, text=True, check=False,
     )  # fmt: skip
 

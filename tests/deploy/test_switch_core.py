@@ -7,7 +7,7 @@ import pytest
 
 from client.errors import Failed
 from client.follow_status import FollowStatus, LinkStatus, to_json
-from client.node_view import parse_view
+from client.inspection.node_view import parse_view
 from client.topology import Address
 from deploy.following.actions import Done, Expired, Send, Survey
 from deploy.following.side import Layout, Side

@@ -88,7 +88,15 @@ def image(tmp_path_factory: pytest.TempPathFactory) -> Image:
     sbom = directory / "sbom.json" if shutil.which("syft") else None
     environment = {"BUILDER": " ".join([*buildah, "build", "--isolation", "chroot"]), "SBOM": str(sbom or "")}
     platform = [f"--platform=linux/{ARCH}", "--pull-never"] if ARCH else []
-    run("sh", "deploy/image.sh", *platform, "--build-arg", f"BASE={BASE}", *trust(directory), **environment)
+    run(
+        "sh",
+        "deploy/packaging/image.sh",
+        *platform,
+        "--build-arg",
+        f"BASE={BASE}",
+        *trust(directory),
+        **environment,
+    )
     return Image(buildah, Path(run(*buildah, "mount", run(*buildah, "from", *platform, OURS))), sbom)
 
 

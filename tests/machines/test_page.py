@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from deploy.wheel import build_wheel
+from deploy.packaging.wheel import build_wheel
 from tests.cluster.namespaces import HUB, ip, machines, name
 from tests.machines.machine import HERE, ROOT, SCP, SSH, Machine, Workstation
 from tests.machines.recipes import blocks

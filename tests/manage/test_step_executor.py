@@ -9,8 +9,8 @@ from unittest.mock import AsyncMock, create_autospec
 import pytest
 import trio
 
-from client import node_view
 from client.call import Refused
+from client.inspection import node_view
 from client.ports import free_port
 from client.tls import present_tls
 from client.topology import Address

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from client.node_view import NodeView, parse_view
+from client.inspection.node_view import NodeView, parse_view
 from client.topology import Address, NodeLine, SlotRange
 from gossip.topology import MemberView, ShardView, Topology
 from gossip.votes import VoterSet

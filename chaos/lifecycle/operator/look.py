@@ -12,9 +12,9 @@ import trio
 from client.call import call, call_ok
 from client.connection import NoAnswer
 from client.errors import Failed
+from client.inspection.namespace_usage import node_usage
+from client.inspection.node_view import NodeView, observe_all
 from client.login import Login, acting_as
-from client.namespace_usage import node_usage
-from client.node_view import NodeView, observe_all
 from client.resp import ErrorReply
 from client.settings import as_dict
 from client.tls import close_at_once, open_stream, present_tls

@@ -42,7 +42,7 @@ from client.connection import NoAnswer
 from client.errors import Failed
 from client.login import PASSWORD_VARIABLE, log_in_as
 from client.resp import ErrorReply, encode_command
-from deploy.common_options import CHANGING
+from deploy.commands.table import CHANGING
 from gossip.slots import slot_of
 from node.backups.local_backup import make_kept
 

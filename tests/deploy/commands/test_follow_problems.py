@@ -7,8 +7,8 @@ import pytest
 import redis
 import trio
 
-from client.discovery import discover
 from client.errors import Failed
+from client.inspection.discovery import discover
 from console.page_state import build_state
 from deploy.cli import main
 from deploy.following.left_behind import require_loadable

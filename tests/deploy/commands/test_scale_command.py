@@ -11,7 +11,7 @@ from client.errors import Failed
 from client.ports import free_ports
 from client.topology import Address
 from deploy.cli import main
-from deploy.commands.scale import _Scaling, ports_for_new_nodes, resize
+from deploy.commands.scale_local import _Scaling, ports_for_new_nodes, resize
 from deploy.commands.scale_memcached import _announce_nodes
 from deploy.local.certificates import make_certificates
 from deploy.local.plan import ClusterPlan
@@ -80,7 +80,7 @@ def test_a_node_without_a_role_gets_one(tmp_path):
 def test_scaling_gives_up_on_a_node_that_cannot_be_forgotten(tmp_path, capsys, monkeypatch):
     with running_cluster(tmp_path, shards=1, replicas=1, secured=False) as cluster:
         cluster.node(cluster.port).execute_command("ACL", "SETUSER", "default", "-cluster|forget")
-        monkeypatch.setattr("deploy.commands.scale.STALL_TIMEOUT_S", 8)
+        monkeypatch.setattr("deploy.commands.scale_local.STALL_TIMEOUT_S", 8)
         assert main(["scale", "--replicas", "0", "--dir", str(tmp_path)]) == 1
         assert "NOPERM" in capsys.readouterr().err
 

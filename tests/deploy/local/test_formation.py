@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from client.node_view import NodeView
+from client.inspection.node_view import NodeView
 from client.topology import Address, NodeLine, SlotRange
 from deploy.local.formation import IDLE_MS, REFUSING_MS, RESEND_MS, Command, Formation
 from deploy.local.plan import ClusterPlan

@@ -12,8 +12,8 @@ from unittest.mock import AsyncMock
 import pytest
 import trio
 
-from client.cluster_view import Row
 from client.errors import Failed
+from client.inspection.cluster_view import Row
 from deploy.local import launcher as module
 from deploy.local.launcher import Launcher, StartFailed, process_words, set_aside
 from deploy.local.logs import LOG_BYTES_MAX

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 
 import pytest
 
-from client.node_view import NodeView
+from client.inspection.node_view import NodeView
 from client.topology import Address, NodeLine
 from deploy.local.reshaping import (
     ScaleStep,

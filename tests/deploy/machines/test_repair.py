@@ -5,7 +5,7 @@ from itertools import product
 
 import pytest
 
-from client.placement import Place, failure_domains, shared_domains
+from client.inspection.placement import Place, failure_domains, shared_domains
 from deploy.machines.repair import Copy, next_repair
 
 

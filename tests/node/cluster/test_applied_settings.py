@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from client.node_view import QUESTIONS
+from client.inspection.node_view import QUESTIONS
 from gossip.settings_register import NAMESPACES_ROW, NO_SETTINGS, SETTINGS_REGISTER, Settings
 from gossip.topology import ShardView, is_shard_register
 from gossip.votes import MessageError

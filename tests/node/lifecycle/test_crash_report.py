@@ -19,8 +19,8 @@ import pytest
 import redis
 import trio
 
-from client.cluster_view import build_rows
-from client.node_view import observe_all
+from client.inspection.cluster_view import build_rows
+from client.inspection.node_view import observe_all
 from client.ports import free_port
 from client.topology import Address
 from console.advice import advise

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from client.errors import Failed
-from client.node_view import NodeView, parse_view
+from client.inspection.node_view import NodeView, parse_view
 from client.topology import Address
 from deploy.commands.rebalance import check_versions
 from gossip.topology import MemberView, ShardView, Topology

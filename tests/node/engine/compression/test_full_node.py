@@ -4,9 +4,9 @@ import random
 
 import pytest
 
-from client.node_view import parse_view
+from client.inspection.node_view import parse_view
 from client.topology import Address
-from deploy.compression_advice import compression_in_use
+from deploy.advice.compression import compression_in_use
 from manage.cloudwatch_metrics import node_metrics
 from node.config.config import SetError, StartError
 from node.engine.compression import zstd

@@ -1,0 +1,136 @@
+"""Combines the members' views into the topology and the status table of a cluster. No I/O."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Self
+
+from client.inspection.node_view import NodeView, Views
+from client.inspection.problems import state_text
+from client.topology import Address, NodeLine
+from gossip.slots import numbered
+
+
+@dataclass(frozen=True, slots=True)
+class Row:
+    """One member as the screen and `--json` show it."""
+
+    node: str
+    role: str  # primary, replica, router, or 'unknown' for one that does not answer
+    shard: int  # from 1; 0 for none
+    slots: str  # '0-5460'; '' for a replica or router
+    address: str
+    pid: int  # 0 when unknown
+    state: str  # 'ok', or what is wrong
+    id: str
+    memory_bytes: int
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterView:
+    """The members that answered one poll, and the topology that the first of them reports."""
+
+    nodes: Mapping[Address, NodeView]
+
+    @classmethod
+    def of(cls, views: Views) -> Self:
+        return cls({address: view for address, view in views.items() if isinstance(view, NodeView)})
+
+    def lines(self) -> tuple[NodeLine, ...]:
+        """CLUSTER NODES; empty if no member answered."""
+        return next((each.lines for each in self.nodes.values()), ())
+
+    def primaries(self) -> list[NodeLine]:
+        """The members that own slots, ordered by their first slot (member ids are random)."""
+        return sorted((line for line in self.lines() if line.slots), key=lambda line: line.first_slot)
+
+    def shards(self) -> list[NodeView]:
+        """The views whose figures add up to the whole: of primaries with slots, or of stand-alone nodes."""
+        nodes = [each for each in self.nodes.values() if each.role != "router"]
+        return [each for each in nodes if not each.cluster or (each.role == "primary" and each.owned)]
+
+    def replicas_of(self, primary_id: str) -> list[NodeLine]:
+        return [line for line in self.lines() if line.primary_id == primary_id]
+
+
+def slot_text(ranges: Sequence[tuple[int, int]]) -> str:
+    """`0-99 200 300-400`, as CLUSTER NODES words it."""
+    return " ".join(str(first) if first == last else f"{first}-{last}" for first, last in ranges)
+
+
+def parse_slot_text(text: str) -> Iterator[int]:
+    """The inverse of `slot_text`."""
+    for part in text.split():
+        first, _, last = part.partition("-")
+        yield from range(int(first), int(last or first) + 1)
+
+
+def timed_out(view: NodeView | str) -> bool:
+    """Whether a member was too slow, as opposed to answering or refusing."""
+    return isinstance(view, str) and " within " in view
+
+
+def build_rows(views: Views) -> list[Row]:
+    """Rows in the order of shards: each primary, its replicas, then members of no shard.
+
+    Args:
+        views: per address what the member said, or why it did not answer.
+    """
+    answered = [view for view in views.values() if not isinstance(view, str)]
+    shard_of = _shards(answered)
+    rows = []
+    for address, view in views.items():
+        if isinstance(view, str):
+            line = next((each for one in answered for each in one.lines if each.address == address), None)
+            known = line.id if line else ""
+            owner = line.primary_id or line.id if line else ""
+            kind = "router" if any(address in one.routers for one in answered) else "node"
+            # Too slow for us, but the others hear it: it still serves its slots.
+            busy = timed_out(view) and not any(
+                each.failed for one in answered for each in one.lines if each.id == known
+            )
+            rows.append(
+                Row(
+                    f"{kind}-{address.port}",
+                    "unknown",
+                    shard_of.get(owner, 0),
+                    slot_text(line.slots) if line and busy else "",
+                    str(address),
+                    0,
+                    view,
+                    known,
+                    0,
+                )
+            )
+            continue
+        slots = view.owned if view.role == "primary" else ()
+        rows.append(
+            Row(
+                node=f"{'router' if view.role == 'router' else 'node'}-{address.port}",
+                role=view.role,
+                shard=shard_of.get(view.primary_id or view.id, 0),
+                slots=slot_text(slots),
+                address=str(address),
+                pid=view.pid,
+                state=state_text(view),
+                id=view.id,
+                memory_bytes=view.memory_bytes,
+            )
+        )
+    if len({address.host for address in views}) > 1:  # a port does not say which machine is meant
+        rows = [replace(row, node=row.address) for row in rows]
+    order = {"primary": 0, "replica": 1, "unknown": 2, "router": 3}
+    return sorted(rows, key=lambda row: (row.shard == 0, row.shard, order[row.role], row.address))
+
+
+def _shards(answered: Sequence[NodeView]) -> dict[str, int]:
+    """The number of each shard by its primary's id.
+
+    The members tell it. Those before 0.8 do not, so their shards get the free numbers in the order of slots.
+    """
+    lines = {line.id: line for view in answered for line in view.lines if line.slots}
+    numbers: dict[str, int] = {}
+    for view in answered:
+        number, primary_id = view.number("grapevine_shard_number"), view.primary_id or view.id
+        if number and primary_id in lines and number not in numbers.values():
+            numbers.setdefault(primary_id, number)
+    return numbered(sorted(lines, key=lambda each: lines[each].first_slot), numbers)

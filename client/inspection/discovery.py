@@ -1,0 +1,82 @@
+"""Finds all members of a cluster from the address of one."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from client.errors import Failed
+from client.inspection.cluster_view import ClusterView, timed_out
+from client.inspection.node_view import POLL_TIMEOUT_MS, NodeView, observe_all
+from client.login import PASSWORD_VARIABLE
+from client.tls import present_tls
+from client.topology import Address
+
+BUSY_TIMEOUT_MS: Final = 8_000  # for the second attempt at members that are slow but alive
+
+
+async def discover(address: Address) -> tuple[NodeView | str, dict[Address, NodeView | str]]:
+    """Returns the view at `address` (or the reason why there is none), and the views of all members.
+
+    If `address` is a router port that leads to a node, that node is listed once, under its own address.
+    """
+    seen = await observe_all([address], POLL_TIMEOUT_MS)
+    if timed_out(seen[address]):
+        seen = await observe_all([address], BUSY_TIMEOUT_MS)
+    view = seen[address]
+    if isinstance(view, NodeView):
+        others = dict.fromkeys([*(line.address for line in view.lines), *view.routers])
+        others.pop(address, None)
+        found = await observe_all(others)
+        if slow := [at for at, each in found.items() if timed_out(each)]:
+            # By now gossip has told the frozen members from the busy ones.
+            if isinstance(newer := (await observe_all([address], BUSY_TIMEOUT_MS))[address], NodeView):
+                seen[address] = view = newer
+            alive = {*view.routers, *(line.address for line in view.lines if not line.failed)}
+            found |= await observe_all(alive.intersection(slow), BUSY_TIMEOUT_MS)
+        if any(_is_same(view, other) for other in found.values()):
+            return view, found
+        seen |= found
+    return view, seen
+
+
+async def members_at(address: Address) -> dict[Address, NodeView | str]:
+    """The views of all members. Raises Failed if none answers at `address`."""
+    first, members = await discover(address)
+    if isinstance(first, str):
+        raise Failed(explain_no_answer(address, first))
+    return members
+
+
+async def shards_at(address: Address) -> list[NodeView]:
+    """The views of the primaries that answer, or of a stand-alone node. Raises Failed if there is none."""
+    if not (shards := ClusterView.of(await members_at(address)).shards()):
+        raise Failed(f"no primary of the cluster at {address} answers: see grapevine status")
+    return shards
+
+
+async def first_answering(addresses: Sequence[Address]) -> Address:
+    """The first of these that answers and is still a member. Else the first, so that an error can name it."""
+    for address in addresses:
+        if isinstance(view := (await observe_all([address]))[address], NodeView) and not view.removed:
+            return address
+    return addresses[0]
+
+
+def _is_same(view: NodeView, other: NodeView | str) -> bool:
+    """Whether one process has answered at two addresses. The view of a router has no member id."""
+    if isinstance(other, str):
+        return False
+    return other.id == view.id != "" or other.info.get("run_id") == view.info.get("run_id", "")
+
+
+def explain_no_answer(address: Address, reason: str) -> str:
+    """The error message for an unreachable cluster, with a hint about passwords or TLS."""
+    text = f"no member of a cluster answers on {address} ({reason})"
+    if "NOAUTH" in reason or "WRONGPASS" in reason:
+        text += f". Set {PASSWORD_VARIABLE} to its password, as for redis-cli"
+    elif present_tls() is None and ("closed the connection" in reason or "reset" in reason):
+        text += ". If it uses TLS, add --tls --cacert FILE"
+    elif "certificate is not accepted" in reason and "expired" not in reason:
+        text += ". Pass the CA that signed it: --cacert FILE"
+    elif "certificate required" in reason:
+        text += ". It requires a client certificate: --cert FILE --key FILE"
+    return text

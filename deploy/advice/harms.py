@@ -1,0 +1,184 @@
+"""Foresees when a change would evict a large share of the keys, refuse all writes or lock the operator out.
+
+Such a change is legal, so the tools warn and ask. Only harm that the change adds is named.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+from ipaddress import ip_address
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from client.call import call_ok
+from client.errors import Failed
+from client.inspection.node_view import NodeView, Views
+from client.login import present_login
+from client.settings import configured_at, values_at
+from client.tls import present_tls
+from client.topology import Address
+from client.units import percent, size
+from node.config.security_parameters import read_network
+from node.slots.shape_planner import some
+
+LARGE_SHARE: Final = 0.2  # of one shard's keys
+FULL: Final = 0.95  # of maxmemory; a node that evicts stands at about that
+TINY_BYTES: Final = 1 << 20
+RELEVANT: Final = (
+    *("maxmemory", "maxmemory-policy", "min-replicas-to-write", "min-replicas-max-lag", "write-durability"),
+    *("write-quorum", "maxclients", "client-allow", "protected-mode", "tls-auth-clients"),
+)
+DATA_FILES: Final = ("*.rdb", "appendonlydir/*")
+_EVICTS: Final = "evicts"
+
+
+def harms_of_values(values: Mapping[str, str]) -> list[str]:
+    """What needs no look at a cluster. `values`: as CONFIG GET shows them."""
+    if 0 < (limit_bytes := int(values.get("maxmemory", 0))) < TINY_BYTES:
+        unit = f". For megabytes, write {limit_bytes}mb" * bool(limit_bytes % 1024 or limit_bytes <= 16_384)
+        return [f"maxmemory {limit_bytes} is in bytes, and leaves hardly any room for keys{unit}"]
+    return []
+
+
+def harms_of_files(
+    directories: Sequence[Path], before: Mapping[str, str], after: Mapping[str, str]
+) -> list[str]:
+    """What a lower maxmemory may do to the stopped nodes in these directories. Raises OSError.
+
+    The size of the files is only a hint: snapshots are compressed, and a log also has dead keys.
+    """
+    old_bytes, limit_bytes = (int(each.get("maxmemory", 0)) for each in (before, after))
+    if not limit_bytes or 0 < old_bytes <= limit_bytes or after.get("tiering-dir"):
+        return []
+    sizes = {
+        each.name: max(sum(file.stat().st_size for file in each.glob(pattern)) for pattern in DATA_FILES)
+        for each in directories
+    }
+    if not (names := [name for name, size_bytes in sizes.items() if size_bytes > limit_bytes]):
+        return []
+    return [
+        f"{some(names)} may evict keys or refuse writes: {size(max(sizes.values()))} of files exceed"
+        f" maxmemory {size(limit_bytes)}"
+    ]
+
+
+async def present_harms(members: Views) -> list[str]:
+    """A sentence for each harm to the data of a cluster that has just started."""
+    found: dict[str, list[str]] = {}
+    for view in members.values():
+        if not isinstance(view, NodeView) or view.role != "primary":
+            continue
+        with suppress(Failed):
+            if (values := await values_at(view, *RELEVANT)).keys() >= set(RELEVANT):
+                troubles = _data_troubles(view, values, view.replicas_online)
+                if view.number("evicted_keys") > LARGE_SHARE * (view.keys + view.number("evicted_keys")):
+                    troubles.append(_EVICTS)
+                for text in dict.fromkeys(troubles):
+                    found.setdefault(text, []).append(str(view.address))
+    texts = {_EVICTS: "will evict a large share of the keys, which exceed maxmemory"}
+    return [f"{some(sorted(where))} {texts.get(text, text)}" for text, where in sorted(found.items())]
+
+
+async def harms_of(
+    members: Views, values: Mapping[str, str | None], *, replicas: int | None = None
+) -> list[str]:
+    """A sentence for each harm. Members that cannot be asked count for nothing.
+
+    Args:
+        values: as CONFIG GET shows them; None for a reset to each member's configuration.
+        replicas: of each shard after the change; None if that stays.
+    """
+    values = {name: value for name, value in values.items() if name in RELEVANT}
+    given = {name: value for name, value in values.items() if value is not None}
+    views = [each for each in members.values() if isinstance(each, NodeView)]
+    found: dict[str, list[str]] = {}
+    lost_keys: list[float] = []
+
+    async def ask(view: NodeView) -> None:
+        with suppress(Failed):
+            now = await values_at(view, *RELEVANT)
+            resets = list(values.keys() - given.keys())
+            then = {**now, **(await configured_at(view.address, resets) if resets else {}), **given}
+            if now.keys() < set(RELEVANT):  # an older version
+                return
+            host = await _own_host(view.address, {each.address.host for each in views})
+            before = _troubles(view, now, view.replicas_online, host, len(views))
+            after = _troubles(
+                view, then, view.replicas_online if replicas is None else replicas, host, len(views)
+            )
+            for text in after:
+                if text not in before:
+                    found.setdefault(text, []).append(str(view.address))
+            if _EVICTS in after and _EVICTS not in before:
+                lost_keys.append(view.keys * _excess(view, then))
+
+    if values or replicas is not None:
+        async with trio.open_nursery() as nursery:
+            for view in views:
+                nursery.start_soon(ask, view)
+    harms = harms_of_values(given)
+    if evicting := found.pop(_EVICTS, []):
+        share = sum(lost_keys) / sum(each.keys for each in views if each.role == "primary")
+        keys = f"{sum(lost_keys):,.0f} keys, {percent(share)} of all"
+        harms.append(f"{some(sorted(evicting))} will evict about {keys}")
+    return harms + [f"{some(sorted(where))} {text}" for text, where in sorted(found.items())]
+
+
+def _excess(view: NodeView, values: Mapping[str, str]) -> float:
+    """The share of a node's data that has no room; below 0 if there is room to spare."""
+    if not (limit_bytes := int(values["maxmemory"])) or not view.data_bytes:
+        return -1.0
+    room_bytes = limit_bytes * view.compression_factor + view.number("tiering_capacity_bytes")
+    return 1 - room_bytes / view.data_bytes
+
+
+def _data_troubles(view: NodeView, values: Mapping[str, str], replicas: int) -> list[str]:
+    found = []
+    if view.role == "primary" and (view.owned or not view.cluster):
+        excess, policy = _excess(view, values), values["maxmemory-policy"]
+        databases = (line for name, line in view.info.items() if name[:2] == "db" and name[2:].isdecimal())
+        expiring = sum(int(line.partition("expires=")[2].partition(",")[0] or 0) for line in databases)
+        evictable = 0 if policy == "noeviction" else expiring if policy.startswith("volatile-") else view.keys
+        if evictable and min(excess, evictable / view.keys) >= LARGE_SHARE:
+            found.append(_EVICTS)
+        if not policy.startswith("allkeys-") and excess - evictable / max(1, view.keys) >= FULL - 1:
+            limit = size(int(values["maxmemory"]))
+            found.append(
+                f"will refuse writes: {size(view.data_bytes)} fill {limit}, and {policy} frees too little"
+            )
+        if int(values["min-replicas-max-lag"]) and int(values["min-replicas-to-write"]) > replicas:
+            found.append("will refuse all writes: there are fewer replicas than min-replicas-to-write")
+        if values["write-durability"] != "async" and int(values["write-quorum"]) > 1 + replicas:
+            found.append("will refuse all writes: there are fewer copies than write-quorum")
+    return found
+
+
+def _troubles(
+    view: NodeView, values: Mapping[str, str], replicas: int, host: str, member_count: int
+) -> list[str]:
+    """What is wrong at a member with these parameters. `host`: from `_own_host`."""
+    found = _data_troubles(view, values, replicas)
+    if int(values["maxclients"]) <= view.clients + view.replicas_online + member_count:
+        found.append("will have no room for new connections, also for the one that would raise maxclients")
+    networks = [read_network(each) for each in values["client-allow"].split()]
+    if host and networks and not any(ip_address(host) in each for each in networks):
+        found.append(f"will lock you out: client-allow lacks {host}")
+    if host and values["protected-mode"] == "yes" and not present_login().password:
+        found.append("will lock you out: protected-mode admits other machines only with a password")
+    if present_tls() is not None and values["tls-auth-clients"] == "yes":
+        found.append(
+            "will lock out every client without a certificate, also commands without --cert or --dir"
+        )
+    return found
+
+
+async def _own_host(address: Address, member_hosts: Collection[str]) -> str:
+    """Our IP address as this member sees it; '' if that is always admitted, or unknown."""
+    with suppress(Failed, ValueError):
+        if isinstance(line := await call_ok(address, "CLIENT", "INFO"), bytes):
+            host = line.decode().partition(" addr=")[2].partition(" ")[0].rpartition(":")[0].strip("[]")
+            return "" if ip_address(host).is_loopback or host in member_hosts else host
+    return ""

@@ -1,0 +1,78 @@
+"""The options that commands share: the ways to name a cluster, --dry-run and --yes."""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any, Final
+
+from deploy.commands.access import add_access
+from deploy.commands.table import CHANGING, TALKING
+from node.config.argument_parser import Parser
+
+DIRECTORY: Final = Path(".cluster")
+PASSWORD_WARNING: Final = "Warning: Using a password with '-a' on the command line interface may not be safe."
+
+
+class BadOptions(Exception):
+    """The options cannot be used. The text says why, and `status` is the exit status."""
+
+    def __init__(self, text: str, status: int = 1) -> None:
+        super().__init__(text)
+        self.status = status
+
+
+def whole_number(text: str) -> int:
+    if not text.isdecimal():
+        raise argparse.ArgumentTypeError(f"{text!r} is not a whole number")
+    return int(text)
+
+
+def database(text: str) -> int:
+    if not text.isdecimal() or int(text) >= 1 << 31:
+        raise argparse.ArgumentTypeError(f"{text!r} is not the number of a database")
+    return int(text)
+
+
+def add_directory(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--dir", type=Path, default=DIRECTORY, metavar="DIR", dest="directory",
+        help="the cluster's directory (default: %(default)s)",
+    )  # fmt: skip
+
+
+def _subcommands(parser: argparse.ArgumentParser) -> list[argparse._SubParsersAction[Any]]:
+    return [each for each in parser._actions if isinstance(each, argparse._SubParsersAction)]
+
+
+def command_parsers(parser: argparse.ArgumentParser) -> Iterator[tuple[str, Parser]]:
+    """Each command with its parser, such as `status` and `config set`."""
+    choices: Mapping[str, Parser]
+    for choices in (each.choices for each in _subcommands(parser)):
+        for name, own in choices.items():
+            inner = [(f"{name} {word}", each) for word, each in command_parsers(own)]
+            yield from inner or [(name, own)]
+
+
+def add_common_options(parser: Parser) -> None:
+    """Gives each command the common options that it lacks."""
+    parser.set_defaults(dry_run=False, yes=False, password=None, cluster_directory=None)
+    for name, each in command_parsers(parser):
+        each.keep_abbreviations()
+        if name.partition(" ")[0] in TALKING:
+            if not each.has_option("--url"):
+                add_access(each, optional=True)
+            if not each.has_option("--dir"):
+                each.add_argument(
+                    "--dir", type=Path, metavar="DIR", dest="cluster_directory",
+                    help="take the address, the login and TLS from this directory of grapevine up",
+                )  # fmt: skip
+            each.add_argument("--no-auth-warning", action="store_true", help="do not warn about -a")
+        if name in CHANGING:
+            if not each.has_option("--dry-run"):
+                each.add_argument(
+                    "--dry-run", action="store_true", help="say what would happen, and change nothing"
+                )
+            if not each.has_option("--yes"):
+                each.add_argument("--yes", action="store_true", help="do not ask")

@@ -1,0 +1,36 @@
+"""Asks the operator whether to go on, while the command's other tasks keep running."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+import trio
+
+if TYPE_CHECKING:
+    from deploy.commands.screen import Screen
+
+
+async def is_accepted(
+    screen: Screen, harms: Sequence[str], stop: trio.Event, *, has_warned: bool = False
+) -> bool:
+    """`Screen.accepts` for a command that handles Ctrl-C by `stop`, which then means no.
+
+    Args:
+        has_warned: the command has shown a warning of its own, so it asks even without `harms`.
+    """
+    if not harms and not has_warned:
+        return True
+    for text in harms:
+        screen.warn(text)
+    answers: list[bool] = []
+
+    async def ask() -> None:
+        answers.append(await trio.to_thread.run_sync(screen.goes_on, abandon_on_cancel=True))
+        nursery.cancel_scope.cancel()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(ask)
+        await stop.wait()
+        nursery.cancel_scope.cancel()
+    return any(answers)

@@ -1,0 +1,95 @@
+"""Parses the command line, and runs one command. Only that command's module is imported."""
+
+import argparse
+import os
+import signal
+import sys
+from collections.abc import Container, Sequence
+from importlib import import_module
+
+from deploy.commands.common_options import BadOptions, add_common_options
+from deploy.commands.table import COMMANDS, GROUPS
+from node.config.argument_parser import Parser
+from node.version import GRAPEVINE_VERSION
+
+
+class MainParser(Parser):
+    """Lists the commands by purpose."""
+
+    def format_help(self) -> str:
+        lines = [self.format_usage(), str(self.description)]
+        for purpose, commands in GROUPS.items():
+            lines += ["", f"{purpose}:", *(f"    {each.name:16}{each.summary}" for each in commands)]
+        return "\n".join([*lines, "", str(self.epilog), ""])
+
+
+def build_parser(names: Container[str] = COMMANDS) -> Parser:
+    """A parser that knows every command, and the options of those in `names`."""
+    parser = MainParser(
+        prog="grapevine",
+        description="A distributed, self-healing in-memory cache cluster that Redis clients use unmodified.",
+        epilog="Run grapevine COMMAND --help for the options of a command.",
+    )
+    parser.add_argument("--version", action="store_true", help="show the version and exit")
+
+    commands = parser.add_subparsers(dest="command", metavar="COMMAND", parser_class=Parser)
+    for each in COMMANDS.values():
+        own = commands.add_parser(each.name, help=each.summary, add_help=bool(each.module))
+        if each.module and each.name in names:
+            import_module(each.module).add_options(own)
+    add_common_options(parser)
+    return parser
+
+
+def main(words: Sequence[str]) -> int:
+    """Runs one command; returns its exit status."""
+    try:
+        return _run(words)
+    except KeyboardInterrupt:
+        return 130
+    except BrokenPipeError:  # as with `| head`; the redirect stops Python from complaining again at exit
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+        return 128 + signal.SIGPIPE
+
+
+def _run(words: Sequence[str]) -> int:
+    positional = [word for word in words if not word.startswith("-")]
+    parser = build_parser(positional[:1])
+    options = parser.parse_args(words)
+    if options.version:
+        print(f"grapevine {GRAPEVINE_VERSION}")
+        return 0
+    if options.command is None:
+        parser.print_help()
+        return 2
+    return _on_screen(options)
+
+
+def _on_screen(options: argparse.Namespace) -> int:
+    """Runs the command, and always clears the progress line afterwards."""
+    # --help and --version do without these.
+    from deploy.commands.screen import Screen  # noqa: PLC0415
+    from deploy.commands.target import keep_typed_password  # noqa: PLC0415
+
+    screen = Screen()
+    screen.asks = not (options.yes or options.dry_run)
+    try:
+        keep_typed_password(options)
+        return _flushed(import_module(COMMANDS[options.command].module).run(options, screen))
+    except BadOptions as error:
+        print(f"grapevine {options.command}: {error}", file=sys.stderr)
+        return error.status
+    finally:
+        screen.quiet()
+
+
+def _flushed(status: int) -> int:
+    """Flushes standard output. Returns `status`, or 1 if the output could not be written."""
+    try:
+        sys.stdout.flush()
+    except BrokenPipeError:
+        raise
+    except OSError as error:
+        print(f"grapevine: cannot write the output: {error.strerror}", file=sys.stderr)
+        return 1
+    return status

@@ -1,0 +1,523 @@
+"""`grapevine scale`: changes the number of shards and replicas of a cluster that `grapevine up` supervises.
+
+The cluster stores the target shape and converges on it (node/slots/reconciler.py). Nodes cannot start or stop
+processes, so this command asks the launcher to. An interruption or a failure withdraws the target and
+leaves the cluster consistent; the next run resumes from there.
+
+A node that is down at the start is replaced, if it was a replica or a replica has taken over from it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from socket import SOCK_STREAM
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from client.call import call
+from client.connection import NoAnswer
+from client.errors import Failed
+from client.inspection.node_view import NodeView, observe_all
+from client.ports import BUS_OFFSET, can_bind, is_free
+from client.resp import ErrorReply
+from client.slot_moves import Interrupted, is_moving, move_slots, repeated_failure
+from client.topology import Address
+from deploy.advice.harms import harms_of
+from deploy.backups.hand_over import hand_over_backups
+from deploy.commands.access import enter_own
+from deploy.commands.consent import is_accepted
+from deploy.commands.placement import repair_placement
+from deploy.commands.rebalance import check_copies, check_versions, room_warning, see, show_moves
+from deploy.local.formation import Command
+from deploy.local.interrupts import until_interrupted
+from deploy.local.launcher import RESIZE, answering_port
+from deploy.local.password import shared_config
+from deploy.local.plan import MEMCACHED, PORT_MAX, ClusterPlan, ProcessPlan, last_settings
+from deploy.local.processes import is_alive, send_signal
+from deploy.local.record import (
+    ClusterRecord,
+    RecordError,
+    WantedNodes,
+    existing_record,
+    write_wanted,
+)
+from deploy.local.reshaping import (
+    ScaleStep,
+    dead_nodes,
+    foresee,
+    missed_replicas,
+    next_step,
+    nodes_of,
+    shape_of,
+)
+from deploy.local.tls_files import ca_file
+from gossip.pacing import pause_ms
+from gossip.shape import Shape, ShapeError
+from node.config.config import ConfigError
+from node.slots.shape_planner import PlannedNode, some
+from node.slots.slot_balance import Move
+
+if TYPE_CHECKING:
+    from deploy.commands.screen import Screen
+    from deploy.local.report import Reporter
+
+ORDER_MS: Final = 15_000  # timeout of a command that needs a vote
+POLL_INTERVAL_S: Final = 0.2
+STALL_TIMEOUT_S: Final = 60.0  # the longest wait without progress; a replica's full sync has no limit
+FULL_TIMEOUT_S: Final = 10.0  # the same while a full shard refuses slots
+LAUNCHER_S: Final = 45.0  # time for the launcher to stop nodes, which flush their data first
+
+
+def scale(
+    directory: Path,
+    shards: int | None,
+    replicas: int | None,
+    screen: Screen,
+    *,
+    dry_run: bool,
+    ending: Sequence[int] = (),
+) -> int:
+    """Returns 0 when the cluster has that shape.
+
+    Args:
+        shards, replicas: None keeps the current number.
+        ending: the ports of replicas to remove first, if they still exist.
+    """
+    return trio.run(
+        until_interrupted,
+        partial(scale_until, directory, shards, replicas, screen, dry_run=dry_run, ending=ending),
+    )
+
+
+async def scale_until(
+    directory: Path,
+    shards: int | None,
+    replicas: int | None,
+    screen: Screen,
+    stop: trio.Event,
+    *,
+    dry_run: bool,
+    ending: Sequence[int] = (),
+) -> int:
+    """Like `scale`, inside trio. Setting `stop` interrupts it."""
+    try:
+        record = scalable(directory)
+        Shape(1 if shards is None else shards, replicas or 0)  # refuses impossible numbers at once
+        enter_own(directory, record.settings)
+        with scaling_alone(directory):
+            there = shape_of((await _see(record.plan(directory))).values(), shards, record.replicas)
+            shape = Shape(
+                there.shards if shards is None else shards, there.replicas if replicas is None else replicas
+            )
+            found = await forecast(record.plan(directory), record, shape)
+            _foretell(found, shape, screen)
+            if found is not None:
+                harms = await harms_of(found.views, {}, replicas=shape.replicas)
+                if not await is_accepted(screen, harms, stop, has_warned=found.lacks_room):
+                    return 1
+            if found is not None and not dry_run:
+                first, *later = found.shapes
+                await _Scaling(directory, first, screen, found.down).run(stop, ending)
+                for each in later:
+                    await _Scaling(directory, each, screen).run(stop)
+                screen.note(f"the cluster has {shape}")
+            if found is None or not dry_run:
+                plan = scalable(directory).plan(directory)
+                await repair_placement(
+                    plan.address_of(await answering_port(plan)), screen, stop, dry_run=dry_run
+                )
+    except Interrupted:
+        screen.note(
+            "interrupted: the cluster is consistent. Run the same command to resume, or use --shards"
+            f" {there.shards} --replicas {there.replicas} to go back"
+        )
+        return 130
+    except (Failed, RecordError, ShapeError, ConfigError, OSError) as error:
+        screen.failed(str(error))
+        return 1
+    return 0
+
+
+@dataclass(frozen=True, slots=True)
+class Forecast:
+    """The changes that a new shape needs.
+
+    Attributes:
+        text: a summary in one line. It ends with a warning if the data will not fit.
+        nodes: all nodes after the change.
+        moves: the slot migrations.
+        views: the current state of the members.
+        down: the ports of the nodes that are down.
+        shapes: the shapes to reach in turn. The current one comes first if a shard needs a new replica before
+            it may receive slots.
+        lacks_room: `text` has that warning.
+    """
+
+    text: str
+    nodes: Sequence[PlannedNode]
+    moves: Sequence[Move]
+    views: Mapping[Address, NodeView]
+    down: Sequence[int]
+    shapes: Sequence[Shape]
+    lacks_room: bool = False
+
+
+async def forecast(plan: ClusterPlan, record: ClusterRecord, shape: Shape) -> Forecast | None:
+    """Computes the changes without making them. None if the cluster has that shape already.
+
+    Raises:
+        Failed: the cluster is unhealthy, or cannot have this shape.
+    """
+    if record.plain and shape.shards != 1:
+        raise Failed("cluster mode is disabled here, so there is one shard: see grapevine enable-cluster")
+    views = await _see(plan)
+    listed = plan.listed_addresses(views.values())
+    there = {port: views[at] for port, at in listed.items() if at in views}
+    dead = {line.address for line in dead_nodes(views.values())}
+    down = [port for port, at in listed.items() if at in dead]
+    nodes = nodes_of(there, _zones(plan))
+    everybody, moves = foresee(nodes, shape)
+    targets = {view.shape for view in there.values()} - {None}
+    wanted = all(each is not None and (each.shards, each.replicas) == _numbers(shape) for each in targets)
+    if (
+        len(nodes) == shape.nodes
+        and all(node.slots or node.primary_id for node in nodes)
+        and not moves
+        and not down
+        and len(there) == plan.node_count
+        and (record.shards, record.replicas) == _numbers(shape)
+        and wanted
+    ):
+        return None
+    change = len(everybody) - len(nodes) or shape.nodes - len(nodes)
+    verb = "start" if change > 0 else "stop"
+    nodes_text = f"{abs(change)} nodes {verb}" if change else "no node starts or stops"
+    check_versions(moves, views)
+    text = f"to {shape}: {nodes_text}, {sum(len(move.slots) for move in moves)} slots move"
+    if down:
+        text += f"; down, and removed with their files: {some([f'node-{port}' for port in down])}"
+    if strangers := [f"node-{port}" for port in listed if port not in there and port not in down]:
+        text += f"; no members, and removed with their files unless they join: {some(strangers)}"
+    shapes = [shape]
+    if missed_replicas(views.values(), moves, shape.replicas):
+        current = shape_of(views.values(), None)
+        check_copies(missed_replicas(views.values(), foresee(nodes, current)[1]))
+        shapes.insert(0, current)
+        text += "; new nodes replace them first"
+    if warning := await room_warning(everybody, moves, views.values()):
+        text += f"; {warning}"
+    return Forecast(text, everybody, moves, views, down, shapes, bool(warning))
+
+
+async def _see(plan: ClusterPlan) -> dict[Address, NodeView]:
+    return await see(plan.address_of(await answering_port(plan)), needs_slots=False, needs_all=False)
+
+
+def _foretell(found: Forecast | None, shape: Shape, screen: Screen) -> None:
+    """Shows what will be done."""
+    if found is None:
+        screen.note(f"there are {shape} already")
+        return
+    screen.note(found.text)
+    if found.moves:
+        show_moves(screen, found.nodes, found.moves, found.views)
+
+
+def _numbers(shape: Shape) -> tuple[int, int]:
+    return shape.shards, shape.replicas
+
+
+def scalable(directory: Path) -> ClusterRecord:
+    """The record of a cluster that can be scaled.
+
+    Raises:
+        Failed, RecordError: it cannot be scaled; the text gives the reason.
+    """
+    record = existing_record(directory)
+    if record.engine == MEMCACHED:
+        raise Failed(
+            "memcached nodes are independent of each other: change their number with --nodes"
+            " (docs/use/memcached.md)"
+        )
+    if record.launcher is None or not is_alive(record.launcher) or not record.formed:
+        raise Failed(
+            f"no launcher supervises the cluster in {directory}: start it with grapevine up --dir {directory}"
+        )
+    if '"ports"' not in (directory / "cluster.json").read_text():
+        raise Failed(
+            "the launcher of this cluster runs an older version: stop the cluster (grapevine down) and"
+            " start it again"
+        )
+    return record
+
+
+@contextlib.contextmanager
+def scaling_alone(directory: Path) -> Iterator[None]:
+    """Locks the cluster for one scale or restart command. Raises Failed if another holds the lock."""
+    with (directory / "scale.lock").open("w") as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise Failed(
+                f"the cluster in {directory} is being scaled already, or restarted: wait until that is done"
+            ) from None
+        yield
+
+
+class _Scaling:
+    """Takes the cluster from its current shape to the wanted one. For `down` see `next_step`."""
+
+    def __init__(self, directory: Path, shape: Shape, reporter: Reporter, down: Sequence[int] = ()) -> None:
+        self._down = down
+        self._directory = directory
+        self._shape = shape
+        self._reporter = reporter
+        self._refusal = ""
+        self._by_hand = False  # older members lack CLUSTER SHAPE, so this command takes each step
+        self._slots_moving = 0
+
+    def _plan(self) -> ClusterPlan:
+        return existing_record(self._directory).plan(self._directory)
+
+    async def run(self, stop: trio.Event, ending: Sequence[int] = ()) -> None:
+        plan = self._plan()
+        if going := [port for port in ending if port in plan.node_ports]:
+            views = await self._poll(plan)
+            if owners := [f"node-{port}" for port in going if port in views and views[port].owned]:
+                raise Failed(f"--ending: only replicas can be removed, not {some(owners)}")
+            # Remove them before the shape is set. Afterwards, the members would choose by themselves.
+            await self._retire(going, plan, views)
+            if self._refusal:
+                raise Failed(f"--ending: only replicas can be removed{self._refusal}")
+        await self._want(str(self._shape.shards), str(self._shape.replicas))
+        try:
+            await self._change(stop)
+        except Interrupted:
+            await self._withdraw()
+            raise
+        except Failed as error:
+            try:
+                await self._withdraw()
+            except Failed as second:
+                raise Failed(f"{error}. The cluster may go on scaling: {second}") from None
+            raise Failed(f"{error}. Scaling has stopped: run the same command to resume") from None
+
+    async def _withdraw(self) -> None:
+        """Withdraws the target, so that the cluster does not go on by itself, and lets migrations end."""
+        if self._by_hand:
+            return
+        await self._want("NONE")
+        with trio.move_on_after(ORDER_MS / 1000):  # migrations that await a vote end within seconds
+            while await self._any_moving(self._plan()):  # noqa: ASYNC110 (it polls other processes)
+                await trio.sleep(POLL_INTERVAL_S)
+
+    async def _want(self, *words: str) -> None:
+        """Sends CLUSTER SHAPE. Raises Failed if the voters do not accept it."""
+        plan = self._plan()
+        await self._send(Command(await answering_port(plan), ("CLUSTER", "SHAPE", *words)), plan)
+        self._by_hand = "unknown subcommand" in self._refusal.lower()
+        if self._refusal and not self._by_hand:
+            raise Failed(f"cannot set the target shape{self._refusal}")
+        self._refusal = ""
+
+    async def _any_moving(self, plan: ClusterPlan) -> bool:
+        return any([await is_moving(address) for address in _places(plan).values()])
+
+    async def _change(self, stop: trio.Event) -> None:
+        waiting, since = "", trio.current_time()
+        while True:
+            if stop.is_set():
+                raise Interrupted
+            plan = self._plan()
+            views = await self._poll(plan)
+            listed = plan.listed_addresses(views.values())
+            step = next_step(views, listed, self._shape, _zones(plan), self._down)
+            if step.done and self._settled(views):
+                await resize(self._directory, self._shape, plan.node_ports)
+                return
+            waits = self._waits(step, views)
+            if any(views[port].removed for port in step.retire if port in views):
+                waits = ""  # the cluster has no say about them
+            going = some([f"node-{port}" for port in step.retire])  # a refused removal is a wait too
+            pending = waits or (f"{going} to be removed" if going else "")
+            if pending != waiting or not waiting:
+                waiting, since = pending, trio.current_time()
+            busy = any(
+                view.loading or (_has_to_save(view) and view.number("rdb_bgsave_in_progress"))
+                for view in views.values()
+            )
+            stalled_s = trio.current_time() - since if waiting and not busy else 0.0
+            sources = [view.address for view in views.values() if view.id in {m.source for m in step.moves}]
+            for source in sources if stalled_s > FULL_TIMEOUT_S else ():
+                if "OOM " in (why := await repeated_failure(source, time.time() - stalled_s)):
+                    raise Failed(f"slots cannot be moved: {why}")
+            if stalled_s > STALL_TIMEOUT_S:
+                if why := next(filter(None, [await repeated_failure(each) for each in sources]), ""):
+                    raise Failed(f"slots cannot be moved: {why}")
+                if step.moves and await self._any_moving(plan):
+                    since = trio.current_time()  # large slots have no time limit
+                    continue
+                raise Failed(f"timed out: {waiting}; logs: {self._directory}/*/node.log{self._refusal}")
+            if waits:
+                self._show(step, waits)
+                await trio.sleep(
+                    POLL_INTERVAL_S + 6 * pause_ms(plan.node_count) / 1000
+                )  # each poll loads every node
+            else:
+                await self._do(step, plan, views, stop)
+
+    def _settled(self, views: Mapping[int, NodeView]) -> bool:
+        """Whether the members report that the shape is reached. A removed member reports no shape."""
+        reported = [view.shape for view in views.values() if view.shape is not None]
+        reached = all(_numbers(self._shape) == (each.shards, each.replicas) for each in reported)
+        return self._by_hand or (bool(reported) and reached and not any(each.to_do for each in reported))
+
+    def _waits(self, step: ScaleStep, views: Mapping[int, NodeView]) -> str:
+        """Describes what we are waiting for; '' if this command must take the next step."""
+        unsaved = [f"node-{port}" for port, view in views.items() if view.owned and _has_to_save(view)]
+        if step.retire and unsaved:  # the files of the nodes that go are deleted
+            return f"{some(unsaved)} to save the slots that have arrived"
+        if step.waiting_for or self._by_hand or step.start:
+            return step.waiting_for
+        if step.retire and self._settled(views):
+            return ""
+        reported = [view.shape.to_do for view in views.values() if view.shape is not None]
+        return next(filter(None, reported), "the voters to decide")
+
+    def _show(self, step: ScaleStep, waits: str) -> None:
+        moving = sum(len(move.slots) for move in step.moves)
+        self._slots_moving = max(self._slots_moving, moving)
+        part = 1 - moving / self._slots_moving if moving else None
+        self._reporter.progress(f"scaling to {self._shape}: {waits}", part)
+
+    async def _do(
+        self, step: ScaleStep, plan: ClusterPlan, views: dict[int, NodeView], stop: trio.Event
+    ) -> None:
+        if step.start:
+            ports = ports_for_new_nodes(plan, step.start)
+            self._reporter.progress(f"starting {step.start} nodes")
+            await resize(self._directory, self._shape, sorted([*plan.node_ports, *ports]))
+        elif step.commands:
+            self._reporter.progress("assigning replicas")
+            for command in step.commands:
+                await self._send(command, plan)
+            await trio.sleep(POLL_INTERVAL_S)
+        elif step.moves:
+            await move_slots(
+                step.moves, {view.id: view.address for view in views.values()}, self._reporter, stop
+            )
+        elif step.retire:
+            self._reporter.progress(f"stopping {len(step.retire)} nodes")
+            await self._retire(step.retire, plan, views)
+
+    async def _poll(self, plan: ClusterPlan) -> dict[int, NodeView]:
+        places = _places(plan)
+        seen = await observe_all(places.values())
+        return {port: view for port, at in places.items() if isinstance(view := seen[at], NodeView)}
+
+    async def _send(self, command: Command, plan: ClusterPlan) -> None:
+        """Sends a command. A refusal is only recorded: the next poll shows what remains to be done."""
+        address = plan.address_of(command.port)
+        try:
+            reply = await call(address, *command.words, timeout_ms=ORDER_MS)
+        except NoAnswer as error:
+            self._refusal = f" ({error})"
+            return
+        self._refusal = f" ({address}: {reply.text})" if isinstance(reply, ErrorReply) else ""
+
+    async def _retire(self, going: Sequence[int], plan: ClusterPlan, views: dict[int, NodeView]) -> None:
+        """Removes nodes from the cluster and stops them.
+
+        CLUSTER FORGET comes first, so their votes pass to other members. They redirect clients until they
+        stop.
+        """
+        staying = [port for port in plan.node_ports if port not in going]
+        asked = next((port for port in staying if port in views and not views[port].removed), None)
+        if asked is None:  # without a view, a node with slots would pass for one that is forgotten already
+            self._refusal = " (none of the other nodes answers)"
+            await trio.sleep(POLL_INTERVAL_S)
+            return
+        self._refusal = ""  # an earlier FORGET may have succeeded without an answer
+        members = {port: view for port, view in views.items() if not view.removed}
+        await hand_over_backups(
+            [views[port] for port in going if port in views and not views[port].owned],
+            [members[port] for port in staying if port in members],
+            self._reporter,
+        )
+        ids = {line.address: line.id for view in members.values() for line in view.lines}
+        listed = plan.listed_addresses(views.values())
+        for port in going:
+            if member_id := members[port].id if port in members else ids.get(listed[port]):
+                await self._send(Command(asked, ("CLUSTER", "FORGET", member_id)), plan)
+            if self._refusal and "Unknown node" not in self._refusal:
+                await trio.sleep(POLL_INTERVAL_S)
+                return  # the next poll retries
+        self._refusal = ""
+        self._down = [port for port in self._down if port in staying]  # a new node may get a freed port
+        await resize(self._directory, self._shape, staying)
+
+
+async def resize(directory: Path, shape: Shape, ports: Sequence[int]) -> None:
+    """Makes the launcher supervise exactly the nodes at these ports. Raises Failed or RecordError."""
+    wanted = WantedNodes(shape.shards, shape.replicas, tuple(ports))
+    record = existing_record(directory)
+    launcher, plan = record.launcher, record.plan(directory)
+    then = replace(plan, ports=wanted.ports)
+    try:
+        if ca_file(directory).exists() and len(then.certified_hosts) > len(plan.certified_hosts):
+            from deploy.local.certificates import certify_cluster  # noqa: PLC0415  slow, and only for TLS
+
+            certify_cluster(then, shared_config(directory, plan.settings))
+        write_wanted(directory, wanted)
+    except OSError as error:
+        raise Failed(f"cannot write to {directory}: {error.strerror}") from None
+    if launcher is None or not send_signal(launcher, RESIZE):
+        raise Failed(f"the launcher of the cluster has exited: grapevine up --dir {directory}")
+    deadline = trio.current_time() + LAUNCHER_S
+    while (record := existing_record(directory)).ports != wanted.ports or record.shards != wanted.shards:
+        if trio.current_time() > deadline:
+            log = directory / "launcher.log"
+            raise Failed(f"the launcher did not change its nodes within {LAUNCHER_S:.0f} s: see {log}")
+        await trio.sleep(POLL_INTERVAL_S / 4)
+
+
+def _has_to_save(view: NodeView) -> bool:
+    return bool(view.number("grapevine_rdb_save_due"))
+
+
+def _places(plan: ClusterPlan) -> dict[int, Address]:
+    return {port: plan.address_of(port) for port in plan.node_ports}
+
+
+def _zones(plan: ClusterPlan) -> dict[int, str]:
+    return {process.port: plan.zone_of(process) for process in plan.nodes()}
+
+
+def ports_for_new_nodes(plan: ClusterPlan, count: int) -> list[int]:
+    """The lowest free ports for `count` new nodes.
+
+    Raises:
+        Failed: too few ports are free.
+    """
+    pages = int(last_settings(plan.settings).get("http-port", 0))
+    first = plan.port + bool(plan.host)  # with --host, the first address is reserved for a router
+    found: list[int] = []
+    for port in range(first, PORT_MAX - BUS_OFFSET + 1):
+        if {port - BUS_OFFSET, port, port + BUS_OFFSET} & {*plan.router_ports, *plan.node_ports, *found}:
+            continue
+        at = plan.client_address_of(port)
+        offset = plan.http_offset(ProcessPlan(f"node-{port}", "node", port))
+        if is_free(at.port, at.host) and (not pages or can_bind(pages + offset, SOCK_STREAM, at.host)):
+            found.append(port)
+            if len(found) == count:
+                return found
+    raise Failed(
+        f"{count} more nodes need as many free ports from {plan.port} on, each with its port + {BUS_OFFSET}"
+    )

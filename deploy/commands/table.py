@@ -1,0 +1,160 @@
+"""Every subcommand of `grapevine`, in the groups and the order of --help."""
+
+from typing import Final, NamedTuple
+
+
+class Command(NamedTuple):
+    """What is known about a command before its module is imported.
+
+    Attributes:
+        module: has `add_options(parser)`, and `run(options, screen)`, which returns the exit status. A
+            command without one is a program of another package, which deploy/cli.py starts.
+        talks: it talks to a running cluster, so it takes an address, a login and --dir.
+        changes: it takes --dry-run and --yes.
+        changing_actions: only these actions do.
+    """
+
+    name: str
+    summary: str
+    module: str = ""
+    talks: bool = False
+    changes: bool = False
+    changing_actions: tuple[str, ...] = ()
+
+
+GROUPS: Final = {
+    "start and stop": (
+        Command("up", "start and supervise a cluster on this machine", "deploy.commands.up", changes=True),
+        Command(
+            "down",
+            "stop a local cluster gracefully; its directory is kept",
+            "deploy.commands.down",
+            talks=True,
+            changes=True,
+        ),
+        Command(
+            "restart",
+            "restart the processes of a running cluster, one at a time",
+            "deploy.commands.restart",
+            talks=True,
+            changes=True,
+        ),
+        Command(
+            "setup",
+            "write the files for a cluster on several machines, or a Compose file",
+            "deploy.commands.setup_machines",
+            changes=True,
+        ),
+    ),
+    "look at a cluster": (
+        Command("status", "show the members of a running cluster", "deploy.commands.status", talks=True),
+        Command("console", "show a running cluster in the browser", "console.command", talks=True),
+        Command(
+            "advise",
+            "show why reads miss, and what more or less memory would change",
+            "deploy.commands.advise",
+            talks=True,
+        ),
+        Command(
+            "audit", "show who has flushed, deleted or changed what", "deploy.commands.audit", talks=True
+        ),
+    ),
+    "change a cluster": (
+        Command(
+            "config",
+            "set, show or reset a parameter of a whole running cluster",
+            "deploy.commands.config",
+            talks=True,
+            changing_actions=("set", "reset"),
+        ),
+        Command(
+            "namespace",
+            "list, define or delete groups of keys with their own limits",
+            "deploy.commands.namespace",
+            talks=True,
+            changing_actions=("set", "delete"),
+        ),
+        Command(
+            "scale",
+            "change the number of shards and replicas of a running cluster",
+            "deploy.commands.scale",
+            talks=True,
+            changes=True,
+        ),
+        Command(
+            "rebalance",
+            "spread the slots evenly over the shards of a running cluster",
+            "deploy.commands.rebalance",
+            talks=True,
+            changes=True,
+        ),
+        Command(
+            "enable-cluster",
+            "enable cluster mode on a running replication group, so that you can add shards",
+            "deploy.commands.cluster_mode",
+            talks=True,
+            changes=True,
+        ),
+        Command(
+            "delete",
+            "delete the keys that match a pattern, on all shards",
+            "deploy.commands.delete",
+            talks=True,
+            changes=True,
+        ),
+    ),
+    "save, move and recover data": (
+        Command(
+            "backup",
+            "take a point-in-time backup of a running cluster",
+            "deploy.commands.backup",
+            talks=True,
+            changes=True,
+        ),
+        Command(
+            "backups",
+            "list a cluster's automatic backups, or download one",
+            "deploy.commands.backups",
+            talks=True,
+            changes=True,
+        ),
+        Command(
+            "restore",
+            "restore a backup into an empty running cluster",
+            "deploy.commands.restore",
+            talks=True,
+            changes=True,
+        ),
+        Command(
+            "follow",
+            "copy another cluster or server live, and take over its writes",
+            "deploy.commands.follow",
+            talks=True,
+            changes=True,
+        ),
+        Command(
+            "recover",
+            "make the survivors a working cluster after a majority of the voters is lost for good",
+            "deploy.commands.recover",
+            talks=True,
+            changes=True,
+        ),
+    ),
+    "run one process": (
+        Command("node", "run one cache process"),
+        Command("router", "run a router: one stable address for the whole cluster"),
+        Command("pod", "run a node or router in a Kubernetes pod; the cluster forms itself"),
+        Command("manage", "serve the Amazon ElastiCache API, with clusters on this machine or in Kubernetes"),
+    ),
+    "tools": (
+        Command("chaos", "inject faults into a running cluster and check its guarantees"),
+        Command("bench", "run a benchmark, beside Redis, Valkey and memcached"),
+        Command("completion", "print a shell completion script", "deploy.commands.completion"),
+    ),
+}
+COMMANDS: Final = {each.name: each for group in GROUPS.values() for each in group}
+TALKING: Final = frozenset(name for name, each in COMMANDS.items() if each.talks)
+CHANGING: Final = frozenset(
+    {name for name, each in COMMANDS.items() if each.changes}
+    | {f"{name} {action}" for name, each in COMMANDS.items() for action in each.changing_actions}
+)

@@ -1,0 +1,136 @@
+"""The rules of a rolling restart. The launcher, systemd or Docker starts each process again."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
+from typing import Final
+
+import trio
+
+from client.call import call_ok
+from client.connection import TIMEOUT_MS
+from client.errors import Failed
+from client.inspection.health import HEALTH, find_troubles
+from client.inspection.node_view import NodeView, observe_all
+from client.inspection.problems import ProblemKind, disk_failure
+from client.settings import settings_at, values_at
+from client.topology import Address, parse_info
+from deploy.local.plan import last_settings
+from node.config.parameter_kinds import BadValue
+from node.config.redis_conf import BY_ANY_NAME, EFFECTIVE_PARAMETERS
+
+POLL_S: Final = 0.2
+HEALTHY_S: Final = 60.0  # for the cluster to recover; loading and copying data do not count
+DISK_S: Final = 10.0  # for a node to try its disk again; after that only an operator can help
+END_S: Final = 600.0  # for a process to save its data and end
+ORDER: Final = ("replica", "primary", "router")
+
+
+class Unhealthy(Failed):
+    """The cluster has not become healthy in time. `troubles` says what is wrong."""
+
+    def __init__(self, troubles: Sequence[str]) -> None:
+        self.troubles = "; ".join(troubles)
+        super().__init__(f"the cluster is not healthy, so no other node is stopped: {self.troubles}")
+
+
+async def wait_healthy(
+    addresses: Collection[Address],
+    check: Callable[[], None] = lambda: None,
+    *,
+    limit_s: float | None = None,
+    only_answers: bool = False,
+) -> dict[Address, NodeView]:
+    """Waits until every shard takes writes and each replica could take over. Returns their views.
+
+    Args:
+        addresses: of all processes. One that the cluster has removed is left out.
+        check: called before each poll; it may raise.
+        limit_s: None for HEALTHY_S.
+        only_answers: any state will do.
+    Raises:
+        Unhealthy: not in time.
+    """
+    limit_s = HEALTHY_S if limit_s is None else limit_s
+    deadline_s = trio.current_time() + limit_s
+    kinds = {ProblemKind.NO_ANSWER} if only_answers else HEALTH - {ProblemKind.NO_SLOTS}
+    disks_worked_s = trio.current_time()
+    while True:
+        check()
+        seen = await observe_all(addresses, TIMEOUT_MS)
+        seen = {at: view for at, view in seen.items() if isinstance(view, str) or not view.removed} or seen
+        views = {at: view for at, view in seen.items() if isinstance(view, NodeView)}
+        troubles = find_troubles(seen, kinds)
+        if not troubles:
+            return views
+        if any(map(is_loading, seen.values())):
+            deadline_s = trio.current_time() + limit_s
+        if only_answers or not any(disk_failure(view.info) for view in views.values()):
+            disks_worked_s = trio.current_time()
+        if trio.current_time() > min(deadline_s, disks_worked_s + DISK_S):
+            raise Unhealthy(troubles)
+        await trio.sleep(POLL_S)
+
+
+async def overridden(address: Address, changes: Sequence[str]) -> list[str]:
+    """A sentence for each of these `name=value` that this member's cluster overrides. Raises Failed."""
+    if not (given := canonical(changes)):
+        return []
+    return [
+        f"the cluster's setting of {name} overrides the new value, until you run grapevine config"
+        f" reset {name}"
+        for name, value in sorted((await settings_at(address)).items())
+        if given.get(name, value) != value
+    ]
+
+
+def canonical(settings: Sequence[str]) -> dict[str, str]:
+    """The valid ones of these `name=value`, with names and values as CONFIG GET shows them."""
+    found = {}
+    for name, text in last_settings(settings).items():
+        if (row := BY_ANY_NAME.get(name)) is not None:
+            with suppress(BadValue):
+                found[row.name] = row.kind.show(row.kind.parse(text, row.default))
+    return found
+
+
+def is_loading(view: NodeView | str) -> bool:
+    """Whether a member loads or copies data. One that reads its own files answers LOADING, so has no view."""
+    return "LOADING" in view if isinstance(view, str) else view.loading
+
+
+async def wait_out_leases(address: Address) -> None:
+    """Waits for one lease. A restarted voter refuses a takeover until its earlier leases have expired."""
+    await trio.sleep(int((await parameters(address))["lease-ms"]) / 1000)
+
+
+async def is_in_sync(replica: NodeView) -> bool:
+    """Whether the voters count this replica as one that could take over."""
+    info = parse_info(await call_ok(replica.address, "INFO", "cluster"), replica.address)
+    return replica.id in info.get("grapevine_in_sync", "").split(",")
+
+
+async def parameters(address: Address, *names: str) -> dict[str, str]:
+    """The present values of these parameters of a member, or of all."""
+    reply = await call_ok(address, "CONFIG", "GET", *(names or ["*"]))
+    assert isinstance(reply, list)
+    words = [word.decode(errors="replace") for word in reply if isinstance(word, bytes)]
+    return dict(zip(words[::2], words[1::2], strict=True))
+
+
+async def own_parameters(view: NodeView) -> dict[str, str]:
+    """For `describe_changes`: all of a process's own values; none if it does not tell them."""
+    with suppress(Failed):
+        return await values_at(view)
+    return {}
+
+
+def describe_changes(before: Mapping[str, str], after: Mapping[str, str]) -> str:
+    """Describes the parameters that a restart has changed, including any CONFIG SET that it has undone."""
+    names = [each.name for each in EFFECTIVE_PARAMETERS if each.name in before and each.name in after]
+    return "".join(
+        f"; {name} changed" if BY_ANY_NAME[name].secret else f"; {name} {before[name]!r} -> {after[name]!r}"
+        for name in names
+        if before[name] != after[name]
+    )

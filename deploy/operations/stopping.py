@@ -1,0 +1,113 @@
+"""Answers whether stopping a node loses data. Everything that stops, restarts or kills a node asks here.
+
+    before the signal   is_last_copy and finds_data_again: does the data outlive this process?
+    after the signal    find_unsaved: is the process still saving, so that a kill would lose that?
+
+A node that cannot be asked is unknown, never harmless.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from enum import Enum
+from typing import Final
+
+from client.call import call
+from client.connection import NoAnswer
+from client.errors import Failed
+from client.inspection.node_view import NodeView
+from client.settings import settings_at
+from client.topology import Address, BadView, parse_info
+from deploy.operations.rolling import parameters
+
+DATA_FILES: Final = ("appendonly", "appenddirname", "appendfilename", "dbfilename")
+AT_SIGTERM: Final = "shutdown-on-sigterm"
+
+
+class Unsaved(Enum):
+    """Why a node has not exited. The first three values are those of `grapevine_shutdown` in INFO."""
+
+    SERVING = "no"  # it has not begun to save, as with `shutdown-on-sigterm safe`
+    SAVING = "saving"  # to its disk, or to a replica that lags
+    REFUSED = "refused"
+    UNKNOWN = "unknown"
+
+
+def saves_data(values: Mapping[str, str]) -> bool:
+    """Whether a node with these parameters writes its data to disk. A missing one has Grapevine's default."""
+    return values.get("appendonly") == "yes" or bool(values.get("save") and values.get("dbfilename") != "")
+
+
+def saves_at_sigterm(values: Mapping[str, str]) -> bool:
+    """As `saves_data`, for a stop by SIGTERM. Its options override the `save` rules."""
+    options = values.get(AT_SIGTERM, "").split()
+    rules = "" if "nosave" in options else "always" if "save" in options else values.get("save", "")
+    return saves_data({**values, "save": rules})
+
+
+def is_last_copy(view: NodeView, views: Collection[NodeView]) -> bool:
+    """Whether this is a primary with slots that has no replica which may be promoted."""
+    replicas = (each for each in views if each.primary_id == view.id)
+    return bool(view.owned) and all(each.info.get("grapevine_promotable") == "0" for each in replicas)
+
+
+async def finds_data_again(address: Address, then: Mapping[str, str] | None = None) -> bool:
+    """Whether the node saves its data, and its next process loads those files.
+
+    Args:
+        then: the configuration of the next process, which a launcher starts after SIGTERM. None: the node
+            gets SHUTDOWN, and starts with its present parameters. The cluster's settings override both.
+    Raises:
+        Failed: the node cannot be asked.
+    """
+    now = await parameters(address, "save", AT_SIGTERM, *DATA_FILES)
+    saves = saves_data(now) if then is None else saves_at_sigterm(now)
+    then = {**(now if then is None else then), **await settings_at(address)}
+    return saves and all(now.get(name) == then.get(name) for name in DATA_FILES)
+
+
+async def refuse_data_loss(
+    view: NodeView, views: Collection[NodeView], name: str, then: Mapping[str, str] | None = None
+) -> None:
+    """Raises Failed unless the node's data outlives its restart. For `then` see `finds_data_again`."""
+    if is_last_copy(view, views) and not await finds_data_again(view.address, then):
+        raise Failed(
+            f"{name} has no replica that can take over and would not find its data on disk: add replicas"
+            " (grapevine scale --replicas 1), or accept the loss with --force"
+        )
+
+
+async def find_unsaved(address: Address, *, may_save: bool = True, is_orphan: bool = False) -> Unsaved | None:
+    """Why a node that was told to stop has not exited. None if a kill loses nothing that it could still save.
+
+    That holds for a replica, whose primary has the data.
+
+    Args:
+        may_save: False if the node is known to have nothing to save. It then need not answer, unless it
+            merely refuses our login: a node that still serves is saving, or has failed to.
+        is_orphan: it is a replica whose primary is gone.
+    """
+    try:
+        info = parse_info(await call(address, "INFO", "server", "persistence", "replication"), address)
+    except (NoAnswer, BadView) as error:
+        is_serving = isinstance(error, BadView) or "WRONGPASS" in str(error)
+        return Unsaved.UNKNOWN if may_save or is_serving else None
+    if info.get("role") != "master" and not is_orphan:
+        return None
+    if "shutdown_in_milliseconds" in info:
+        return Unsaved.SAVING
+    found = next((each for each in Unsaved if each.value == info.get("grapevine_shutdown")), None)
+    return None if found is Unsaved.SERVING and not may_save else found
+
+
+async def stop_again(address: Address) -> None:
+    """Repeats the stop of a node that has not obeyed SIGTERM, and asks for the same last save.
+
+    A second SIGTERM could arrive during that save, and a node of 0.6.0 would then cancel it.
+    """
+    options = ""
+    with suppress(Failed):  # CONFIG may be disabled
+        options = (await parameters(address, AT_SIGTERM)).get(AT_SIGTERM, "")
+    with suppress(NoAnswer):  # it exits without a reply
+        await call(address, "SHUTDOWN", *(["SAVE"] if "save" in options.split() else []))

@@ -1,0 +1,103 @@
+"""What the tools foresee of a change, against a real node, and how they ask."""
+
+import sys
+from dataclasses import replace
+
+import pytest
+import trio
+
+from client.call import call
+from client.inspection.node_view import observe_all
+from client.resp import ErrorReply
+from deploy.advice import harms
+from deploy.advice.harms import harms_of, harms_of_files, present_harms
+from deploy.commands.consent import is_accepted
+from deploy.commands.screen import Screen
+from deploy.operations.namespaces import quota_harms
+from node.config.namespace_definitions import Definition
+from tests.support.in_process import start_node
+
+KEYS = 400
+
+
+@pytest.fixture
+async def address(nursery, tmp_path):
+    _, address = await start_node(nursery, tmp_path)
+    await call(address, "MSET", *(word for number in range(KEYS) for word in (f"k{number}", "v" * 20_000)))
+    return address
+
+
+@pytest.mark.parametrize(
+    ("values", "harm"),
+    [
+        ({"maxmemory": "512"}, "evict"),
+        ({"maxmemory": "4000000"}, "evict"),
+        ({"maxmemory": "100000000"}, ""),
+        ({"maxmemory": "4000000", "maxmemory-policy": "noeviction"}, "refuse"),
+        ({"maxmemory": "4000000", "maxmemory-policy": "volatile-lru"}, "refuse"),
+        ({"maxmemory-policy": "noeviction"}, ""),
+        ({"hz": "20"}, ""),
+    ],
+)
+async def test_the_foreseen_harm_is_the_real_one(address, values, harm):
+    said = " ".join(await harms_of(await observe_all([address]), values))
+    assert [each for each in ("evict", "refuse") if f"will {each}" in said] == [harm] * bool(harm)
+    await call(address, "CONFIG", "SET", *(word for pair in values.items() for word in pair))
+    is_refused = isinstance(await call(address, "SET", "k", "v"), ErrorReply)
+    with trio.fail_after(30):
+        while (await call(address, "DBSIZE") < 0.8 * KEYS) != (harm == "evict"):  # noqa: ASYNC110
+            await trio.sleep(0.01)
+    assert is_refused == (harm == "refuse") or values["maxmemory"] == "512"
+
+
+async def test_a_lockout_is_foreseen_and_old_harm_is_not_repeated(address, monkeypatch):
+    async def remote(*_):
+        return "10.0.0.9"
+
+    monkeypatch.setattr(harms, "_own_host", remote)
+    members = await observe_all([address])
+    for values, text in (
+        ({"client-allow": "10.0.0.0/24"}, ""),
+        ({"client-allow": "10.1.0.0/16"}, "lacks 10.0.0.9"),
+        ({"maxclients": "1"}, "no room for new connections"),
+        ({"min-replicas-to-write": "1"}, "refuse all writes"),
+    ):
+        assert [text in each for each in await harms_of(members, values)] == [True] * bool(text)
+    await call(address, "CONFIG", "SET", "min-replicas-to-write", "1")
+    assert await harms_of(members, {"min-replicas-to-write": "2"}) == []
+
+
+async def test_a_quota_below_the_data_is_a_harm(address):
+    shards, shop = list((await observe_all([address])).values()), Definition("shop", prefixes=("k",))
+    assert quota_harms(shards, None, shop._replace(maxmemory="1gb")) == []
+    assert "are evicted" in quota_harms(shards, None, shop._replace(maxmemory="1mb"))[0]
+    full = [replace(each, data_bytes_max=each.data_bytes) for each in shards]
+    assert "may then evict" in quota_harms(full, shop._replace(evicts=False), None)[0]
+
+
+@pytest.mark.parametrize(
+    ("asks", "is_terminal", "typed", "goes_on"),
+    [(True, True, "yes", True), (True, True, "", False), (True, False, "", True), (False, True, "", True)],
+)
+async def test_only_a_person_is_asked(monkeypatch, capsys, asks, is_terminal, typed, goes_on):
+    monkeypatch.setattr(sys.stdin, "isatty", lambda: True)
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: is_terminal)
+    monkeypatch.setattr("builtins.input", lambda _prompt: typed)
+    screen = Screen()
+    screen.asks = asks
+    assert screen.accepts([])
+    assert screen.accepts(["it hurts"]) == await is_accepted(screen, ["it hurts"], trio.Event()) == goes_on
+    assert capsys.readouterr().err.count("warning: it hurts") == 2
+
+
+def test_a_lower_limit_is_held_against_the_files_of_a_stopped_node(tmp_path):
+    (tmp_path / "dump.rdb").write_bytes(bytes(2_000))
+    assert "may evict" in harms_of_files([tmp_path], {}, {"maxmemory": "1000"})[0]
+    assert not harms_of_files([tmp_path], {}, {"maxmemory": "3000"})
+    assert not harms_of_files([tmp_path], {"maxmemory": "1000"}, {"maxmemory": "1000"})
+
+
+async def test_evictions_after_a_start_are_named(address):
+    assert not await present_harms(await observe_all([address]))
+    await call(address, "CONFIG", "SET", "maxmemory", "4000000")
+    assert "will evict" in (await present_harms(await observe_all([address])))[0]
