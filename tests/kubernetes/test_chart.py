@@ -77,7 +77,11 @@ def test_namespaces_become_lines_that_a_node_reads() -> None:
 
 def test_the_kustomize_resources_are_exported_from_the_chart() -> None:
     files = {str(path.relative_to(MANIFESTS)) for path in MANIFESTS.glob("*/*.yaml")}
-    assert files == {*FILES, *(f"{directory}/kustomization.yaml" for directory in VALUES)}
+    assert files == {
+        *FILES,
+        "base/retired.yaml",
+        *(f"{directory}/kustomization.yaml" for directory in VALUES),
+    }
     for file in FILES:
         assert (MANIFESTS / file).read_text() == content(file), "run python -m deploy.helm.export"
 
@@ -91,7 +95,9 @@ def test_kustomize_and_helm_users_get_the_same_objects(directory: str, tmp_path:
     from_chart = by_name(map(yaml.safe_load, documents(directory).values()))
     if settings := from_chart.get("ConfigMap/grapevine"):
         settings["metadata"] = {"name": "grapevine"}  # as configMapGenerator writes it
-    assert by_name(build(tmp_path / directory)) == from_chart
+    from_overlay = by_name(build(tmp_path / directory))
+    from_overlay.pop("PodDisruptionBudget/grapevine-router", None)  # Helm deletes what is retired
+    assert from_overlay == from_chart
 
 
 @pytest.mark.parametrize(("name", "component"), [("grapevine", "node"), ("grapevine-router", "router")])

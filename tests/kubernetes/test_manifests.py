@@ -96,6 +96,19 @@ def test_what_is_named_exists(directory: Path) -> None:
 
 
 @everywhere
+def test_all_members_share_one_disruption_budget(directory: Path) -> None:
+    objects = built(directory)
+    for each in of_kind(objects, "StatefulSet").values():
+        labels = each["spec"]["template"]["metadata"]["labels"]
+        budgets = {
+            name: budget["spec"]["maxUnavailable"]
+            for name, budget in of_kind(objects, "PodDisruptionBudget").items()
+            if budget["spec"]["selector"]["matchLabels"].items() <= labels.items()
+        }
+        assert budgets == ({} if directory.name == "manage" else {"grapevine": 1})
+
+
+@everywhere
 def test_rights_are_for_what_exists(directory: Path) -> None:
     objects = built(directory)
     names = {f"{each['kind'].lower()}s": set() for each in objects}

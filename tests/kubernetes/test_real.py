@@ -62,15 +62,13 @@ def test_a_rolling_update_loses_nothing(cluster: Namespace) -> None:
 
 
 def test_a_drained_machine_keeps_the_budget(cluster: Namespace) -> None:
-    """One pod of the nodes may be away, and no second one while it is."""
-    found = cluster.kubectl(
-        "get", "poddisruptionbudgets", "-o", "jsonpath={.items[*].status.disruptionsAllowed}"
-    )
-    assert found.split() == ["1", "1"]
-    cluster.kubectl("delete", "pod", "grapevine-1", "--wait=false")
-    wait_until(lambda: not evicted(cluster, "grapevine-2"), "an eviction that is refused", within_s=10)
-    cluster.wait_ready()
-    assert evicted(cluster, "grapevine-2")
+    """One pod may be away, and no second one while it is, whether node or router."""
+    assert evicted(cluster, "grapevine-1")
+    assert not evicted(cluster, "grapevine-2")
+    assert not evicted(cluster, "grapevine-router-0")
+    wait_until(lambda: evicted(cluster, "grapevine-router-0"), "the node's return", within_s=120)
+    assert not evicted(cluster, "grapevine-2")
+    wait_until(lambda: evicted(cluster, "grapevine-2"), "the router's return", within_s=120)
     cluster.wait_ready()
 
 

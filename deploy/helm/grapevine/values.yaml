@@ -110,7 +110,7 @@ networkPolicy:
   httpClients: [] # the peers that may reach port 9121, with the metrics and the routers' console; default: all pods of all namespaces
 
 podDisruptionBudget:
-  enabled: true # drains evict one node and one router at a time
+  enabled: true # drains evict one pod at a time, whether node or router
 
 rbac:
   create: true # lets pods read their StatefulSet, which scaling in needs, and record events

@@ -5,6 +5,7 @@ resources:
   - nodes.yaml
   - routers.yaml
   - network.yaml
+  - retired.yaml
 configMapGenerator:
   - name: grapevine
     literals:

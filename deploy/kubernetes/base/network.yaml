@@ -28,8 +28,8 @@ spec:
       ports:
         - {port: http}
 ---
-# A drain evicts one pod at a time. Its shard fails over first, and the next eviction waits until the shard has a
-# complete replica again.
+# A drain evicts one pod at a time, and the next eviction waits until that pod is ready again. Nodes and routers
+# share the budget, because both vote.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -41,17 +41,3 @@ spec:
   selector:
     matchLabels:
       app.kubernetes.io/name: grapevine
-      app.kubernetes.io/component: node
----
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: grapevine-router
-  labels:
-    app.kubernetes.io/name: grapevine
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels:
-      app.kubernetes.io/name: grapevine
-      app.kubernetes.io/component: router
