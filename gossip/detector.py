@@ -277,6 +277,17 @@ class Detector:
             self.meta = meta
             self._raise_above(self.incarnation)
 
+    def update_offset(self, offset: int) -> None:
+        """Sets our replication offset. A small cluster hears at once that we have gained a copy.
+
+        CLUSTER SLOTS lists a replica only then, and a client keeps the first map that it gets.
+        """
+        has_gained = self.offset < 0 <= offset
+        self.offset = offset
+        if has_gained and self._small:
+            for member in self.members.all_present():
+                self._out.append(Send(member.meta.bus_address, self.envelope(News())))
+
     def announce(self, now_ms: int) -> None:
         """Spread our own alive claim (after a start, or after joining)."""
         self._now_ms = max(self._now_ms, now_ms)

@@ -406,7 +406,7 @@ class MemberCore:
     def update_offset(self, offset: int) -> None:
         """Sets our replication offset, which every outgoing message carries."""
         if offset != self.detector.offset:
-            self.detector.offset = offset
+            self.detector.update_offset(offset)
             self._vitals_revision = -1
 
     def update_stored(self, stored: tuple[int, int]) -> None:

@@ -276,15 +276,16 @@ class Membership(ABC):
         Args:
             shard_id: our shard; '' for none. Changes of this and the other fields of `Meta` are gossiped at
                 once.
-            offset: our replication offset; -1 without usable data. It is only piggybacked on other messages,
-                so members see it up to about a second late.
+            offset: our replication offset; -1 without usable data. Its growth is only piggybacked on other
+                messages, so members see that up to about a second late.
             stored: the epoch and offset of data from our disk that no primary has confirmed; NOTHING_STORED
                 without any. It is sent like `offset`.
         """
-        if offset is not None:
-            self.core.update_offset(offset)
+        has_gained_copy = offset is not None and self.core.detector.offset < 0 <= offset
         if stored is not None:
             self.core.update_stored(stored)
+        if offset is not None:
+            self.core.update_offset(offset)
         meta = self.core.meta
         if shard_id is not None:
             meta = replace(meta, shard_id=shard_id)
@@ -306,7 +307,7 @@ class Membership(ABC):
             meta = replace(meta, promotable=promotable)
         if last_choice is not None:
             meta = replace(meta, last_choice=last_choice)
-        if meta != self.core.meta:
+        if meta != self.core.meta or has_gained_copy:
             self.core.update_meta(meta, self.now_ms())
             self.carry_out()
 

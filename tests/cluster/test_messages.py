@@ -71,11 +71,8 @@ def test_the_cluster_client_subscribes_and_publishes(cluster: LocalCluster) -> N
 def test_a_shard_channel_stays_within_its_shard(cluster: LocalCluster) -> None:
     with cluster.client(cluster.port) as client:
         node = client.get_node_from_key("jobs")
-        replica = next(
-            each
-            for each in client.nodes_manager.slots_cache[client.keyslot("jobs")]
-            if each.server_type == "replica"
-        )
+        members = {address.port: view for address, view in cluster.whole().nodes.items()}
+        (replica,) = [each.address for each in members.values() if each.primary_id == members[node.port].id]
         at_replica = cluster.node(replica.port)
         listener = at_replica.pubsub()
         listener.ssubscribe("jobs")

@@ -61,6 +61,14 @@ def test_silent_members_get_nothing_but_pings_at_first(status: str) -> None:
     assert {member.offset for member in core.members} == {-1}
 
 
+@pytest.mark.parametrize(("count", "told"), [(SMALL_CLUSTER, SMALL_CLUSTER), (SMALL_CLUSTER + 1, 0)])
+def test_only_a_small_cluster_hears_of_a_new_copy_at_once(count: int, told: int) -> None:
+    core = restarted(count)
+    for offset in (0, 5, -1):
+        core.update_offset(offset)
+    assert [each.envelope.vitals.offset for each in core.actions() if isinstance(each, Send)] == [0] * told
+
+
 def test_they_are_accused_when_nobody_starts_any_more() -> None:
     core = restarted()
     run(core, START_MS + PATIENCE_MS - 1)
