@@ -1,8 +1,9 @@
 """The entry point of the command `grapevine`, and of every process that it starts.
 
 Our packages have plain names (node, router, deploy, ...) and lie beside this file: at the top of a checkout,
-or in the installed folder grapevine/, which is not on the module path. Importing this file makes Python look
-for them here first, so a caller's own `deploy` on PYTHONPATH does not get in the way.
+or in the installed folder grapevine/, which is not on the module path. The command looks for them here
+first, so a caller's own `deploy` on PYTHONPATH does not get in the way. A program that only imports this file
+looks here last, and keeps its own `client`.
 """
 
 import sys
@@ -19,7 +20,7 @@ PACKAGES: Final = frozenset(
 
 
 class OurPackages:
-    """Finds our packages beside this file, whatever the module path says. For `sys.meta_path`."""
+    """Finds our packages beside this file, if the module path has none. For `sys.meta_path`."""
 
     @staticmethod
     def find_spec(
@@ -31,8 +32,7 @@ class OurPackages:
         return PathFinder.find_spec(name, [HERE], target) if name in PACKAGES else None
 
 
-# At import, because workers of multiprocessing import the main module and do not call main().
-sys.meta_path.insert(0, OurPackages)
+sys.meta_path.append(OurPackages)
 
 
 def main() -> int:
@@ -40,6 +40,7 @@ def main() -> int:
 
     `grapevine -m MODULE ...` stands in for `python -m MODULE ...`, which works only in a checkout.
     """
+    sys.path.insert(0, HERE)  # workers of multiprocessing inherit the path
     if len(sys.argv) > 2 and sys.argv[1] == "-m":
         import runpy
 

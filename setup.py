@@ -67,13 +67,12 @@ class BuildEngine(build_ext):
         )
 
 
-# It stays outside grapevine/, whose import would take names such as `client` from the tested project.
+# It is installed as a package beside grapevine/, because only a package can tell type checkers to read it.
 PYTEST_PLUGIN = "pytest_grapevine"
 MAIN = """\
 from grapevine import main
 
 if __name__ == "__main__":
-    __spec__ = None  # makes multiprocessing run this file in its workers, so that they find our packages
     raise SystemExit(main())
 """
 # In a checkout, grapevine.py does the work of all three.
@@ -91,15 +90,17 @@ class InstallInOneFolder(install_lib):
 
     def install(self) -> list[str]:
         folder = Path(self.install_dir, "grapevine")
+        plugin = Path(self.install_dir, PYTEST_PLUGIN)
         # Not all of build/: it may hold files that were deleted from the checkout since an earlier build.
         built = self.get_finalized_command("build_py").get_outputs(include_bytecode=False)
         if self.distribution.has_ext_modules():
             built += self.get_finalized_command("build_ext").get_outputs()
         for source in built:
             path = Path(source).relative_to(self.build_dir)
-            to = Path(self.install_dir, path) if path.stem == PYTEST_PLUGIN else folder / path
+            to = plugin / "__init__.py" if path.stem == PYTEST_PLUGIN else folder / path
             to.parent.mkdir(parents=True, exist_ok=True)
             self.copy_file(source, str(to))
+        (plugin / "py.typed").touch()
         for name, text in ENTRY_FILES.items():
             Path(self.install_dir, name).write_text(text)
         return [str(path) for path in folder.rglob("*") if path.is_file()]

@@ -106,8 +106,15 @@ def test_sources_are_packed_whole_and_the_wheel_has_what_runs(tmp_path: Path) ->
     rooms = {path for path in files if path.parts[0] in {*grapevine.PACKAGES, "grapevine.py"}}
     rooms = {path for path in rooms if not path.is_relative_to("node/engine/testing")}
     wanted = {path for path in rooms if path.suffix in {".py", ".pyi", ".toml"} or path.name == "py.typed"}
-    wanted |= {Path("__init__.py"), Path("__main__.py"), Path("pytest_grapevine.py")}
-    extra = {("bench", ".c"), ("manage", ".json"), ("deploy", ".yaml"), ("deploy", ".conf")}
+    wanted |= {Path("__init__.py"), Path("__main__.py")}
+    wanted |= {Path("pytest_grapevine/__init__.py"), Path("pytest_grapevine/py.typed")}
+    extra = {
+        ("bench", ".c"),
+        ("bench", ".cjs"),
+        ("manage", ".json"),
+        ("deploy", ".yaml"),
+        ("deploy", ".conf"),
+    }
     extra |= {("deploy", ".service")}
     wanted |= {Path("deploy/monitoring/dashboard.json"), Path("deploy/machines/provision.sh")}
     extra |= {("console", suffix) for suffix in (".html", ".css", ".js", ".svg", ".txt")}
@@ -153,7 +160,7 @@ def test_the_wheel_takes_no_name_from_other_projects(installed: Path) -> None:
     assert set(os.listdir(metadata.parent)) == {
         "grapevine",
         "grapevine.py",
-        "pytest_grapevine.py",
+        "pytest_grapevine",
         metadata.name,
         "dependencies.pth",
     }
@@ -189,6 +196,23 @@ def test_the_installed_plugin_runs_a_node(installed: Path, tmp_path: Path) -> No
         "    assert 'site-packages/grapevine/node/engine/' in open(f'/proc/{pid}/maps').read()\n"
     )
     assert "1 passed" in run(installed, "python", "-m", "pytest", "-p", "no:cacheprovider", str(tmp_path))
+
+
+@pytest.mark.extended
+def test_mypy_knows_the_types_of_the_installed_plugin(installed: Path) -> None:
+    pytest.importorskip("mypy", reason="make lint installs it")
+    code = "from pytest_grapevine import Grapevine\nserver: Grapevine\nreveal_type(server.url)"
+    (installed / "mypy.ini").write_text("[mypy]\n[mypy-pytest]\nfollow_imports = skip\n")  # it takes long
+    assert 'str"' in run(installed, "python", "-m", "mypy", "--strict", "--cache-dir=/dev/null", "-c", code)
+
+
+@pytest.mark.extended
+def test_an_application_that_imports_grapevine_keeps_its_own_modules(installed: Path, tmp_path: Path) -> None:
+    (tmp_path / "client.py").write_text("print('a module')")
+    (tmp_path / "deploy").mkdir()
+    (tmp_path / "deploy/steps.py").write_text("print('a namespace package')")
+    (tmp_path / "app.py").write_text("import grapevine, client, deploy.steps, node.version")
+    assert run(installed, "python", str(tmp_path / "app.py")) == "a module\na namespace package\n"
 
 
 @pytest.mark.slow
