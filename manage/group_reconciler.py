@@ -177,6 +177,7 @@ class GroupReconciler:
         if any(not BY_ANY_NAME[name].runtime for name in changed):
             group.outdated = [each.address.host for each in members_of(group, step.plan)]
         group.told = replace(step.config, unsure=step.items)
+        _track_outdated(group, self.observed.get(group.id, ObservedGroup()))
         self.settle(group)
 
     def done(self, group: Group, *, step: Step, outcome: StepOutcome, now_s: float) -> None:
@@ -259,6 +260,8 @@ class GroupReconciler:
         elif scaled.shards == group.shards:
             change = "Increase" if scaled.replicas > group.replicas else "Decrease"
             event = f"ReplicationGroup{change}ReplicaCountFinished"
+        if group.multi_az and not scaled.replicas:
+            self.note(group, now_s, f"Warning: Multi-AZ is off in {group.id} until it has a replica again")
         group.shards, group.replicas = scaled.shards, scaled.replicas
         group.ports, group.first_shards = list(scaled.ports), scaled.first_shards
         if group.target == (scaled.shards, scaled.replicas):  # a request may have changed it meanwhile
@@ -338,6 +341,7 @@ class GroupReconciler:
         for text in on_link_observed(group, self.observed.get(group.id), observed):
             self.note(group, now_s, text)
         self.observed[group.id] = observed
+        _track_outdated(group, observed)
         if not observed.problems:
             self._trouble_s.pop(group.id, None)
         elif now_s >= self._trouble_s.setdefault(group.id, now_s + TROUBLE_S):
@@ -387,8 +391,6 @@ class GroupReconciler:
             node = observed.process(restart.host)
             if node is None or node.pid != restart.pid:
                 group.restarts.remove(restart)
-                if restart.host in group.outdated:
-                    group.outdated.remove(restart.host)
                 text, event = "Cache node 0001 restarted", "CacheNodesRebooted"
                 if restart.kill:
                     text, event = "Finished recovery for cache nodes 0001", "CacheNodeReplaceComplete"
@@ -442,6 +444,17 @@ class GroupReconciler:
         self.state.note(now_s, cluster_id or group.id, CLUSTER if cluster_id else source_type(group), message)
         if event and group.topic:
             publish(self.state, now_s, group.topic, SUBJECT, {f"ElastiCache:{event}": cluster_id or group.id})
+
+
+def _track_outdated(group: Group, observed: ObservedGroup) -> None:
+    """A node is up to date once it has restarted from the new file, whoever has restarted it."""
+    if group.told is not None and "file" in group.told.unsure:
+        group.outdated_pids.clear()
+    for host in observed.nodes.keys() & group.outdated:
+        pid = observed.nodes[host].pid
+        if group.outdated_pids.setdefault(host, pid) != pid:
+            group.outdated.remove(host)
+            del group.outdated_pids[host]
 
 
 def source_type(group: Group) -> str:

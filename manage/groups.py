@@ -222,19 +222,31 @@ def password_hash(password: str) -> str:
     return hashlib.sha256(password.encode()).hexdigest()
 
 
-def wanted_of(state: ManagerState, group: Group) -> AppliedConfig:
-    """Parameters and users that the processes of a group should have."""
+def _overrides(state: ManagerState, group: Group) -> dict[str, str]:
+    """The values of its parameter group."""
     own = state.parameter_groups.get(group.parameter_group)
     overrides = {} if own is None else dict(checked(*each, own.family) for each in own.values.items())
     overrides.pop(CLUSTER, None)
+    return overrides
+
+
+def memory_limit_bytes(state: ManagerState, group: Group) -> int:
+    """The maxmemory of each of its nodes."""
+    overrides = _overrides(state, group)
     memory_bytes = CATALOGUE.memory_bytes(group.node_type) * (100 - int(overrides.get(RESERVED, "0"))) // 100
     memory_bytes = max(1, memory_bytes - (int(overrides.get(OVERHEAD, "0")) << 20))  # 0 would be no limit
     if group.serverless:
         limit_bytes = storage_limits_gb(group)[1] * GIB
         # The node groups share the limit. While they scale, each keeps room for the keys that it has or gets.
         memory_bytes = min(memory_bytes, limit_bytes // min(group.shards, group.wanted_shape[0]))
+    return memory_bytes
+
+
+def wanted_of(state: ManagerState, group: Group) -> AppliedConfig:
+    """Parameters and users that the processes of a group should have."""
+    memory_bytes = memory_limit_bytes(state, group)
     values = dict(AWS_DEFAULTS) if group.aws_defaults and group.engine != MEMCACHED else {}
-    values |= for_nodes(overrides) | DURABILITY.get(group.durability, {})
+    values |= for_nodes(_overrides(state, group)) | DURABILITY.get(group.durability, {})
     if disk_bytes := CATALOGUE.disk_bytes(group.node_type):
         values |= {"tiering-dir": TIER_FOLDER, "tiering-max-bytes": str(disk_bytes)}
     if group.token_optional:

@@ -17,6 +17,7 @@ class ObservedNode:
         secure: it accepts only TLS.
         zone: its actual zone; '': the planned one.
         overflows: it has evicted keys, or has more data than it may keep.
+        needed_bytes: the smallest maxmemory that holds its data.
     """
 
     pid: int
@@ -27,6 +28,7 @@ class ObservedNode:
     secure: bool = False
     zone: str = ""
     overflows: bool = False
+    needed_bytes: int = 0
 
 
 @dataclass(frozen=True, slots=True)

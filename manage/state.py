@@ -99,6 +99,7 @@ class Group:
         numbers: the node group (from 1) and the place in it (from 1) of each node, by address, once it was
             scaled: names stay when slots and replicas move.
         outdated: addresses of nodes that run with outdated startup parameters.
+        outdated_pids: by such an address, the process that has them. Its successor reads the new file.
         launcher_version: the Grapevine version of its launcher; '' if unknown.
         updating: processes of another version restart now, not only in the maintenance window.
         echoed: fields of requests that are only reported back (operations/fields.py).
@@ -172,6 +173,7 @@ class Group:
     follows: str = ""
     synced: bool = False
     rebalancing: bool = False
+    outdated_pids: dict[str, int] = field(default_factory=dict)
     unsure_users: list[str] = field(default_factory=list)  # of 0.7; `decode` moves them into `told`
 
     @property

@@ -87,6 +87,7 @@ class StepExecutor:
                 known[row.address].number or row.pid, row.role, row.shard - 1, row.slots,
                 seen[row.address].version, secure and row.address not in plain, known[row.address].zone,
                 seen[row.address].number("evicted_keys") > 0 or seen[row.address].fullness > 1,
+                int(seen[row.address].fullness * seen[row.address].number("maxmemory")),
             )
             for row in rows
             if row.role != "unknown"

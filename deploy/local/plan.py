@@ -164,6 +164,7 @@ class ClusterPlan:
         first_shards: the number of shards at the first start, which determines zones; 0: `shards`.
         settings: `name=value` for every process, as with --set.
         zones: the processes are spread over these. A shard's copies get different ones if possible.
+            A list that repeats a name gives the zone of each process, in their order.
         host: the first address, if each process has its own; '' if all use 127.0.0.1.
         seed: the port of the node that new ones join; 0 for the first node.
         memcached_port: the routers' port that serves the whole cluster to memcached clients; 0: none.
@@ -201,8 +202,8 @@ class ClusterPlan:
         for setting in self.settings:
             if "=" not in setting[1:]:
                 raise PlanError(f"--set {setting}: write it as name=value")
-        if len(dict.fromkeys(self.zones)) != len(self.zones) or "" in self.zones:
-            raise PlanError(f"--zones {','.join(self.zones)}: different names, separated by commas")
+        if "" in self.zones:
+            raise PlanError(f"--zones {','.join(self.zones)}: give names, separated by commas")
         if not 1 <= self.shards <= SHARDS_MAX:
             raise PlanError(f"--shards {self.shards}: choose 1 to {SHARDS_MAX}")
         if not 0 <= self.replicas <= REPLICAS_MAX:
@@ -332,6 +333,8 @@ class ClusterPlan:
         """The process's zone; '' without zones. A shard's n-th copy is n zones after its primary's."""
         if not self.zones:
             return ""
+        if len(set(self.zones)) < len(self.zones):
+            return self.zones[self.index_of(process) % len(self.zones)]
         copy, shard = divmod(self.index_of(process), self.first_shards or self.shards)
         return self.zones[(shard + copy) % len(self.zones)]
 

@@ -11,7 +11,7 @@ from typing import Final
 
 from deploy.local.plan import PlanError
 from manage.group_reconciler import GroupReconciler
-from manage.groups import cluster_ids, hidden_users
+from manage.groups import cluster_ids
 from manage.operations import (
     autoscaling,
     cache_clusters,
@@ -31,10 +31,10 @@ from manage.operations import (
     updates,
     users,
 )
+from manage.operations.consequences import Standing, check_consequences, standing_of
 from manage.operations.fields import Arguments, check_all_read, check_offered
-from manage.operations.node_checks import problem_of
 from manage.operations.request import Handler, Request
-from manage.wire.faults import Fault, bad_combination, bad_value
+from manage.wire.faults import Fault, bad_value
 from manage.wire.model import Values
 
 _MODULES: Final = {
@@ -89,23 +89,18 @@ def perform(
 
 
 def _change_groups(handler: Handler, request: Request) -> Values | None:
-    """Runs an operation, and refuses it if it gives a group a problem. An older problem can be mended."""
+    """Runs an operation, and refuses it if it harms a group."""
     state, settings = request.state, request.reconciler.settings
-    problems = {name: problem_of(state, group) for name, group in state.groups.items()}
-    hidden = {name: hidden_users(state, group) for name, group in state.groups.items()}
+    before = {name: standing_of(state, group) for name, group in state.groups.items()}
     shared = _shared_ids(request)
     result = handler(request)
     for cluster_id in sorted(_shared_ids(request) - shared):
         raise Fault("CacheClusterAlreadyExistsFault", f"Cache cluster {cluster_id} already exists.")
-    for directory in map(settings.group_directory, state.groups.keys() - problems):
+    for directory in map(settings.group_directory, state.groups.keys() - before):
         if directory.exists():  # the new group would take these files over, and its deletion would erase them
             raise bad_value(f"{directory} exists, and the manager's state does not list it: move it away")
     for name, group in state.groups.items():
-        if not problems.get(name) and (problem := problem_of(state, group)):
-            raise bad_combination(f"{name}: {problem}")
-        for user in sorted(hidden_users(state, group) - hidden.get(name, set())):
-            text = f"Warning: the user {user} has no effect in {name}: a later user group has its UserName"
-            request.reconciler.note(group, request.now_s, text)
+        check_consequences(request, group, before.get(name, Standing()))
     return result
 
 

@@ -15,6 +15,7 @@ from manage.groups import members_of, password_hash, plan_of
 from manage.operations.replicas import check_replica_count
 from manage.operations.request import Request, find_in
 from manage.operations.users import find_user_group
+from manage.operations.zones import zones_of_cluster, zones_of_group
 from manage.parameters import CLUSTER, default_groups
 from manage.settings import PLACE_ADDRESSES
 from manage.state import Group, ManagerState, ParameterGroup, SecurityGroup, Snapshot, SubnetGroup
@@ -24,7 +25,6 @@ from manage.wire.faults import Fault, bad_combination, bad_value
 PORTS: Final = range(1024, 65_536 - BUS_OFFSET)
 MEMCACHED_PORT: Final = 11211
 MEMCACHED_NODES_MAX: Final = 60
-ZONES: Final = "abc"
 PROCESS_BYTES: Final = 45 << 20  # an empty node
 MAINTENANCE: Final = "sun:05:00-sun:06:00"
 SNAPSHOTS: Final = "03:00-04:00"
@@ -32,6 +32,7 @@ ECHOED: Final = (
     *("KmsKeyId", "NetworkType", "IpDiscovery", "SubnetIds", "ConnectionType"),
     *("AutomaticFailoverEnabled", "SnapshottingClusterId", "CacheSecurityGroupNames"),
 )
+_SHAPING: Final = ("ClusterMode", "NumNodeGroups", "NodeGroupConfiguration", "NumCacheClusters")
 _TIME: Final = r"(?:[01]\d|2[0-3]):[0-5]\d"
 _DAILY: Final = re.compile(f"{_TIME}-{_TIME}")
 _WEEKLY: Final = re.compile(
@@ -46,7 +47,7 @@ def replication_group(request: Request, group_id: str) -> Group:
     version = _version(request, source)
     if version.engine == MEMCACHED:
         raise bad_value("Engine memcached has no replication groups: see CreateCacheCluster")
-    parameters = _parameter_group(request, version)
+    parameters = _parameter_group(request, version, cluster_mode=_wants_cluster_mode(request, source))
     cluster_mode = find_parameter_group(request.state, parameters).values.get(CLUSTER) == "yes"
     shards, replicas = _shape(request, source.group.shards if source is not None and cluster_mode else 1)
     if shards > 1 and not cluster_mode:
@@ -64,7 +65,7 @@ def replication_group(request: Request, group_id: str) -> Group:
     _check_tiering(request, group)
     group.description = request.text("ReplicationGroupDescription")
     group.shards, group.replicas, group.cluster_mode = shards, replicas, cluster_mode
-    group.zones = _zones(request)
+    group.zones = zones_of_group(request, shards, replicas)
     set_multi_az(request, group)
     group.durability = request.text("Durability")
     check_replica_count(group, replicas)
@@ -93,7 +94,7 @@ def cache_cluster(request: Request, cluster_id: str) -> Group:
         raise bad_value(
             f"NumCacheNodes: a cache cluster of {version.engine} has one node; see CreateReplicationGroup"
         )
-    parameters = _parameter_group(request, version)
+    parameters = _parameter_group(request, version, cluster_mode=False)
     if find_parameter_group(request.state, parameters).values.get(CLUSTER) == "yes":
         raise bad_combination(f"{parameters} is for replication groups: {CLUSTER} is yes")
     group = _common(request, cluster_id, version, parameters, source)
@@ -101,9 +102,7 @@ def cache_cluster(request: Request, cluster_id: str) -> Group:
         raise bad_combination(f"{group.node_type} has data tiering, which needs CreateReplicationGroup")
     group.alone = True
     group.shards = count
-    usual = _zones(request)[: None if request.text("AZMode") == "cross-az" else 1]
-    named = [*request.list("PreferredAvailabilityZones"), request.text("PreferredAvailabilityZone")]
-    group.zones = [zone for zone in dict.fromkeys(named) if zone] or usual
+    group.zones = zones_of_cluster(request, count)
     set_multi_az(request, group)
     if group.engine == MEMCACHED and (
         group.restore or (group.tls and request.reconciler.settings.kubernetes)
@@ -137,7 +136,7 @@ def check_cluster_mode(request: Request, cluster_mode: bool, advice: str) -> Non
 def set_multi_az(request: Request, group: Group) -> None:
     """Raises a Fault if the nodes are not spread as MultiAZEnabled or AZMode say."""
     group.multi_az = request.flag("MultiAZEnabled", default=group.multi_az)
-    spread = len(group.zones) > 1
+    spread = len(set(group.zones)) > 1
     if request.flag("MultiAZEnabled") and not (group.replicas and spread):
         raise bad_combination("MultiAZEnabled needs a replica in another zone, and a group's zones are fixed")
     if request.text("AZMode") == ("single-az" if spread else "cross-az"):
@@ -285,13 +284,19 @@ def named_family(request: Request) -> str:
     return find_parameter_group(request.state, name).family if name else ""
 
 
-def _parameter_group(request: Request, version: EngineVersion) -> str:
-    """The one that was named, or the default one for what is asked for."""
+def _wants_cluster_mode(request: Request, source: Snapshot | None) -> bool:
+    """A request that says nothing of its shape gets the mode that its snapshot's clients expect."""
+    if source is not None and request.arguments.keys().isdisjoint(_SHAPING):
+        return source.group.cluster_mode and not source.group.serverless
+    shards = max(request.number("NumNodeGroups", 1), len(request.list("NodeGroupConfiguration")))
+    return shards > 1 or request.text("ClusterMode") == "enabled"
+
+
+def _parameter_group(request: Request, version: EngineVersion, *, cluster_mode: bool) -> str:
+    """The one that was named, or else the default one for `cluster_mode`."""
     name = request.name("CacheParameterGroupName")
     if not name:
-        sharded = request.number("NumNodeGroups", 1) > 1 or len(request.list("NodeGroupConfiguration")) > 1
-        sharded = sharded or request.text("ClusterMode") == "enabled"
-        return f"default.{version.family}" + ".cluster.on" * sharded
+        return f"default.{version.family}" + ".cluster.on" * cluster_mode
     found = find_parameter_group(request.state, name)
     if found.family != version.family:
         raise bad_combination(
@@ -335,16 +340,6 @@ def _check_slots(configured: Sequence[Any], shards: int) -> None:
     even = [f"{number * 16384 // shards}-{(number + 1) * 16384 // shards - 1}" for number in range(shards)]
     if [each.get("Slots") for each in configured] != even:
         raise bad_value(f"NodeGroupConfiguration: the slots of {shards} node groups are {', '.join(even)}")
-
-
-def _zones(request: Request) -> list[str]:
-    wanted = list(dict.fromkeys(request.list("PreferredCacheClusterAZs")))
-    for each in request.list("NodeGroupConfiguration")[:1]:
-        zones = [each.get("PrimaryAvailabilityZone", ""), *each.get("ReplicaAvailabilityZones", ())]
-        wanted = wanted or [zone for zone in dict.fromkeys(zones) if zone]
-    if wanted:
-        return wanted
-    return [f"{request.region or request.reconciler.settings.region}{letter}" for letter in ZONES]
 
 
 def find_snapshot(request: Request, name: str) -> Snapshot:

@@ -11,19 +11,13 @@ from manage.operations.datastore_members import check_can_follow, check_not_memb
 from manage.operations.replication_groups import available_group, changed, find_group
 from manage.operations.request import Handlers, Request
 from manage.operations.responses import UNOBSERVED
-from manage.state import Group, Migration
+from manage.state import Migration
 from manage.wire.faults import Fault, bad_value
 from manage.wire.model import Values
 from node.engine.structures.foreign_types import parse_types
 
 ENDPOINTS_MAX: Final = 500
 _HOST: Final = re.compile(r"[\w:-]{1,63}(\.[\w-]{1,63})*\.?", re.ASCII)
-
-
-def _tagged(request: Request, group: Group, tag: str) -> tuple[str, ...]:
-    """The words of one of the group's tags. AWS's clients send no field that its API lacks."""
-    tags = request.state.tags.get(f"replicationgroup:{group.id}", {})
-    return tuple(tags.get(tag, "").replace(",", " ").split())
 
 
 def _begin(request: Request, *, testing: bool) -> Values:
@@ -41,10 +35,10 @@ def _begin(request: Request, *, testing: bool) -> Values:
     ):
         raise bad_value("CustomerNodeEndpointList: give the Address and Port of a node of the source")
     try:
-        skip_types = [name for word in _tagged(request, group, SKIP_TYPES_TAG) for name in parse_types(word)]
+        skip_types = [name for word in request.tagged(group, SKIP_TYPES_TAG) for name in parse_types(word)]
     except ValueError as error:
         raise bad_value(f"the tag {SKIP_TYPES_TAG} of {group.id}: {error}") from None
-    accept = _tagged(request, group, ACCEPT_TAG)
+    accept = request.tagged(group, ACCEPT_TAG)
     group.migration = Migration(
         endpoints, "testing" if testing else "checking", replace, auto_cutover, accept, tuple(skip_types)
     )
@@ -60,7 +54,7 @@ def complete(request: Request) -> Values:
     if force:
         group.migration, group.follows = None, UNKNOWN
     elif group.synced and observed.in_sync:
-        group.migration.stage, group.migration.accept = "completing", _tagged(request, group, ACCEPT_TAG)
+        group.migration.stage, group.migration.accept = "completing", request.tagged(group, ACCEPT_TAG)
     else:
         raise Fault(
             "InvalidReplicationGroupStateFault",

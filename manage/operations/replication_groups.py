@@ -196,7 +196,7 @@ def change_access(request: Request, group: Group) -> None:
     if group.user_groups:
         was_open = DEFAULT_USER in users_of(request.state, group)
     added = [find_user_group(request, name).id for name in request.list("UserGroupIdsToAdd")]
-    removed = set(map(str.lower, request.list("UserGroupIdsToRemove")))
+    removed = {find_user_group(request, name).id for name in request.list("UserGroupIdsToRemove")}
     if request.flag("RemoveUserGroups"):
         removed |= set(group.user_groups)
     if added and group.tokens and strategy != "DELETE":

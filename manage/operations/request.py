@@ -66,6 +66,11 @@ class Request:
         """`kind`: cluster, replicationgroup, parametergroup, ..."""
         return f"arn:aws:{service}:{region or self.reconciler.settings.region}:{ACCOUNT}:{kind}:{name}"
 
+    def tagged(self, group: Group, tag: str) -> tuple[str, ...]:
+        """The words of one of the group's tags. AWS's clients send no field that its API lacks."""
+        tags = self.state.tags.get(f"{'cluster' if group.alone else 'replicationgroup'}:{group.id}", {})
+        return tuple(tags.get(tag, "").replace(",", " ").split())
+
     def tag(self, kind: str, name: str) -> None:
         """Gives a thing the tags of the request."""
         tags = self.list("Tags")

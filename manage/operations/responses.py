@@ -32,12 +32,12 @@ def replication_group(request: Request, group: Group) -> Values:
             _node_group(group, shard, [each for each in members if each.shard == shard], observed, reconciler)
             for shard in range(group.shards)
         ],
-        "AutomaticFailover": _switch(group.echoed.get("AutomaticFailoverEnabled", group.replicas)),
+        "AutomaticFailover": _switch(_fails_over(group)),
         "SnapshottingClusterId": group.echoed.get("SnapshottingClusterId"),
         "Durability": group.durability or None,
         "EffectiveDurability": group.durability if group.durability in DURABILITY else "disabled",
         **encryption(group),
-        "MultiAZ": "enabled" if group.multi_az else "disabled",
+        "MultiAZ": _switch(group.multi_az and group.replicas),
         "ClusterEnabled": group.cluster_mode,
         "ClusterMode": "enabled" if group.cluster_mode else "disabled",
         "ARN": request.arn("replicationgroup", group.id, region=group.region),
@@ -56,6 +56,12 @@ def replication_group(request: Request, group: Group) -> Values:
     if group.cluster_mode:
         response["ConfigurationEndpoint"] = endpoint(plan.router_address(plan.router_port))
     return response
+
+
+def _fails_over(group: Group) -> bool:
+    """As it was asked for, if the group's shape allows it. AWS requires it of every sharded group."""
+    is_possible = group.replicas or group.cluster_mode
+    return bool(is_possible and group.echoed.get("AutomaticFailoverEnabled", group.replicas))
 
 
 def _switch(value: object) -> str:

@@ -85,6 +85,8 @@ def _authenticate(request: Request, user: User) -> bool:
     if nopass and request.arguments.get("NoPasswordRequired") is False:
         raise bad_combination("AuthenticationMode no-password-required contradicts NoPasswordRequired false")
     if not passwords and not nopass:
+        if user.nopass and request.arguments.get("NoPasswordRequired") is False:
+            raise bad_combination(f"NoPasswordRequired false: specify Passwords, because {user.id} has none")
         return False
     if passwords and nopass:
         raise bad_combination("Passwords and NoPasswordRequired contradict each other")
@@ -172,6 +174,7 @@ def delete_user(request: Request) -> Values:
         request.state.user_groups[name].users.remove(user.id)
     del request.state.users[user.id]
     request.state.tags.pop(f"user:{user.id}", None)
+    request.state.note(request.now_s, user.id, "user", f"User {user.id} deleted")
     _settle(request)
     return _describe(request, user) | {"Status": "deleting"}
 
@@ -232,9 +235,27 @@ def describe_groups(request: Request) -> Values:
     return {"UserGroups": [_describe_group(request, each) for each in request.state.user_groups.values()]}
 
 
+def _check_removal(request: Request, group: UserGroup, given: str) -> None:
+    """Raises a Fault if the caller probably means a member, who would keep its access.
+
+    A repeated request may name a user that has left the group, or was deleted since.
+    """
+    user_id = given.lower()
+    if user_id in group.users:
+        return
+    named = {each.lower() for each in (*request.list("UserIdsToAdd"), *request.list("UserIdsToRemove"))}
+    for member in (find_user(request, each) for each in group.users if each not in named):
+        if member.name == given:
+            raise bad_value(f"UserIdsToRemove: {given} is a UserName; its UserId is {member.id}")
+    if not any((each.source_type, each.source) == ("user", user_id) for each in request.state.events):
+        find_user(request, user_id)
+
+
 def modify_group(request: Request) -> Values:
     group = find_user_group(request, request.text("UserGroupId"))
     group.engine = _engine(request, group.engine)
+    for given in request.list("UserIdsToRemove"):
+        _check_removal(request, group, given)
     removed = [each.lower() for each in request.list("UserIdsToRemove")]
     wanted = [each for each in group.users if each not in removed]
     wanted += [each.lower() for each in request.list("UserIdsToAdd")]

@@ -22,8 +22,8 @@ SHARDED, SINGLE, PAIR = (
 
 
 class Prod(Driver):
-    def __init__(self, shape):
-        super().__init__(World(), ManagerSettings(Path("/somewhere"), "secret"))
+    def __init__(self, shape, world=None):
+        super().__init__(world or World(), ManagerSettings(Path("/somewhere"), "secret"))
         self.ask("CreateReplicationGroup", ReplicationGroupDescription="", CacheNodeType=TYPE, **shape)
         self.settle()
 

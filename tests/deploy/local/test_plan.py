@@ -130,7 +130,7 @@ def test_copies_of_a_shard_are_in_different_zones_while_there_are_enough(
     ("settings", "zones", "text"),
     [
         (("lease-ms",), (), "--set lease-ms: write it as name=value"),
-        ((), ("a", "a"), "--zones a,a: different"),
+        ((), ("", "b"), "--zones ,b: give names"),
     ],
 )
 def test_invalid_settings_and_zones_are_rejected(

@@ -17,6 +17,7 @@ PASSWORDS = ("a" * 16, "b" * 16, "c" * 16)
 USER_NAMES = ("default", "app", "n" * 101)
 READS = {"on ~* +@all": True, "on -@all +ping": False, "off ~* +@all": False, "on ~other +get": False}
 GROUPS, USERS, TEAMS, SNAPSHOTS = ("one", "two"), ("ann", "bob", "eve"), ("red", "blue"), ("Monday", "last")
+ZONES = ("locala", "localb")
 # By the end of a field's name. The first that fits counts, and other texts are words.
 VALUES = {
     "GlobalReplicationGroupId": ("gvine-word",),
@@ -37,7 +38,9 @@ VALUES = {
     "CacheParameterGroupFamily": ("redis7",),
     "UserId": USERS,
     "UserName": USER_NAMES,
-    **dict.fromkeys(("UserIds", "UserIdsToAdd", "UserIdsToRemove"), (*USERS, "default")),
+    **dict.fromkeys(("UserIds", "UserIdsToAdd"), (*USERS, "default")),
+    "UserIdsToRemove": (*USERS, "default", "app"),  # people take a name for an id
+    **dict.fromkeys(("AZs", "AvailabilityZone", "AvailabilityZones"), ZONES),
     **dict.fromkeys(("UserGroupId", "UserGroupIds", "UserGroupIdsToAdd", "UserGroupIdsToRemove"), TEAMS),
     "AppendAccessString": ("-get",),
     "AccessString": tuple(READS),
@@ -132,6 +135,8 @@ class Calls:
                     for name, member in shape.members.items()
                     if name in shape.required_members or rng.random() < self._chance(f"{path}.{name}", shape)
                 }
+            case "list" if path.endswith(("AZs", "Zones")):
+                return rng.choices(ZONES, k=rng.randint(1, 3))
             case "list":
                 drawn = [self._value(rng, path, shape.member) for _ in range(rng.choice((1, 1, 2)))]
                 return [each for at, each in enumerate(drawn) if each not in drawn[:at]]

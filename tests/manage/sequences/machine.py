@@ -8,7 +8,7 @@ import json
 import os
 import random
 from collections import Counter
-from contextlib import suppress
+from contextlib import closing, suppress
 
 from hypothesis import HealthCheck, note, settings
 from hypothesis import strategies as st
@@ -26,7 +26,7 @@ from manage.operations.serverless import NODE_TYPE
 from manage.parameters import AWS_DEFAULTS, OFFERED
 from manage.wire.faults import Fault
 from node.config.redis_conf import BY_ANY_NAME
-from tests.manage.sequences.calls import NAMES, PASSWORDS, READS, Calls
+from tests.manage.sequences.calls import NAMES, PASSWORDS, READS, VALUES, ZONES, Calls
 from tests.manage.sequences.targets import Core, Real
 from tests.manage.world import ELASTICACHE
 
@@ -129,6 +129,7 @@ class ApiSequences(RuleBasedStateMachine):
         for name, group in groups.items():
             assert group["Status"] != "create-failed", f"accepted and not done: {self.events(name)}"
             if group["Status"] == "available":
+                self.check_nodes(group)
                 self.since[name] = len(self.events(name))
                 self.check_parameters(group)
             else:
@@ -138,6 +139,54 @@ class ApiSequences(RuleBasedStateMachine):
             )
             if is_up and group["Engine"] != "memcached":
                 self.check_logins(group)
+
+    def pending_reboots(self):
+        """The ids of the groups that ask for one."""
+        return {
+            each.get("ReplicationGroupId") or each["CacheClusterId"]
+            for each in self.listed("CacheClusters")
+            if each["CacheParameterGroup"]["ParameterApplyStatus"] == "pending-reboot"
+        }
+
+    def check_nodes(self, group):
+        if group.get("MultiAZ") == "enabled":
+            assert len(group["Nodes"]) > len(group["NodeGroups"]), "Multi-AZ without a replica"
+        if self.make_target is not Core:
+            return
+        if self.target.evict(group):
+            news = self.events(group["Id"])[self.since.get(group["Id"], 0) :]
+            assert "does not fit" in str(news), "it evicts without a word"
+        if group["Nodes"] and self.target.is_outdated(group):
+            assert group["Id"] in self.pending_reboots()
+
+    def counting_users(self):
+        """For each group, the UserId behind each UserName; and the members of its user groups."""
+        teams = {each["UserGroupId"]: each["UserIds"] for each in self.listed("UserGroups")}
+        names = {each["UserId"]: each["UserName"] for each in self.listed("Users")}
+        ids = {
+            name: [each for team in group["UserGroupIds"] for each in teams[team]]
+            for name, group in self.known.items()
+        }
+        return {name: {names[each]: each for each in ids[name]} for name in ids}, ids
+
+    def check_intent(self, fields, answer, counted):
+        """What the caller meant has happened, and nobody else has lost a login. `counted`: before it."""
+        for each in self.listed("Users") if "UserIdsToRemove" in fields else ():
+            if each["UserId"] in set(answer["UserIds"]) - set(fields.get("UserIdsToAdd", ())):
+                assert each["UserName"] not in fields["UserIdsToRemove"], "a removed user stays"
+        if fields.get("NoPasswordRequired") is False:
+            assert answer["Authentication"]["Type"] != "no-password"
+        if zones := fields.get("PreferredCacheClusterAZs"):
+            members = answer["ReplicationGroup"]["NodeGroups"][0]["NodeGroupMembers"]
+            assert [each["PreferredAvailabilityZone"] for each in members][: len(zones)] == zones[
+                : len(members)
+            ]
+        counting, members = self.counting_users()
+        for group in counted.keys() & counting.keys():
+            for name, user in counted[group].items():
+                if user in members[group] and self.users[user]:
+                    valid = self.users[counting[group][name]] or PASSWORDS
+                    assert set(valid) & set(self.users[user]), f"{user} is locked out"
 
     def check_parameters(self, group):
         if "ServerlessCacheName" in group:
@@ -278,16 +327,17 @@ class ApiSequences(RuleBasedStateMachine):
         note(f"{operation} {fields}")
         keys = ("ReplicationGroupId", "ServerlessCacheName", "CacheClusterId")
         name = next((fields[each] for each in keys if each in fields), None)
-        before = self.known.get(name)
+        before, (counted, _) = self.known.get(name), self.counting_users()
         try:
             ELASTICACHE.check(operation, fields)
-            self.target.call(operation, **copy.deepcopy(fields))
+            answer = self.target.call(operation, **copy.deepcopy(fields))
         except Fault as fault:
             note(f"    refused: {fault.message}")
             self.check_refusal(operation, fields, fault)
             return False
         accepted[operation] += 1
         self.note_access(operation, fields, self.groups().get(name), before)
+        self.check_intent(fields, answer, counted)
         return True
 
     def do(self, operation, **fields):
@@ -303,10 +353,15 @@ class ApiSequences(RuleBasedStateMachine):
             rules = rng.choice(list(READS)[:2])
             self.do("CreateUser", UserId=user, UserName=name, Engine="redis", AccessString=rules, **login)
         self.do("CreateUserGroup", UserGroupId="red", Engine="redis", UserIds=["ann", "bob"])
+        if rng.random() < 0.5:
+            twin = {"UserName": "app", "AccessString": "on ~* +@all", "Passwords": [rng.choice(PASSWORDS)]}
+            self.do("CreateUser", UserId="eve", Engine="redis", **twin)
+            self.do("CreateUserGroup", UserGroupId="blue", Engine="redis", UserIds=["ann", "eve"])
+        place = rng.choice(({"MultiAZEnabled": True}, {"PreferredCacheClusterAZs": rng.choices(ZONES, k=3)}))
         access = rng.choice(({}, {"UserGroupIds": ["red"]}, {"AuthToken": PASSWORDS[0]}))
         self.do(
             "CreateReplicationGroup", ReplicationGroupId="one", ReplicationGroupDescription="",
-            **TYPE, **access,
+            CacheNodeType=rng.choice(VALUES["CacheNodeType"]), **access, **place,
             NumCacheClusters=rng.choice((2, 2, 3)) if self.make_target is Core else 2,
             TransitEncryptionEnabled=bool(access) or rng.random() < 0.5, **OWN,
         )  # fmt: skip
@@ -397,12 +452,54 @@ class ApiSequences(RuleBasedStateMachine):
         assert {each["Status"] for each in self.groups().values()} <= {"available"}, "it does not come back"
         self.check()
 
-    @precondition(lambda self: self.make_target is Core and not self.is_harmed)
+    @precondition(lambda self: self.make_target is Core)
+    @rule(rng=SEEDS)
+    def clients_write(self, rng):
+        for group in self.groups().values():
+            if group["Status"] == "available" and group["Nodes"]:
+                self.target.fill(group, rng.choice((0.1, 0.6, 1)))
+        self.check()
+
+    def is_calm(self):
+        return (
+            self.make_target is Core
+            and not self.is_harmed
+            and all(each["Status"] == "available" for each in self.known.values())
+        )
+
+    @precondition(is_calm)
+    @rule(databases=st.sampled_from(["16", "32"]))
+    def reboot_the_machine(self, databases):
+        values = [{"ParameterName": "databases", "ParameterValue": databases}]
+        self.attempt("ModifyCacheParameterGroup", **OWN, ParameterNameValues=values)
+        self.check()
+        self.target.reboot()
+        self.check()
+        assert not self.pending_reboots()
+
+    @precondition(is_calm)
+    @rule()
+    def restore_by_name_alone(self):
+        """The copy takes the clients of the original."""
+        for group in self.listed("ReplicationGroups"):
+            with closing(self.target.fork()) as fork:
+                fork.call(
+                    "CreateSnapshot", ReplicationGroupId=group["ReplicationGroupId"], SnapshotName="whole"
+                )
+                fork.rest(None)
+                named = {
+                    "ReplicationGroupId": "copy",
+                    "ReplicationGroupDescription": "",
+                    "SnapshotName": "whole",
+                }
+                made = fork.call("CreateReplicationGroup", **named)["ReplicationGroup"]
+            assert made["ClusterMode"] == group["ClusterMode"]
+            assert len(made["NodeGroups"]) == len(group["NodeGroups"])
+
+    @precondition(is_calm)
     @rule()
     def restore_the_manager(self):
         before = self.groups()
-        if any(each["Status"] != "available" for each in before.values()):
-            return
         self.target.restore()
         self.check()
         for name, group in self.groups().items():

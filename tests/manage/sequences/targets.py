@@ -17,9 +17,10 @@ from botocore.exceptions import ClientError
 from client.ports import BUS_OFFSET
 from deploy.local.password import own_config
 from manage.backup import restore
+from manage.groups import changes
 from manage.settings import ManagerSettings
 from manage.state import AppliedConfig, encode, load, save
-from manage.steps import ApplyConfig, Scale, Start, StepOutcome
+from manage.steps import ApplyConfig, Erase, Scale, Start, StepOutcome
 from manage.wire.faults import Fault
 from node.acl.cluster_users import _fits_register
 from node.config.config import Config, ConfigError, StartError
@@ -60,11 +61,19 @@ class Nodes(World):
         restored: the snapshot files whose keys a client would find, by group.
         refused: a parameter that they always refuse, as an older version would.
         is_crowded: no scaling succeeds.
+        held_bytes: the data of each node, by group.
+        booted: the parameters that each process has started with, by its id.
     """
 
     def __init__(self):
         super().__init__()
         self.files, self.restored, self.refused, self.is_crowded = {}, {}, "", False
+        self.held_bytes, self.booted = {}, {}
+
+    def spawn(self, cluster, hosts):
+        super().spawn(cluster, hosts)
+        for pid in cluster.pids.values():
+            self.booted.setdefault(pid, self.files[cluster.plan.directory.name])
 
     def error(self, plan, parameters):
         kind = (
@@ -76,6 +85,9 @@ class Nodes(World):
 
     def observe(self, plan):
         observed, cluster = super().observe(plan), self.clusters.get(plan.directory.name)
+        held_bytes = self.held_bytes.get(plan.directory.name, 0)
+        nodes = {host: replace(node, needed_bytes=held_bytes) for host, node in observed.nodes.items()}
+        observed = replace(observed, nodes=nodes)
         if observed.running and plan.engine != "memcached":
             needed = int(cluster.config.parameters.get("min-replicas-to-write", 0))
             if needed > cluster.plan.replicas:
@@ -87,6 +99,8 @@ class Nodes(World):
             self.files[step.plan.directory.name] = step.config.parameters
         if isinstance(step, ApplyConfig):
             return self._apply(step)
+        if isinstance(step, Erase):
+            self.held_bytes.pop(step.plan.directory.name, None)
         if isinstance(step, Start):
             self.restored[step.plan.directory.name] = step.restore
             ports = [*step.plan.endpoints.ports()] if step.plan.endpoints else []
@@ -192,6 +206,28 @@ class Core:
 
     def heal(self):
         self.driver.world.heal()
+
+    def fill(self, group, part):
+        self.driver.world.held_bytes[group["Id"]] = int(part * int(self.parameter(group, "maxmemory")))
+
+    def evict(self, group):
+        """Whether the nodes had to."""
+        held = self.driver.world.held_bytes
+        if is_over := held.get(group["Id"], 0) > int(self.parameter(group, "maxmemory")):
+            self.fill(group, 1)
+        return is_over
+
+    def is_outdated(self, group):
+        """Whether a node runs with other startup parameters than its file has."""
+        world = self.driver.world
+        pids, file = world.clusters[group["Id"]].pids.values(), world.files[group["Id"]]
+        return any(not BY_ANY_NAME[name].runtime for pid in pids for name in changes(world.booted[pid], file))
+
+    def reboot(self):
+        """The machine restarts, and the manager with it."""
+        for cluster in self.driver.world.clusters.values():
+            cluster.pids, cluster.launched = {}, False
+        self.driver.reconciler = self.driver._born()
 
     def restore(self):
         """The manager's backup goes into an empty directory, on a machine without the groups."""

@@ -1,0 +1,94 @@
+"""Judges what a request does to a group, by comparing the group before and after it.
+
+Many operations can take memory or a user from a group, so none of them checks that itself.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from client.units import size
+from deploy.local.plan import MEMCACHED
+from manage.following import ACCEPT_TAG
+from manage.groups import DEFAULT, hidden_users, memory_limit_bytes, users_of
+from manage.operations.node_checks import problem_of
+from manage.operations.request import Request
+from manage.operations.responses import UNOBSERVED
+from manage.state import Group, ManagerState, User
+from manage.wire.faults import bad_combination
+
+SCALE_DOWN: Final = "scale-down"  # a word of ACCEPT_TAG
+
+
+@dataclass(frozen=True, slots=True)
+class Standing:
+    """What a request could take from a group. The defaults are those of a group that does not exist.
+
+    Attributes:
+        problem: why its nodes could not start.
+        room_bytes: the memory that is meant for the keys that one of its nodes has today.
+        users, hidden: the users that count, and the ids of those that do not.
+    """
+
+    problem: str = ""
+    node_type: str = ""
+    room_bytes: int = 0
+    users: tuple[User, ...] = ()
+    hidden: frozenset[str] = frozenset()
+
+
+def standing_of(state: ManagerState, group: Group) -> Standing:
+    room_bytes = memory_limit_bytes(state, group)
+    if group.engine != MEMCACHED:  # its keys do not move to the nodes that stay
+        room_bytes = room_bytes * min(group.shards, group.wanted_shape[0]) // group.shards
+    users, hidden = tuple(users_of(state, group)), frozenset(hidden_users(state, group))
+    return Standing(problem_of(state, group), group.node_type, room_bytes, users, hidden)
+
+
+def check_consequences(request: Request, group: Group, before: Standing) -> None:
+    """Raises a Fault, or records a warning, for harm that the request adds. An older one can be mended."""
+    after = standing_of(request.state, group)
+    if after.problem and not before.problem:
+        raise bad_combination(f"{group.id}: {after.problem}")
+    _check_users(request, group, before, after)
+    _check_room(request, group, before, after)
+
+
+def _check_users(request: Request, group: Group, before: Standing, after: Standing) -> None:
+    by_name = {each.name: each for each in after.users}
+    for user in before.users:
+        if user.id in after.hidden and _locks_out(by_name[user.name], user):
+            raise bad_combination(
+                f"{by_name[user.name].id} would lock {user.id} out of {group.id}, because both have the"
+                f" UserName {user.name}: remove {user.id} or its user group, or give the other its passwords"
+            )
+    for user_id in sorted(after.hidden - before.hidden):
+        text = f"Warning: the user {user_id} has no effect in {group.id}: a later user group has its UserName"
+        request.reconciler.note(group, request.now_s, text)
+
+
+def _locks_out(new: User, old: User) -> bool:
+    """Replacing an open default user is how a group gets its first password."""
+    if new.nopass or (old.nopass and old.name == DEFAULT):
+        return False
+    return set(old.passwords).isdisjoint(new.passwords)
+
+
+def _check_room(request: Request, group: Group, before: Standing, after: Standing) -> None:
+    """A node type's name does not show its memory. Every other way to shrink a group says so by itself."""
+    nodes = request.reconciler.observed.get(group.id, UNOBSERVED).nodes.values()
+    needed_bytes = max((node.needed_bytes for node in nodes), default=0)
+    if after.room_bytes >= min(before.room_bytes, needed_bytes):
+        return
+
+    text = (
+        f"the data of {group.id} does not fit: {size(needed_bytes)} of a node get {size(after.room_bytes)}"
+        " of memory, so it evicts keys or refuses writes"
+    )
+    if after.node_type != before.node_type and SCALE_DOWN not in request.tagged(group, ACCEPT_TAG):
+        raise bad_combination(
+            f"With {after.node_type}, {text}. Choose a larger CacheNodeType, or give {group.id} the tag"
+            f" {ACCEPT_TAG}={SCALE_DOWN}"
+        )
+    request.reconciler.note(group, request.now_s, f"Warning: {text}")
