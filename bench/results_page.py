@@ -252,18 +252,21 @@ def pauses_part(data: Data) -> Part:
 
 
 def storm_part(data: Data) -> Part:
-    rows = []
+    runs: dict[str, list[list[str]]] = {}
     series: dict[str, list[float]] = {}
     for each in data["storms"]:
-        quiet, busy = each["quiet"]["gets"]["percentiles_us"], each["storm"]["gets"]["percentiles_us"]
-        rows.append(
-            [
-                each["server"], f"{each['seconds']:.2f}", f"{quiet['99.9']:,.0f}", f"{busy['99.9']:,.0f}",
-            ]
-        )  # fmt: skip
+        tails = [f"{each[phase]['gets']['percentiles_us']['99.9']:,.0f}" for phase in ("quiet", "storm")]
+        runs.setdefault(each["server"], []).append([f"{each['seconds']:.2f}", *tails])
         series[f"{each['server']} quiet"] = _percentiles(each["quiet"])
         series[each["server"]] = _percentiles(each["storm"])
-    text = table(["server", "all gone after s", "quiet p99.9 us", "p99.9 us"], rows)
+
+    rows = [[server, *map(" / ".join, zip(*figures, strict=True))] for server, figures in runs.items()]
+    text = [
+        "A client sends GETs before and during the expiry. One pause of the machine can change such a tail,"
+        " so each cell shows every run. The picture shows the last.",
+        "",
+    ]
+    text += table(["server", "all gone after s", "p99.9 before, us", "p99.9 during, us"], rows)
     text += _stall_note(data["storms"])
     title = "Latency of GET while a million keys expire, by percentile"
     picture = plots.lines(title, PERCENTILES, series, "us")
@@ -424,7 +427,7 @@ def outages_part(data: Data) -> Part:
         f"Three shards with a replica each, all on one machine. `grapevine up` took {data['up_s']:.1f} s."
         f" An idle member used at most {idle_share:.1%} of a core.",
         "",
-        "Each round [hits one primary](../internals/testing.md#fault-injection), at 300 writes/s per shard;"
+        "Each round [hits one primary](../operate/chaos.md#fault-injection), at 300 writes/s per shard;"
         " `hand-over` is a planned failover. *Gap* is the longest time without an acknowledged write to"
         " that shard. Redis's primaries stay down until their failover is over, because an earlier restart"
         " would lose their data.",

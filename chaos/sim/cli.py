@@ -19,7 +19,7 @@ from chaos.sim.scenario import ANY_NUMBER, BadScenario, names
 def build_parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="grapevine chaos sim",
-        description="Run simulated clusters through faults; see docs/internals/testing.md. `sim"
+        description="Run simulated clusters through faults; see docs/internals/simulator.md. `sim"
         " campaign` runs many"
         " seeds of every scenario and has options of its own: sim campaign --help.",
     )

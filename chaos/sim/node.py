@@ -418,7 +418,7 @@ class Node:
             self._settings.follow(self._process.topology)
 
     def _beat(self) -> None:
-        """The periodic work of node/server.py. docs/internals/testing.md lists what is left out."""
+        """The periodic work of node/server.py. docs/internals/simulator.md lists what is left out."""
         self.persistence.tick()
         self.housekeeping.tick()
         self.housekeeping.step()

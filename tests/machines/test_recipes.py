@@ -11,6 +11,7 @@ ELSEWHERE = {
     ("elasticache-api", "In Kubernetes"): NEEDS_KUBERNETES,
     ("monitoring", "Alarms"): "it needs a Kubernetes with the Prometheus Operator",
     ("one-machine", "systemd and containers"): "it compiles the engine; test_page.py starts the same units",
+    ("chaos", "Fault injection"): "it takes over ten minutes; tests/chaos runs short rounds",
     ("compression", "See whether it pays"): "tests/cluster/test_compression.py runs `advise`",
     ("compression", "Turn it on"): "tests/cluster/test_compression.py runs this command",
     (
