@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import argparse
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -19,7 +19,7 @@ from client.inspection.failover_history import collect
 from client.inspection.health import REPORTED, find_troubles, judge, majority_trouble, read_only_state
 from client.inspection.machine_loss import machine_loss
 from client.inspection.namespace_usage import Usage, total_usage
-from client.inspection.node_view import NodeView
+from client.inspection.node_view import NodeView, Views
 from client.inspection.problems import ProblemKind
 from client.inspection.risks import find_risks
 from client.login import present_login
@@ -86,74 +86,117 @@ def status(address: Address, screen: Screen, *, as_json: bool) -> int:
             " CLUSTER. For a group of grapevine manage, use the user grapevine or describe-replication-groups"
         )
         return 1
-    rows = build_rows(seen)
-    answered = {where: each for where, each in seen.items() if isinstance(each, NodeView)}
-    crashes = [f"{where} {crash}" for where, each in answered.items() if (crash := recent_crash(each))]
-    warnings = [*(each.text for each in judge(seen, _WARNED)), *map(str, find_risks(seen))]
-    plain = any(each.plain for each in answered.values())
-    endpoints = {where: each.endpoints for where, each in answered.items() if any(each.endpoints.ports())}
-    troubles = find_troubles(seen, REPORTED, plain=plain)
-    if lost := majority_trouble(seen):
-        troubles.append(lost)
-    orphaned = _without_launcher(view) if is_here(address) else ""
-    namespaces = total_usage(each.info for each in ClusterView.of(seen).shards())
-    databases, routers = databases_of(seen), _client_addresses(answered)
-    usage, loss = _shard_usage(rows, answered), machine_loss(seen) if view.cluster else None
-    if view.removed:
-        troubles.insert(0, f"{address} was removed from its cluster: ask another member")
-    progress = None
-    if (read_only := read_only_state(seen)) and not lost:
-        try:
-            progress = trio.run(_follow_progress, address)
-        except Failed as error:
-            troubles.append(f"the lag behind the source is unknown: {error}")
+
+    report = _Report(address, view, seen)
     if as_json:
-        shards = {} if progress is None else progress.shards
-        screen.json(
-            rows, troubles, launcher_died=bool(orphaned), plain=plain, endpoints=endpoints, shape=view.shape,
-            follow=[{"address": str(at), **asdict(each)} for at, each in shards.items()], crashes=crashes,
-            warnings=warnings, namespaces=namespaces, databases=databases, routers=routers,
-            shards=usage, machine_loss=loss,
-        )  # fmt: skip
+        report.show_json(screen)
     else:
-        screen.table(rows, plain=plain)
-        # Shards and namespaces count what their data would take without compression. Databases do not.
-        heading = (
-            "plain size"
-            if any("compression_enabled" in each.info for each in answered.values())
-            else "memory"
-        )
-        if usage:
-            _show_shards(usage, heading, screen)
-        if databases:
-            _show_databases(databases, screen)
-        if namespaces:
-            _show_namespaces(namespaces, heading, screen)
-        if progress is not None:
-            show_progress(progress, screen)
-        if read_only:
-            screen.note(read_only)
-        if tiering := _tiering(answered.values()):
-            screen.note(tiering)
-        if compression := compression_in_use([each for each in answered.values() if each.role == "primary"]):
-            screen.note(compression.sentence)
-        for where, each in endpoints.items():
-            screen.note(f"clients of {where.host}: {each}")
-        for kind in ("plain", "cluster") if any(each["plain"] for each in routers) else ():
-            screen.note(f"{kind} clients: {', '.join(each[kind] for each in routers if each[kind])}")
-        if view.shape is not None and view.shape.to_do:
-            shape = Shape(view.shape.shards, view.shape.replicas)
-            screen.note(f"scaling to {shape}: {view.shape.to_do}")
-        if loss is not None:
-            screen.note(str(loss))
-        for text in (*crashes, *(f"warning: {each}" for each in warnings), *troubles):
+        report.show_tables(screen)
+        for text in report.notes():
             screen.note(text)
-        if orphaned:
-            screen.note(
+    return 1 if report.troubles else 0
+
+
+class _Report:
+    """What `status` has found out. The text and the JSON are two forms of it."""
+
+    def __init__(self, address: Address, view: NodeView, seen: Views) -> None:
+        """`view` is that of the member at `address`. Asks a cluster that follows another one for its lag."""
+        answered = {where: each for where, each in seen.items() if isinstance(each, NodeView)}
+        self.views = list(answered.values())
+        self.rows = build_rows(seen)
+        self.shape = view.shape
+        self.plain = any(each.plain for each in self.views)
+        self.endpoints = {at: each.endpoints for at, each in answered.items() if any(each.endpoints.ports())}
+        self.routers = _client_addresses(answered)
+
+        self.usage = _shard_usage(self.rows, answered)
+        self.databases = databases_of(seen)
+        self.namespaces = total_usage(each.info for each in ClusterView.of(seen).shards())
+
+        self.crashes = [f"{at} {crash}" for at, each in answered.items() if (crash := recent_crash(each))]
+        self.warnings = [*(each.text for each in judge(seen, _WARNED)), *map(str, find_risks(seen))]
+        self.loss = machine_loss(seen) if view.cluster else None
+        self.orphaned = _without_launcher(view) if is_here(address) else ""
+
+        self.troubles = find_troubles(seen, REPORTED, plain=self.plain)
+        if lost := majority_trouble(seen):
+            self.troubles.append(lost)
+        if view.removed:
+            self.troubles.insert(0, f"{address} was removed from its cluster: ask another member")
+
+        self.read_only = read_only_state(seen)
+        self.progress = self._ask_for_lag(address) if self.read_only and not lost else None
+
+    def _ask_for_lag(self, address: Address) -> FollowProgress | None:
+        try:
+            return trio.run(_follow_progress, address)
+        except Failed as error:
+            self.troubles.append(f"the lag behind the source is unknown: {error}")
+            return None
+
+    def show_json(self, screen: Screen) -> None:
+        followed = {} if self.progress is None else self.progress.shards
+        screen.json(
+            self.rows,
+            self.troubles,
+            launcher_died=bool(self.orphaned),
+            plain=self.plain,
+            endpoints=self.endpoints,
+            shape=self.shape,
+            follow=[{"address": str(at), **asdict(each)} for at, each in followed.items()],
+            crashes=self.crashes,
+            warnings=self.warnings,
+            namespaces=self.namespaces,
+            databases=self.databases,
+            routers=self.routers,
+            shards=self.usage,
+            machine_loss=self.loss,
+        )
+
+    def show_tables(self, screen: Screen) -> None:
+        screen.table(self.rows, plain=self.plain)
+
+        # Shards and namespaces count what their data would take without compression. Databases do not.
+        compresses = any("compression_enabled" in each.info for each in self.views)
+        heading = "plain size" if compresses else "memory"
+        if self.usage:
+            _show_shards(self.usage, heading, screen)
+        if self.databases:
+            _show_databases(self.databases, screen)
+        if self.namespaces:
+            _show_namespaces(self.namespaces, heading, screen)
+        if self.progress is not None:
+            show_progress(self.progress, screen)
+
+    def notes(self) -> Iterator[str]:
+        """The lines below the tables: the data, the addresses, the shape, and at last what is wrong."""
+        if self.read_only:
+            yield self.read_only
+        if tiering := _tiering(self.views):
+            yield tiering
+        if compression := compression_in_use([each for each in self.views if each.role == "primary"]):
+            yield compression.sentence
+
+        for where, each in self.endpoints.items():
+            yield f"clients of {where.host}: {each}"
+        if any(each["plain"] for each in self.routers):
+            for kind in ("plain", "cluster"):
+                yield f"{kind} clients: {', '.join(each[kind] for each in self.routers if each[kind])}"
+
+        if self.shape is not None and self.shape.to_do:
+            yield f"scaling to {Shape(self.shape.shards, self.shape.replicas)}: {self.shape.to_do}"
+        if self.loss is not None:
+            yield str(self.loss)
+
+        yield from self.crashes
+        yield from (f"warning: {each}" for each in self.warnings)
+        yield from self.troubles
+        if self.orphaned:
+            yield (
                 "the launcher of this cluster has died, so crashed processes are not restarted: grapevine"
-                f" up --dir {orphaned} --detach resumes supervision"
+                f" up --dir {self.orphaned} --detach resumes supervision"
             )
-    return 1 if troubles else 0
 
 
 def _client_addresses(views: Mapping[Address, NodeView]) -> list[dict[str, str]]:

@@ -11,8 +11,9 @@ import contextlib
 import os
 import signal
 import sys
-from collections.abc import Collection, Container, Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -20,7 +21,7 @@ import trio
 
 from client.errors import Failed
 from client.inspection.node_view import observe_all
-from client.ports import BUS_OFFSET, LOCAL_HOST, is_free, reserve_ports
+from client.ports import LOCAL_HOST
 from client.topology import Address, EndpointPorts
 from deploy.advice.harms import RELEVANT, harms_of_files, harms_of_values, present_harms
 from deploy.backups.backup_files import BackupSource
@@ -32,29 +33,23 @@ from deploy.commands.restore import fill
 from deploy.local.adoption import find_running
 from deploy.local.default_user import Unconfirmed, WantedPassword, password_hint, require_password
 from deploy.local.encryption_key import key_file_in_use, make_encryption_key
-from deploy.local.endpoint_ports import NOWHERE, choose_endpoints
 from deploy.local.fork_server import ForkServer
 from deploy.local.launcher import Launcher, StartFailed
 from deploy.local.logs import LOG_BYTES_MAX
 from deploy.local.password import (
     empty_password_notice,
     make_password,
-    own_config,
     password_file,
     read_password,
     shared_config,
 )
 from deploy.local.plan import (
-    ENDPOINT_PARAMETERS,
-    MEMCACHED,
-    OWN_TO_EACH,
-    PORT_MAX,
     ClusterPlan,
     PlanError,
     last_settings,
     proxy_port_in,
 )
-from deploy.local.ports import ROUTER_PORT, PortTaken, check_ports, choose_router_port
+from deploy.local.ports import ROUTER_PORT, PortTaken, check_ports
 from deploy.local.processes import ProcessKey, identify, is_alive
 from deploy.local.proxy_port import refuse_other_layout, with_proxy_port, with_room_to_spread
 from deploy.local.record import (
@@ -70,29 +65,28 @@ from deploy.local.secret_settings import hide_typed_secrets
 from deploy.local.shared_settings import (
     for_existing_cluster,
     settings_of,
-    with_changes,
-    with_member_login,
-    without_member_login,
 )
 from deploy.local.tls_files import ca_file
+from deploy.local.wanted_cluster import (
+    ANY_PORT,
+    NO_ROUTER,
+    REPLICAS,
+    SHARDS,
+    UpOptions,
+    find_router_port,
+    resolve,
+    with_free_ports,
+)
 from deploy.operations.rolling import canonical, overridden
 from gossip.state import STATE_FILE
 from node.config.config import Config, ConfigError, StartError
 from node.config.redis_defaults import differing_defaults
-from node.config.s3_url import Location
 from node.network.listeners import addresses_to_bind
 from node.slots.shape_planner import some
 
 if TYPE_CHECKING:
     from deploy.commands.screen import Screen
 
-SHARDS: Final = 3
-REPLICAS: Final = 1
-PORT: Final = 7000
-MEMCACHED_NODES: Final = 1
-MEMCACHED_PORT: Final = 11211
-NO_ROUTER: Final = 0
-ANY_PORT: Final = 0
 FORK_ABOVE_NODES: Final = 12  # loading the program takes each process most of a second of processor time
 
 
@@ -222,19 +216,7 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
     screen.farewell = f"stop it  {how}"
     screen.directory = options.directory
 
-    try:
-        config = Config.load(options.config, options.settings) if options.config else None
-        said = () if config is None else settings_of(config)
-    except ConfigError as error:
-        raise BadOptions(str(error)) from None
-    for line in () if config is None else differing_defaults(config):
-        print(f"grapevine up: {line}", file=sys.stderr)
-    if config is not None and (own := sorted(config.given & {"port", "dir"})):
-        print(
-            f"grapevine up: {' and '.join(own)} in {options.config}: ignored, because each process has"
-            " its own; use --port and --dir",
-            file=sys.stderr,
-        )
+    said = _settings_in_file(options) if options.config else ()
     directory: Path = options.directory.absolute()
     mode = (f"router-mode={options.router_mode}",) if options.router_mode else ()
     requested = UpOptions(
@@ -257,153 +239,27 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
     return up(requested, screen, detach=options.detach)
 
 
-@dataclass(frozen=True, slots=True)
-class UpOptions:
-    """The command's options; None for one that was not given."""
+def _settings_in_file(options: argparse.Namespace) -> Sequence[str]:
+    """Reads --config, and says where the cluster will differ from a Redis with that file."""
+    try:
+        config = Config.load(options.config, options.settings)
+        said = settings_of(config)
+    except ConfigError as error:
+        raise BadOptions(str(error)) from None
 
-    directory: Path
-    shards: int | None = None
-    replicas: int | None = None
-    port: int | None = None  # ANY_PORT: free ports for all processes
-    router_port: int | None = None  # NO_ROUTER: none wanted
-    settings: tuple[str, ...] = ()  # changes to the record's
-    restart: bool = True
-    log_bytes_max: int | None = None  # per process; 0: no limit
-    zones: tuple[str, ...] = ()  # empty: keep the record's
-    cluster_mode: bool | None = None
-    endpoints: EndpointPorts = NOWHERE  # requested ports, with cluster mode disabled; 0: any free one
-    auth: bool = False  # require a password from now on
-    engine: str | None = None
-    threads: int | None = None  # with MEMCACHED: processes behind one address
-    memcached_port: int | None = None  # of the router; 0: none
-    tls: bool = False  # require TLS on all connections from now on
-    encrypts: bool = False  # encrypt files on disk from now on
-    restore: tuple[Location, ...] = ()  # the backup that a new cluster begins with
-    host: str | None = None  # the first address, if each process gets its own
-    fork: bool = False  # fork the processes from a preloaded one
-    dry_run: bool = False  # only check the options, and describe the cluster
+    for line in differing_defaults(config):
+        print(f"grapevine up: {line}", file=sys.stderr)
+    if own := sorted(config.given & {"port", "dir"}):
+        print(
+            f"grapevine up: {' and '.join(own)} in {options.config}: ignored, because each process has"
+            " its own; use --port and --dir",
+            file=sys.stderr,
+        )
+    return said
 
 
 class UpError(Exception):
     """The cluster cannot be started. The text is one line for the user."""
-
-
-def resolve(options: UpOptions, record: ClusterRecord | None, free_router_port: int) -> ClusterRecord:
-    """The cluster to start: the options, completed from the record or the defaults.
-
-    Args:
-        record: the directory's record. The nodes' state files hold the same shape.
-        free_router_port: the router's port, if no option or record gives one.
-    Raises:
-        PlanError: the options contradict the record, or describe an impossible cluster.
-    """
-    # Only new ones: a failed start may have left such a setting in the record.
-    for setting in options.settings:
-        if setting.partition("=")[0].strip().lower() in OWN_TO_EACH:
-            raise PlanError(
-                f"--set {setting}: each process has its own; leave it out, and see --port and --dir"
-            )
-    plain = options.cluster_mode is False if record is None else record.plain
-    threaded = options.threads not in (None, 1) if record is None else record.routers > 1
-    engine = None if record is None else MEMCACHED if threaded else record.engine
-    if record is not None and options.engine not in (None, engine):
-        raise PlanError(
-            f"--engine {options.engine}: the nodes in {options.directory} are for {engine} clients; leave"
-            " the option out, or choose another --dir"
-        )
-    if options.threads is not None and MEMCACHED not in (options.engine, engine):
-        raise PlanError(f"--threads {options.threads}: requires --engine memcached")
-    if threaded and (options.shards, options.memcached_port) != (None, None):
-        raise PlanError("--threads: all threads share one address; omit --nodes and --memcached-port")
-    if record is None and options.engine == MEMCACHED:
-        if options.replicas or options.router_port or options.cluster_mode is not None or options.restore:
-            raise PlanError(
-                "--engine memcached: its nodes have no replicas, no router, no cluster mode and no backups"
-            )
-        wanted = ClusterRecord(
-            shards=MEMCACHED_NODES if options.shards is None else options.shards,
-            replicas=0,
-            port=MEMCACHED_PORT if options.port is None else options.port,
-            router_port=NO_ROUTER,
-            settings=options.settings,
-            zones=options.zones,
-            host=options.host or "",
-            engine=MEMCACHED,
-        )
-        if options.threads is not None and threaded:
-            wanted = one_address(wanted, options.threads)
-    elif record is None:
-        wanted = ClusterRecord(
-            shards=(1 if plain else SHARDS) if options.shards is None else options.shards,
-            replicas=REPLICAS if options.replicas is None else options.replicas,
-            port=PORT if options.port is None else options.port,
-            router_port=free_router_port if options.router_port is None else options.router_port,
-            settings=options.settings,
-            zones=options.zones,
-            host=options.host or "",
-            memcached_port=options.memcached_port or 0,
-        )
-    else:
-        for option, asked, known in (
-            ("--shards", options.shards, record.shards),
-            ("--replicas", options.replicas, record.replicas),
-            ("--port", options.port, record.memcached_port if threaded else record.port),
-            ("--threads", options.threads, record.routers),
-            ("--host", options.host, record.host or LOCAL_HOST),
-        ):
-            if asked is not None and asked != known:
-                raise PlanError(
-                    f"{option} {asked}: the cluster in {options.directory} has {option} {known}; "
-                    "leave the option out, or choose another --dir for a new cluster"
-                )
-        router_port = options.router_port
-        if router_port is None:
-            router_port = NO_ROUTER if record.router_port == NO_ROUTER else free_router_port
-        wanted = replace(
-            record,
-            router_port=router_port,
-            settings=_kept_settings(record.settings, options.settings),
-            zones=options.zones or record.zones,
-            memcached_port=record.memcached_port
-            if options.memcached_port is None
-            else options.memcached_port,
-        )
-    has_password = options.auth or bool(last_settings(wanted.settings).get("requirepass"))
-    is_new = record is None and options.engine != MEMCACHED and not own_config(options.directory).exists()
-    wanted = replace(wanted, settings=with_member_login(wanted.settings, own=is_new and has_password))
-    if record is not None and options.cluster_mode not in (None, not record.plain):
-        raise PlanError(
-            f"--cluster-mode: in {options.directory} it is {'disabled' if record.plain else 'enabled'}; leave"
-            " the option out. grapevine enable-cluster makes a running group a cluster"
-        )
-    if plain or wanted.endpoints is not None:
-        before = (record.endpoints if record is not None else None) or NOWHERE
-        wanted = replace(wanted, plain=plain, endpoints=choose_endpoints(options.endpoints, before, wanted))
-    # An existing memcached port keeps its TLS setting, unless --tls is given.
-    if options.tls or record is None or not (record.memcached_port or record.engine == MEMCACHED):
-        wanted = replace(wanted, memcached_tls=options.tls or ca_file(options.directory).exists())
-    wanted.plan(options.directory)
-    return wanted
-
-
-def _kept_settings(before: Sequence[str], changes: Sequence[str]) -> tuple[str, ...]:
-    if "requirepass" in last_settings(changes):
-        before = without_member_login(before)
-    return with_changes(before, changes)
-
-
-def one_address(cache: ClusterRecord, threads: int) -> ClusterRecord:
-    """Spreads a cache over cores: one shard and one router per thread. The routers share its port."""
-    first = cache.port + 1
-    return replace(
-        cache,
-        shards=threads,
-        port=first,
-        router_port=first + threads,
-        memcached_port=cache.port,
-        routers=threads,
-        engine="redis",
-    )
 
 
 def up(options: UpOptions, screen: Screen, *, detach: bool) -> int:
@@ -431,135 +287,22 @@ def _foreseen_harms(options: UpOptions) -> list[str]:
 
 def _launch(options: UpOptions, reporter: Reporter) -> int:
     """Runs a launcher in this process until it is stopped."""
-    with contextlib.ExitStack() as stack:
-        return _run(options, reporter, stack)
-
-
-def _run(options: UpOptions, reporter: Reporter, stack: contextlib.ExitStack) -> int:
-    """Runs the launcher. `stack` is closed once the backup is restored, or at the end."""
-    known, has_made_password = None, False
     forks = (options.fork or _is_large(options)) and not options.dry_run
     fork_server = ForkServer.fork() if forks else None  # before there are threads
     try:
-        lock = None if options.dry_run else DirectoryLock.take(options.directory)
-        if lock is None and (not options.dry_run or _has_launcher(options.directory)):
-            raise UpError(_already_running(options.directory))
-        before = read_record(options.directory)
-        running = {} if before is None else find_running(before.plan(options.directory), before)
-        known = before if before is not None and (before.formed or running) else None
-        source = None
-        if options.restore:
-            if known is not None:
-                raise UpError(
-                    f"there is a cluster in {options.directory} already, and its data stays: choose another"
-                    " --dir for a new one, or empty this one (FLUSHALL at each primary) and use grapevine"
-                    " restore"
-                )
-            if options.encrypts and not options.dry_run:  # open_source needs the new cluster's key
-                make_encryption_key(options.directory)
-            key_file = key_file_in_use(options.directory, options.settings)
-            source = stack.enter_context(open_source(options.restore, None, reporter, key_file))
-            options = _as_saved(options, source)
-
-        async def bring() -> None:
-            assert source is not None
-            await fill(plan.address_of(plan.node_ports[0]), source, reporter)
-            stack.close()
-
-        async def confirm(members: Sequence[Address]) -> list[str]:
-            nonlocal has_made_password
-            try:
-                return await _confirm(options, wanted_password, reporter, members)
-            except Unconfirmed:
-                has_made_password = False  # its file must stay
-                raise
-
-        if known is not None:
-            refuse_other_layout(known.settings, options.settings)
-            changes, left_out = for_existing_cluster(options.settings, known.settings)
-            options = replace(options, settings=changes)
-            if left_out:
-                reporter.note(left_out)
-        any_port = options.port == ANY_PORT
-        if any_port:
-            options = with_free_ports(options) if known is None else replace(options, port=None)
-        if known is not None and running:
-            _check_router(options, known, running)
-        router_port = _router_port(options, known, running)
-        record = resolve(options, known, router_port)
-        if known is None:
-            record = with_room_to_spread(record)
-        if f"router-{record.router_port}" not in running:
-            record = with_proxy_port(record, options.settings, is_new=known is None, any_port=any_port)
-        if known is not None and running:  # running processes keep their TLS setting
-            record = replace(record, memcached_tls=known.memcached_tls)
-        started = tuple(each for each in record.started if each.name in running)
-        record = replace(record, launcher=identify(os.getpid()), started=started)
-        plan = record.plan(options.directory)
-        # Report invalid settings before anything starts.
-        config = shared_config(options.directory, plan.settings)
-        if not plan.host and {LOCAL_HOST, "0.0.0.0", "localhost"}.isdisjoint(addresses_to_bind(config)):
-            raise UpError(
-                f"bind {config.text('bind')}: the launcher reaches its processes at {LOCAL_HOST}; add it:"
-                f" --set 'bind={config.text('bind')} {LOCAL_HOST}'"
-            )
-        usual = ROUTER_PORT if known is None else known.router_port
-        if router_port not in (NO_ROUTER, usual) and not record.plain and not record.host:
-            reporter.note(f"the router gets port {router_port}, because {usual} is taken")
-        usual = plan.proxy_port if known is None else proxy_port_in(known.settings)
-        if usual and plan.proxy_port not in (0, usual):
-            reporter.note(f"plain clients get port {plan.proxy_port} instead of {usual}")
-        if running and options.tls and not ca_file(options.directory).exists():
-            raise UpError(
-                f"--tls: the cluster in {options.directory} still runs without TLS: stop it with"
-                f" grapevine down --dir {options.directory}, then start it with --tls"
-            )
-        enter_own(options.directory, plan.settings)  # to ask who has a taken port
-        trio.run(check_ports, plan, running)
-        if lock is None:
-            reporter.note(_describe_start(plan, known, running))
-            return 0
-        if notice := empty_password_notice(options.directory, replaced=options.auth):
-            reporter.note(notice)
-        has_made_password = options.auth and not read_password(options.directory)
-        _make_secrets(options, config, plan)
-        wanted_password = None if running else _wanted_password(options, known, is_made=has_made_password)
-        enter_own(options.directory, plan.settings)
-        if before is not None and known is None:
-            _forget_failed_start(before, options.directory)
-        if running:
-            reporter.note(_taken_over(options, running))
-        try:
-            write_record(options.directory, record)
-        except OSError as error:
-            if not running:
-                raise cannot_write(options.directory, error) from None
-            reporter.note(str(cannot_write(options.directory, error)))  # the launcher tries again
-        if not running:
-            router = " and a router" if plan.router_port else ""
-            reporter.progress(f"starting {plan.node_count} nodes{router}")
-        trio.run(
-            Launcher(
-                plan,
-                record,
-                reporter,
-                restart=options.restart,
-                log_bytes_max=LOG_BYTES_MAX if options.log_bytes_max is None else options.log_bytes_max,
-                fill=None if source is None else bring,
-                confirm=confirm,
-                fork_server=fork_server,
-                fork_later=options.fork,
-            ).run
-        )
-    except StartFailed as error:
-        if known is not None:  # restore the old record, so that the next start does not inherit the fault
-            with contextlib.suppress(OSError):
-                write_record(options.directory, replace(known, launcher=None, started=()))
-                if has_made_password:
-                    password_file(options.directory).unlink()
-        reporter.failed(str(error))
-        return 1
-    except (UpError, PlanError, RecordError, PortTaken, ConfigError, StartError, Failed) as error:
+        lock = _take_directory(options)
+        with contextlib.closing(contextlib.ExitStack()) as backup_files:  # they must not see our errors
+            _Start(options, reporter, backup_files).run(fork_server)
+    except (
+        StartFailed,
+        UpError,
+        PlanError,
+        RecordError,
+        PortTaken,
+        ConfigError,
+        StartError,
+        Failed,
+    ) as error:
         reporter.failed(str(error))
         return 1
     except OSError as error:
@@ -567,8 +310,207 @@ def _run(options: UpOptions, reporter: Reporter, stack: contextlib.ExitStack) ->
             raise
         reporter.failed(f"{error.filename}: {error.strerror}")
         return 1
-    lock.release()
+
+    if lock is not None:
+        lock.release()
     return 0
+
+
+def _take_directory(options: UpOptions) -> DirectoryLock | None:
+    """The directory's lock; None for a dry run. Raises UpError if another launcher has it."""
+    lock = None if options.dry_run else DirectoryLock.take(options.directory)
+    is_taken = _has_launcher(options.directory) if options.dry_run else lock is None
+    if is_taken:
+        raise UpError(_already_running(options.directory))
+    return lock
+
+
+class _Start:
+    """One start in a directory: of a new cluster, of a stopped one, or of one whose launcher has died."""
+
+    def __init__(self, options: UpOptions, reporter: Reporter, backup_files: contextlib.ExitStack) -> None:
+        """`backup_files` is closed as soon as the backup is restored."""
+        self._options = options
+        self._directory = options.directory
+        self._reporter = reporter
+        self._backup_files = backup_files
+        self._has_made_password = False
+
+        found = read_record(self._directory)
+        self._running = {} if found is None else find_running(found.plan(self._directory), found)
+        exists = found is not None and (found.formed or self._running)
+        self._known = found if exists else None
+        self._failed_start = None if exists else found
+
+    def run(self, fork_server: ForkServer | None) -> None:
+        """Plans and checks the cluster, writes its files, and supervises it until it is stopped."""
+        source = self._open_backup() if self._options.restore else None
+        record = self._wanted_record()
+        plan = record.plan(self._directory)
+        config = self._check(plan)
+        if self._options.dry_run:
+            self._reporter.note(_describe_start(plan, self._known, self._running))
+            return
+
+        password = self._write_secrets(plan, config)
+        self._write_record(record)
+
+        try:
+            self._supervise(record, source, password, fork_server)
+        except StartFailed:
+            self._take_back()
+            raise
+
+    def _open_backup(self) -> BackupSource:
+        """Also completes the options with the backup's shape."""
+        options = self._options
+        if self._known is not None:
+            raise UpError(
+                f"there is a cluster in {self._directory} already, and its data stays: choose another"
+                " --dir for a new one, or empty this one (FLUSHALL at each primary) and use grapevine"
+                " restore"
+            )
+
+        if options.encrypts and not options.dry_run:  # open_source needs the new cluster's key
+            make_encryption_key(self._directory)
+        key_file = key_file_in_use(self._directory, options.settings)
+        source = self._backup_files.enter_context(
+            open_source(options.restore, None, self._reporter, key_file)
+        )
+        self._options = _as_saved(options, source)
+        return source
+
+    def _wanted_record(self) -> ClusterRecord:
+        known, running = self._known, self._running
+        any_port = self._options.port == ANY_PORT
+        if known is not None:
+            self._options = self._options_for(known)
+        elif any_port:
+            self._options = with_free_ports(self._options)
+
+        record = resolve(self._options, known, find_router_port(self._options, known, running))
+        if known is None:
+            record = with_room_to_spread(record)
+        if f"router-{record.router_port}" not in running:
+            record = with_proxy_port(record, self._options.settings, is_new=known is None, any_port=any_port)
+        if known is not None and running:  # running processes keep their TLS setting
+            record = replace(record, memcached_tls=known.memcached_tls)
+
+        started = tuple(each for each in record.started if each.name in running)
+        return replace(record, launcher=identify(os.getpid()), started=started)
+
+    def _options_for(self, known: ClusterRecord) -> UpOptions:
+        """The options without those that apply only to a new cluster."""
+        options = self._options
+        refuse_other_layout(known.settings, options.settings)
+        changes, left_out = for_existing_cluster(options.settings, known.settings)
+        if left_out:
+            self._reporter.note(left_out)
+        _check_router(options, known, self._running)
+        return replace(options, settings=changes, port=None if options.port == ANY_PORT else options.port)
+
+    def _check(self, plan: ClusterPlan) -> Config:
+        """Refuses invalid settings and taken ports before anything starts. Returns the shared settings."""
+        config = shared_config(self._directory, plan.settings)
+        if not plan.host and {LOCAL_HOST, "0.0.0.0", "localhost"}.isdisjoint(addresses_to_bind(config)):
+            raise UpError(
+                f"bind {config.text('bind')}: the launcher reaches its processes at {LOCAL_HOST}; add it:"
+                f" --set 'bind={config.text('bind')} {LOCAL_HOST}'"
+            )
+
+        self._note_unusual_ports(plan)
+        if self._running and self._options.tls and not ca_file(self._directory).exists():
+            raise UpError(
+                f"--tls: the cluster in {self._directory} still runs without TLS: stop it with"
+                f" grapevine down --dir {self._directory}, then start it with --tls"
+            )
+
+        enter_own(self._directory, plan.settings)  # to ask who has a taken port
+        trio.run(check_ports, plan, self._running)
+        return config
+
+    def _note_unusual_ports(self, plan: ClusterPlan) -> None:
+        known = self._known
+        usual = ROUTER_PORT if known is None else known.router_port
+        follows_from_options = self._options.router_port or plan.plain or plan.host or plan.routers > 1
+        if plan.router_port not in (NO_ROUTER, usual) and not follows_from_options:
+            self._reporter.note(f"the router gets port {plan.router_port}, because {usual} is taken")
+
+        usual = plan.proxy_port if known is None else proxy_port_in(known.settings)
+        if usual and plan.proxy_port not in (0, usual):
+            self._reporter.note(f"plain clients get port {plan.proxy_port} instead of {usual}")
+
+    def _write_secrets(self, plan: ClusterPlan, config: Config) -> WantedPassword | None:
+        """Logs in with them. Returns the password that the started cluster must require."""
+        options = self._options
+        if notice := empty_password_notice(self._directory, replaced=options.auth):
+            self._reporter.note(notice)
+
+        self._has_made_password = options.auth and not read_password(self._directory)
+        _make_secrets(options, config, plan)
+        enter_own(self._directory, plan.settings)
+        if self._running:
+            return None
+        return _wanted_password(options, self._known, is_made=self._has_made_password)
+
+    def _write_record(self, record: ClusterRecord) -> None:
+        if self._failed_start is not None:
+            _forget_failed_start(self._failed_start, self._directory)
+        if self._running:
+            self._reporter.note(_taken_over(self._options, self._running))
+
+        try:
+            write_record(self._directory, record)
+        except OSError as error:
+            if not self._running:
+                raise cannot_write(self._directory, error) from None
+            self._reporter.note(str(cannot_write(self._directory, error)))  # the launcher tries again
+
+    def _supervise(
+        self,
+        record: ClusterRecord,
+        source: BackupSource | None,
+        password: WantedPassword | None,
+        fork_server: ForkServer | None,
+    ) -> None:
+        options = self._options
+        plan = record.plan(self._directory)
+        if not self._running:
+            router = " and a router" if plan.router_port else ""
+            self._reporter.progress(f"starting {plan.node_count} nodes{router}")
+
+        launcher = Launcher(
+            plan,
+            record,
+            self._reporter,
+            restart=options.restart,
+            log_bytes_max=LOG_BYTES_MAX if options.log_bytes_max is None else options.log_bytes_max,
+            fill=None if source is None else partial(self._fill, plan, source),
+            confirm=partial(self._confirm, password),
+            fork_server=fork_server,
+            fork_later=options.fork,
+        )
+        trio.run(launcher.run)
+
+    async def _fill(self, plan: ClusterPlan, source: BackupSource) -> None:
+        await fill(plan.address_of(plan.node_ports[0]), source, self._reporter)
+        self._backup_files.close()
+
+    async def _confirm(self, password: WantedPassword | None, members: Sequence[Address]) -> list[str]:
+        try:
+            return await _confirm(self._options, password, self._reporter, members)
+        except Unconfirmed:
+            self._has_made_password = False  # its file must stay
+            raise
+
+    def _take_back(self) -> None:
+        """Restores the old record, so that the next start does not inherit the fault."""
+        if self._known is None:
+            return
+        with contextlib.suppress(OSError):
+            write_record(self._directory, replace(self._known, launcher=None, started=()))
+            if self._has_made_password:
+                password_file(self._directory).unlink()
 
 
 def _wanted_password(
@@ -690,71 +632,6 @@ def _forget_failed_start(before: ClusterRecord, directory: Path) -> None:
     plan = before.plan(directory)
     for process in plan.processes():
         (plan.process_directory(process) / STATE_FILE).unlink(missing_ok=True)
-
-
-def with_free_ports(options: UpOptions) -> UpOptions:
-    """Chooses every port of a new cluster that no option or setting names.
-
-    Raises:
-        PlanError: the options describe an impossible cluster.
-        PortTaken: the machine has too few free ports.
-    """
-    # Only the number of processes matters here, so no named port may collide with the default ones.
-    bare = replace(options, port=None, router_port=None, memcached_port=None, endpoints=NOWHERE, settings=())
-    plan = resolve(bare, None, ROUTER_PORT).plan(options.directory)
-    settings = last_settings(options.settings)
-    named = {options.router_port, options.memcached_port, *options.endpoints.ports()}
-    named |= {int(value) for name, value in settings.items() if name.endswith("-port") and value.isdecimal()}
-    # With --host or --threads, the ports on both sides of --port are in use too.
-    node_count = plan.node_count + 2
-    try:
-        while named.intersection(
-            ports := reserve_ports(node_count + plan.routers + len(ENDPOINT_PARAMETERS))
-        ):
-            pass
-    except (OSError, ValueError) as error:
-        raise PortTaken(
-            f"--port 0 finds no ports for {plan.node_count} nodes ({error}): name a port"
-        ) from None
-    options = replace(options, port=ports[1])
-    if options.engine == MEMCACHED or options.router_port == NO_ROUTER:
-        return options
-    if not options.host:  # there, the router's ports follow from --port
-        options = replace(options, router_port=options.router_port or ports[node_count])
-    if not plan.plain:
-        return options
-    free = (0, 0, ports[-1]) if options.host else ports[-len(ENDPOINT_PARAMETERS) :]
-    wishes = zip(ENDPOINT_PARAMETERS, options.endpoints.ports(), free, strict=True)
-    chosen = (asked or (0 if name in settings else port) for name, asked, port in wishes)
-    return replace(options, endpoints=EndpointPorts(*chosen))
-
-
-def _router_port(options: UpOptions, record: ClusterRecord | None, running: Container[str]) -> int:
-    """A free port for the router, if one is wanted and the options name none."""
-    if record is not None and record.routers > 1:
-        return record.router_port
-    if MEMCACHED in (options.engine, None if record is None else record.engine):
-        return NO_ROUTER
-    if options.router_port is not None or (record is not None and record.router_port == NO_ROUTER):
-        return NO_ROUTER
-    if record is not None and (
-        record.host or f"router-{record.router_port}" in running or is_free(record.router_port)
-    ):
-        return record.router_port
-    first = options.port or (record.port if record else PORT)
-    plain = options.cluster_mode is False if record is None else record.plain
-    if options.host:  # the router has its own address, so the port is free
-        return first - 1 if plain else first  # with cluster mode disabled, `first` forwards to the primary
-    shards = options.shards or (record.shards if record else 1 if plain else SHARDS)
-    replicas = (record.replicas if record else REPLICAS) if options.replicas is None else options.replicas
-    # The plan refuses impossible numbers, for which no port can be searched.
-    ports = record.ports if record else ()
-    nodes = ClusterPlan(shards, replicas, first, NO_ROUTER, options.directory, ports=ports).node_ports
-    if plain:  # the usual port is an endpoint for clients, which never use the router's own port
-        for each in range(nodes[-1] + 1, PORT_MAX - BUS_OFFSET + 1):
-            if each not in options.endpoints.ports() and is_free(each):
-                return each
-    return choose_router_port(nodes)
 
 
 def _detached(options: UpOptions, screen: Screen) -> int:

@@ -8,10 +8,10 @@ import pytest
 
 from client.ports import COUNT, FIRST, free_ports
 from client.topology import EndpointPorts
-from deploy.commands.up import NO_ROUTER, UpOptions, _router_port, resolve, with_free_ports
 from deploy.local.plan import ClusterPlan, PlanError, last_settings
 from deploy.local.ports import PortTaken, check_ports, choose_router_port
 from deploy.local.record import ClusterRecord, write_record
+from deploy.local.wanted_cluster import NO_ROUTER, UpOptions, find_router_port, resolve, with_free_ports
 from tests.cluster.local import grapevine
 
 HERE = Path("/somewhere")
@@ -152,13 +152,13 @@ def ports_of_any_port(given: dict) -> list[int]:
 @pytest.mark.parametrize("given", [{"replicas": -1}, {"port": 70_000}, {"port": 60_000}, {"port": -9}])
 def test_an_impossible_group_is_refused_before_a_port_is_searched(given) -> None:
     with pytest.raises(PlanError, match=f"--{next(iter(given))}"):
-        _router_port(UpOptions(HERE, cluster_mode=False, **given), None, ())
+        find_router_port(UpOptions(HERE, cluster_mode=False, **given), None, ())
 
 
 def test_the_router_leaves_a_requested_port_to_its_endpoint() -> None:
     ports = free_ports(4)
     options = UpOptions(HERE, port=ports[0], cluster_mode=False, endpoints=EndpointPorts(primary=ports[2]))
-    assert _router_port(options, None, ()) == ports[3]
+    assert find_router_port(options, None, ()) == ports[3]
 
 
 @pytest.mark.slow

@@ -5,9 +5,9 @@ from pathlib import Path
 import pytest
 
 from client.topology import EndpointPorts
-from deploy.commands.up import UpOptions, resolve
 from deploy.local.hints import hints_of
 from deploy.local.plan import ENDPOINT_PARAMETERS, PlanError, last_settings, node_arguments
+from deploy.local.wanted_cluster import UpOptions, resolve
 
 
 @pytest.mark.parametrize("port", [0, 23456])
