@@ -83,7 +83,8 @@ mutants: ## plant small bugs in guards and decision cores, and list those that n
 # made here, as root, from the programs that tests/kubernetes/local_cluster.py names.
 kubernetes: ## test the manifests on a real Kubernetes (yours, or a local one), with faults under load
 	$(PREPARE) test
-	@$(BIN)/python -m pytest -m "kubernetes or not kubernetes" -o faulthandler_timeout=3600 $(or $(ARGS),tests/kubernetes tests/manage/test_pod_platform.py)
+	@released="$$(sh tests/build_released.sh)" && GRAPEVINE_RELEASED="$$released" \
+		$(BIN)/python -m pytest -m "kubernetes or not kubernetes" -o faulthandler_timeout=3600 $(or $(ARGS),tests/kubernetes tests/manage/test_pod_platform.py)
 
 # GRAPEVINE_RUNS=5 repeats each cut. It needs root, iproute2 and iptables.
 partitions: ## cut the network between real processes in namespaces, and time the outages

@@ -30,13 +30,13 @@ from node.version import GRAPEVINE_VERSION
 from tests.kubernetes import control_plane, machines, worker
 from tests.kubernetes.control_plane import ControlPlane, missing
 from tests.kubernetes.pods import enter, possible, run
-from tests.kubernetes.quick_image import write_image
+from tests.kubernetes.quick_image import RELEASED, RELEASED_TAG, write_image
 from tests.kubernetes.worker import HUB, NETWORK_STORAGE, STORAGE, Worker, make_hub, plugins, worker_name
 from tests.support.waiting import wait_until
 
 CLUSTERS = itertools.count()
 ZONES = ("a", "b", "c")
-NAMES = ("pause:1", "redis:latest", f"grapevine:{GRAPEVINE_VERSION}")
+NAMES = ("pause:1", "redis:8", f"grapevine:{GRAPEVINE_VERSION}")
 COREFILE = """
 .:53 {{
     bind {address}
@@ -108,7 +108,7 @@ def local_cluster(directory: Path, workers: int = 3, images: tuple[Path, ...] = 
     """Its kubeconfig, that of somebody who may do everything. Nodes are in zones a, b and c in turn.
 
     Args:
-        images: archives with the images `grapevine`, `pause:1` and `redis`, instead of this checkout.
+        images: archives with the images `grapevine`, `pause:1` and `redis:8`, instead of this checkout.
     """
     directory.mkdir(parents=True, exist_ok=True)
     with ExitStack() as ends:
@@ -132,6 +132,9 @@ def local_cluster(directory: Path, workers: int = 3, images: tuple[Path, ...] = 
         if not made:
             made = [directory / "image.tar"]
             write_image(made[0], NAMES)
+            if RELEASED:
+                made.append(directory / "released.tar")
+                write_image(made[1], (f"grapevine:{RELEASED_TAG}",), RELEASED)
         nodes = []
         for number in numbers:
             zone = ZONES[(number - 1) % len(ZONES)]
@@ -152,7 +155,10 @@ def local_cluster(directory: Path, workers: int = 3, images: tuple[Path, ...] = 
                 "--timeout=1s",
                 *(f"node/{each.name}" for each in nodes),
             )
-            return plane.kubectl(*words).returncode == 0
+            if plane.kubectl(*words).returncode:
+                return False
+            # A node keeps its taint a little longer, and all pods would go to the first one without.
+            return not plane.kubectl("get", "nodes", "-o", "jsonpath={.items[*].spec.taints}").stdout.strip()
 
         wait_until(
             ready, "all nodes ready", within_s=90,

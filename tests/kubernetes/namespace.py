@@ -118,11 +118,11 @@ class Namespace:
         assert "PodSecurity" not in done.stderr, done.stderr
         return done.stderr if fails else done.stdout
 
-    def install(self, *values: str) -> None:
+    def install(self, *values: str, chart: Path = CHART, image: str = IMAGE) -> None:
         """Installs the chart as the release `grapevine`, whose objects have kustomize's names."""
-        name, _, tag = IMAGE.rpartition(":")
-        image = f"--set-string=image.repository={name},image.tag={tag}"
-        self.helm("install", "grapevine", str(CHART), image, f"--set={','.join([SMALL_PODS, *values])}")
+        name, _, tag = image.rpartition(":")
+        chosen = f"--set-string=image.repository={name},image.tag={tag}"
+        self.helm("install", "grapevine", str(chart), chosen, f"--set={','.join([SMALL_PODS, *values])}")
 
     def upgrade(self, values: str, fails: bool = False) -> str:
         """Changes these values of the release and keeps the others."""
@@ -161,7 +161,7 @@ class Namespace:
                 "name": name, "image": image, "imagePullPolicy": "IfNotPresent",
                 "command": ["sleep", "infinity"], "securityContext": UNPRIVILEGED,
             }
-            for name, image in (("redis", "redis"), ("python", IMAGE))
+            for name, image in (("redis", "redis:8"), ("python", IMAGE))
         ]  # fmt: skip
         spec = {"containers": containers, "terminationGracePeriodSeconds": 0, "nodeName": machine}
         self._apply_object("Pod", {"name": "client"}, spec=spec)
@@ -186,20 +186,23 @@ class Namespace:
     def writing(self, entry: str = CLIENTS, shards: int = 3, rate: int = 100) -> Iterator[list[Outage]]:
         """Writes to every shard during the block; what clients felt is in the list afterwards. For the
         arguments see writers.py."""
-        words = ["exec", "-i", "client", "--container=python", "--", "python"]
         # In the real image, only `import grapevine` makes our packages importable.
-        words += ["-c", f"import grapevine; exec({WRITERS.read_text()!r})", entry, str(shards), str(rate)]
+        words = ("-c", f"import grapevine; exec({WRITERS.read_text()!r})", entry, str(shards), str(rate))
         found: list[Outage] = []
-        with subprocess.Popen(
-            [*self.command(), *words], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
-        ) as process:
-            assert process.stdin is not None
+        with self.running_python(words, "writing") as finish:
+            yield found
+            found.append(Outage(**json.loads(finish())))
+
+    @contextmanager
+    def running_python(self, words: tuple[str, ...], greeting: str) -> Iterator[Callable[[], str]]:
+        """Runs Python in the client's pod. The block begins when it has printed `greeting`, and gets a
+        function that closes its input and returns the rest of its output."""
+        command = [*self.command(), "exec", "-i", "client", "--container=python", "--", "python", *words]
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
             assert process.stdout is not None
             try:
-                assert process.stdout.readline() == "writing\n"
-                yield found
-                process.stdin.close()
-                found.append(Outage(**json.loads(process.stdout.read())))
+                assert process.stdout.readline() == f"{greeting}\n"
+                yield lambda: process.communicate(timeout=400)[0]
             finally:
                 process.kill()
 

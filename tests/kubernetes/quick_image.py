@@ -8,6 +8,7 @@ from __future__ import annotations
 import hashlib
 import io
 import json
+import os
 import platform
 import re
 import subprocess
@@ -17,6 +18,9 @@ from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).parents[2]
+# The checkout of the last release. The variable has its command, as tests/build_released.sh prints it.
+RELEASED = Path(_command).parents[2] if (_command := os.environ.get("GRAPEVINE_RELEASED")) else None
+RELEASED_TAG = "released"
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 PAUSE = Path("/usr/bin/sleep")  # keeps a pod's namespaces, and finds nothing mounted
 LINKS = ("bin", "lib", "lib64", "sbin")
@@ -24,7 +28,7 @@ LINKS = ("bin", "lib", "lib64", "sbin")
 
 def mounts() -> list[dict[str, Any]]:
     """What containers of such an image need, as the runtime's specification has it."""
-    found = dict.fromkeys(str(path) for path in (Path("/usr"), Path(sys.base_prefix), ROOT))
+    found = dict.fromkeys(str(path) for path in (Path("/usr"), Path(sys.base_prefix), ROOT, RELEASED) if path)
     return [
         {"destination": path, "source": path, "type": "bind", "options": ["rbind", "ro"]}
         for path in found
@@ -32,13 +36,14 @@ def mounts() -> list[dict[str, Any]]:
     ]
 
 
-def write_image(path: Path, names: tuple[str, ...]) -> None:
+def write_image(path: Path, names: tuple[str, ...], checkout: Path = ROOT) -> None:
     """An archive as `docker save` writes it, with one image that has all these names."""
     layer = _layer()
     config = {
         "architecture": ARCHITECTURES.get(platform.machine(), platform.machine()), "os": "linux",
         "config": {
-            "Env": [f"PATH={ROOT}/.venv/bin:/usr/bin:/bin", "PYTHONDONTWRITEBYTECODE=1"],
+            "Env": [f"PATH={checkout}/.venv/bin:/usr/bin:/bin", "PYTHONDONTWRITEBYTECODE=1"],
+            "WorkingDir": str(checkout),  # where `python -m` finds the tests' own programs
             "Cmd": [str(PAUSE), "infinity"],
         },
         "rootfs": {"type": "layers", "diff_ids": [f"sha256:{hashlib.sha256(layer).hexdigest()}"]},

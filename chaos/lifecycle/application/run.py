@@ -29,10 +29,15 @@ class Application:
         harm: what the event may cost.
         seed: chooses keys and requests, but not their timing.
         without: the names of the parts to leave out.
+
+    Attributes:
+        counts: what happened within the promises. `errors` are those that outlasted redis-py's retries.
+        longest_wait_s: the longest that a client needed to get one step done.
     """
 
     def __init__(self, server: Server, harm: Harm, seed: int = 0, without: Collection[str] = ()) -> None:
         self._journal, self._rng = Journal(server, harm), Random(seed)
+        self.counts, self.longest_wait_s = self._journal.counts, 0.0
         self._parts = [each(self._journal, self._rng) for each in PARTS if each.name not in without]
         self._steps = {step: part for part in self._parts for step in part.steps()}
         self._successes = Counter[Step]()
@@ -84,20 +89,25 @@ class Application:
         for part, refusals in self._refusals.items():
             for refusal in set(refusals).difference(journal.excused(refusals, Harm.REFUSALS)):
                 part.fault(f"a planned operation caused the error {_text(refusal.error)}")
+        journal.counts["timeouts"] = len(journal.timeouts_s())
         if journal.faults:
             lines = (f"the application's {name}: {text}" for name, text in journal.faults.items())
             raise Failure("\n  ".join(lines))
         databases = (journal.server.cache_database, journal.server.queue_database)
         self._insist([partial(delete_pattern, journal.client(each), f"{PREFIX}*") for each in databases])
-        journal.counts["timeouts"] = len(journal.timeouts_s())
         return ", ".join(f"{number} {what}" for what, number in journal.counts.items() if number)
 
     def _repeat(self, step: Step, part: Part) -> None:
+        waiting_since_s = None
         while not self._ending.is_set():
+            waiting_since_s = waiting_since_s or time.monotonic()
             try:
                 step()
                 self._successes[step] += 1
+                self.longest_wait_s = max(time.monotonic() - waiting_since_s, self.longest_wait_s)
+                waiting_since_s = None
             except redis.RedisError as error:
+                self.counts["errors"] += 1
                 if not is_temporary(error):
                     part.fault(f"no event explains the error {_text(error)}")
                 elif not is_unanswered(error):  # the only router may take longer to start than the retries

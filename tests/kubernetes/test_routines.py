@@ -1,0 +1,170 @@
+"""Routine work on a release with well-filled shards, under the application. The run ends with a table.
+
+    make kubernetes ARGS="tests/kubernetes/test_routines.py -k 'one_zone and drains'"
+
+Each routine ends with the values that it began with, so the next one gets the same release, unless it failed.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from chaos.lifecycle.application.terms import Harm
+from chaos.lifecycle.hosting import BROKEN_IN_0_8
+from node.version import GRAPEVINE_VERSION
+from tests.kubernetes.filled_release import MEMORY, WAIT_MAX_S, FilledRelease, Layout
+from tests.kubernetes.local_cluster import ZONES
+from tests.kubernetes.machines import machines_of
+from tests.kubernetes.namespace import Namespace
+from tests.kubernetes.quick_image import RELEASED, RELEASED_TAG
+
+pytestmark = [pytest.mark.slow, pytest.mark.kubernetes]
+
+ONE_ZONE = Layout("one_zone", "aaa", shards=2)
+THREE_ZONES = Layout("three_zones", "abc", shards=2)
+GROUP = Layout("group", "aaa", shards=1, is_secured=True)
+
+
+def shards(release: FilledRelease) -> None:
+    release.change("shards=3", "shards=2")
+
+
+def replicas(release: FilledRelease) -> None:
+    release.change(*(f"replicasPerShard={count}" for count in (2, 1, 0, 1)))
+
+
+def same_pods(release: FilledRelease) -> None:
+    """The number of pods says nothing about these steps."""
+    release.change("shards=4,replicasPerShard=0", "shards=2,replicasPerShard=1")
+
+
+def routers(release: FilledRelease) -> None:
+    release.change(*(f"router.replicaCount={count}" for count in (5, 2, 1, 2)))
+
+
+def memory(release: FilledRelease) -> None:
+    for values, size_mib in (
+        ("resources.limits.memory=300Mi,memoryPercent=20", 60),
+        ("maxmemory=40mb", 40),
+        (MEMORY, 32),
+    ):
+        release.change(values)
+        assert {shard["bytes_max"] for shard in release.status()["shards"]} == {size_mib << 20}
+
+
+def too_small(release: FilledRelease) -> None:
+    with release.operation("steps that do not fit"):
+        for values in ("shards=1", "memoryPercent=8", "maxmemory=16mb"):
+            release.space.upgrade(values, fails=True)
+            release.space.helm("rollback", "grapevine")
+
+
+def architecture(release: FilledRelease) -> None:
+    release.change("architecture=proxy", "architecture=cluster")
+
+
+def drains(release: FilledRelease) -> None:
+    """As an upgrade of Kubernetes does it. Only the disruption budget sets the pace."""
+    space = release.space
+    members = "--pod-selector=app.kubernetes.io/name=grapevine"  # the application stays
+    with release.operation("drain each machine"):
+        for machine in machines_of(space.kubeconfig):
+            try:
+                space.kubectl("drain", machine.name, members, "--timeout=240s", within_s=250)
+            finally:
+                space.kubectl("uncordon", machine.name)
+
+
+def wrong_image(release: FilledRelease) -> None:
+    def not_stuck() -> str:
+        stuck = [pod["metadata"]["name"] for pod in release.pods() if "ErrImage" in str(pod["status"])]
+        return "" if len(stuck) == 2 else f"a node and a router should lack their image, not {stuck}"
+
+    with release.operation("wrong image, rollback"):
+        release.space.upgrade("image.tag=mistyped")
+        release.wait_out(not_stuck)
+        time.sleep(WAIT_MAX_S)  # an outage must last long enough to count
+        release.space.helm("rollback", "grapevine")
+
+
+Routine = Callable[[FilledRelease], None]
+OF_GROUPS: list[Routine] = [wrong_image, replicas, routers, drains]
+OF_CLUSTERS: list[Routine] = [shards, same_pods, too_small, *OF_GROUPS, memory, architecture]
+ROUTINES = {ONE_ZONE: OF_CLUSTERS, THREE_ZONES: OF_CLUSTERS, GROUP: OF_GROUPS}
+
+
+class Site:
+    """The machines, with one release at a time."""
+
+    def __init__(self, kubeconfig: Path, directory: Path) -> None:
+        self._kubeconfig, self._directory = kubeconfig, directory
+        self._ends = ExitStack()
+        self._sound: FilledRelease | None = None
+
+    def install(self, layout: Layout, **source: Any) -> FilledRelease:
+        self.close()
+        space = self._ends.enter_context(closing(Namespace(self._kubeconfig, self._directory)))
+        self._ends.callback(self._set_zones, space, "".join(ZONES))
+        self._set_zones(space, layout.zones)
+        return FilledRelease(space, layout, **source)
+
+    def _set_zones(self, space: Namespace, zones: str) -> None:
+        for machine, zone in zip(machines_of(self._kubeconfig), zones, strict=True):
+            space.kubectl("label", "--overwrite", "node", machine.name, f"topology.kubernetes.io/zone={zone}")
+
+    def release(self, layout: Layout) -> FilledRelease:
+        return self._sound if self._sound and self._sound.layout == layout else self.install(layout)
+
+    def run(self, routine: Routine, release: FilledRelease, record_property: Any) -> None:
+        self._sound, release.rows = None, []
+        record_property("operations", release.rows)  # conftest.py prints them
+        routine(release)
+        self._sound = release
+
+    def close(self) -> None:
+        self._sound = None
+        self._ends.close()
+
+
+@pytest.fixture(scope="module")
+def site(kubeconfig: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    if not machines_of(kubeconfig):
+        pytest.skip("these tests drain and relabel machines, so they need the cluster of local_cluster.py")
+    with closing(Site(kubeconfig, tmp_path_factory.mktemp("user"))) as made:
+        yield made
+
+
+@pytest.mark.parametrize(
+    ("layout", "routine"),
+    [
+        pytest.param(layout, routine, id=f"{layout.name}-{routine.__name__}")
+        for layout, routines in ROUTINES.items()
+        for routine in routines
+    ],
+)
+def test_the_application_is_served(
+    site: Site, layout: Layout, routine: Routine, record_property: Any
+) -> None:
+    site.run(routine, site.release(layout), record_property)
+
+
+def upgrade(release: FilledRelease) -> None:
+    with release.operation("upgrade from 0.8", Harm.FAILURE, BROKEN_IN_0_8):  # its routers do not drain
+        release.space.upgrade(f"image.tag={GRAPEVINE_VERSION}")
+    assert len(release.space.kubectl("get", "poddisruptionbudgets", "-o", "name").split()) == 1
+
+
+@pytest.mark.parametrize("layout", ROUTINES, ids=lambda layout: layout.name)
+def test_upgrade_from_the_last_release(site: Site, layout: Layout, record_property: Any) -> None:
+    if RELEASED is None:
+        pytest.skip("GRAPEVINE_RELEASED is not set: `make kubernetes` builds the last release")
+    release = site.install(
+        layout, chart=RELEASED / "deploy/helm/grapevine", image=f"grapevine:{RELEASED_TAG}"
+    )
+    site.run(upgrade, release, record_property)
