@@ -7,7 +7,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -51,7 +51,8 @@ class JobQueue:
             def run(count: int) -> None:
                 assert child.stdin is not None
                 assert child.stdout is not None
-                child.stdin.write(b"%d\n" % count)
+                with suppress(BrokenPipeError):  # the missing answer below reports it
+                    child.stdin.write(b"%d\n" % count)
                 answered, _, _ = select.select([child.stdout], [], [], TURN_S_MAX)
                 if not answered or child.stdout.readline() != b"done\n":
                     raise LoadFailed(f"{self.title} did not finish: {last_line(Path(log.name))}")
