@@ -13,7 +13,8 @@ if TYPE_CHECKING:
 
 SHOWN_S: Final = 86_400
 REFUSAL_REMEDY: Final = (
-    "Each waiting client takes one of its node's maxclients, and two of the router's open files (ulimit -Hn)."
+    "If a limit is the cause, raise it: each waiting client takes one of its node's maxclients, and two of"
+    " the router's open files (ulimit -Hn)."
 )
 LOSES_WORK: Final = "An application that ignores this error loses its work"
 
