@@ -15,7 +15,7 @@ Source: https://redis.io/docs/latest/commands/restore/
 """
 
 from libc.stdint cimport INT64_MAX, int64_t, uint8_t, uint16_t, uint32_t, uint64_t
-from libc.string cimport memcpy
+from libc.string cimport memcpy, memset
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 
@@ -51,6 +51,18 @@ VERSIONS_READ = (*range(1, 17), 80, 81)  # the snapshot versions, plus older one
 
 # The payload version of each RDB type that version 9 lacks.
 cdef dict VERSION_OF_KIND = {19: 10, 22: VERSION_VALKEY, 24: 12, 26: 13}
+
+
+cdef struct RestoreOptions:
+    bint replace
+    bint absolute_ttl
+    int64_t idle_s  # -1: not given
+    int64_t frequency  # -1: not given
+    bint has_note  # IDLETIME came three times, with the next two fields first
+    int64_t client_flags
+    int64_t cas
+    bint tagged
+    TagMetadata tag_meta
 
 
 cdef class _Payload(ValueReader):
@@ -163,49 +175,24 @@ cdef int _effect_restore(Session s, Key *key, Span payload, int64_t expire_ms) e
 
 cdef int _restore(Session s) except -1:
     cdef Key key = s.key_at(1)
-    cdef Entry *entry
-    cdef _Payload payload
     cdef Span value = s.argv[3]
-    cdef bint replace = False, absolute = False
-    cdef int64_t idle_s = -1, frequency = -1, ttl_ms = 0
-    cdef int64_t expire_ms = EXPIRY_NONE
-    cdef int64_t client_flags = 0, cas = 0
-    cdef int index = 4, version, idle_times = 0
-    cdef uint8_t note[NOTE_BYTES_MAX]
-    cdef TagMetadata tag_meta
-    cdef bint tagged = False
-    while index < s.argc:
-        if span_is(s.argv[index], "REPLACE"):
-            replace = True
-        elif span_is(s.argv[index], "ABSTTL"):
-            absolute = True
-        elif span_is(s.argv[index], "IDLETIME") and index + 1 < s.argc and frequency == -1:
-            index += 1
-            idle_times += 1
-            client_flags, cas = cas, idle_s
-            if not s.int64_at(index, &idle_s):
-                return 0
-            if idle_s < 0:
-                return s.reply_error("ERR Invalid IDLETIME value, must be >= 0")
-        elif span_is(s.argv[index], "FREQ") and index + 1 < s.argc and idle_s == -1:
-            index += 1
-            if not s.int64_at(index, &frequency):
-                return 0
-            if frequency < 0 or frequency > 255:
-                return s.reply_error("ERR Invalid FREQ value, must be >= 0 and <= 255")
-        elif span_is(s.argv[index], "LABEL") and index + 1 < s.argc and tag_meta_read(s.argv[index + 1], &tag_meta):  # from MIGRATE
-            index += 1
-            tagged = True
-        else:
-            return s.reply_syntax_error()
-        index += 1
-    entry = s.keyspace.find_key(s.database, &key)
-    if entry != NULL and not replace:
+    cdef RestoreOptions options
+    cdef _Payload payload
+    cdef int64_t ttl_ms = 0
+    cdef int64_t expire_ms
+    cdef int version
+
+    # Check the arguments in Redis's order, which decides the error.
+    if not _read_options(s, &options):
+        return 0
+    if s.keyspace.find_key(s.database, &key) != NULL and not options.replace:
         return s.reply_error("BUSYKEY Target key name already exists.")
     if not s.int64_at(2, &ttl_ms):
         return 0
     if ttl_ms < 0:
         return s.reply_error("ERR Invalid TTL value, must be >= 0")
+
+    # Decode the whole value before anything changes.
     version = _version_of(value)
     if version == 0:
         return s.reply_error("ERR DUMP payload version or checksum are wrong")
@@ -214,38 +201,112 @@ cdef int _restore(Session s) except -1:
         if payload._unsupported is not None:
             return s.reply_error_bytes(f"ERR Bad data format: {payload._unsupported} is not supported".encode())
         return s.reply_error("ERR Bad data format")
-    if ttl_ms > 0:
-        expire_ms = ttl_ms
-        if not absolute:
-            expire_ms = ttl_ms + s.keyspace.now_ms if ttl_ms <= INT64_MAX - s.keyspace.now_ms else INT64_MAX
-        if expire_ms <= s.keyspace.now_ms and not s.keyspace.replica_mode and not s.keyspace.keeps_expired:
-            if s.keyspace.remove(s.database, &key):
-                s.changed(1)
-                effect_delete(s, key.name)
-            return s.reply_ok()
+
+    # A value that has expired only removes the one that it replaces.
+    expire_ms = _expiry_of(ttl_ms, 0 if options.absolute_ttl else s.keyspace.now_ms)
+    if ttl_ms > 0 and _expires_at_once(s.keyspace, expire_ms):
+        if s.keyspace.remove(s.database, &key):
+            s.changed(1)
+            effect_delete(s, key.name)
+        return s.reply_ok()
+
     if not payload.put_value(s.database, &key, expire_ms):
         return s.reply_error("ERR Bad data format")
-    entry = s.keyspace.find_key(s.database, &key)
-    if entry != NULL and idle_s >= 0:
-        heat_set_idle(&s.keyspace.heat, entry, <uint32_t> min((idle_s * 1000 + 512) // 1024 if idle_s < 17000000 else 0xFFFFFF, 0xFFFFFF))
-    elif entry != NULL and frequency >= 0:
-        heat_set_frequency(&s.keyspace.heat, entry, <uint32_t> frequency)
+    _annotate_and_replicate(s, &key, &options, version, expire_ms)
+    return s.reply_ok()
+
+
+# 0: an option is wrong, and the client has the error.
+cdef bint _read_options(Session s, RestoreOptions *options) except -1:
+    cdef int index = 4, idle_times = 0
+    cdef bint has_value
+    memset(options, 0, sizeof(RestoreOptions))
+    options.idle_s = -1
+    options.frequency = -1
+
+    while index < s.argc:
+        has_value = index + 1 < s.argc
+        if span_is(s.argv[index], "REPLACE"):
+            options.replace = True
+        elif span_is(s.argv[index], "ABSTTL"):
+            options.absolute_ttl = True
+        elif span_is(s.argv[index], "IDLETIME") and has_value and options.frequency == -1:
+            index += 1
+            idle_times += 1
+            options.client_flags = options.cas
+            options.cas = options.idle_s
+            if not _read_up_to(s, index, INT64_MAX, &options.idle_s, "ERR Invalid IDLETIME value, must be >= 0"):
+                return False
+        elif span_is(s.argv[index], "FREQ") and has_value and options.idle_s == -1:
+            index += 1
+            if not _read_up_to(s, index, 255, &options.frequency, "ERR Invalid FREQ value, must be >= 0 and <= 255"):
+                return False
+        elif span_is(s.argv[index], "LABEL") and has_value and tag_meta_read(s.argv[index + 1], &options.tag_meta):  # from MIGRATE
+            index += 1
+            options.tagged = True
+        else:
+            s.reply_syntax_error()
+            return False
+        index += 1
+
+    options.has_note = idle_times == 3
+    return True
+
+
+cdef bint _read_up_to(Session s, int index, int64_t high, int64_t *number, const char *range_error) except -1:
+    if not s.int64_at(index, number):
+        return False
+    if not 0 <= number[0] <= high:
+        s.reply_error(range_error)
+        return False
+    return True
+
+
+cdef inline int64_t _expiry_of(int64_t ttl_ms, int64_t from_ms) noexcept:
+    if ttl_ms == 0:
+        return EXPIRY_NONE
+    return from_ms + ttl_ms if ttl_ms <= INT64_MAX - from_ms else INT64_MAX
+
+
+cdef inline bint _expires_at_once(Keyspace keyspace, int64_t expire_ms) noexcept:
+    return expire_ms <= keyspace.now_ms and not keyspace.replica_mode and not keyspace.keeps_expired
+
+
+# Gives the stored value its heat, memcached note and tags. Replicas get the note before the value, and the tags after it.
+cdef int _annotate_and_replicate(Session s, Key *key, RestoreOptions *options, int version, int64_t expire_ms) except -1:
+    cdef Entry *entry = s.keyspace.find_key(s.database, key)
+    cdef uint8_t note[NOTE_BYTES_MAX]
+    cdef bint is_string = entry != NULL and entry_type(entry) == TYPE_STRING
+    if entry != NULL:
+        _set_heat(s.keyspace, entry, options)
     s.changed(1)
-    if idle_times == 3 and entry != NULL and entry_type(entry) == TYPE_STRING and client_flags <= 0xFFFFFFFFLL:
-        entry = put_notes(s.keyspace, s.database, &key, <uint32_t> client_flags, <uint64_t> cas, 0)
+
+    if options.has_note and is_string and options.client_flags <= 0xFFFFFFFFLL:
+        entry = put_notes(s.keyspace, s.database, key, <uint32_t> options.client_flags, <uint64_t> options.cas, 0)
         s.effect(2)
         s.effect_arg_word("PING")
         s.effect_arg(span_of(note, write_note(entry, note)))
-    if tagged and idle_times != 3:  # no MULTI may come between the memcached note and its RESTORE
+
+    if options.tagged and not options.has_note:  # no MULTI may come between the memcached note and its RESTORE
         begin_effects(s)
     if version <= VERSION_OLDEST or entry == NULL or s.apply_stream or not s.engine.effects.active:
-        _effect_restore(s, &key, value, expire_ms)
+        _effect_restore(s, key, s.argv[3], expire_ms)
     else:
-        _effect_restored(s, &key, entry, expire_ms)
-    if tagged:
-        admit_version(s.keyspace, &tag_meta)
-        write_tag_meta(s, &key, &tag_meta)
-    return s.reply_ok()
+        _effect_restored(s, key, entry, expire_ms)
+
+    if options.tagged:
+        admit_version(s.keyspace, &options.tag_meta)
+        write_tag_meta(s, key, &options.tag_meta)
+    return 0
+
+
+cdef int _set_heat(Keyspace keyspace, Entry *entry, const RestoreOptions *options) except -1:
+    cdef int64_t idle_s = options.idle_s
+    if idle_s >= 0:
+        heat_set_idle(&keyspace.heat, entry, <uint32_t> min((idle_s * 1000 + 512) // 1024 if idle_s < 17000000 else 0xFFFFFF, 0xFFFFFF))
+    elif options.frequency >= 0:
+        heat_set_frequency(&keyspace.heat, entry, <uint32_t> options.frequency)
+    return 0
 
 
 def known_to_memcached(Keyspace keyspace not None, int database, bytes name not None):
