@@ -384,6 +384,7 @@ class Members:
         learns = Effect.LEARN in outcome.effects
         if learns and before not in LISTED and len(self._listed) >= self._members_max:
             return None
+
         listed = self._listed.get(member)
         spread: MemberClaim | None = None
         visible = before is not outcome.becomes
@@ -397,34 +398,16 @@ class Members:
                     self._listed[member] = listed
                 visible = visible or listed.meta != claimed
                 listed.incarnation, listed.meta, listed.behind = claim.incarnation, claimed, False
-            elif effect is Effect.MARK:
-                assert listed is not None
-                if claim.incarnation > listed.incarnation and listed.suspicion is not None:
-                    self._clear(listed)  # a suspicion belongs to one incarnation
-                    self._accuse(listed, now_ms)
-                listed.incarnation = claim.incarnation
-            elif effect is Effect.CLEAR:
-                if listed is not None:
-                    self._clear(listed)
-            elif effect is Effect.ACCUSE:
-                assert listed is not None
-                self._accuse(listed, now_ms)
-                assert listed.suspicion is not None
-                if isinstance(claim, Suspect):
-                    listed.suspicion.confirm(claim.accuser)
-            elif effect is Effect.CONFIRM:
-                assert listed is not None
-                assert listed.suspicion is not None
-                if isinstance(claim, Suspect) and listed.suspicion.confirm(claim.accuser):
-                    spread = claim
             elif effect in (Effect.SPREAD, Effect.VERDICT):
                 spread = claim
             elif effect is Effect.BURY:
                 self._bury(member, claim.incarnation, now_ms)
                 listed = None
-            else:
-                assert effect is Effect.RELEASE
+            elif effect is Effect.RELEASE:
                 del self._tombstones[member]
+            elif self._change_suspicion(listed, effect, claim, now_ms):
+                spread = claim
+
         self._present += (outcome.becomes in PRESENT) - (before in PRESENT)
         if listed is not None and listed.status is not outcome.becomes:
             listed.status = outcome.becomes
@@ -432,6 +415,30 @@ class Members:
         if spread is None and not visible:
             return None
         return Change(member, before, outcome.becomes, spread, visible)
+
+    def _change_suspicion(
+        self, listed: Member | None, effect: Effect, claim: MemberClaim, now_ms: int
+    ) -> bool:
+        """Applies CLEAR, MARK, ACCUSE or CONFIRM. Returns whether the claim is a new confirmation."""
+        if effect is Effect.CLEAR:
+            if listed is not None:
+                self._clear(listed)
+            return False
+
+        assert listed is not None
+        if effect is Effect.MARK:
+            if claim.incarnation > listed.incarnation and listed.suspicion is not None:
+                self._clear(listed)  # a suspicion belongs to one incarnation
+                self._accuse(listed, now_ms)
+            listed.incarnation = claim.incarnation
+            return False
+
+        assert effect in (Effect.ACCUSE, Effect.CONFIRM)
+        if effect is Effect.ACCUSE:
+            self._accuse(listed, now_ms)
+        assert listed.suspicion is not None
+        is_new_accuser = isinstance(claim, Suspect) and listed.suspicion.confirm(claim.accuser)
+        return is_new_accuser and effect is Effect.CONFIRM
 
     def _accuse(self, listed: Member, now_ms: int) -> None:
         listed.suspicion = self._suspicion_of(now_ms)

@@ -614,7 +614,7 @@ class Service(Membership):
         due_s = trio.current_time() + (self.core.next_due_ms() - now_ms) / 1000
         self._nap.deadline = min(self._nap.deadline, due_s)
 
-    def _act(self, action: Action, conversations: TcpExchanges) -> None:
+    def _act(self, action: Action, conversations: TcpExchanges) -> None:  # noqa: C901 (a table)
         if isinstance(action, Send):
             data = self._codec.encode(action.envelope)
             if len(data) <= self.config.datagram_bytes_max:

@@ -184,12 +184,8 @@ class GroupReconciler:
         """Records the outcome of a step."""
         self.failed.pop(group.id, None)
         if outcome.error and not outcome.final:
-            self.failed[group.id] = step
-            reasons = self._reasons.setdefault(group.id, set())
-            if outcome.error not in reasons and len(reasons) < REASONS_MAX:
-                reasons.add(outcome.error)
-                doing = _DOING.get(type(step), f"The step {type(step).__name__}")
-                self.note(group, now_s, f"{doing} is not complete, and is tried again: {outcome.error}")
+            self._will_retry(group, step, outcome, now_s)
+
         match step:
             case Start() if outcome.error and not group.formed and outcome.final:
                 group.failure = outcome.error
@@ -198,27 +194,9 @@ class GroupReconciler:
             case Start() if outcome.error and outcome.final:
                 self.done(group, step=step, outcome=replace(outcome, final=False), now_s=now_s)
             case Start() if not outcome.error:
-                if group.formed and group.told is not None:  # a cluster's users override the file's
-                    group.told = replace(step.config, users=group.told.users, unsure=group.told.unsure)
-                else:
-                    self._warn_if_open(group, step.config, now_s)
-                    group.told = step.config
-                for text in outcome.notes:
-                    self.note(group, now_s, f"Restore: {text}")
-                if group.formed and step.is_first:
-                    self.note(group, now_s, f"Warning: the nodes of {group.id} were gone, and start anew")
-                group.launcher_version = GRAPEVINE_VERSION
+                self._started(group, step, outcome, now_s)
             case ApplyConfig():
-                self.begin(group, step=step, now_s=now_s)  # a full disk may have refused it before
-                applied = outcome.applied if outcome.error else step.items
-                if group.target is not None:  # the step has missed the nodes that are joining
-                    applied = [each for each in applied if not each.startswith("parameter")]
-                group.told = replace(step.config, unsure=[each for each in step.items if each not in applied])
-                if group.told.unsure:
-                    self.failed[group.id] = step
-                if names := [name for name in step.parameters if f"parameter {name}" in applied]:
-                    text = f"Updated parameters {', '.join(names)}"
-                    self.note(group, now_s, text, "CacheClusterParametersChanged")
+                self._applied(group, step, outcome, now_s)
             case Encrypt() if not outcome.error:
                 group.tls, group.offers_tls = step.mode == "required", step.mode == "preferred"
                 group.tls_target = None
@@ -233,6 +211,40 @@ class GroupReconciler:
                 for text in on_follow_done(self.state, group, step, outcome):
                     self.note(group, now_s, text)
         self.settle(group)
+
+    def _will_retry(self, group: Group, step: Step, outcome: StepOutcome, now_s: float) -> None:
+        self.failed[group.id] = step
+        reasons = self._reasons.setdefault(group.id, set())
+        if outcome.error not in reasons and len(reasons) < REASONS_MAX:
+            reasons.add(outcome.error)
+            doing = _DOING.get(type(step), f"The step {type(step).__name__}")
+            self.note(group, now_s, f"{doing} is not complete, and is tried again: {outcome.error}")
+
+    def _started(self, group: Group, step: Start, outcome: StepOutcome, now_s: float) -> None:
+        if group.formed and group.told is not None:  # a cluster's users override the file's
+            group.told = replace(step.config, users=group.told.users, unsure=group.told.unsure)
+        else:
+            self._warn_if_open(group, step.config, now_s)
+            group.told = step.config
+
+        for text in outcome.notes:
+            self.note(group, now_s, f"Restore: {text}")
+        if group.formed and step.is_first:
+            self.note(group, now_s, f"Warning: the nodes of {group.id} were gone, and start anew")
+        group.launcher_version = GRAPEVINE_VERSION
+
+    def _applied(self, group: Group, step: ApplyConfig, outcome: StepOutcome, now_s: float) -> None:
+        self.begin(group, step=step, now_s=now_s)  # a full disk may have refused it before
+        applied = outcome.applied if outcome.error else step.items
+        if group.target is not None:  # the step has missed the nodes that are joining
+            applied = [each for each in applied if not each.startswith("parameter")]
+
+        group.told = replace(step.config, unsure=[each for each in step.items if each not in applied])
+        if group.told.unsure:
+            self.failed[group.id] = step
+        if names := [name for name in step.parameters if f"parameter {name}" in applied]:
+            text = f"Updated parameters {', '.join(names)}"
+            self.note(group, now_s, text, "CacheClusterParametersChanged")
 
     def _warn_if_open(self, group: Group, config: AppliedConfig, now_s: float) -> None:
         """Warns when a group loses its last password, or gets users that no client has to log in as."""

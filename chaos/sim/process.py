@@ -417,7 +417,7 @@ class Process(Membership):
 
     # -- acting ----------------------------------------------------------------------------------------------
 
-    def _act(self, action: Action) -> None:
+    def _act(self, action: Action) -> None:  # noqa: C901 (a table)
         if isinstance(action, Persist):
             self._write()
         elif isinstance(action, SendNotice):

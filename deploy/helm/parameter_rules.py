@@ -58,7 +58,7 @@ def _rule(pattern: str, expected: str, *, any_case: bool = True, **more: object)
     return {"pattern": f"{'(?i)' * any_case}^({pattern})$", "expected": expected, **more}
 
 
-def rule_of(kind: Kind) -> dict[str, object]:
+def rule_of(kind: Kind) -> dict[str, object]:  # noqa: C901 (a table)
     """`pattern` and `expected`; `low` and `high` for numbers and sizes; `minutes` for windows.
 
     Raises:

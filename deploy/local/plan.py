@@ -390,37 +390,58 @@ def node_arguments(plan: ClusterPlan, process: ProcessPlan) -> list[str]:
         # Announce the address: connections between loopback addresses come from 127.0.0.1, which no process
         # has.
         words += ["--bind", address.host, "--set", f"cluster-announce-ip={address.host}"]
-    door = "memcached-tls-port" if plan.memcached_tls else "memcached-port"
-    if plan.engine == MEMCACHED:
-        nodes = memcached_nodes(plan, plan.node_ports)
-        port = plan.client_address_of(process.port).port
-        for setting in (f"{door}={port}", f"memcached-nodes={nodes}", f"maxmemory={MEMCACHED_BYTES}"):
-            words += ["--set", setting]
-    elif process.kind == "node":
+
+    if process.kind == "node" and plan.engine != MEMCACHED:
         words += ["--set", "replication-group=yes"] if plan.plain else ["--cluster"]
-        if plan.routers > 1:  # one cache on several cores: a dead node must not stop the others
-            words += ["--set", f"maxmemory={MEMCACHED_BYTES // plan.shards}"]
-            words += ["--set", "cluster-require-full-coverage=no"]
-    elif plan.endpoints is not None:
-        for setting in _endpoint_settings(plan.endpoints):
-            words += ["--set", setting]
-    if process.kind == "router" and plan.memcached_port:
-        words += ["--set", f"{door}={plan.memcached_port}"]
-        words += ["--set", "memcached-port-shared=yes"] if plan.routers > 1 else []
+    for setting in _role_settings(plan, process):
+        words += ["--set", setting]
+
     seed = plan.seed or plan.node_ports[0]
     if process.port != seed and plan.engine != MEMCACHED:
         words += ["--join", str(plan.address_of(seed))]
+
     for setting in plan.settings:
-        name, value = _parted(setting)
-        if name == "http-port" and value.isdecimal() and int(value):
-            setting = f"http-port={int(value) + plan.http_offset(process)}"  # noqa: PLW2901
-        if name in UNIX_SOCKETS and process.port != (plan.router_port or plan.node_ports[0]):
-            continue  # only one process can listen at a path
-        if name.startswith("tiering-") if process.kind == "router" else name == PROXY_PORT and not plan.plain:
-            continue
-        if name == "tiering-dir" and is_outside_dir(value):
-            setting = f"tiering-dir={Path(value, process.name)}"  # noqa: PLW2901
-        words += ["--set", setting]
+        if _applies(plan, process, _parted(setting)[0]):
+            words += ["--set", _own_form(plan, process, setting)]
     if zone := plan.zone_of(process):
         words += ["--set", f"zone={zone}"]
     return words
+
+
+def _role_settings(plan: ClusterPlan, process: ProcessPlan) -> Iterator[str]:
+    """What the kind of cluster asks of this process. The user's settings override it."""
+    door = "memcached-tls-port" if plan.memcached_tls else "memcached-port"
+    if plan.engine == MEMCACHED:
+        yield f"{door}={plan.client_address_of(process.port).port}"
+        yield f"memcached-nodes={memcached_nodes(plan, plan.node_ports)}"
+        yield f"maxmemory={MEMCACHED_BYTES}"
+    elif process.kind == "node":
+        if plan.routers > 1:  # one cache on several cores: a dead node must not stop the others
+            yield f"maxmemory={MEMCACHED_BYTES // plan.shards}"
+            yield "cluster-require-full-coverage=no"
+    elif plan.endpoints is not None:
+        yield from _endpoint_settings(plan.endpoints)
+
+    if process.kind == "router" and plan.memcached_port:
+        yield f"{door}={plan.memcached_port}"
+        if plan.routers > 1:
+            yield "memcached-port-shared=yes"
+
+
+def _applies(plan: ClusterPlan, process: ProcessPlan, name: str) -> bool:
+    """Whether this process gets the user's setting of that name."""
+    if name in UNIX_SOCKETS:  # only one process can listen at a path
+        return process.port == (plan.router_port or plan.node_ports[0])
+    if process.kind == "router":
+        return not name.startswith("tiering-")
+    return name != PROXY_PORT or plan.plain
+
+
+def _own_form(plan: ClusterPlan, process: ProcessPlan, setting: str) -> str:
+    """The user's setting, with a port or a directory that no other process has."""
+    name, value = _parted(setting)
+    if name == "http-port" and value.isdecimal() and int(value):
+        return f"http-port={int(value) + plan.http_offset(process)}"
+    if name == "tiering-dir" and is_outside_dir(value):
+        return f"tiering-dir={Path(value, process.name)}"
+    return setting

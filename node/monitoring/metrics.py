@@ -313,7 +313,13 @@ def _add_field(out: Exposition, name: str, value: str) -> None:
             text=text,
             step=name.removeprefix("memory_limit_"),
         )
-    elif name.startswith("cmdstat_"):
+    else:
+        _add_record(out, name, value)
+
+
+def _add_record(out: Exposition, name: str, value: str) -> None:
+    """Adds a field of the form `a=1,b=2`: that of a command, an error, a database or a replica."""
+    if name.startswith("cmdstat_"):
         command = name.removeprefix("cmdstat_")
         for key, number in _pairs(value):
             if key in OF_COMMANDS:

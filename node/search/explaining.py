@@ -25,7 +25,7 @@ def _group(title: bytes, lines: list[bytes]) -> Iterator[bytes]:
     yield b"}"
 
 
-def _lines(schema: Schema, clause: Filter) -> Iterator[bytes]:
+def _lines(schema: Schema, clause: Filter) -> Iterator[bytes]:  # noqa: C901 (a table)
     def names(*fields: int) -> bytes:
         return b"@" + b"|".join(schema.fields[at].name for at in fields)
 

@@ -173,7 +173,7 @@ class _Request:
         self._timeout_ms, self._partial = TIMEOUT_MS, False
         self.scorer, self.scores, self.relative_scores = "BM25STD", False, False
 
-    def read_option(self, option: bytes) -> None:
+    def read_option(self, option: bytes) -> None:  # noqa: C901 (a table)
         words = self.words
         match option:
             case b"PARAMS":
@@ -278,77 +278,115 @@ class _Request:
 
 def parse_search(schema: Schema, args: list[bytes]) -> Plan:
     """Parses a whole FT.SEARCH command, or raises a CommandError that names the position."""
-    request = _Request(schema, args)
-    words = request.words
-    offset, count, content, descending, sort_keys = 0, PAGE, True, False, False
-    returned: list[Words] = []
-    sorted_by: Words | None = None
-    conditions: list[Filter] = []
-    highlight: Highlight | None = None
-    summary: Summary | None = None
-    payloads = False
-    while words:
-        match words.keyword():
+    return _Search(schema, args).parse()
+
+
+class _Search(_Request):
+    """Reads the options first, and resolves their fields when the query has named its distances."""
+
+    def __init__(self, schema: Schema, args: list[bytes]) -> None:
+        super().__init__(schema, args)
+        self._offset = 0
+        self._count = PAGE
+        self._content = True
+        self._descending = False
+        self._sort_keys = False
+        self._payloads = False
+        self._returned: list[Words] = []
+        self._sorted_by: Words | None = None
+        self._conditions: list[Filter] = []
+        self._highlight: Highlight | None = None
+        self._summary: Summary | None = None
+
+    def parse(self) -> Plan:
+        while self.words:
+            self._read_own_option(self.words.keyword())
+        query = self._query()
+
+        content = self._content and (not self._returned or any(self._returned))
+        if content:
+            self._add_columns(query.sort_by)
+        plan = self.plan(query, load_all=content and not self._returned)
+
+        has_best = plan.query.ranked or isinstance(plan.query.nearest, Knn)
+        if self.relative_scores and self.scores and not has_best:
+            raise CommandError(
+                f"ERR {RELATIVE_SCORER} cannot go with SORTBY or VECTOR_RANGE; use FT.AGGREGATE"
+            )
+
+        marking = self._marking(plan)
+        return replace(
+            plan,
+            payloads=self._payloads,
+            wording=wording_of(self.schema, self.parser, query.filter) if marking is None else None,
+            marking=marking,
+            scores=self.scores,
+            offset=self._offset,
+            count=self._count,
+            content=content,
+            sort_keys=self._sort_keys,
+        )
+
+    def _read_own_option(self, option: bytes) -> None:
+        words = self.words
+        match option:
             case b"NOCONTENT":
-                content = False
+                self._content = False
             case b"RETURN":
-                returned.append(words.counted("RETURN"))
+                self._returned.append(words.counted("RETURN"))
             case b"LIMIT":
-                offset = words.integer("the offset of LIMIT", 0, ROWS_MAX)
-                count = words.integer("the count of LIMIT", 0, RESULTS_MAX)
+                self._offset = words.integer("the offset of LIMIT", 0, ROWS_MAX)
+                self._count = words.integer("the count of LIMIT", 0, RESULTS_MAX)
             case b"SORTBY":
-                sorted_by = Words(args, words.at)
+                self._sorted_by = Words(words.args, words.at)
                 words.take("a field")
-                descending = words.descending()
+                self._descending = words.descending()
             case b"WITHSORTKEYS":
-                sort_keys = True
+                self._sort_keys = True
             case b"WITHPAYLOADS":
-                payloads = True
+                self._payloads = True
             case b"HIGHLIGHT":
-                highlight = read_highlight(words, _marked_fields(request))
+                self._highlight = read_highlight(words, _marked_fields(self))
             case b"SUMMARIZE":
-                summary = read_summary(words, _marked_fields(request))
+                self._summary = read_summary(words, _marked_fields(self))
             case b"WITHCOUNT" | b"WITHOUTCOUNT":
                 pass  # the total is always counted
-            case b"FILTER" | b"GEOFILTER" | b"INKEYS" as option:
-                conditions.append(_condition(request, option))
+            case b"FILTER" | b"GEOFILTER" | b"INKEYS":
+                self._conditions.append(_condition(self, option))
             case b"INFIELDS":
-                request.parser.default_scope = _text_positions(request, "INFIELDS")
-            case option:
-                request.read_option(option)
-    matching = request.parser.parse()
-    if conditions:
-        matching = And((*filter(None, [matching]), *conditions))
-    sort_by = None if sorted_by is None else _sort_field(request, sorted_by)
-    content = content and (not returned or any(returned))
-    if content:
-        for listed in returned:
-            request.read_columns(listed)
-        if not returned:
-            request.add_distance()
+                self.parser.default_scope = _text_positions(self, "INFIELDS")
+            case _:
+                self.read_option(option)
+
+    def _query(self) -> Query:
+        matching = self.parser.parse()
+        if self._conditions:
+            matching = And((*filter(None, [matching]), *self._conditions))
+
+        has_order = self._sorted_by is not None or self.parser.nearest is not None
+        ranks = self.parser.has_words and self._count > 0 and not has_order
+        return Query(
+            matching,
+            limit=self._offset + self._count if self._count else 0,
+            sort_by=None if self._sorted_by is None else _sort_field(self, self._sorted_by),
+            descending=self._descending,
+            scorer=self.scorer if ranks or self.scores else "",
+        )
+
+    def _add_columns(self, sort_by: int | None) -> None:
+        for listed in self._returned:
+            self.read_columns(listed)
+        if not self._returned:
+            self.add_distance()
             if sort_by is not None:
-                request.add_column(schema.fields[sort_by].name, schema.fields[sort_by].name)
-    query = Query(matching, limit=offset + count if count else 0, sort_by=sort_by, descending=descending)
-    ranks = request.parser.has_words and count > 0 and sorted_by is None and request.parser.nearest is None
-    if ranks or request.scores:
-        query = replace(query, scorer=request.scorer)
-    plan = request.plan(query, load_all=content and not returned)
-    has_best = plan.query.ranked or isinstance(plan.query.nearest, Knn)
-    if request.relative_scores and request.scores and not has_best:
-        raise CommandError(f"ERR {RELATIVE_SCORER} cannot go with SORTBY or VECTOR_RANGE; use FT.AGGREGATE")
-    return replace(
-        plan,
-        payloads=payloads,
-        wording=None if highlight or summary else wording_of(schema, request.parser, matching),
-        marking=Marking(schema, matching, _text_names(schema, plan), highlight, summary)
-        if highlight or summary
-        else None,
-        scores=request.scores,
-        offset=offset,
-        count=count,
-        content=content,
-        sort_keys=sort_keys,
-    )
+                name = self.schema.fields[sort_by].name
+                self.add_column(name, name)
+
+    def _marking(self, plan: Plan) -> Marking | None:
+        if not (self._highlight or self._summary):
+            return None
+        names = _text_names(self.schema, plan)
+        return Marking(self.schema, plan.query.filter, names, self._highlight, self._summary)
 
 
 def _text_positions(request: _Request, option: str) -> tuple[int, ...]:
@@ -433,64 +471,71 @@ class Pipeline(_Request):
     def __init__(self, schema: Schema, args: list[bytes], query_position: int = 2) -> None:
         super().__init__(schema, args, query_position)
         self.loads = False
+        self._loaded: list[Words] = []
+        self._cursor: tuple[int, int] | None = None
+        self._has_groups = False  # GROUPBY has been read; `_grouped`: it has been compiled
         self._makers: list[Callable[[], Stage]] = []
         self._expressions = ExpressionParser(self.parameters, self._resolve)
         self._computed: set[bytes] = set()
         self._grouped = self._load_all = self._has_limit = False
 
     def parse(self) -> Plan:
-        words = self.words
-        loaded: list[Words] = []
-        makers, has_groups, cursor = self._makers, False, None
-        while words:
-            match words.keyword():
-                case b"LOAD":
-                    if has_groups:
-                        raise words.error("LOAD must come before GROUPBY")
-                    self.loads = True
-                    if words.accept(b"*"):
-                        self._load_all = True
-                    else:
-                        loaded.append(words.counted("LOAD"))
-                case b"SCORER" if self.schema.version == 1:  # redis-py always sends it
-                    words.take("a name")
-                case b"WITHCURSOR":
-                    cursor = self._read_cursor()
-                case b"FILTER":
-                    makers.append(partial(self._filter, self._skip_expression()))
-                case b"APPLY":
-                    position = self._skip_expression()
-                    if words.keyword("AS") != b"AS":
-                        raise words.error("expected AS")
-                    makers.append(partial(self._apply, position, words.take("a name")))
-                case b"LIMIT":
-                    self.read_limit()
-                case b"SORTBY":
-                    keys = words.counted("SORTBY", 1)
-                    count = words.integer("MAX") if words.accept(b"MAX") else 0
-                    makers.append(partial(self._sort_by, keys, count))
-                case b"GROUPBY":
-                    has_groups = True
-                    makers.append(partial(self._group_by, words.counted("GROUPBY"), self._read_reducers()))
-                case option:
-                    self.read_option(option)
-            if len(makers) > STAGES_MAX:
-                raise words.error(f"a pipeline has at most {STAGES_MAX} stages")
+        while self.words:
+            self._read_stage_or_option()
+            if len(self._makers) > STAGES_MAX:
+                raise self.words.error(f"a pipeline has at most {STAGES_MAX} stages")
+
         matching = self.parser.parse()
         self.add_distance()
         if self.scores:
             self.add_column(SCORE, SCORE)
-        for listed in loaded:
+        for listed in self._loaded:
             self.read_columns(listed)
-        stages = tuple(make() for make in makers)
+
+        stages = tuple(make() for make in self._makers)
         if self.has_too_many_columns:  # the stages have added the fields that they use
             raise CommandError(f"ERR {_TOO_MANY_COLUMNS}")
+
         limit = ROWS_MAX + 1  # the extra row reveals that there are too many
         first = next((stage for stage in stages if not isinstance(stage, Apply)), None)
         if isinstance(first, Limit) and not self.relative_scores:
             limit = min(limit, first.offset + first.count)
         query = Query(matching, limit=limit, scorer=self.scorer if self.scores else "")
-        return replace(self.plan(query, load_all=self._load_all), stages=stages, cursor=cursor)
+        return replace(self.plan(query, load_all=self._load_all), stages=stages, cursor=self._cursor)
+
+    def _read_stage_or_option(self) -> None:
+        words = self.words
+        match words.keyword():
+            case b"LOAD":
+                if self._has_groups:
+                    raise words.error("LOAD must come before GROUPBY")
+                self.loads = True
+                if words.accept(b"*"):
+                    self._load_all = True
+                else:
+                    self._loaded.append(words.counted("LOAD"))
+            case b"SCORER" if self.schema.version == 1:  # redis-py always sends it
+                words.take("a name")
+            case b"WITHCURSOR":
+                self._cursor = self._read_cursor()
+            case b"FILTER":
+                self._makers.append(partial(self._filter, self._skip_expression()))
+            case b"APPLY":
+                position = self._skip_expression()
+                if words.keyword("AS") != b"AS":
+                    raise words.error("expected AS")
+                self._makers.append(partial(self._apply, position, words.take("a name")))
+            case b"LIMIT":
+                self.read_limit()
+            case b"SORTBY":
+                keys = words.counted("SORTBY", 1)
+                count = words.integer("MAX") if words.accept(b"MAX") else 0
+                self._makers.append(partial(self._sort_by, keys, count))
+            case b"GROUPBY":
+                self._has_groups = True
+                self._makers.append(partial(self._group_by, words.counted("GROUPBY"), self._read_reducers()))
+            case option:
+                self.read_option(option)
 
     def read_limit(self) -> None:
         self._has_limit = True

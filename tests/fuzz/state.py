@@ -74,7 +74,7 @@ class State(Target):
             pass
         must(real.memory()["used_bytes"] == 0, real.memory())
 
-    def _step(
+    def _step(  # noqa: C901 (a table)
         self,
         real: Keyspace,
         model: Model,

@@ -366,6 +366,32 @@ class _Greedy(LeaseHolder):
         return sent_ms
 
 
+class LossyMail:
+    """Delays, loses and copies the messages between a primary and its voters."""
+
+    def __init__(self, rng: Random) -> None:
+        self._rng = rng
+        self._loss = rng.choice([0.0, 0.2, 0.6])
+        self._copy = rng.choice([0.0, 0.3])
+        self._delay_ms = rng.choice([2, 50, 700])
+        self._items: list[tuple[int, str, str, int, int]] = []  # when, what, voter, sent_ms, granted_ms
+
+    def send(self, now_ms: int, what: str, voters: Iterable[str], sent_ms: int, granted_ms: int = 0) -> None:
+        for name in voters:
+            for _ in range(2 if self._rng.random() < self._copy else 1):
+                if self._rng.random() >= self._loss:
+                    due_ms = now_ms + self._rng.randrange(self._delay_ms)
+                    self._items.append((due_ms, what, name, sent_ms, granted_ms))
+
+    def take(self, now_ms: int, *, holds_grants: bool) -> list[tuple[str, str, int, int]]:
+        due = [
+            each for each in self._items if each[0] <= now_ms and not (holds_grants and each[1] == "grant")
+        ]
+        for each in due:
+            self._items.remove(each)
+        return [each[1:] for each in due]
+
+
 def two_at_once(
     seed: int, voter: type[LeaseVoter] = LeaseVoter, holder: type[LeaseHolder] = LeaseHolder
 ) -> str:
@@ -382,17 +408,11 @@ def two_at_once(
     accepted: dict[str, ShardView] = {name: shard("old", 1) for name in names}
     old = holder(rng.choice("abcdex"), rng.choice([LEASE_MS, 700, 3_000]), MARGIN_MS)
     old.serve("s", 1, FIVE, 1_000)
-    mail: list[tuple[int, str, str, int, int]] = []  # when, what, voter, sent_ms, granted_ms
-    loss, copy, delay_ms = rng.choice([0.0, 0.2, 0.6]), rng.choice([0.0, 0.3]), rng.choice([2, 50, 700])
+    mail = LossyMail(rng)
     generous = rng.choice([0.0, 0.002, 0.01])
     challenge_ms = 1_000 + rng.randrange(3_000)
     paused_until_ms = 0
     decided_ms = None
-
-    def send(what: str, name: str, sent_ms: int, granted_ms: int = 0) -> None:
-        for _ in range(2 if rng.random() < copy else 1):
-            if rng.random() >= loss:
-                mail.append((now_ms + rng.randrange(delay_ms), what, name, sent_ms, granted_ms))
 
     for now_ms in range(1_000, 7_000, rng.choice([1, 7])):
         if rng.random() < 0.002:
@@ -400,23 +420,16 @@ def two_at_once(
         if now_ms >= paused_until_ms:
             if not old.shard_id:
                 old.serve("s", 1, FIVE, now_ms)
-            for name in old.renewals(now_ms):
-                send("ask", name, now_ms)
+            mail.send(now_ms, "ask", old.renewals(now_ms), now_ms)
             if rng.random() < generous:
-                sent_ms = old.give_back(now_ms)
-                for name in names:
-                    send("release", name, sent_ms)
-        for item in [item for item in mail if item[0] <= now_ms]:
-            _at, what, name, sent_ms, granted_ms = item
-            if what == "grant" and now_ms < paused_until_ms:
-                continue
-            mail.remove(item)
+                mail.send(now_ms, "release", names, old.give_back(now_ms))
+        for what, name, sent_ms, granted_ms in mail.take(now_ms, holds_grants=now_ms < paused_until_ms):
             if what == "grant":
                 old.granted(name, "s", 1, sent_ms, granted_ms, now_ms)
             elif what == "release":
                 voters[name].release("s", "old", 1, (1, sent_ms), now_ms)
             elif granted_ms := voters[name].ask("old", 1, accepted[name], now_ms, old.lease_ms, (1, sent_ms)):
-                send("grant", name, sent_ms, granted_ms)
+                mail.send(now_ms, "grant", [name], sent_ms, granted_ms)
         if rng.random() < 0.001:
             name = rng.choice(names)
             voters[name] = voter(leases_ms[name], now_ms + leases_ms[name])

@@ -112,7 +112,7 @@ class World:
             self.pid += 1
             cluster.pids.setdefault(host, self.pid)
 
-    def perform(self, step: Step, *, half: bool = False) -> StepOutcome:
+    def perform(self, step: Step, *, half: bool = False) -> StepOutcome:  # noqa: C901 (a table)
         """`half`: whoever does it dies in the midst of it."""
         match step:
             case Start():

@@ -19,7 +19,7 @@ class Incomplete(Exception):
     """More bytes are needed to finish a reply."""
 
 
-def parse_reply(data: bytes, at: int = 0) -> tuple[Reply, int]:
+def parse_reply(data: bytes, at: int = 0) -> tuple[Reply, int]:  # noqa: C901 (a table)
     """One reply from `at` on, and where the next begins. Values as in node.engine.requests.reply.
 
     Raises:

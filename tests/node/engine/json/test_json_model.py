@@ -129,7 +129,7 @@ def merged(target: Any, patch: Any) -> Any:
     return result
 
 
-def write(name: str, places: list[Place], new: Any) -> list[bytes]:
+def write(name: str, places: list[Place], new: Any) -> list[bytes]:  # noqa: C901 (a table)
     """Changes the model, and returns the command's arguments after the path."""
     if name == "MERGE":
         inner = {id(at(each)) for place in places for each in subtree(place)}
