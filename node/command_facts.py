@@ -81,7 +81,7 @@ ProxyRule: TypeAlias = Literal[
     "blocking",  # the flag `blocking`: takes a node connection while it waits
     "search",  # the group `search`: one primary answers for all shards
     "all_primaries",  # `fan_out`: router/proxy/all_primaries.py
-    "report",  # a join in router/proxy/reports.py: the router's and the primaries' figures together
+    "report",  # `report`: the router's and the primaries' figures together
 ]
 
 # How the proxy merges the replies of all primaries: a function of router/proxy/fan_out.py.
@@ -90,6 +90,20 @@ FanOut: TypeAlias = Literal[
     "any_primary", "all_succeeded", "one_succeeded", "total", "concatenated", "all_true", "any_value",
     "fewest", "summed_pairs", "summed_namespaces", "running_function",
 ]  # fmt: skip
+
+# How the proxy joins its own report with those of all primaries: a function of router/proxy/reports.py.
+ReportJoin: TypeAlias = Literal[
+    "newest_calls", "total", "done", "newest_entries", "denials", "latest", "history",
+    "histograms", "texts", "sums", "memory_stats",
+]  # fmt: skip
+
+# Which argument limits a command's wait, and its unit.
+Timeout: TypeAlias = Literal[
+    "first_s",
+    "last_s",
+    "last_ms",
+    "block_ms",  # it follows the option BLOCK, without which the command does not wait
+]
 
 # By default, the console asks for confirmation of admin commands, writes without keys, and deletions.
 ConsoleRule: TypeAlias = Literal[
@@ -107,6 +121,18 @@ INTERNAL_FLAGS: Final = frozenset(
         "on_router",  # it has no keys and a router runs it itself
         "no_deadline",  # its handler moves no task's deadline, so the pump need not return to trio after it
         "while_halted",  # it touches no data, so it runs while another client's long request is halted
+        "while_subscribed",  # a RESP2 subscriber may send it
+        "while_paused",  # no pause holds it
+        # The pause of a failover does not hold it. The old primary learns by ROLE that we know of our
+        # promotion, and two paused primaries may be requesting each other's invalidations.
+        "while_failing_over",
+        "not_queued",  # it runs at once between MULTI and EXEC
+        "key_only",  # it uses `find_key` or `peek_key`, or only replaces values: tiering leaves them on disk
+        "key_patterns",  # its options BY and GET name further keys, as SORT's do
+        # The proxy runs a transaction at one node, on a connection that clients share. It refuses these:
+        "changes_connection",  # it would change that connection for all of them
+        "acts_on_router",  # it is meant for the router or its clients, of which a node knows nothing
+        "whole_database",  # it needs all keys of a database: refused, in scripts too, if that is spread
         "stoppable",  # a write that computes its whole result first, so it can be stopped until then
         "batch_write",  # it sets, deletes or expires whole keys: the proxy may split its transaction by slot
         "has_cursor",  # only the copy that made its cursor can continue it, so hot-key replicas do not get it

@@ -23,7 +23,9 @@ from node.command_facts import (
     FanOut,
     KeyEvent,
     ProxyRule,
+    ReportJoin,
     Retry,
+    Timeout,
     UnlessConditional,
 )
 from node.engine.requests.reply import Reply
@@ -143,8 +145,10 @@ class CommandSpec:
             a write with keys. Without it, only commands that change no data are resent.
         proxy: how the proxy routes the command. Required if it can have several keys.
         fan_out: set if the proxy sends the command to all primaries.
+        report: set if the proxy joins its own reply with those of all primaries.
+        timeout: the argument that the proxy shortens when it resends. Required if the command blocks.
         console: overrides the console's default rule for asking twice.
-        internal_flags: flags that COMMAND does not show. `node.command_facts` lists the values of these six.
+        internal_flags: flags that COMMAND does not show. `node.command_facts` has the values of these eight.
         engine_module: the compiled module with the command's function, if it is imported at the first call.
         audit: True if each call leaves a line in the audit log, or a function that decides for each call.
     """
@@ -173,6 +177,8 @@ class CommandSpec:
     retry: Retry | None = None
     proxy: ProxyRule | None = None
     fan_out: FanOut | None = None
+    report: ReportJoin | None = None
+    timeout: Timeout | None = None
     console: ConsoleRule | None = None
     internal_flags: frozenset[str] = frozenset()
     engine_module: str = ""
@@ -332,6 +338,8 @@ def command(
     retry: Retry | None = None,
     proxy: ProxyRule | None = None,
     fan_out: FanOut | None = None,
+    report: ReportJoin | None = None,
+    timeout: Timeout | None = None,
     console: ConsoleRule | None = None,
     internal_flags: str = "",
     engine_module: str = "",
@@ -372,6 +380,8 @@ def command(
         retry=retry,
         proxy=proxy,
         fan_out=fan_out,
+        report=report,
+        timeout=timeout,
         console=console,
         internal_flags=frozenset(internal_flags.split()),
         engine_module=engine_module,

@@ -502,7 +502,7 @@ class Node:
     def end_clients(self, reason: str) -> None:
         """Closes all client connections, as the pump does."""
         for session in list(self.sessions.values()):
-            if not session.is_replica and not session.apply_stream:
+            if session.is_client:
                 self.close(session, reason)
 
     def resume_stalled(self) -> None:
@@ -535,7 +535,7 @@ class Node:
             return
         if self._writes > before and not session.apply_stream:
             self._process.executed(self._ends[session.id])
-        if reply and (session.is_replica or session.apply_stream):
+        if reply and not session.is_client:
             self._ends[session.id].send(reply)  # the last reply of the handshake must precede the stream
         elif reply:
             self._replies.append((session, reply))
@@ -546,7 +546,7 @@ class Node:
         bugs = self._process.bugs
         if "early-reply" in bugs:
             self.engine.gate.open()
-        if session.is_replica or session.apply_stream or not bugs:
+        if not session.is_client or not bugs:
             return session.feed(data)
         now_ms, reading = self._process.now_ms(), b"\r\nGET\r\n" in data
         if "cached-read" in bugs and reading:
@@ -649,7 +649,7 @@ class Node:
         """Sends the output that a session got outside its own turn."""
         if session.output_pending_bytes and end.flying_bytes < FULL_BYTES:
             data = session.take_output()  # excludes held replies
-            if data and not session.is_replica and not session.apply_stream:
+            if data and session.is_client:
                 self._process.answers(end, data, held=True)
             end.send(data)
         if session.on_drained is not None and not session.output_pending_bytes:

@@ -259,7 +259,7 @@ COMMANDS = (
             _acl(
                 "acl|log", -2, _ADMIN,
                 handler=show_log, complexity="O(N) in the number of entries answered",
-                arguments="[operation=(count:integer | RESET)]",
+                arguments="[operation=(count:integer | RESET)]", report="denials",
                 summary="Lists or clears denied commands and logins.",
             ),
             _acl(

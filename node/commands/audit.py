@@ -111,6 +111,7 @@ COMMANDS = (
                 "auditlog|get", -2, "admin noscript loading stale", handler=get, console="run",
                 arguments="[count:integer]", complexity="O(N) in the number of entries answered",
                 tips="request_policy:all_nodes nondeterministic_output",
+                report="newest_entries",
                 summary="Returns the newest entries of the audit log.",
             ),
             help_row(_auditlog, "auditlog"),

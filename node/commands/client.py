@@ -286,7 +286,7 @@ COMMANDS = (
             ),
             _client(
                 "client|capa", -3, f"{_MINE} allow_busy",
-                internal_flags="no_deadline while_halted",
+                internal_flags="no_deadline while_halted changes_connection",
                 handler=capa, since="8.0.0", arguments="capability:string...",
                 console="terminal",
                 summary="Declares what this client understands, such as REDIRECT errors.",
@@ -311,7 +311,7 @@ COMMANDS = (
             _client(
                 "client|import-source", 3, _MINE,
                 handler=import_source, since="8.1.0", arguments="enabled=(ON | OFF)",
-                proxy="connection", console="terminal",
+                proxy="connection", console="terminal", internal_flags="changes_connection",
                 summary="Lets this connection see expired keys while the node is in import mode.",
             ),
             _client(
@@ -322,7 +322,7 @@ COMMANDS = (
             ),
             _client(
                 "client|kill", -3, _ADMIN,
-                internal_flags="while_halted",
+                internal_flags="while_halted acts_on_router",
                 handler=kill, since="2.4.0", complexity=_ALL_CLIENTS,
                 arguments="filter=(ip:port:string | new-format=([ID client-id:integer]"
                 " | [TYPE normal_master_slave_pubsub=(NORMAL | MASTER | PRIMARY | SLAVE | REPLICA | PUBSUB)]"
@@ -331,7 +331,7 @@ COMMANDS = (
             ),
             _client(
                 "client|list", -2, _ADMIN,
-                internal_flags="while_halted",
+                internal_flags="while_halted acts_on_router",
                 handler=listing, since="2.4.0", complexity=_ALL_CLIENTS, tips="nondeterministic_output",
                 arguments="[TYPE normal_master_replica_pubsub=(NORMAL | MASTER | REPLICA | PUBSUB)]"
                 f" [ID id=(client-id:integer...)] [{'] ['.join(SYNTAX)}]",
@@ -340,13 +340,13 @@ COMMANDS = (
             ),
             _client(
                 "client|no-evict", 3, _ADMIN,
-                internal_flags="no_deadline while_halted",
+                internal_flags="no_deadline while_halted changes_connection",
                 handler=no_evict, since="7.0.0", arguments="enabled=(ON | OFF)",
                 summary="Keeps this connection when memory for clients runs out.",
             ),
             _client(
                 "client|no-touch", 3, _MINE,
-                internal_flags="no_deadline while_halted",
+                internal_flags="no_deadline while_halted changes_connection",
                 handler=no_touch, since="7.2.0", arguments="enabled=(ON | OFF)",
                 proxy="connection",
                 summary="Lets reads of this connection leave the recency of keys alone.",
@@ -355,22 +355,24 @@ COMMANDS = (
                 "client|pause", -3, _ADMIN,
                 handler=pause, since="2.9.50", arguments="timeout:integer [mode=(WRITE | ALL)]",
                 proxy="all_primaries",
+                internal_flags="acts_on_router",
                 summary="Pauses clients for some milliseconds.",
             ),
             _client(
                 "client|prefix", 3, f"{_MINE} no_auth",  # ACL rules apply to whole key names
-                handler=prefix, since="7.2.0", arguments="prefix:string",
+                handler=prefix, since="7.2.0", arguments="prefix:string", internal_flags="changes_connection",
                 summary="Confines this connection to keys with a prefix, and hides the prefix.",
             ),
             _client(
                 "client|reply", 3, _MINE,
                 handler=reply, since="3.2.0", arguments="on_off_skip=(ON | OFF | SKIP)",
                 console="terminal",
+                internal_flags="changes_connection",
                 summary="Turns replies to this connection off and on, or skips one.",
             ),
             _client(
                 "client|setinfo", 4, _MINE,
-                internal_flags="no_deadline while_halted",
+                internal_flags="no_deadline while_halted changes_connection",
                 handler=setinfo, since="7.2.0",
                 arguments="attr=(LIB-NAME libname:string | LIB-VER libver:string)",
                 tips="request_policy:all_nodes response_policy:all_succeeded",
@@ -378,7 +380,7 @@ COMMANDS = (
             ),
             _client(
                 "client|setname", 3, _MINE,
-                internal_flags="no_deadline while_halted",
+                internal_flags="no_deadline while_halted changes_connection",
                 handler=setname, since="2.6.9", arguments="connection-name:string",
                 tips="request_policy:all_nodes response_policy:all_succeeded",
                 summary="Names this connection; an empty name takes it away.",
@@ -389,7 +391,7 @@ COMMANDS = (
                 complexity="O(1), and O(N) in the number of prefixes",
                 arguments="status=(ON | OFF) [REDIRECT client-id:integer] [PREFIX prefix:string +...]"
                 " [BCAST] [OPTIN] [OPTOUT] [NOLOOP]",
-                proxy="connection", console="terminal",
+                proxy="connection", console="terminal", internal_flags="changes_connection",
                 summary="Notifies this connection when keys in its client-side cache change.",
             ),
             _client(
@@ -402,12 +404,14 @@ COMMANDS = (
                 "client|unblock", -3, _ADMIN,
                 handler=unblock, since="5.0.0",
                 arguments="client-id:integer [timeout_error=(TIMEOUT | ERROR)]",
+                internal_flags="acts_on_router",
                 summary="Ends the wait of a client inside a blocking command.",
             ),
             _client(
                 "client|unpause", 2, _ADMIN,
                 handler=unpause, since="6.2.0", complexity="O(N) in the number of clients held back",
                 proxy="all_primaries",
+                internal_flags="acts_on_router while_paused",
                 summary="Ends CLIENT PAUSE.",
             ),
         ),

@@ -153,7 +153,7 @@ def _capa_of(session: Session) -> str:
 
 def _type_of(session: Session) -> str:
     """normal, pubsub, replica (one of our replicas) or master (our primary)."""
-    if session.is_replica:
+    if session.receives_stream:
         return "replica"
     if _is_subscriber(session):
         return "pubsub"
@@ -166,12 +166,7 @@ def _is_subscriber(session: Session) -> bool:
 
 def _is_authenticated(session: Session) -> bool:
     """Whether the client has logged in, or does not have to."""
-    return (
-        session.authenticated
-        or session.engine.default_user.open
-        or session.apply_stream
-        or session.is_replica
-    )
+    return session.authenticated or session.engine.default_user.open or not session.is_client
 
 
 def flags_of(session: Session) -> str:
@@ -179,7 +174,7 @@ def flags_of(session: Session) -> str:
     state = state_of(session)
     return (
         ("O" if state.monitors else "")
-        + ("S" if session.is_replica else "")
+        + ("S" if session.receives_stream else "")
         + ("M" if session.apply_stream else "")
         + ("P" if any(state.subscriptions) else "")
         + ("x" if session.in_transaction else "")

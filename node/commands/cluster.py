@@ -922,17 +922,18 @@ COMMANDS: tuple[CommandSpec, ...] = (
     _cluster(
         "asking", 1, "fast", handler=asking, categories="connection",
         console="terminal",
+        internal_flags="changes_connection",
         summary="Lets the next command use a slot that is being imported.",
     ),
     _cluster(
         "readonly", 1, "loading stale fast", handler=partial(set_readonly, on=True), categories="connection",
-        internal_flags="while_halted",
+        internal_flags="while_halted changes_connection",
         console="terminal",
         summary="Lets this connection read from a replica.",
     ),
     _cluster(
         "readwrite", 1, "loading stale fast", handler=partial(set_readonly, on=False),
-        categories="connection", internal_flags="while_halted",
+        categories="connection", internal_flags="while_halted changes_connection",
         console="terminal",
         summary="Ends READONLY.",
     ),

@@ -167,7 +167,7 @@ _connection = partial(command, group="connection", categories="connection")
 COMMANDS = (
     _connection(
         "ping", -1, "fast",
-        internal_flags="while_halted",
+        internal_flags="while_halted while_subscribed",
         since="1.0.0", arguments="[message:string]",
         tips="request_policy:all_shards response_policy:all_succeeded",
         summary="Returns PONG, or the message.",
@@ -186,14 +186,14 @@ COMMANDS = (
     ),
     _connection(
         "auth", -2, "noscript loading stale fast no_auth allow_busy",
-        internal_flags="no_deadline while_halted",
+        internal_flags="no_deadline while_halted changes_connection",
         handler=auth, secrets=all_from(1), since="1.0.0", arguments="[username:string] password:string",
         console="terminal",
         summary="Logs the client in.",
     ),
     _connection(
         "hello", -1, "noscript loading stale fast no_auth allow_busy",
-        internal_flags="no_deadline while_halted",
+        internal_flags="no_deadline while_halted changes_connection",
         handler=hello, secrets=after_keywords(1, auth=2), since="6.0.0",
         arguments="[arguments=(protover:integer"
         " [AUTH username_password=(username:string password:string)] [SETNAME clientname:string])]",
@@ -202,14 +202,14 @@ COMMANDS = (
     ),
     _connection(
         "reset", 1, "noscript loading stale fast no_auth allow_busy",
-        internal_flags="while_halted",
+        internal_flags="while_halted not_queued while_subscribed",
         handler=reset, since="6.2.0",
         proxy="as_one_server", console="terminal",
         summary="Puts the connection back into the state of a fresh one.",
     ),
     _connection(
         "quit", -1, "noscript loading stale fast no_auth allow_busy",
-        internal_flags="no_deadline while_halted",
+        internal_flags="no_deadline while_halted not_queued while_subscribed",
         handler=end, since="1.0.0",
         console="terminal",
         summary="Ends the connection after the replies so far.",

@@ -179,7 +179,7 @@ def sync(session: Session, args: list[bytes]) -> Reply:
 
 
 def ack(session: Session, args: list[bytes]) -> Reply:
-    if not session.is_replica:
+    if not session.receives_stream:
         raise CommandError("ERR FOLLOW ACK is only valid after FOLLOW SYNC")
     _manager(session).feeds.acknowledged(session, integer(args[2], low=0))
     return NO_REPLY

@@ -40,14 +40,14 @@ COMMANDS = (
         "del", -2, "write",
         keys=_REMOVE_ALL, since="1.0.0", arguments="key:key...", tips=_ADDED_UP,
         complexity="O(N) in the number of keys and of the elements they hold",
-        event=BY_ARGUMENTS, retry=True, proxy="split_sum", internal_flags="batch_write",
+        event=BY_ARGUMENTS, retry=True, proxy="split_sum", internal_flags="batch_write key_only",
         summary="Deletes keys; returns how many there were.",
     ),
     _key(
         "unlink", -2, "write fast",
         keys=_REMOVE_ALL, since="4.0.0", arguments="key:key...", tips=_ADDED_UP,
         complexity=_PER_KEY,
-        event=BY_ARGUMENTS, retry=True, proxy="split_sum", internal_flags="batch_write",
+        event=BY_ARGUMENTS, retry=True, proxy="split_sum", internal_flags="batch_write key_only",
         summary="Deletes keys and frees large values incrementally.",
     ),
     _key(
@@ -55,11 +55,12 @@ COMMANDS = (
         keys=_READ_ALL_METADATA, since="1.0.0", arguments="key:key...", tips=_ADDED_UP,
         complexity=_PER_KEY,
         proxy="split_sum",
+        internal_flags="key_only",
         summary="Counts how many of the named keys exist; one named twice counts twice.",
     ),
     _key(
         "sort", -2, "write denyoom",
-        internal_flags="stoppable",
+        internal_flags="stoppable key_patterns",
         keys=(
             *_READ, _BY_OR_GET,
             KeySpec(
@@ -79,6 +80,7 @@ COMMANDS = (
         since="7.0.0", categories="set sortedset list dangerous",
         arguments=_SORTED, complexity=_SORT_COST,
         proxy="same_slot",
+        internal_flags="key_patterns",
         summary="Returns the elements of a list, set or sorted set in order.",
     ),
     _key(
@@ -93,7 +95,7 @@ COMMANDS = (
         arguments="key:key ttl:integer serialized-value:string [REPLACE] [ABSTTL]"
         " [IDLETIME seconds:integer] [FREQ frequency:integer]",
         complexity="O(1) to make the key, O(N) in the elements of its value",
-        event=KeyEvent("g", "restore", del_only=True, new=True), retry=False,
+        event=KeyEvent("g", "restore", del_only=True, new=True), retry=False, internal_flags="key_only",
         summary="Creates a key from the output of DUMP.",
     ),
     _server(
@@ -102,32 +104,34 @@ COMMANDS = (
         arguments="key:key ttl:integer serialized-value:string [REPLACE] [ABSTTL]"
         " [IDLETIME seconds:integer] [FREQ frequency:integer]",
         complexity="O(1) to make the key, O(N) in the elements of its value",
-        event=KeyEvent("g", "restore", del_only=True, new=True), retry=False,
+        event=KeyEvent("g", "restore", del_only=True, new=True), retry=False, internal_flags="key_only",
         summary="RESTORE into a slot that is being imported, for MIGRATE.",
     ),
     _key(
         "type", 2, "readonly fast",
-        keys=_READ_METADATA, since="1.0.0", arguments="key:key",
+        keys=_READ_METADATA, since="1.0.0", arguments="key:key", internal_flags="key_only",
         summary="Returns the type of a key's value, or none.",
     ),
     _key(
         "ttl", 2, "readonly fast",
         keys=_READ, since="1.0.0", arguments="key:key", tips="nondeterministic_output",
+        internal_flags="key_only",
         summary="Returns the seconds until a key expires; -1: no expiry, -2: no such key.",
     ),
     _key(
         "pttl", 2, "readonly fast",
         keys=_READ, since="2.6.0", arguments="key:key", tips="nondeterministic_output",
+        internal_flags="key_only",
         summary="Returns the milliseconds until a key expires; -1: no expiry, -2: no such key.",
     ),
     _key(
         "expiretime", 2, "readonly fast",
-        keys=_READ, since="7.0.0", arguments="key:key",
+        keys=_READ, since="7.0.0", arguments="key:key", internal_flags="key_only",
         summary="Returns the Unix time in seconds at which a key expires.",
     ),
     _key(
         "pexpiretime", 2, "readonly fast",
-        keys=_READ, since="7.0.0", arguments="key:key",
+        keys=_READ, since="7.0.0", arguments="key:key", internal_flags="key_only",
         summary="Returns the Unix time in milliseconds at which a key expires.",
     ),
     *(
@@ -135,7 +139,7 @@ COMMANDS = (
             name, -3, "write fast",
             keys=_UPDATE, since=since, arguments=f"key:key {time} {_CONDITION}",
             event=KeyEvent("g", "expire", del_only=True), retry=UnlessConditional(3),
-            internal_flags="batch_write",
+            internal_flags="batch_write key_only",
             summary=f"Lets a key expire {when}.",
         )
         for name, since, time, when in (
@@ -148,14 +152,14 @@ COMMANDS = (
     _key(
         "persist", 2, "write fast",
         keys=_UPDATE, since="2.2.0", arguments="key:key",
-        event=KeyEvent("g", "persist"), retry=True, internal_flags="batch_write",
+        event=KeyEvent("g", "persist"), retry=True, internal_flags="batch_write key_only",
         summary="Removes the expiry of a key.",
     ),
     _key(
         "touch", -2, "readonly fast",
         keys=_READ_ALL_METADATA, since="3.2.1", arguments="key:key...", tips=_ADDED_UP,
         complexity=_PER_KEY,
-        retry=True, proxy="split_sum",
+        retry=True, proxy="split_sum", internal_flags="key_only",
         summary="Marks keys as just used; returns how many there are.",
     ),
     _key(
@@ -194,6 +198,7 @@ COMMANDS = (
         tips="request_policy:all_shards nondeterministic_output_order",
         complexity="O(N) in the number of keys in the database",
         fan_out="concatenated",
+        internal_flags="whole_database",
         summary="Returns every key that matches a pattern, in one go; prefer SCAN.",
     ),
     _key(
@@ -203,25 +208,28 @@ COMMANDS = (
         tips="nondeterministic_output request_policy:special response_policy:special",
         complexity="O(1) a call; O(N) for a whole pass",
         proxy="cursor",
+        internal_flags="whole_database",
         summary="Iterates over the keys, in batches.",
     ),
     _key(
         "randomkey", 1, "readonly",
         since="1.0.0", tips="request_policy:all_shards response_policy:special nondeterministic_output",
         fan_out="any_value",
+        internal_flags="whole_database",
         summary="Picks a key of the database at random.",
     ),
     _server(
         "dbsize", 1, "readonly fast",
         since="1.0.0", tips="request_policy:all_shards response_policy:agg_sum",
         fan_out="total",
+        internal_flags="whole_database",
         summary="Returns the number of keys in the database.",
     ),
     _server(
         "flushdb", -1, "write", audit=True,
         categories="keyspace dangerous", since="1.0.0", arguments=_FLUSH, tips=_EVERYWHERE,
         complexity="O(N) in the number of keys in the database",
-        retry=True, fan_out="all_succeeded",
+        retry=True, fan_out="all_succeeded", internal_flags="whole_database",
         summary="Deletes every key of the database.",
     ),
     _server(
@@ -252,22 +260,26 @@ COMMANDS = (
             _key(
                 "object|freq", 3, "readonly",
                 keys=_IN_CONTAINER, since="4.0.0", arguments="key:key", tips="nondeterministic_output",
+                internal_flags="key_only",
                 summary="Returns how often a key is used, on a logarithmic scale.",
             ),
             help_row(_key, "object", since="6.2.0"),
             _key(
                 "object|idletime", 3, "readonly",
                 keys=_IN_CONTAINER, since="2.2.3", arguments="key:key", tips="nondeterministic_output",
+                internal_flags="key_only",
                 summary="Returns the seconds since a key was last used.",
             ),
             _key(
                 "object|refcount", 3, "readonly",
                 keys=_IN_CONTAINER, since="2.2.3", arguments="key:key", tips="nondeterministic_output",
+                internal_flags="key_only",
                 summary="Returns the reference count of a value: always 1 here.",
             ),
             _key(
                 "object|tier", 3, "readonly",
                 keys=_IN_CONTAINER, since="7.0.0", arguments="key:key", tips="nondeterministic_output",
+                internal_flags="key_only",
                 summary="Tells whether a key's value is in memory or on disk.",
             ),
         ),

@@ -140,14 +140,14 @@ COMMANDS = (
         "blpop", -3, "write blocking",
         keys=_TAKE_ANY, since="2.0.0", arguments="key:key... timeout:double",
         complexity="O(N) in the number of keys",
-        event=KeyEvent("l", "lpop"), retry=False, proxy="same_slot",
+        event=KeyEvent("l", "lpop"), retry=False, proxy="same_slot", timeout="last_s",
         summary="Takes the first element of the first of several lists that exists; waits for one.",
     ),
     _list(
         "brpop", -3, "write blocking",
         keys=_TAKE_ANY, since="2.0.0", arguments="key:key... timeout:double",
         complexity="O(N) in the number of keys",
-        event=KeyEvent("l", "rpop"), retry=False, proxy="same_slot",
+        event=KeyEvent("l", "rpop"), retry=False, proxy="same_slot", timeout="last_s",
         summary="Takes the last element of the first of several lists that exists; waits for one.",
     ),
     _list(
@@ -156,14 +156,14 @@ COMMANDS = (
         arguments=(
             "source:key destination:key wherefrom=(LEFT | RIGHT) whereto=(LEFT | RIGHT) timeout:double"
         ),
-        event=BY_ARGUMENTS, retry=False, proxy="same_slot",
+        event=BY_ARGUMENTS, retry=False, proxy="same_slot", timeout="last_s",
         summary="As LMOVE, and waits for an element to move.",
     ),
     _list(
         "brpoplpush", 4, "write denyoom blocking",
         keys=_MOVE, since="2.2.0", arguments="source:key destination:key timeout:double",
         deprecated_since="6.2.0", replaced_by="`BLMOVE` with the `RIGHT` and `LEFT` arguments",
-        event=BY_ARGUMENTS, retry=False, proxy="same_slot",
+        event=BY_ARGUMENTS, retry=False, proxy="same_slot", timeout="last_s",
         summary="As RPOPLPUSH, and waits for an element to move.",
     ),
     _list(
@@ -173,7 +173,7 @@ COMMANDS = (
             "timeout:double numkeys:integer key:key... where=(LEFT | RIGHT) [COUNT count:integer]"
         ),
         complexity="O(N+M) in the numbers of keys and of elements answered",
-        event=BY_ARGUMENTS, retry=False, proxy="same_slot",
+        event=BY_ARGUMENTS, retry=False, proxy="same_slot", timeout="first_s",
         summary="Like LMPOP, but blocks until one of the lists exists.",
     ),
 )  # fmt: skip

@@ -27,6 +27,7 @@ from node.context import node_of
 from node.engine.commands.dump import known_to_memcached
 from node.engine.data.tag_metadata import tag_meta_of
 from node.engine.requests.acl import User
+from node.engine.requests.call import SessionKind
 from node.engine.requests.reply import OK, CommandError, Reply, Status
 from node.engine.requests.session import Session
 from node.network.background_jobs import BackgroundJobs, PeerConnection
@@ -146,7 +147,7 @@ class _Move:
     def _session(self) -> Session:
         made = Session(self._engine, session_id=self._client_id)
         made.database, made.user, made.authenticated = self._database, _UNRESTRICTED, True
-        made.is_replica = True  # so its replies wait for no AOF, quorum or pause
+        made.kind = SessionKind.MIGRATION
         return made
 
     def _do(self, *words: bytes) -> bytes | None:

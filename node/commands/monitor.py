@@ -41,7 +41,7 @@ COMMANDS = (
     _server(
         "monitor", 1, "admin noscript loading stale",
         handler=monitor, since="1.0.0", complexity="",
-        proxy="connection", console="terminal",
+        proxy="connection", console="terminal", internal_flags="changes_connection",
         summary="Shows this connection every command that the node runs.",
     ),
     _server(

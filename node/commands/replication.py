@@ -39,7 +39,7 @@ def replicaof(session: Session, args: list[bytes]) -> Reply:
             log.info("promoted to primary at the request of %s", session.address)
             manager.become_primary()
         return OK
-    if session.is_replica:
+    if session.receives_stream:
         raise CommandError("ERR Command is not valid when client is a replica.")
     port = integer(args[2], _PORT_ERROR, low=0, high=65535)
     host = shown(args[1])
@@ -287,11 +287,12 @@ COMMANDS = (
         "replconf", -1, "admin noscript loading stale allow_busy",
         handler=replconf, since="3.0.0",
         console="terminal",
+        internal_flags="changes_connection",
         summary="Exchanges settings and offsets between primary and replica.",
     ),
     _server(
         "role", 1, "noscript loading stale fast",
-        internal_flags="no_deadline while_halted",
+        internal_flags="no_deadline while_halted while_failing_over",
         handler=role, since="2.8.12", categories="admin dangerous",
         proxy="as_one_server",
         summary="Returns this node's role, with its replicas or its primary.",
@@ -303,6 +304,7 @@ COMMANDS = (
         arguments="numreplicas:integer timeout:integer",
         tips="request_policy:all_shards response_policy:agg_min",
         proxy="written_shards",
+        timeout="last_ms",
         summary="Waits until a number of replicas have all earlier writes.",
     ),
     command(
@@ -311,6 +313,7 @@ COMMANDS = (
         arguments="numlocal:integer numreplicas:integer timeout:integer",
         tips="request_policy:all_shards response_policy:agg_min",
         proxy="written_shards",
+        timeout="last_ms",
         summary="Waits until all earlier writes are on a number of disks.",
     ),
 )  # fmt: skip

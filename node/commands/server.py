@@ -198,7 +198,7 @@ COMMANDS = (
     _server(
         "debug", -2, "admin noscript loading stale",
         handler=debug, since="1.0.0", complexity="Depends on the subcommand",
-        internal_flags="on_router",
+        internal_flags="on_router acts_on_router",
         proxy="as_one_server",
         summary="Tools for testing servers and clients; off by default.",
     ),

@@ -191,7 +191,7 @@ COMMANDS = (
         keys=(KeySpec("RW access delete", last=-2),), since="5.0.0",
         arguments="key:key... timeout:double",
         complexity="O(log N)",
-        event=KeyEvent("z", "zpopmin"), retry=False, proxy="same_slot",
+        event=KeyEvent("z", "zpopmin"), retry=False, proxy="same_slot", timeout="last_s",
         summary="Pops the member with the lowest score, waiting for one if there is none.",
     ),
     _sorted_set(
@@ -199,7 +199,7 @@ COMMANDS = (
         keys=(KeySpec("RW access delete", last=-2),), since="5.0.0",
         arguments="key:key... timeout:double",
         complexity="O(log N)",
-        event=KeyEvent("z", "zpopmax"), retry=False, proxy="same_slot",
+        event=KeyEvent("z", "zpopmax"), retry=False, proxy="same_slot", timeout="last_s",
         summary="Pops the member with the highest score, waiting for one if there is none.",
     ),
     _sorted_set(
@@ -207,7 +207,7 @@ COMMANDS = (
         keys=(KeySpec("RW access delete", begin=2, counted=True),), since="7.0.0",
         arguments="timeout:double numkeys:integer key:key... where=(MIN | MAX) [COUNT count:integer]",
         complexity="O(K) keys, and O(log N) for each member",
-        event=BY_ARGUMENTS, retry=False, proxy="same_slot",
+        event=BY_ARGUMENTS, retry=False, proxy="same_slot", timeout="first_s",
         summary="Pops from the first of several sorted sets that exists, waiting for one if needed.",
     ),
     _sorted_set(

@@ -118,6 +118,7 @@ COMMANDS = (
         ),
         complexity="O(log N + M) for each stream in the numbers of entries and of those answered",
         proxy="same_slot",
+        timeout="block_ms",
         summary="Returns the entries after given ids of several streams; can block.",
     ),
     _stream(
@@ -129,7 +130,7 @@ COMMANDS = (
             " STREAMS streams=(key:key... id:string...)"
         ),
         complexity="O(M log P) for each stream in the numbers of entries answered and of pending ones",
-        event=BY_HANDLER, retry=False, proxy="same_slot",
+        event=BY_HANDLER, retry=False, proxy="same_slot", timeout="block_ms",
         summary="Delivers new or pending entries to a consumer of a group; can block.",
     ),
     command(

@@ -41,19 +41,19 @@ COMMANDS = (
     _string(
         "setnx", 3, "write denyoom fast",
         keys=_CREATE, since="1.0.0", arguments="key:key value:string",
-        event=KeyEvent("$", "set", no_del=True), retry=False,
+        event=KeyEvent("$", "set", no_del=True), retry=False, internal_flags="key_only",
         summary="Stores a value only if there is no such key.",
     ),
     _string(
         "setex", 4, "write denyoom",
         keys=_REPLACE, since="2.0.0", arguments="key:key seconds:integer value:string",
-        event=KeyEvent("$", "set", expire="always"), retry=True, internal_flags="batch_write",
+        event=KeyEvent("$", "set", expire="always"), retry=True, internal_flags="batch_write key_only",
         summary="Stores a value that expires after some seconds.",
     ),
     _string(
         "psetex", 4, "write denyoom",
         keys=_REPLACE, since="2.6.0", arguments="key:key milliseconds:integer value:string",
-        event=KeyEvent("$", "set", expire="always"), retry=True, internal_flags="batch_write",
+        event=KeyEvent("$", "set", expire="always"), retry=True, internal_flags="batch_write key_only",
         summary="Stores a value that expires after some milliseconds.",
     ),
     _string(
@@ -111,7 +111,7 @@ COMMANDS = (
         complexity="O(N) in the number of keys",
         tips="request_policy:multi_shard response_policy:all_succeeded",
         event=KeyEvent("$", "set", no_del=True), retry=True, proxy="split_pairs",
-        internal_flags="batch_write",
+        internal_flags="batch_write key_only",
         summary="Stores several values at once.",
     ),
     _string(
@@ -119,7 +119,7 @@ COMMANDS = (
         keys=(KeySpec("OW insert", last=-1, step=2),), since="1.0.1",
         arguments="key_value=(key:key value:string)...",
         complexity="O(N) in the number of keys",
-        event=KeyEvent("$", "set"), retry=False, proxy="same_slot",
+        event=KeyEvent("$", "set"), retry=False, proxy="same_slot", internal_flags="key_only",
         summary="Stores several values at once, or none if one of the keys exists.",
     ),
     _string(
@@ -130,7 +130,7 @@ COMMANDS = (
         complexity="O(N) in the number of keys",
         tips="request_policy:multi_shard response_policy:all_succeeded",
         event=KeyEvent("$", "set", expire="option", no_del=True),
-        retry=UnlessConditional(4), proxy="split_in_python", internal_flags="batch_write",
+        retry=UnlessConditional(4), proxy="split_in_python", internal_flags="batch_write key_only",
         summary="Stores several values with one expiry; with NX or XX, all of them or none.",
     ),
     _string(
@@ -142,7 +142,7 @@ COMMANDS = (
     ),
     _string(
         "strlen", 2, "readonly fast",
-        keys=_READ_METADATA, since="2.2.0", arguments="key:key",
+        keys=_READ_METADATA, since="2.2.0", arguments="key:key", internal_flags="key_only",
         summary="Returns the length of a value in bytes.",
     ),
     _string(

@@ -71,7 +71,7 @@ def _invalidated(session: Session, args: list[bytes]) -> Reply:
 INVALIDATED: Final = command(
     "invalidated", -1, "admin write noscript no_multi fast",
     group="generic", since="7.0.0", handler=_invalidated,
-    internal_flags="cluster_wide members_only all_databases",
+    internal_flags="cluster_wide members_only all_databases while_failing_over",
     arguments="[invalidation=(how:string version:integer state:string tag:string...)]",
     complexity="O(N) in the number of tags",
     summary="Passes tags that another member invalidated to this member.",
@@ -85,7 +85,7 @@ COMMANDS = (
         keys=(KeySpec("RW update"),), group="generic", categories="keyspace",
         since="7.0.0", arguments="key:key [tag:string...]",
         complexity="O(N) in the number of tags",
-        event=NO_EVENT, retry=False,
+        event=NO_EVENT, retry=False, internal_flags="key_only",
         summary="Replaces the tags of a key.",
     ),
     command(

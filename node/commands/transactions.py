@@ -11,7 +11,7 @@ _transaction = partial(command, group="transactions", categories="transaction")
 COMMANDS = (
     _transaction(
         "multi", 1, "noscript loading stale fast allow_busy",
-        internal_flags="while_halted",
+        internal_flags="while_halted not_queued",
         since="1.2.0",
         proxy="multi", console="terminal",
         summary="Begins a transaction: what follows is queued.",
@@ -19,12 +19,12 @@ COMMANDS = (
     _transaction(
         "exec", 1, "noscript loading stale skip_slowlog",
         since="1.2.0", complexity="Depends on the queued commands",
-        proxy="exec", console="terminal",
+        proxy="exec", console="terminal", internal_flags="not_queued",
         summary="Runs the queued commands, unless a watched key has changed.",
     ),
     _transaction(
         "discard", 1, "noscript loading stale fast allow_busy",
-        internal_flags="while_halted",
+        internal_flags="while_halted not_queued",
         since="2.0.0", complexity="O(N) in the number of queued commands",
         proxy="as_one_server", console="terminal",
         summary="Drops the queued commands and ends the transaction.",
@@ -33,7 +33,7 @@ COMMANDS = (
         "watch", -2, "noscript loading stale fast allow_busy",
         keys=(KeySpec("RO", last=-1),), since="2.2.0", arguments="key:key...",
         complexity="O(1) for each key",
-        proxy="watch", console="terminal",
+        proxy="watch", console="terminal", internal_flags="key_only not_queued",
         summary="Makes the next EXEC depend on these keys staying as they are.",
     ),
     _transaction(

@@ -67,7 +67,10 @@ SERVICE_PARAMETERS: Final = (
         "syslog-facility", Choice(tuple(SYSLOG_FACILITIES)), "local0", runtime=False,
         doc="Facility in syslog.",
     ),
-    Parameter("syslog-socket", _TEXT, "/dev/log", runtime=False, grapevine_only=True, doc="Unix datagram socket of syslog."),
+    Parameter(
+        "syslog-socket", _TEXT, "/dev/log", runtime=False, grapevine_only=True,
+        doc="Unix datagram socket of syslog.",
+    ),
     Parameter(
         "shutdown-on-sigterm", ShutdownOptions(), "default", compared=False,
         doc="Options of SHUTDOWN that a node applies at SIGTERM, such as `nosave now`.",

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from node.engine.data.rdb import SnapshotError
 from node.engine.data.snapshot import SnapshotBusy
+from node.engine.requests.call import SessionKind
 from node.engine.requests.reply import CommandError
 from node.follow.frames import FRAME_BYTES, FrameWriter
 from node.namespaces.manager import resend_namespaces
@@ -54,7 +55,7 @@ class Feeds:
         """
         if not self._manager.serving:
             raise CommandError("TRYAGAIN this node does not lead its shard just now")
-        if session.is_replica or len(self._feeds) >= FEEDS_MAX:
+        if session.receives_stream or len(self._feeds) >= FEEDS_MAX:
             raise CommandError(f"ERR a connection carries one feed, and a node at most {FEEDS_MAX}")
         if name in self._feeds:
             self._feeds[name].close("its shard has connected again")
@@ -99,7 +100,7 @@ class _Feed:
         self._offset = position.offset if self._resumes else self._effects.offset
         self._sent_ms = self._received_ms = manager.now_ms()
         self._received_bytes = 0
-        session.is_replica = True  # exempts it from the pauses and limits of clients
+        session.kind = SessionKind.FOLLOWER
         self.keep_from(self._offset)
 
     @property

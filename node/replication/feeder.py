@@ -31,6 +31,7 @@ from node.engine.data.field_expiry import expiring_hash
 from node.engine.data.idempotency_expiry import idempotent_stream
 from node.engine.data.rdb import VERSION_FIELDS, SnapshotError
 from node.engine.data.snapshot import SnapshotBusy
+from node.engine.requests.call import SessionKind
 from node.engine.requests.engine import Engine
 from node.engine.requests.reply import (
     BLOCKED,
@@ -232,7 +233,7 @@ class Feeder:
         self.databases.admit(replica)
         if self.source.happened(session.id, ReplicaEvent.ASKS_FULL) is ReplicaAction.REFUSE:
             return NO_REPLY
-        session.is_replica = True
+        session.kind = SessionKind.REPLICA
         log.info("replica %s asks for a full sync: %s", session.address, why.reason)
         self._engine.effects.activate()
         self._wake()

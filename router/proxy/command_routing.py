@@ -10,7 +10,6 @@ from node.command_table import CommandSpec
 from node.commands import find_command
 from router.commands import has_keys, stays
 from router.proxy import fan_out
-from router.proxy.reports import JOINS
 
 if TYPE_CHECKING:
     from node.engine.requests.registry import Registry
@@ -45,7 +44,7 @@ def rule_of(spec: CommandSpec) -> ProxyRule | None:
         return spec.proxy
     if spec.group == "search":
         return "search"
-    if spec.name in JOINS:
+    if spec.report is not None:
         return "report"
     if spec.name.partition("|")[0] in fan_out.COMMANDS:
         return "all_primaries"
@@ -87,6 +86,6 @@ def needs_all_shards(words: Sequence[bytes]) -> bool:
         return False
     return (
         spec.fan_out not in (None, "any_primary", "running_function")
-        or spec.name in JOINS
+        or spec.report is not None
         or spec.proxy == "named_slot"
     )

@@ -16,6 +16,7 @@ import trio
 from client.resp import encode_command
 from client.topology import parse_address
 from gossip.slots import slot_of
+from node.command_facts import Timeout
 from node.commands import find_command
 from node.engine.proxy.backends import SILENT, UNKNOWN, Backend
 from node.engine.proxy.blocking_commands import block_without_task, receipt_for
@@ -39,10 +40,6 @@ if TYPE_CHECKING:
     from node.engine.proxy.forwarding import Client
     from node.engine.sockets.pump import Pump
 
-# A timeout is the last argument, in seconds. These have it first; STREAMS have it after BLOCK, in ms.
-WAITS_FIRST: Final = frozenset({b"blmpop", b"bzmpop"})
-STREAMS: Final = frozenset({b"xread", b"xreadgroup"})
-COPIES: Final = frozenset({b"wait", b"waitaof"})
 WHOLE_NUMBER: Final = re.compile(rb"0|[1-9]\d*")
 DECIMAL: Final = re.compile(rb"(\d+\.?\d*|\.\d+)([eE][-+]?\d+)?")
 TIMEOUT_MAX: Final = 1e12
@@ -67,9 +64,14 @@ def slot_for(client: Client, keys: Sequence[bytes], otherwise: int) -> int:
     return one_slot(keys, otherwise) if client.home < 0 else client.home
 
 
+def _timeout_of(words: Sequence[bytes]) -> Timeout | None:
+    spec = find_command(words)
+    return None if spec is None else spec.timeout
+
+
 def waits(words: Sequence[bytes]) -> bool:
     """Whether this command can block. A stream read blocks only with BLOCK."""
-    return words[0].lower() not in STREAMS or _block_at(words) is not None
+    return _timeout_of(words) != "block_ms" or _block_at(words) is not None
 
 
 def _block_at(words: Sequence[bytes]) -> int | None:
@@ -99,11 +101,11 @@ def _last_id(reply: bytes) -> bytes:
 
 def shortened(words: list[bytes], passed_s: float) -> list[bytes]:
     """The same command, with its timeout reduced by `passed_s`. With infinity, it times out at once."""
-    name = words[0].lower()
-    at = _block_at(words) if name in STREAMS else 1 if name in WAITS_FIRST else len(words) - 1
+    timeout = _timeout_of(words)
+    at = _block_at(words) if timeout == "block_ms" else 1 if timeout == "first_s" else len(words) - 1
     if at is None:
         return words
-    unit = 1000 if name in STREAMS or name in COPIES else 1
+    unit = 1000 if timeout in ("block_ms", "last_ms") else 1
     if not (WHOLE_NUMBER if unit > 1 else DECIMAL).fullmatch(words[at]):  # the node judges it
         return words
     left = float(words[at])

@@ -11,6 +11,7 @@ from typing import Final
 import trio
 
 from client.resp import ErrorReply, ReplyParser, encode_command
+from node.commands import commands_by_name
 from node.commands.arguments import shown
 from node.context import process_of
 from node.engine.proxy.forwarding import Client
@@ -83,7 +84,9 @@ class Monitoring:
         return Verbatim(b"txt", format_sections(sections).encode("utf-8", "surrogateescape"))
 
     async def _report(self, client: Client, links: NodeConnections, name: str, words: list[bytes]) -> Reply:
-        """A command of reports.JOINS. The router runs it first, and so checks its arguments."""
+        """A command with a `report`. The router runs it first, and so checks its arguments."""
+        join = commands_by_name()[name].report
+        assert join is not None, name
         found: dict[str, object] = {}
         try:
             own = run_here(client, words)
@@ -106,7 +109,7 @@ class Monitoring:
         replies = await gather([partial(ask, slot) for slot in routes.slots])
         for address, encoded in zip(routes.owners, replies, strict=True):
             if encoded.startswith(b"-CLUSTERDOWN") and not changes:  # monitoring must work in an outage
-                if reports.JOINS[name] is reports.texts:
+                if join == "texts":
                     found[f"primary {address}"] = b"It does not answer.\n"
                 continue
             [reply] = ReplyParser().feed(encoded)
@@ -114,4 +117,4 @@ class Monitoring:
                 found[f"primary {address}"] = reply
             elif not reply.text.startswith((reports.NO_SAMPLES, reports.OLDER_NODE)):
                 raise CommandError(encoded[1:-2])
-        return reports.JOINS[name](found, words) if found else run_here(client, words)
+        return reports.JOINS[join](found, words) if found else run_here(client, words)

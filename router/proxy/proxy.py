@@ -50,7 +50,7 @@ from router.proxy.node_connections import (
     routes_of,
     serving,
 )
-from router.proxy.pubsub import WHILE_SUBSCRIBED, ping
+from router.proxy.pubsub import ping
 from router.proxy.request import Request, run_here
 from router.proxy.retries import NODE_BROKE, Broken, Retries
 from router.proxy.scripts import Scripts
@@ -287,7 +287,7 @@ class Proxy:
             self._note_crossslot(client, words[0].decode())
         elif name == "subscribes":  # a report
             self.states.changes.expect(client)
-        elif client.subscribed and name not in WHILE_SUBSCRIBED:
+        elif client.subscribed and "while_subscribed" not in commands_by_name()[name].internal_flags:
             client.unblock(Failure(ONLY_LISTENS % name.encode()))
         elif name == "role":  # to its clients the proxy is one primary without replicas
             client.unblock([b"master", 0, []])

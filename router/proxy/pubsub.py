@@ -45,7 +45,6 @@ Receiver: TypeAlias = "Session | Callable[[Backend, bytes], None]"
 
 KINDS: Final = tuple(SUBSCRIBING.values())
 COMMANDS: Final = frozenset({*SUBSCRIBING, *UNSUBSCRIBING})
-WHILE_SUBSCRIBED: Final = COMMANDS | {"ping", "quit", "reset"}  # in RESP2
 HELD_BYTES_MAX: Final = 1 << 20  # of messages that wait for a confirmation
 MISSED: Final = "its subscription's node disconnected: messages may be lost"
 

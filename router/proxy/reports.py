@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import accumulate, chain
 from typing import Any, Final, TypeAlias
 
+from node.command_facts import ReportJoin
 from node.engine.requests.reply import OK, Reply, Verbatim
 
 # For each process, the router first: its name, and its reply as in RESP2.
@@ -46,7 +47,7 @@ def _total(reports: Reports, _words: Sequence[bytes]) -> Reply:
     return int(sum(reports.values()))
 
 
-def texts(reports: Reports, _words: Sequence[bytes]) -> Reply:
+def _texts(reports: Reports, _words: Sequence[bytes]) -> Reply:
     """A paragraph for each process."""
     return Verbatim(b"txt", b"\n".join(b"# %b\n%b" % (name.encode(), text) for name, text in reports.items()))
 
@@ -136,26 +137,18 @@ def _memory_stats(reports: Reports, _words: Sequence[bytes]) -> Reply:
     return joined
 
 
-JOINS: Final[dict[str, Join]] = {
-    "slowlog|get": _newest_calls,
-    "slowlog|len": _total,
-    "slowlog|reset": _done,
-    "commandlog|get": _newest_calls,
-    "commandlog|len": _total,
-    "commandlog|reset": _done,
-    "auditlog|get": _newest_entries,
-    "acl|log": _denials,
-    "latency|latest": _latest,
-    "latency|history": _history,
-    "latency|histogram": _histograms,
-    "latency|reset": _total,
-    "latency|doctor": texts,
-    "latency|graph": texts,
-    "memory|compression": _sums,
-    "memory|doctor": texts,
-    "memory|malloc-stats": texts,
-    "memory|stats": _memory_stats,
-    "memory|purge": _done,
+JOINS: Final[dict[ReportJoin, Join]] = {
+    "newest_calls": _newest_calls,
+    "total": _total,
+    "done": _done,
+    "newest_entries": _newest_entries,
+    "denials": _denials,
+    "latest": _latest,
+    "history": _history,
+    "histograms": _histograms,
+    "texts": _texts,
+    "sums": _sums,
+    "memory_stats": _memory_stats,
 }
 OLDER_NODE: Final = "ERR unknown command"  # AUDITLOG, of a primary of 0.6
 NO_SAMPLES: Final = "ERR No samples available"  # LATENCY GRAPH, of a process that has not seen the event

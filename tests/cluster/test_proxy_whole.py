@@ -21,7 +21,6 @@ from router.proxy.dedicated_connections import waits
 from router.proxy.info import FRESH_S
 from router.proxy.info_rules import CLIENT_LIST, INFO, ONE_SERVER, fields_with, rule_of
 from router.proxy.info_rules import JOINS as JOINS_OF_INFO
-from router.proxy.reports import JOINS
 from router.proxy.retries import REFUSALS
 from tests.cluster.local import running_cluster
 from tests.support.oracle import NodeServer, Ours, Wire
@@ -160,7 +159,7 @@ def test_a_transaction_refuses_what_one_shard_cannot_do(say):
     for spec in rows():
         if (
             spec.fan_out == "all_succeeded" and spec.name not in ("script|load", "config|set")
-        ) or spec.name in JOINS:
+        ) or spec.report:
             replies = say.wire.pipeline([[b"MULTI"], sample(spec), [b"EXEC"]])
             assert replies[-1].startswith(b"-EXECABORT"), spec.name
     for line in ("CLUSTER FLUSHSLOT 15495", "PUBSUB SHARDCHANNELS", "PUBSUB NUMPAT", "CLIENT LIST"):
@@ -391,7 +390,7 @@ def test_reports_cover_the_primaries(cluster, say, protocol):
     assert all(b"%d" % port in say("MEMORY DOCTOR") for port in cluster.ports)
     wait_until(lambda: all(each in say("INFO") for each in (b"tiering_enabled:0", b"rdb_saves:0")), "INFO")
     for spec in rows():
-        if spec.name in JOINS and spec.name != "latency|graph":
+        if spec.report and spec.name != "latency|graph":
             assert not say.wire.call(*sample(spec)).startswith(b"-"), spec.name
 
 

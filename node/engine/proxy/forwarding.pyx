@@ -49,7 +49,15 @@ from node.engine.proxy.transactions cimport end_watch, queue, try_exec, try_watc
 from node.engine.requests.authorization cimport must_log_in, unauthenticated_limits
 from node.engine.requests.engine cimport PAUSE_ALL, PAUSE_NONE, PAUSE_WRITE
 from node.engine.requests.leases cimport with_lease
-from node.engine.requests.registry cimport FLAG_MAY_REPLICATE, FLAG_NO_AUTH, FLAG_PUBSUB, FLAG_READONLY, FLAG_WRITE, Command
+from node.engine.requests.registry cimport (
+    FLAG_MAY_REPLICATE,
+    FLAG_NO_AUTH,
+    FLAG_PUBSUB,
+    FLAG_READONLY,
+    FLAG_WHILE_PAUSED,
+    FLAG_WRITE,
+    Command,
+)
 from node.engine.requests.resp cimport PARSE_BROKEN, PARSE_EMPTY, PARSE_MORE, Parser, parser_drop_arrived, parser_restart, parser_step
 from node.engine.requests.session cimport OUTPUT_PAUSE_BYTES, Session
 from node.engine.requests.transaction cimport NO_SLOT, SEVERAL_SLOTS, Transaction, is_queued
@@ -115,7 +123,7 @@ cdef inline int _take(Client client, Span raw) except -1:
 cdef bint _meets_pause(Client client, Command command) except -1:
     if client.transaction is not None and command.name == "exec":
         return client._is_paused(client.transaction.some_flags)
-    return command.name != "client|unpause" and client._is_paused(command.flags)
+    return not command.flags & FLAG_WHILE_PAUSED and client._is_paused(command.flags)
 
 
 cdef int _answer_here(Client client, Command command, int routing) except -1:

@@ -21,22 +21,12 @@ from node.engine.proxy.pipeline cimport (
     Pipeline,
     routing_of,
 )
-from node.engine.requests.registry cimport FLAG_NO_MULTI, Command
+from node.engine.requests.registry cimport FLAG_NEEDS_ROUTER, FLAG_NO_MULTI, FLAG_WHOLE_DATABASE, Command
 from node.engine.requests.resp cimport resp_bulk, resp_prefixed
 from node.engine.requests.transaction cimport NO_SLOT, SEVERAL_SLOTS, Transaction
 
 # The router applies these parameters to itself too (router/proxy/config_set.py), which it cannot do in a transaction.
 GUARDS = frozenset(("client-allow", "http-allow", "cluster-allow", "protected-mode", "tls-auth-clients", "spread-databases"))
-# A transaction runs on a node connection that clients share. These commands would change it for all of them.
-cdef frozenset CHANGES_CONNECTION = frozenset((
-    "auth", "hello", "monitor", "asking", "readonly", "readwrite", "replconf",
-    "subscribe", "psubscribe", "ssubscribe", "unsubscribe", "punsubscribe", "sunsubscribe",
-    "client|capa", "client|import-source", "client|no-evict", "client|no-touch", "client|prefix", "client|reply",
-    "client|setinfo", "client|setname", "client|tracking",
-))
-# These are meant for the router or its clients, of which a node knows nothing.
-cdef frozenset ACTS_ON_ROUTER = frozenset(("client|kill", "client|list", "client|pause", "client|unblock", "client|unpause", "debug"))
-cdef frozenset WHOLE_DATABASE = frozenset(("dbsize", "flushdb", "keys", "randomkey", "scan"))
 
 cdef bytes MULTI = b"*1\r\n$5\r\nMULTI\r\n"
 cdef bytes EXEC = b"*1\r\n$4\r\nEXEC\r\n"
@@ -82,11 +72,11 @@ cdef bint _sets_a_guard(Pipeline client, Command command) except -1:
 
 # Whether the one node that runs a transaction would give this command a wrong result.
 cdef bint _needs_the_router(Pipeline client, Command command) except -1:
-    if command.name in CHANGES_CONNECTION or command.name in ACTS_ON_ROUTER:
+    if command.flags & FLAG_NEEDS_ROUTER:
         return True
     if len(client.pool.backends) <= 1 or command.first_key > 0 or command.name == "publish":
         return False
-    if command.name in WHOLE_DATABASE:
+    if command.flags & FLAG_WHOLE_DATABASE:
         return client.home < 0
     return client.pool.needs_all_shards is not None and client.pool.needs_all_shards(client.arguments())
 

@@ -19,6 +19,14 @@ cdef enum:
     EFFECTS_PENDING = 1  # inside an EXEC that has written no effect yet
     EFFECTS_OPEN = 2  # inside an EXEC that has written MULTI to the stream
 
+# Who is at the other end. Only a CLIENT is paused, timed out or evicted, and only its replies wait for the log or a quorum.
+cpdef enum SessionKind:
+    CLIENT = 0
+    REPLICA = 1  # one of our replicas, after PSYNC
+    FOLLOWER = 2  # a shard of another cluster, after FOLLOW SYNC
+    MIGRATION = 3  # MIGRATE, which reads and deletes its keys through a session without a socket
+    SOURCE = 4  # a stream that we apply: of our primary, the log, a followed server or an arriving slot
+
 
 cdef uint64_t NOTHING_RUNS
 
@@ -47,8 +55,8 @@ cdef class Call(HeldReplies):
     cdef public bint import_source  # CLIENT IMPORT-SOURCE
     cdef public object redirect  # CLIENT CAPA redirect: callable(session, may_wait) -> what `redirection` returns; or None
     cdef readonly bint closing  # the connection closes once `out` is sent
-    cdef public bint is_replica  # a replica's connection after PSYNC; client limits do not apply
-    cdef readonly bint apply_stream  # the link to our primary: commands get no replies, advance the offset and are forwarded
+    cdef public SessionKind kind
+    cdef readonly bint apply_stream  # set by `make_source`: commands get no replies, advance the offset and are forwarded
 
     # --- arguments -----------------------------------------------------------------------------------------
     cdef Key key_at(self, int index) noexcept  # keyspace.locate(argv[index])
@@ -103,3 +111,17 @@ cdef class Call(HeldReplies):
     # Counts the command in argv for its slot, and reports it if it is large.
     cdef int measured(self, Command command, Py_ssize_t request_bytes, Py_ssize_t reply_bytes) except -1
     cdef int _slow(self, Command command, uint64_t ticks, int others, bint ran_last) except -1
+
+
+cdef inline bint is_client(Call call) noexcept:
+    return call.kind == SessionKind.CLIENT
+
+
+# Whether we send it our data and our writes. INFO and CLIENT LIST count both kinds as replicas.
+cdef inline bint receives_stream(Call call) noexcept:
+    return call.kind == SessionKind.REPLICA or call.kind == SessionKind.FOLLOWER
+
+
+cdef inline void make_source(Call call) noexcept:
+    call.kind = SessionKind.SOURCE
+    call.apply_stream = True

@@ -218,6 +218,15 @@ cdef class Call(HeldReplies):
         return "NULL" if self.command is None else self.command.name
 
     @property
+    def is_client(self):
+        return is_client(self)
+
+    @property
+    def receives_stream(self):
+        """Whether it is a replica or a follower."""
+        return receives_stream(self)
+
+    @property
     def may_block(self):
         """False inside EXEC, scripts and the replication stream. A blocking handler then replies at once."""
         return not self.running_script_or_multi and not self.apply_stream
@@ -564,7 +573,7 @@ cdef class Call(HeldReplies):
         cdef bint read = command.flags & FLAG_READONLY or command.first_key > 0 or command.name == "ft._shard"
         if command.flags & FLAG_MOVABLEKEYS and not read:  # scripts
             wrote = True
-        if self.out.used_bytes == mark or self.is_replica or not (wrote or read):
+        if self.out.used_bytes == mark or not is_client(self) or not (wrote or read):
             return 0
         if self.holds.used_bytes > self.hold_at and not wrote:
             last = <Hold *> (self.holds.data + self.holds.used_bytes) - 1

@@ -12,6 +12,7 @@ from dataclasses import replace
 
 from node.engine.data.whole_databases cimport named_database
 from node.engine.memory.span cimport span_of
+from node.engine.requests.call cimport SessionKind
 from node.engine.requests.key_positions cimport listed_keys
 from node.engine.requests.registry cimport FLAG_ASKING, FLAG_MAY_REPLICATE, FLAG_MOVABLEKEYS, FLAG_PUBSUB, FLAG_WRITE
 
@@ -60,9 +61,9 @@ cdef bytes closed_refusal(Call call, uint32_t flags):
     return b"ERR database %d is spread: use SELECT instead of CLIENT PREFIX" % number
 
 
-# Whether the command is a part of moving a slot key by key, which knows only stored names. MIGRATE's own session is a replica's.
+# Whether the command is a part of moving a slot key by key, which knows only stored names.
 cdef bint _moves_keys(Call call, Command command) except -1:
-    if call.is_replica:
+    if call.kind == SessionKind.MIGRATION:
         return True
     if command.name == "migrate":
         return call.engine.migrating_to[call.first_key.slot] >= 0 or call.engine.importing[call.first_key.slot]

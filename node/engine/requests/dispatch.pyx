@@ -3,11 +3,15 @@
 The order of the checks is Redis's (processCommand in its server.c), because clients see which error
 comes first: name, arity, permissions, route, refusals (replicas, role, loading), pause, then the call. admission.pxd has the
 checks that scripts and woken commands share.
+
+A check returns a refusal: None if the command may go on, an error, or WAIT if it must stay in the input for now. A mode is a state
+that most requests do not meet, such as a transaction or a pause. Without `has_modes` (dispatch.pxd), their steps are skipped.
 """
 
 from libc.stdint cimport uint32_t
 
 from node.engine.memory.span cimport span_bytes, span_of
+from node.engine.requests.call cimport is_client
 from node.engine.requests.admission cimport FROM_CLIENT, cannot_serve
 from node.engine.requests.authorization cimport forbids
 from node.engine.requests.engine cimport PAUSE_ALL, PAUSE_WRITE, PAUSED_BY_FAILOVER, Engine
@@ -20,10 +24,14 @@ from node.engine.requests.registry cimport (
     FLAG_LOADING,
     FLAG_MAY_REPLICATE,
     FLAG_MOVABLEKEYS,
+    FLAG_NOT_QUEUED,
     FLAG_NO_MULTI,
     FLAG_READONLY,
     FLAG_STALE,
+    FLAG_WHILE_FAILING_OVER,
     FLAG_WHILE_HALTED,
+    FLAG_WHILE_PAUSED,
+    FLAG_WHILE_SUBSCRIBED,
     FLAG_WRITE,
     Command,
     is_http,
@@ -41,15 +49,163 @@ cdef enum:
     WHILE_HALTED_BYTES_MAX = 4096  # a larger request could be long work itself
     MEMCACHED_LINE_BYTES = 1024  # enough for an `mg` with all its flags
 
-# In RESP2 a client could not tell other replies from messages.
-cdef frozenset WHILE_SUBSCRIBED = frozenset(
-    (
-        "ping", "subscribe", "unsubscribe", "psubscribe", "punsubscribe", "ssubscribe", "sunsubscribe", "quit", "reset",
-    )
-)
+cdef bytes WAIT = b""
 
 # `get`, `gets`, `bget`, an `mg` that neither touches nor creates its item, and the four gets of the binary protocol.
 cdef object MEMCACHED_READ = re.compile(rb" *(gets? |bget |mg +[^ \n]+( +[^TN \n][^ \n]*)* *\n)|\x80[\x00\x09\x0c\x0d]")
+
+
+cdef int dispatch_command(Session session, Command command, bint has_modes) except -1:
+    cdef uint32_t flags
+    cdef bytes refusal
+    if not _is_resolved(session, command):
+        return _resolve(session, command, has_modes)
+    session.active_ms = session.engine.monotonic_ms
+
+    if has_modes:
+        if session.apply_stream:
+            session.applied.call(session, command)
+            return DISPATCHED
+        if progress.halted:
+            return _dispatch_in_halt(session, command)
+
+    if not _authorize(session, command):
+        return DISPATCHED
+
+    flags = command.flags
+    if has_modes:
+        if _waits_for_disk(session, command):
+            return STALLED
+        flags = _request_flags(session, command)
+        if _ends_transaction(session, command):
+            refusal = _route_refusal_of_exec(session)  # it comes before other refusals, because another node may accept it
+            if refusal is not None:
+                return _send_exec_away(session, command, refusal)
+
+    refusal = _refusal(session, command, flags, has_modes)
+    if refusal is not None:
+        return session._reject(command, refusal) if refusal else STALLED
+
+    if has_modes and _joins_transaction(session, command):
+        return _queue(session, command, flags)
+    return _run(session, command, has_modes)
+
+
+# ------------------------------------------------------------------------------------------ name and arity
+
+cdef inline bint _names_subcommand(Session session, Command command) noexcept:
+    return command.children is not None and session.argc > 1
+
+
+# Whether this is the row that answers the request.
+cdef inline bint _is_resolved(Session session, Command command) noexcept:
+    if command is None or _names_subcommand(session, command):
+        return False
+    return session.argc == command.arity if command.arity > 0 else session.argc >= -command.arity
+
+
+# Dispatches the request again with its proper row, or refuses it if there is none.
+cdef int _resolve(Session session, Command command, bint has_modes) except -1:
+    cdef Command proper
+    if command is None:
+        return _refuse_unknown(session)
+
+    if _names_subcommand(session, command):
+        proper = command.children.get(span_bytes(session.argv[1]).lower())
+        if proper is None:
+            return session._refuse(unknown_subcommand(command, session.argv))
+    else:
+        proper = with_lease(session.engine, command, session.argv, session.argc)
+        if proper is None:
+            return session._reject(command, b"ERR wrong number of arguments for '%b' command" % command.name.encode("ascii"))
+    return dispatch_command(session, proper, has_modes)
+
+
+cdef int _refuse_unknown(Session session) except -1:
+    if session.apply_stream or not is_http(session.argv[0]):
+        return session._refuse(unknown_command(session.argv, session.argc))
+    session.engine.log_http_client(session.address)
+    session.closing = True
+    session.close_reason = "it speaks HTTP"
+    return DISPATCHED
+
+
+# --------------------------------------------------------------------------------------------- permissions
+
+# Returns False after it has refused the command.
+cdef inline bint _authorize(Session session, Command command) except -1:
+    return (session.authenticated and not session.user.limited) or _authorize_by_rules(session, command)
+
+
+cdef bint _authorize_by_rules(Session session, Command command) except -1:
+    cdef Engine engine = session.engine
+    cdef bint in_transaction = session.transaction is not None
+    cdef int database = session.transaction.database if in_transaction and session.transaction.database >= 0 else session.database
+    cdef bytes refusal = forbids(session, command, database, in_transaction, session)
+
+    # Patterns may be slow, and no clock is read for a refused, queued or brief command.
+    if progress.work_left < 0 and engine.tick_source != NULL and engine.tick_source() >= session.slice_end_ticks:
+        session.slice_end_ticks = 0
+
+    if refusal is not None:
+        session._reject(command, refusal)
+    return refusal is None
+
+
+# ------------------------------------------------------------------------------------------------ refusals
+
+cdef inline bint _waits_for_disk(Session session, Command command) except -1:
+    return session.keyspace.tier is not None and session.keyspace.tier.parks(session, command)
+
+
+# A script and an EXEC are judged by what they contain.
+cdef inline uint32_t _request_flags(Session session, Command command) except? 0:
+    if command.flags & RUNS_SCRIPT == RUNS_SCRIPT and session.engine.registry.scripts is not None:
+        # Only these cases need the script's own flags. Otherwise its own checks suffice, which saves a lookup.
+        if session.readonly_mode or session.transaction is not None or session.engine.pause_mode != PAUSE_NONE:
+            return session.engine.registry.scripts.command_flags(session, command)
+    if _ends_transaction(session, command):
+        return session.transaction.exec_flags(command.flags)
+    return command.flags
+
+
+cdef inline bytes _refusal(Session session, Command command, uint32_t flags, bint has_modes):
+    cdef bint only_listens = has_modes and _only_listens(session, command)
+    # A subscriber's error ranks above those about the state of the data.
+    cdef bytes refusal = cannot_serve(session, command, flags | FLAG_STALE | FLAG_LOADING if only_listens else flags, FROM_CLIENT)
+    if session.notes is not None and refusal is None:  # no mode: the refusal of any command can set a fence
+        refusal = fence_refusal(session)
+    if refusal is not None or not has_modes:
+        return refusal
+
+    if only_listens:
+        return (
+            b"ERR Can't execute '%b': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed"
+            b" in this context" % command.name.encode("ascii")
+        )
+    if session.monitors and flags & (FLAG_WRITE | FLAG_READONLY | FLAG_MAY_REPLICATE):
+        return b"ERR Replica can't interact with the keyspace"
+    return WAIT if _is_paused(session, command, flags) else None
+
+
+# In RESP2 a subscriber could not tell the replies of most commands from messages.
+cdef inline bint _only_listens(Session session, Command command) noexcept:
+    cdef bint is_subscriber = session.subscriptions is not None and session.resp == 2
+    return is_subscriber and not session.running_script_or_multi and not command.flags & FLAG_WHILE_SUBSCRIBED
+
+
+cdef inline bint _is_paused(Session session, Command command, uint32_t flags) except -1:
+    cdef int pause_mode
+    # Never pause inside EXEC. The transaction was admitted as a whole, and its reply has begun.
+    if session.engine.pause_mode == PAUSE_NONE or not is_client(session) or session.running_script_or_multi:
+        return False
+
+    pause_mode = session.engine.review_pauses()
+    if command.flags & FLAG_WHILE_PAUSED:
+        return False
+    if command.flags & FLAG_WHILE_FAILING_OVER and session.engine.pauses[PAUSED_BY_FAILOVER].mode != PAUSE_NONE:
+        return False
+    return pause_mode == PAUSE_ALL or (pause_mode == PAUSE_WRITE and _is_write(session, command, flags))
 
 
 # Whether a pause of writes holds this request. MEMCACHED has the flags of a write, whichever request it wraps.
@@ -60,39 +216,47 @@ cdef bint _is_write(Session session, Command command, uint32_t flags) except -1:
     return flags & (FLAG_WRITE | FLAG_MAY_REPLICATE) != 0
 
 
-# During a halt: whether this command waits for its end. The others run or get BUSY.
-cdef bint _must_wait(Session session, Command command) except -1:
-    cdef Py_ssize_t request_bytes = 0
-    cdef int index
-    if session.engine.busy_error is not None and not command.flags & FLAG_ALLOW_BUSY:
-        return False
-    if not command.flags & FLAG_WHILE_HALTED or (session.engine.loading and not command.flags & FLAG_LOADING):
-        return True
-    # The halted request may be sending to these clients.
-    if session.subscriptions is not None or session.monitors or session.is_replica:
-        return True
-    # Some libraries track on every connection. They must be able to end a script, but RESET would change whom it notifies.
-    if session.tracking is not None and (session.engine.busy_error is None or command.name == "reset"):
-        return True
-    for index in range(session.argc):
-        request_bytes += session.argv[index].len_bytes + 1
-    return request_bytes > WHILE_HALTED_BYTES_MAX or (session.transaction is not None and is_queued(command))
+# -------------------------------------------------------------------------------------------- transactions
+
+cdef inline bint _ends_transaction(Session session, Command command) except -1:
+    return session.transaction is not None and command.flags & FLAG_NOT_QUEUED != 0 and command.name == "exec"
 
 
-# It bypasses `call`, which evicts, times, propagates and notifies with state that belongs to the halted request.
-cdef int _answer_while_halted(Session session, Command command) except -1:
+cdef inline bint _joins_transaction(Session session, Command command) except -1:
+    return session.transaction is not None and is_queued(command)
+
+
+cdef bytes _route_refusal_of_exec(Session session):
+    cdef bytes refusal = route_transaction(session, session.transaction, session.route_modes()) if session.engine.cluster else None
+    if refusal is None and session.engine.read_only:
+        return session.redirection(session.transaction.some_flags, True)
+    return refusal
+
+
+# Unlike `_reject`, it does not wrap the error in EXECABORT, so the client can follow it.
+cdef int _send_exec_away(Session session, Command command, bytes refusal) except -1:
+    if refusal == WAIT:
+        return STALLED
+    command.rejected += 1
+    session.discard_transaction()
+    return session._refuse(refusal)
+
+
+cdef int _queue(Session session, Command command, uint32_t flags) except -1:
     cdef Py_ssize_t mark = session.out.used_bytes
-    if session.engine.busy_error is not None and not command.flags & FLAG_ALLOW_BUSY:
-        return session._reject(command, session.engine.busy_error)
-    session.command, session.call_mark = command, mark
-    session.command_count += 1
-    session.engine.commands_in_halt += 1
-    command.calls += 1
-    session.run_function(command)
-    session._end_asking()
-    if session.reply_mode != REPLIES_ON and not session.blocked:
-        session.mute(mark)
-    return DISPATCHED
+    cdef bytes refusal = b"ERR Command not allowed inside a transaction" if flags & FLAG_NO_MULTI else _queueing_refusal(session, command)
+    if refusal is not None:
+        return session._reject(command, refusal)
+
+    if session._queues():
+        if session.engine.cluster and session.first_key_index > 0:
+            session.transaction.note_slot(<int> session.first_key.slot)
+        session.transaction.queue(session.arguments(), flags)
+    if command.databases == DATABASES_SELECT:
+        session.transaction.note_select(session.argv[1], session.engine.usable_databases)
+
+    session.reply_simple("QUEUED")
+    return session.mute(mark)
 
 
 # Arguments that can never fit abort a transaction. Whether others fit depends on the commands before them.
@@ -106,124 +270,63 @@ cdef bytes _queueing_refusal(Session session, Command command):
     return session.engine.evictor.size_refusal(given_bytes, 0, 0)
 
 
-# Every request passes `forbids` and `cannot_serve`, with or without modes.
-cdef int dispatch_command(Session session, Command command, bint has_modes) except -1:
-    cdef Engine engine = session.engine
-    cdef Py_ssize_t mark
-    cdef uint32_t flags
-    cdef int pause_mode
-    cdef int database
-    cdef bint only_listens = False
-    cdef bytes refusal
-    if command is None:
-        if is_http(session.argv[0]) and not session.apply_stream:
-            engine.log_http_client(session.address)
-            session.closing = True
-            session.close_reason = "it speaks HTTP"
-            return DISPATCHED
-        return session._refuse(unknown_command(session.argv, session.argc))
-    if command.children is not None and session.argc > 1:
-        child = command.children.get(span_bytes(session.argv[1]).lower())
-        if child is None:
-            return session._refuse(unknown_subcommand(command, session.argv))
-        command = child
-    if (command.arity > 0 and session.argc != command.arity) or session.argc < -command.arity:
-        leasing = with_lease(engine, command, session.argv, session.argc)
-        if leasing is None:
-            return session._reject(
-                command, b"ERR wrong number of arguments for '%b' command" % command.name.encode("ascii")
-            )
-        command = leasing
-    flags = command.flags
-    session.active_ms = engine.monotonic_ms
+# ------------------------------------------------------------------------------------------------ the call
 
-    if has_modes:
-        if session.apply_stream:
-            session.applied.call(session, command)
-            return DISPATCHED
-        if progress.halted and _must_wait(session, command):
-            return session.wait_for_halt()
-
-    if session.user.limited or not session.authenticated:
-        database = session.database if session.transaction is None or session.transaction.database < 0 else session.transaction.database
-        refusal = forbids(session, command, database, session.transaction is not None, session)
-        if progress.work_left < 0 and engine.tick_source != NULL and engine.tick_source() >= session.slice_end_ticks:
-            session.slice_end_ticks = 0  # patterns may be slow, and no clock is read for a refused, queued or brief command
-        if refusal is not None:
-            return session._reject(command, refusal)
-    if has_modes:
-        if progress.halted:
-            return _answer_while_halted(session, command)
-        if session.keyspace.tier is not None and session.keyspace.tier.parks(session, command):
-            return STALLED
-        if flags & RUNS_SCRIPT == RUNS_SCRIPT and engine.registry.scripts is not None:
-            # Only these cases need the script's own flags. Otherwise its own checks suffice, which saves a lookup.
-            if session.readonly_mode or session.transaction is not None or engine.pause_mode != PAUSE_NONE:
-                flags = engine.registry.scripts.command_flags(session, command)
-        if session.transaction is not None and command.name == "exec":
-            flags = session.transaction.exec_flags(flags)
-            refusal = route_transaction(session, session.transaction, session.route_modes()) if engine.cluster else None
-            if engine.read_only and refusal is None:
-                refusal = session.redirection(session.transaction.some_flags, True)
-            if refusal is not None and not refusal:
-                return STALLED
-            if refusal is not None:  # routing errors come before other refusals, because another node may accept it
-                command.rejected += 1
-                session.discard_transaction()
-                return session._refuse(refusal)
-        only_listens = (
-            session.subscriptions is not None and session.resp == 2 and not session.running_script_or_multi
-            and command.name not in WHILE_SUBSCRIBED
-        )
-    # A subscriber's error ranks above those about the state of the data.
-    refusal = cannot_serve(session, command, flags | FLAG_STALE | FLAG_LOADING if only_listens else flags, FROM_CLIENT)
-    if session.notes is not None and refusal is None:  # no mode: the refusal of any command can set a fence
-        refusal = fence_refusal(session)
-    if refusal is not None:
-        return session._reject(command, refusal) if refusal else STALLED
-    mark = session.out.used_bytes  # not earlier, because an eviction may have pushed an invalidation
-    if has_modes:
-        if only_listens:
-            return session._reject(
-                command,
-                b"ERR Can't execute '%b': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed"
-                b" in this context" % command.name.encode("ascii"),
-            )
-        if session.monitors and flags & (FLAG_WRITE | FLAG_READONLY | FLAG_MAY_REPLICATE):
-            return session._reject(command, b"ERR Replica can't interact with the keyspace")
-        # Never pause inside EXEC. The transaction was admitted as a whole, and its reply has begun.
-        if engine.pause_mode != PAUSE_NONE and not session.is_replica and not session.running_script_or_multi:
-            pause_mode = engine.review_pauses()
-            if pause_mode == PAUSE_ALL or (pause_mode == PAUSE_WRITE and _is_write(session, command, flags)):
-                # Two commands bypass a failover pause. The old primary uses ROLE to learn that we know of our promotion.
-                # INVALIDATED must pass because two paused primaries may be requesting each other's invalidations.
-                if command.name != "client|unpause" and (
-                    (command.name != "role" and command.name != "invalidated")
-                    or engine.pauses[PAUSED_BY_FAILOVER].mode == PAUSE_NONE
-                ):
-                    return STALLED
-        if session.transaction is not None:
-            if is_queued(command):
-                if flags & FLAG_NO_MULTI:
-                    return session._reject(command, b"ERR Command not allowed inside a transaction")
-                refusal = _queueing_refusal(session, command)
-                if refusal is not None:
-                    return session._reject(command, refusal)
-                if session._queues():
-                    if engine.cluster and session.first_key_index > 0:
-                        session.transaction.note_slot(<int> session.first_key.slot)
-                    session.transaction.queue(session.arguments(), flags)
-                if command.databases == DATABASES_SELECT:
-                    session.transaction.note_select(session.argv[1], engine.usable_databases)
-                session.reply_simple("QUEUED")
-                return session.mute(mark)
+cdef inline int _run(Session session, Command command, bint has_modes) except -1:
+    cdef Py_ssize_t mark = session.out.used_bytes  # not before the checks, because an eviction may have pushed an invalidation
     session.command_count += 1
     session.call(command)
+
     if has_modes:
         if session.asking and command.name != "asking":
             session._end_asking()
         if session.reply_mode != REPLIES_ON and not session.running_script_or_multi and not session.blocked:
             session.mute(mark)
-    if engine.gate.written > engine.gate.committed and not session.running_script_or_multi:
-        session.hold_reply(mark, engine.gate.written)
+
+    if session.engine.gate.written > session.engine.gate.committed and not session.running_script_or_multi:
+        session.hold_reply(mark, session.engine.gate.written)
+    return DISPATCHED
+
+
+# ---------------------------------------------------------------------------- during another request's halt
+
+cdef int _dispatch_in_halt(Session session, Command command) except -1:
+    cdef bint is_busy = session.engine.busy_error is not None and not command.flags & FLAG_ALLOW_BUSY
+    if not is_busy and _must_wait(session, command):
+        return session.wait_for_halt()
+    if not _authorize(session, command):
+        return DISPATCHED
+    if is_busy:
+        return session._reject(command, session.engine.busy_error)
+    return _answer_while_halted(session, command)
+
+
+# Whether this command waits for the end of the halt.
+cdef bint _must_wait(Session session, Command command) except -1:
+    cdef Py_ssize_t request_bytes = 0
+    cdef int index
+    if not command.flags & FLAG_WHILE_HALTED or (session.engine.loading and not command.flags & FLAG_LOADING):
+        return True
+    # The halted request may be sending to these clients.
+    if session.subscriptions is not None or session.monitors or not is_client(session):
+        return True
+    # Some libraries track on every connection. They must be able to end a script, but RESET would change whom it notifies.
+    if session.tracking is not None and (session.engine.busy_error is None or command.name == "reset"):
+        return True
+    for index in range(session.argc):
+        request_bytes += session.argv[index].len_bytes + 1
+    return request_bytes > WHILE_HALTED_BYTES_MAX or _joins_transaction(session, command)
+
+
+# It bypasses `call`, which evicts, times, propagates and notifies with state that belongs to the halted request.
+cdef int _answer_while_halted(Session session, Command command) except -1:
+    cdef Py_ssize_t mark = session.out.used_bytes
+    session.command, session.call_mark = command, mark
+    session.command_count += 1
+    session.engine.commands_in_halt += 1
+    command.calls += 1
+    session.run_function(command)
+    session._end_asking()
+    if session.reply_mode != REPLIES_ON and not session.blocked:
+        session.mute(mark)
     return DISPATCHED

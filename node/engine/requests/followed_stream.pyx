@@ -16,7 +16,7 @@ from node.engine.data.items cimport is_note
 from node.engine.memory.buf cimport Buf, buf_append, buf_drop_front, buf_free
 from node.engine.memory.hashing cimport slot_of_span
 from node.engine.memory.span cimport Span, int64_to_bytes, span_bytes, span_is, span_of, span_to_int64
-from node.engine.requests.call cimport Call
+from node.engine.requests.call cimport Call, make_source
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.key_positions cimport KeyPositions, find_keys
 from node.engine.requests.registry cimport FLAG_MOVABLEKEYS, FLAG_PUBSUB, FLAG_WRITE, Command
@@ -319,5 +319,5 @@ cdef class _Followed(Applied):
 def applying_session(Engine engine not None):
     cdef Session session = Session(engine, address="followed source")
     session.applied = _Followed(0)
-    session.apply_stream = True
+    make_source(session)
     return session

@@ -18,7 +18,7 @@ from node.engine.memory.buf cimport buf_append, buf_free, buf_reserve
 from node.engine.memory.hashing cimport slot_of_span
 from node.engine.memory.span cimport span_bytes, span_is, span_of
 from node.engine.requests.key_positions cimport KeyPositions, find_keys, listed_keys
-from node.engine.requests.registry cimport FLAG_MOVABLEKEYS, FLAG_PUBSUB
+from node.engine.requests.registry cimport FLAG_KEY_PATTERNS, FLAG_MOVABLEKEYS, FLAG_PUBSUB
 
 cdef enum:
     KEPT_BYTES = 65536  # buffers up to this size are kept for the next command
@@ -100,7 +100,7 @@ cdef class KeyPrefix:
         if not find_keys(command, argv, argc, &keys):
             for index in listed_keys(command, argv, argc):
                 self._note(index, argc)
-            return self._place_patterns(argv, argc) if command.name.startswith("sort") else 0
+            return self._place_patterns(argv, argc) if command.flags & FLAG_KEY_PATTERNS else 0
         while keys.first <= keys.last:
             self._note(keys.first, argc)
             keys.first += keys.step

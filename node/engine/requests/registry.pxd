@@ -26,6 +26,15 @@ cdef enum:
     FLAG_HASHES = 524288  # it keeps only hashes of its arguments
     FLAG_REPLACES = 1048576  # what it stores may take the place of what its keys hold
     FLAG_PUSHES = 2097152  # it adds elements to a list
+    # node/command_facts.py explains these.
+    FLAG_KEY_ONLY = 4194304
+    FLAG_KEY_PATTERNS = 8388608
+    FLAG_WHOLE_DATABASE = 16777216
+    FLAG_NEEDS_ROUTER = 33554432  # `changes_connection` or `acts_on_router`
+    FLAG_NOT_QUEUED = 67108864
+    FLAG_WHILE_SUBSCRIBED = 134217728
+    FLAG_WHILE_PAUSED = 268435456
+    FLAG_WHILE_FAILING_OVER = 536870912
 
 # A command's durations are counted in histogram classes, eight per doubling of ticks, so the error is at most an eighth. For t >=
 # 8 and s = log2(t) - 3, the class is 8 * (s + 1) plus the three bits below t's highest bit. For t < 8, the class is t.

@@ -32,6 +32,22 @@ cdef dict _FLAGS = {
     "may_replicate": FLAG_MAY_REPLICATE,
 }
 
+cdef dict _INTERNAL_FLAGS = {
+    "may_replicate": FLAG_MAY_REPLICATE,
+    "cluster_wide": FLAG_SPREADS,
+    "stoppable": FLAG_STOPPABLE,
+    "key_only": FLAG_KEY_ONLY,
+    "key_patterns": FLAG_KEY_PATTERNS,
+    "whole_database": FLAG_WHOLE_DATABASE,
+    "changes_connection": FLAG_NEEDS_ROUTER,
+    "acts_on_router": FLAG_NEEDS_ROUTER,
+    "not_queued": FLAG_NOT_QUEUED,
+    "while_halted": FLAG_WHILE_HALTED,
+    "while_subscribed": FLAG_WHILE_SUBSCRIBED,
+    "while_paused": FLAG_WHILE_PAUSED,
+    "while_failing_over": FLAG_WHILE_FAILING_OVER,
+}
+
 # Flags that other parts read from the spec (COMMAND's reply, the monitor, the slow log) and dispatch ignores.
 cdef frozenset _INFORMATIVE = frozenset(
     ("skip_monitor", "skip_slowlog", "no_async_loading", "no_mandatory_keys", "sort_for_script", "random")
@@ -78,13 +94,9 @@ cdef class Command:
                 self.flags |= <uint32_t> _FLAGS[flag]
             elif flag not in _INFORMATIVE:
                 raise ValueError(f"command {self.name}: unknown flag {flag!r}")
-        if "may_replicate" in spec.internal_flags:
-            self.flags |= FLAG_MAY_REPLICATE
-        if "cluster_wide" in spec.internal_flags:
-            self.flags |= FLAG_SPREADS
-        if "while_halted" in spec.internal_flags:
-            self.flags |= FLAG_WHILE_HALTED
-        if "stoppable" in spec.internal_flags or not self.flags & FLAG_WRITE:
+        for flag in spec.internal_flags:
+            self.flags |= <uint32_t> _INTERNAL_FLAGS.get(flag, 0)
+        if not self.flags & FLAG_WRITE:
             self.flags |= FLAG_STOPPABLE
         if spec.key_specs and "delete" in spec.key_specs[0].access:  # LMOVE adds nothing, and workers need it to empty a full queue
             self.flags &= ~<uint32_t> FLAG_DENYOOM

@@ -3,7 +3,7 @@ from libc.string cimport memcmp
 
 from node.engine.memory.hashing cimport slot_of_span
 from node.engine.memory.span cimport Span, span_bytes, span_is, span_of
-from node.engine.requests.registry cimport Command
+from node.engine.requests.registry cimport FLAG_WHOLE_DATABASE, Command
 from node.engine.requests.resp cimport resp_line
 from node.engine.requests.session cimport Session
 
@@ -85,7 +85,7 @@ cdef inline bytes partial_refusal(Session caller, Session session, Command comma
     if not command.databases or not is_router(caller):
         return None
     if command.name != "flushall":
-        if session.key_prefix is not None or command.name not in ("dbsize", "flushdb", "keys", "randomkey", "scan"):
+        if session.key_prefix is not None or not command.flags & FLAG_WHOLE_DATABASE:
             return None
         slot = _slot_of_pattern(session, command)
         if slot >= 0 and session.engine.slot_owner[slot] == session.engine.self_owner and session.engine.migrating_to[slot] < 0:

@@ -5,6 +5,7 @@ from typing_extensions import Buffer
 
 from node.engine.data.database_layout import DatabaseLayout
 from node.engine.requests.acl import User
+from node.engine.requests.call import SessionKind
 from node.engine.requests.engine import Engine
 from node.engine.requests.pubsub import Subscriptions
 from node.engine.requests.reply import Reply
@@ -28,7 +29,7 @@ class Session:
     apply_stream: bool
     applied_offset: int
     applied_failure: str
-    is_replica: bool
+    kind: SessionKind
     is_feed: bool
     feed_offset: int
     acks_promptly: bool
@@ -103,6 +104,10 @@ class Session:
     def reset(self) -> None: ...
     @property
     def may_block(self) -> bool: ...
+    @property
+    def is_client(self) -> bool: ...
+    @property
+    def receives_stream(self) -> bool: ...
     @property
     def in_transaction(self) -> bool: ...
     @property

@@ -20,7 +20,7 @@ from node.engine.requests.dispatch cimport STALLED, dispatch_command, has_any_mo
 from node.engine.requests.replica_apply cimport Applied
 from node.engine.requests.authorization cimport must_log_in, unauthenticated_limits
 from node.engine.requests.blocking cimport Blocking
-from node.engine.requests.call cimport NOTHING_RUNS, Call
+from node.engine.requests.call cimport NOTHING_RUNS, Call, SessionKind, make_source
 from node.engine.memory.buf cimport buf_append, buf_drop_front, buf_free
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.key_positions cimport KeyPositions, find_keys
@@ -694,7 +694,7 @@ cdef class Session(Blocking):
             raise ValueError(
                 f"offset {offset} is not in the backlog ({self.engine.effects.start}-{self.engine.effects.offset})"
             )
-        self.is_replica = True
+        self.kind = SessionKind.REPLICA
         self.is_feed = True
         self.feed_offset = offset
         if offset < self.engine.effects.needed[READER_FEEDS]:  # until the pump's next turn counts all feeds
@@ -711,7 +711,7 @@ cdef class Session(Blocking):
         require_open()
         self.applied = Applied(offset)
         self.applied.from_file = from_file
-        self.apply_stream = True
+        make_source(self)
 
     @property
     def applied_offset(self):

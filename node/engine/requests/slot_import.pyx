@@ -9,7 +9,7 @@ from libc.stdint cimport int64_t, uint8_t
 from node.engine.data.keyspace cimport Key
 from node.engine.memory.span cimport Span, span_is, span_of, span_to_int64
 from node.engine.requests.replica_apply cimport Applied
-from node.engine.requests.call cimport Call
+from node.engine.requests.call cimport Call, make_source
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.registry cimport Command
 from node.engine.requests.session cimport Session
@@ -83,5 +83,5 @@ def arriving_session(Engine engine not None, int stage):
     cdef Session session = Session(engine, address="slots on their way")
     session.database = stage * engine.keyspace.shown_count
     session.applied = _Imported(0)
-    session.apply_stream = True
+    make_source(session)
     return session

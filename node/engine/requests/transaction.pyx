@@ -11,7 +11,15 @@ from node.engine.memory.checkpoints cimport checkpoint_quietly, progress
 from node.engine.memory.entry cimport ENCODING_OBJECT, TYPE_HASH, Entry, entry_encoding, entry_type
 from node.engine.requests.call cimport EFFECTS_OPEN, EFFECTS_PENDING, EFFECTS_SINGLE, Call
 from node.engine.requests.engine cimport Engine
-from node.engine.requests.registry cimport FLAG_DENYOOM, FLAG_LOADING, FLAG_MAY_REPLICATE, FLAG_STALE, FLAG_WRITE, Command
+from node.engine.requests.registry cimport (
+    FLAG_DENYOOM,
+    FLAG_LOADING,
+    FLAG_MAY_REPLICATE,
+    FLAG_NOT_QUEUED,
+    FLAG_STALE,
+    FLAG_WRITE,
+    Command,
+)
 from node.engine.memory.span cimport Span, span_of, span_to_int64
 from node.engine.structures.members cimport Members, members_count
 
@@ -23,7 +31,7 @@ cdef enum:
 
 
 cdef bint is_queued(Command command) except -1:
-    return command.name not in ("exec", "discard", "multi", "watch", "quit", "reset")
+    return not command.flags & FLAG_NOT_QUEUED
 
 
 cdef class Transaction:

@@ -8,6 +8,7 @@ Memory limits need a total in every turn. For them, the pump measures a session 
 
 from node.engine.memory.buf cimport Buf
 from node.engine.memory.span cimport Span
+from node.engine.requests.call cimport is_client, receives_stream
 from node.engine.requests.pubsub cimport Subscriptions
 from node.engine.requests.replies cimport Pin
 from node.engine.requests.session cimport waits_briefly
@@ -113,7 +114,7 @@ cdef class Census:
         for session in self.sessions:
             input_bytes = session.inbuf.cap_bytes + session.waiting_bytes() - (session.inbuf.used_bytes - session.in_at)
             all_bytes = buffer_bytes(session) + _arguments_bytes(session)
-            link = session.is_replica or session.apply_stream
+            link = not is_client(session)
             # A command that waits for the disk or takes steps is only slow.
             blocked = (session.stalled and not waits_briefly(session)) or (session.blocked and session.steps is None)
             if not (all_bytes or link or blocked or session.watching is not None or session.subscriptions is not None):
@@ -126,7 +127,7 @@ cdef class Census:
             counts.subscribed += session.subscriptions is not None
             counts.largest_input_bytes = max(counts.largest_input_bytes, input_bytes)
             counts.largest_output_bytes = max(counts.largest_output_bytes, session.out.cap_bytes)
-            if session.is_replica:
+            if receives_stream(session):
                 counts.replica_bytes += all_bytes
             else:
                 counts.client_bytes += all_bytes

@@ -18,6 +18,7 @@ from libc.string cimport memset
 from node.engine.memory.buf cimport buf_append, buf_free
 from node.engine.memory.checkpoints cimport progress
 from node.engine.memory.span cimport int64_to_bytes
+from node.engine.requests.call cimport is_client
 from node.engine.requests.engine cimport Engine
 from node.engine.sockets.channels cimport Channel, channel_at, is_channel, socket_close, socket_send
 from node.engine.sockets.poller cimport EPOLLIN, LISTENER_TAG, Poller
@@ -91,7 +92,7 @@ cdef inline uint64_t _tag_of(Session session) noexcept:
 
 # Whether the end of this client is no event for replication, backups or slot moves.
 cdef inline bint _is_ordinary(Session session) noexcept:
-    if session.is_replica or session.apply_stream or session.is_feed:
+    if not is_client(session):
         return False
     return session.command is None or not session.command.flags & FLAG_ADMIN
 
@@ -260,7 +261,7 @@ cdef class Connections:
                     callback(session)
             except Exception as error:
                 # The clean-up after a client concerns nobody else. That of a replication link concerns the data.
-                if session.is_replica or session.apply_stream or self.engine.on_python_error is None:
+                if not is_client(session) or self.engine.on_python_error is None:
                     raise
                 self.engine.on_python_error(error)
         return 0
@@ -402,8 +403,7 @@ cdef class Connections:
             if (
                 not session.authenticated
                 and now_ms - session.created_ms >= UNAUTHENTICATED_TIMEOUT_MS
-                and not session.apply_stream
-                and not session.is_replica
+                and is_client(session)
             ):
                 self.close(session, "it did not authenticate, and new connections need its place")
         return len(self.sessions) < self.max_clients

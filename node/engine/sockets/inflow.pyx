@@ -14,6 +14,7 @@ from libc.string cimport memset
 
 from node.engine.memory.buf cimport buf_append, buf_free, buf_reserve
 from node.engine.memory.checkpoints cimport progress
+from node.engine.requests.call cimport is_client
 from node.engine.requests.resp cimport parser_wanted_bytes
 from node.engine.requests.session cimport Session
 from node.engine.sockets.channels cimport is_channel, socket_receive
@@ -56,6 +57,11 @@ cdef inline bint _sends_large_requests(Session session) noexcept:
     return 0 < session.command_count * (READ_BYTES * 3 // 4) < session.input_bytes
 
 
+# Whether input is buffered in OpenSSL, where epoll does not see it.
+cdef inline bint _has_hidden_input(Session session) noexcept:
+    return session.tls != NULL and tls_unread(session.tls)
+
+
 # A stalled session leaves the queue until `resume`.
 cdef int _continue_steps(Inflow inflow, Session session) except -1:
     if progress.halted:
@@ -72,9 +78,133 @@ cdef bint _resume_input(Inflow inflow, Session session) except -1:
     if resumes:
         session.input_paused = False
         inflow._want(session, session.interest | EPOLLIN)
-    if session.tls != NULL and tls_unread(session.tls) and session not in inflow._newcomers:
+    if _has_hidden_input(session) and session not in inflow._newcomers:
         inflow._defer(session, EPOLLIN)
     return resumes
+
+
+# Returns whether the input stays in the socket for now, and arranges for a later read.
+cdef inline bint _postpone_reading(Inflow inflow, Session session) except -1:
+    if session.slow and inflow._queue_if_slow(session):
+        return True
+
+    # The client sends faster than we execute. Leave the rest in the socket, so that TCP slows it down.
+    if session.in_ready and (session.more or session.apply_stream):
+        if _has_hidden_input(session):
+            inflow._defer(session, EPOLLIN)
+        return True
+
+    if progress.halted and (session.parser.arriving != NULL or session.waiting_bytes() >= READ_BYTES):
+        session.wait_for_halt()
+    if session.waits_for_halt or (goes_on_soon(inflow, session) and session.waiting_bytes() >= READ_BYTES):
+        session.input_paused = True
+        inflow._want(session, session.interest)
+        return True
+    return False
+
+
+# Reads once into one of three places, and executes the requests that are then complete. Returns what recv(2) does, with its errno.
+cdef inline ssize_t _read(Inflow inflow, Session session, Py_ssize_t *asked_bytes) except -2:
+    if session.parser.arriving != NULL:
+        return _read_into_argument(inflow, session, asked_bytes)
+    if session.inbuf.used_bytes == session.in_at:
+        return _read_into_shared_buffer(inflow, session, asked_bytes)
+    return _read_into_own_buffer(inflow, session, asked_bytes)
+
+
+cdef inline ssize_t _read_into_argument(Inflow inflow, Session session, Py_ssize_t *asked_bytes) except -2:
+    cdef ssize_t got = inflow._receive_argument(session, asked_bytes)
+    if got <= 0:
+        return got
+
+    session.input_bytes += got
+    if session.parser.arriving == NULL and not session.in_ready:
+        session.run_buffered(inflow.commands_per_turn)
+    return got
+
+
+cdef inline ssize_t _read_into_shared_buffer(Inflow inflow, Session session, Py_ssize_t *asked_bytes) except -2:
+    cdef ssize_t got
+    cdef Py_ssize_t consumed
+    asked_bytes[0] = HEAD_BYTES if _sends_large_requests(session) else READ_BYTES
+    got = receive(session, inflow._readbuf, asked_bytes)
+    if got <= 0:
+        return got
+
+    session.input_bytes += got  # first: the proxy orders requests by it
+    consumed = session.process(inflow._readbuf, got, inflow.commands_per_turn)
+    if consumed < got and session.fd >= 0:
+        session.keep(inflow._readbuf + consumed, got - consumed)
+    return got
+
+
+cdef inline ssize_t _read_into_own_buffer(Inflow inflow, Session session, Py_ssize_t *asked_bytes) except -2:
+    cdef ssize_t got
+    cdef Py_ssize_t have = session.inbuf.used_bytes - session.in_at
+    # Reserve room for the rest of the current argument, but at most double what has arrived, because the announced length is untrusted.
+    cdef Py_ssize_t room = min(parser_wanted_bytes(&session.parser, have), have)
+    room = max(room, READ_BYTES if _sends_large_requests(session) else READ_BYTES // 4)
+    buf_reserve(&session.inbuf, room)
+
+    asked_bytes[0] = min(session.inbuf.cap_bytes - session.inbuf.used_bytes, max(room, READ_BYTES), READ_BYTES_MAX)
+    got = receive(session, session.inbuf.data + session.inbuf.used_bytes, asked_bytes)
+    if got <= 0:
+        return got
+
+    session.input_bytes += got
+    session.inbuf.used_bytes += got
+    if not session.in_ready:
+        session.run_buffered(inflow.commands_per_turn)
+    return got
+
+
+cdef inline void _count_read(Inflow inflow, Session session, ssize_t read_bytes) noexcept:
+    session.active_ms = inflow.engine.monotonic_ms
+    inflow.engine.counters.net_input_bytes += read_bytes
+    inflow.engine.counters.socket_reads += 1
+    if session.apply_stream:
+        inflow.engine.counters.net_repl_input_bytes += read_bytes
+
+
+# Keep reading a large argument while data is available, because an epoll round per part costs as much as the part.
+cdef inline bint _reads_again(Session session, bint got_all_asked) except -1:
+    cdef bint is_stopped = session.fd < 0 or session.closing or session.blocked
+    cdef bint has_backlog = session.in_ready or session.more
+    cdef bint has_input
+    if is_stopped or has_backlog or progress.halted:
+        return False
+
+    has_input = _has_hidden_input(session) or (got_all_asked and _is_within_argument(session))
+    return has_input and processor_ticks() < session.slice_end_ticks
+
+
+cdef inline bint _is_within_argument(Session session) except -1:
+    cdef Py_ssize_t have = session.inbuf.used_bytes - session.in_at
+    return session.parser.arriving != NULL or (have != 0 and parser_wanted_bytes(&session.parser, have) > 0)
+
+
+cdef int _end_input(Inflow inflow, Session session, bint is_broken) except -1:
+    if not is_broken and inflow._leaves(session):
+        return inflow._after(session)
+    inflow.close(session, why_broken(session) if is_broken else "closed by the client")
+    return 0
+
+
+# Notes whether the session has taken too much time or holds too much input.
+cdef inline int _end_slice(Inflow inflow, Session session) except -1:
+    cdef Py_ssize_t held_bytes
+    session.slow = (
+        processor_ticks() >= inflow._slow_ticks
+        and inflow._queues_slow_clients
+        and not session.apply_stream  # replication must keep up, however many clients there are
+        and session not in inflow._newcomers  # handshakes have a queue of their own
+    )
+    inflow._turn_is_long |= session.slow
+
+    held_bytes = session.waiting_bytes() + (0 if session.transaction is None else session.transaction.queued_bytes)
+    if held_bytes > inflow.query_buffer_limit_bytes and inflow._has_limits(session):
+        inflow._over_limit.append(session)
+    return 0
 
 
 cdef class Inflow(Outflow):
@@ -183,102 +313,36 @@ cdef class Inflow(Outflow):
         """Reads from a socket and executes the requests."""
         cdef ssize_t got
         cdef Py_ssize_t asked
-        cdef Py_ssize_t consumed
-        cdef Py_ssize_t room
-        cdef Py_ssize_t have
-        cdef Py_ssize_t left = READ_BYTES_MAX
-        cdef bint unread
-        if session.slow and self._queue_if_slow(session):
+        cdef Py_ssize_t left = READ_BYTES_MAX  # then other clients come first
+        if _postpone_reading(self, session):
             return 0
-        if session.in_ready and (session.more or session.apply_stream):
-            # The client sends faster than we execute. Leave the rest in the socket, so that TCP slows it down.
-            return self._defer(session, EPOLLIN) if session.tls != NULL and tls_unread(session.tls) else 0
-        if progress.halted and (session.parser.arriving != NULL or session.waiting_bytes() >= READ_BYTES):
-            session.wait_for_halt()
-        if session.waits_for_halt or (goes_on_soon(self, session) and session.waiting_bytes() >= READ_BYTES):
-            session.input_paused = True
-            return self._want(session, session.interest)
+
         self._begin_slice(session)
         self._lend(session)
         while True:
-            unread = False
-            have = session.inbuf.used_bytes - session.in_at
-            if session.parser.arriving != NULL:
-                got = self._receive_argument(session, &asked)
-                if got <= 0:
-                    break
-                session.input_bytes += got
-                if session.parser.arriving == NULL and not session.in_ready:
-                    session.run_buffered(self.commands_per_turn)
-            elif have == 0:
-                asked = HEAD_BYTES if _sends_large_requests(session) else READ_BYTES
-                got = receive(session, self._readbuf, &asked)
-                if got <= 0:
-                    break
-                session.input_bytes += got  # first: the proxy orders requests by it
-                consumed = session.process(self._readbuf, got, self.commands_per_turn)
-                if consumed < got and session.fd >= 0:
-                    session.keep(self._readbuf + consumed, got - consumed)
-            else:
-                # Reserve room for the rest of the current argument, but at most double what has arrived, because the announced
-                # length is untrusted.
-                room = parser_wanted_bytes(&session.parser, have)
-                if room > have:
-                    room = have
-                room = max(room, READ_BYTES if _sends_large_requests(session) else READ_BYTES // 4)
-                buf_reserve(&session.inbuf, room)
-                asked = min(session.inbuf.cap_bytes - session.inbuf.used_bytes, max(room, READ_BYTES), READ_BYTES_MAX)
-                got = receive(session, session.inbuf.data + session.inbuf.used_bytes, &asked)
-                if got <= 0:
-                    break
-                session.input_bytes += got
-                session.inbuf.used_bytes += got
-                if not session.in_ready:
-                    session.run_buffered(self.commands_per_turn)
-            session.active_ms = self.engine.monotonic_ms
-            self.engine.counters.net_input_bytes += got
-            self.engine.counters.socket_reads += 1
-            if session.apply_stream:
-                self.engine.counters.net_repl_input_bytes += got
+            got = _read(self, session, &asked)
+            if got <= 0:
+                break
+            _count_read(self, session, got)
             left -= got
-            unread = session.tls != NULL and tls_unread(session.tls)
-            # Keep reading a large argument while data is available, because an epoll round per part costs as much as the part.
-            # After READ_BYTES_MAX, other clients come first.
-            if left <= 0 or session.fd < 0 or session.in_ready or session.closing or session.blocked or session.more:
+            if left <= 0 or not _reads_again(session, got >= asked):
                 break
-            if progress.halted or (got < asked and not unread) or processor_ticks() >= session.slice_end_ticks:
-                break
-            if unread:
-                continue
-            have = session.inbuf.used_bytes - session.in_at
-            if session.parser.arriving == NULL and (have == 0 or parser_wanted_bytes(&session.parser, have) <= 0):
-                break
-        if got <= 0 and (got == 0 or (errno != EAGAIN and errno != EINTR)):
-            if got == 0 and self._leaves(session):
-                return self._after(session)
-            self.close(session, "closed by the client" if got == 0 else why_broken(session))
-            return 0
+
+        if got == 0 or (got < 0 and errno not in (EAGAIN, EINTR)):
+            return _end_input(self, session, got < 0)
         if session.fd < 0:
             return 0
-        session.slow = (
-            processor_ticks() >= self._slow_ticks
-            and self._queues_slow_clients
-            and not session.apply_stream  # replication must keep up, however many clients there are
-            and session not in self._newcomers  # handshakes have a queue of their own
-        )
-        self._turn_is_long |= session.slow
-        if unread:  # the data is buffered in OpenSSL, where epoll does not see it
+
+        _end_slice(self, session)
+        if got > 0 and _has_hidden_input(session):
             self._defer(session, EPOLLIN)
-        have = session.waiting_bytes() + (0 if session.transaction is None else session.transaction.queued_bytes)
-        if have > self.query_buffer_limit_bytes and self._has_limits(session):
-            self._over_limit.append(session)
         return self._after(session)
 
     cdef bint _leaves(self, Session session) except -1:
         """Handles a client that closed its sending side: its commands still run, and it gets the replies before we close.
 
         Returns False if no replies are pending. A blocked client is dropped, because we cannot tell whether it still reads."""
-        if session.is_replica or session.apply_stream:
+        if not is_client(session):
             return False
         if session.out.used_bytes == session.out_sent and not (session.in_ready or session.more or goes_on_soon(self, session)):
             return False

@@ -19,6 +19,7 @@ from libc.stdint cimport uint64_t
 from libc.string cimport memset
 
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
+from node.engine.requests.call cimport is_client, receives_stream
 from node.engine.requests.pubsub cimport has_own_subscriptions
 from node.engine.requests.queries cimport query_account
 from node.engine.structures.effects cimport NOBODY_READS, READER_FEEDS
@@ -221,7 +222,7 @@ cdef class Outflow(Connections):
                 session.out_sent += sent
             session.output_bytes += sent
             session.active_ms = self.engine.monotonic_ms
-            if session.is_replica:  # replication traffic
+            if receives_stream(session):  # replication traffic
                 self.engine.counters.net_repl_output_bytes += sent
             else:
                 self.engine.counters.net_output_bytes += sent
@@ -326,7 +327,7 @@ cdef class Outflow(Connections):
                 over = True
         else:
             session.output_over_since_s = 0
-        if not over or session.is_replica or not self._has_limits(session):
+        if not over or receives_stream(session) or not self._has_limits(session):
             return False
         if not session.flooded and not subscribed and session.name == ROUTER_NAME:
             return False  # each reply was checked against the limit as it was built, and the router limits its own clients
@@ -387,7 +388,7 @@ cdef class Outflow(Connections):
             setsockopt(session.fd, SOL_SOCKET, SO_LINGER, &reset, sizeof(linger))
             self.close(session, reason)
             return 0
-        if session.fd < 0 or session.boundary_bytes > LAST_OUTPUT_BYTES_MAX or session.is_replica:
+        if session.fd < 0 or session.boundary_bytes > LAST_OUTPUT_BYTES_MAX or receives_stream(session):
             self.close(session, reason)
             return 0
         while session.gather(session.out.used_bytes, session.boundary_bytes, &piece, 1):
@@ -474,7 +475,7 @@ cdef class Outflow(Connections):
 
     cdef bint _is_client(self, Session session) except -1:
         """Whether closing this session frees memory without harming others."""
-        return not session.apply_stream and not session.is_replica
+        return is_client(session)
 
     cdef bint _takes_errors(self, Session session) except -1:
         return True

@@ -30,6 +30,7 @@ from libc.stdint cimport int64_t, uint32_t, uint64_t
 from node.engine.files.log_writer cimport PROMISE_KEPT
 from node.engine.memory.checkpoints cimport progress, require_open
 from node.engine.structures.effects cimport NOBODY_READS, READER_FEEDS
+from node.engine.requests.call cimport is_client
 from node.engine.requests.engine cimport Engine
 from node.engine.sockets.poller cimport (
     EPOLLERR,
@@ -571,7 +572,7 @@ cdef class Pump(Inflow):
         cdef Session session
         require_open()
         for session in list(self.sessions.values()):
-            if not session.is_replica and not session.apply_stream:
+            if is_client(session):
                 self.close(session, reason)
 
     def resume_stalled(self):
@@ -612,8 +613,7 @@ cdef class Pump(Inflow):
                 and not session.blocked
                 and not session.stalled
                 and not session.in_ready  # it was just woken, and its reply is pending
-                and not session.is_replica
-                and not session.apply_stream
+                and is_client(session)
                 and not self.may_idle(session)
             ):
                 self.close(session, "idle for longer than the parameter timeout allows")

@@ -14,7 +14,7 @@ from node.engine.memory.entry cimport TYPE_LIST, TYPE_SET, TYPE_ZSET, Entry, ent
 from node.engine.memory.span cimport span_bytes, span_is, span_of
 from node.engine.memory.table cimport table_find, word_entry, word_is_cold
 from node.engine.requests.key_positions cimport KeyPositions, find_keys, listed_keys
-from node.engine.requests.registry cimport FLAG_PUBSUB, FLAG_WRITE
+from node.engine.requests.registry cimport FLAG_KEY_ONLY, FLAG_KEY_PATTERNS, FLAG_PUBSUB, FLAG_WRITE
 from node.engine.structures.database cimport Database
 
 cdef enum:
@@ -22,20 +22,11 @@ cdef enum:
     PATTERN_BYTES_MAX = 128 << 10  # of the names that one SORT's patterns give, each counted with a Span
     LIMITED_ELEMENTS_MAX = 64  # with LIMIT, only the order shows which keys of GET are needed, so all of a short list are read
 
-# These commands look their keys up with `find_key` or `peek_key`, or only replace the values.
-cdef frozenset WITHOUT_VALUES = frozenset(
-    (
-        "del", "exists", "expire", "expireat", "expiretime", "memory|usage", "mset", "msetex", "msetnx", "object|freq", "object|idletime",
-        "object|refcount", "object|tier", "persist", "pexpire", "pexpireat", "pexpiretime", "psetex", "pttl", "restore", "restore-asking",
-        "setex", "setnx", "strlen", "tag", "touch", "ttl", "type", "unlink", "watch",
-    )
-)
-
 
 cdef bint reads_values(Command command, const Span *argv, int argc) except -1:
     cdef int index
     if command.name != "set":
-        return command.name not in WITHOUT_VALUES and not command.flags & FLAG_PUBSUB
+        return not command.flags & (FLAG_KEY_ONLY | FLAG_PUBSUB)
     for index in range(3, argc):
         if span_is(argv[index], "GET") or (argv[index].len_bytes > 2 and span_is(span_of(argv[index].at, 2), "IF")):
             return True
@@ -88,7 +79,7 @@ cdef int _add_command(Buf *names, list kept, Session session, Command command, c
         return 0 if child is None else _add_command(names, kept, session, child, argv, argc)
     if not reads_values(command, argv, argc):
         return 0
-    if argc > 3 and command.name in ("sort", "sort_ro"):
+    if argc > 3 and command.flags & FLAG_KEY_PATTERNS:
         entry = _sortable(session, argv[1])
         if entry != NULL:
             _add_pattern_keys(names, kept, entry, argv, argc)

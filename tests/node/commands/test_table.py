@@ -142,6 +142,7 @@ def missing_facts(spec: CommandSpec) -> list[str]:
         "retry": writes_keys,
         "proxy": several_keys and "pubsub" not in spec.flags,
         "fan_out": "request_policy:all_shards" in spec.tips and spec.name not in NO_FAN_OUT,
+        "timeout": "blocking" in spec.flags or spec.proxy == "written_shards",
         "secrets": "password:" in spec.arguments,
     }
     return [field for field, required in needed.items() if required and getattr(spec, field) is None]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from itertools import permutations
 
 import pytest
@@ -9,6 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.command_table import command
+from node.commands import commands_by_name
 from node.engine.requests import basics
 from node.engine.requests.engine import Engine
 from node.engine.requests.reply import Status
@@ -16,6 +18,7 @@ from node.engine.requests.session import Session
 
 OWNERS = ("leadership", "client", "failover", "shutdown")
 NOTHING, WRITES, EVERYTHING = 0, 1, 2
+ROLE_FLAGS = commands_by_name()["role"].internal_flags
 
 
 def make() -> Engine:
@@ -26,7 +29,7 @@ def make() -> Engine:
         spec = command(
             name, 1, flags, group="test", summary="-", since="1.0.0", handler=lambda *_: Status(b"done")
         )
-        engine.add_command(spec)
+        engine.add_command(replace(spec, internal_flags=ROLE_FLAGS) if name == "role" else spec)
     return engine
 
 
