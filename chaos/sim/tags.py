@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Sequence
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Final
 
 from chaos.checkers.linearizable import PENDING, Operation
@@ -45,7 +45,7 @@ class SimulatedPeers:
             return None
         return answer
 
-    def keep(self, members: Container[str]) -> None:
+    def keep(self, members: Iterable[MemberView]) -> None:
         """Does nothing: no connections are kept."""
 
     def close(self) -> None:

@@ -16,21 +16,18 @@ would have to hold all tags for ever.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Container, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, Protocol
 
-import trio
-
-from client.connection import Connection, ConnectionLost, NotConnected
+from client.connection import NoAnswer
 from client.resp import ErrorReply, Reply
 from node.engine.requests.reply import OK, CommandError
 from node.engine.requests.reply import Reply as Answer
 from node.network.endpoints import member_address
-from node.network.member_requests import open_member
+from node.network.member_pool import MemberPool
 from node.shard_state import learn_tags
 
 if TYPE_CHECKING:
-    from client.topology import Address
     from gossip.topology import MemberView
     from node.cluster.member import ClusterMember
     from node.cluster.shard_role import ShardRole
@@ -70,7 +67,7 @@ class ClusterTags:
             CommandError: TRYAGAIN if a shard was not reached. The other shards have applied it.
         """
         version, confirmed = self._engine.now_ms, dict[str, int]()
-        self._peers.keep(self._service.topology.members)
+        self._peers.keep(self._service.topology.members.values())
         if await self._jobs.within(
             INVALIDATE_TIMEOUT_MS, self._notify_all(version, tags, confirmed, stale=stale)
         ):
@@ -188,7 +185,7 @@ class Peers(Protocol):
     async def ask(self, member: MemberView, words: Sequence[bytes | int]) -> Reply:
         """Sends a command and returns the reply; None if none arrives within ANSWER_MS."""
 
-    def keep(self, members: Container[str]) -> None:
+    def keep(self, members: Iterable[MemberView]) -> None:
         """Closes the connections to all members except these."""
 
     def close(self) -> None: ...
@@ -202,51 +199,18 @@ class ConnectedPeers:
     """
 
     def __init__(self, config: Config) -> None:
-        self._config = config
-        self._peers: dict[str, _Peer] = {}
+        self._pool = MemberPool(config, 1)  # not that of the searches, which may be busy for long
 
     async def ask(self, member: MemberView, words: Sequence[bytes | int]) -> Reply:
         address = member_address(member)
-        peer = self._peers.get(member.id)
-        if peer is None or peer.address != address:
-            if peer is not None:
-                peer.close()
-            peer = self._peers[member.id] = _Peer(self._config, address)
-        return await peer.ask(words)
+        try:
+            return await self._pool.ask(address, *words, timeout_ms=ANSWER_MS, repeatable=True)
+        except NoAnswer as error:
+            log.info("no tags to %s: %s", address, error)
+            return None
 
-    def keep(self, members: Container[str]) -> None:
-        for member_id in [each for each in self._peers if each not in members]:
-            self._peers.pop(member_id).close()
+    def keep(self, members: Iterable[MemberView]) -> None:
+        self._pool.keep(set(map(member_address, members)))
 
     def close(self) -> None:
         self.keep(())
-
-
-class _Peer:
-    """A connection to one member, made when it is needed and kept."""
-
-    def __init__(self, config: Config, address: Address) -> None:
-        self.address = address
-        self._config = config
-        self._connection: Connection | None = None
-        self._turn = trio.Lock()
-
-    async def ask(self, words: Sequence[bytes | int]) -> Reply:
-        """Sends a command and returns the reply; None if none arrives in time."""
-        async with self._turn:
-            while True:
-                connection = self._connection
-                kept = connection is not None and connection.usable
-                try:
-                    if connection is None or not kept:
-                        connection = await open_member(self._config, self.address, ANSWER_MS)
-                        self._connection = connection
-                    return await connection.request(*words, timeout_ms=ANSWER_MS)
-                except (NotConnected, ConnectionLost) as error:
-                    if not kept:  # a reused connection may have been closed meanwhile, so it gets a retry
-                        log.info("no tags to %s: %s", self.address, error)
-                        return None
-
-    def close(self) -> None:
-        if self._connection is not None:
-            self._connection.abandon()

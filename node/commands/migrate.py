@@ -292,29 +292,24 @@ class _Move:
         return b"".join(said), len(said)
 
     async def _ask(self, commands: bytes, count: int) -> list[bytes]:
-        """Sends `count` commands and returns their replies. Redials if a cached connection was closed."""
-        order, lines = self._order, self._jobs.lines
+        """Sends `count` commands and returns their replies."""
+        order = self._order
+
+        async def exchange(line: PeerConnection, is_new: bool) -> list[bytes]:
+            greeting, greeted = self._greeting() if is_new else (b"", 0)
+            said = await self._jobs.ask_until_idle(
+                line, greeting + commands, greeted + count, order.timeout_ms
+            )
+            if not said:
+                raise CommandError(_NO_ANSWER)
+            return _answers(said, greeted, count)
+
         key = order.host, order.port, order.database, order.credentials
-        line = lines.take(key)
         try:
-            if line is not None:
-                try:
-                    said = await self._send_request(line, commands, count)
-                except OSError:
-                    line = None
-            greeting, greeted = b"", 0
-            if line is None:
-                line = await self._dial()
-                greeting, greeted = self._greeting()
-                said = await self._send_request(line, greeting + commands, greeted + count)
+            answers = await self._jobs.lines.ask(key, self._dial, exchange, repeat_after=(OSError,))
         except OSError:
             raise CommandError(_NO_ANSWER) from None
-        try:
-            answers = _answers(said, greeted, count)
-        except CommandError:
-            line.abandon()
-            raise
-        lines.keep(key, line)
+        self._jobs.expire_lines()
         return answers
 
     async def _dial(self) -> PeerConnection:
@@ -329,23 +324,6 @@ class _Move:
         except OSError:
             pass
         raise CommandError("IOERR error or timeout connecting to the client")
-
-    async def _send_request(self, line: PeerConnection, commands: bytes, count: int) -> bytes:
-        """Sends commands and returns the raw replies. Any failure closes the connection.
-
-        Raises:
-            OSError: the connection broke.
-            CommandError: the connection was idle for the timeout.
-        """
-        said = b""
-        try:
-            said = await self._jobs.ask_until_idle(line, commands, count, self._order.timeout_ms)
-            if not said:
-                raise CommandError(_NO_ANSWER)
-        finally:
-            if not said:
-                line.abandon()
-        return said
 
     def _was_deleted(self, key: bytes) -> bool:
         """Whether the key is gone while this node still serves it. The target's copy is outdated then."""

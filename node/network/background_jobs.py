@@ -25,7 +25,7 @@ from client.tls import Stream, close_at_once, open_stream, present_tls
 from gossip.register import ChangeRefused, NoMajority
 from node.engine.requests.reply import BLOCKED, OUTCOME_NOTE, CommandError, Failure, Reply
 from node.network.boundary import boundary
-from node.network.migrate_connections import MigrateConnections
+from node.network.connection_pool import ConnectionPool
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session
@@ -37,6 +37,7 @@ Job: TypeAlias = Callable[[], Awaitable[Reply]]
 JOBS_MAX: Final = 64
 URGENT_MAX: Final = 16  # more urgent jobs at once would be a bug
 
+IDLE_MS: Final = 5_000  # a kept connection is closed after one to two such periods without use
 ANSWER_BYTES_MAX: Final = 64 << 10
 LINE_BYTES_MAX: Final = 4 << 10
 PIECE_BYTES: Final = 1 << 20  # sending this much of a request counts as progress
@@ -128,7 +129,8 @@ class BackgroundJobs:
     def __init__(self, limit: int = JOBS_MAX) -> None:
         self._limit = limit
         self._running = 0
-        self.lines = MigrateConnections[PeerConnection](self)
+        self.lines = ConnectionPool[PeerConnection]()  # resharding tools call MIGRATE many times in a row
+        self._expires_lines = False
         # The keys of MIGRATE, with their databases, and the expiry of each sent copy; 0 before it is sent.
         self.keys_in_transit: dict[tuple[int, bytes], int] = {}
         self._on_outcome: dict[Session, Callable[[Reply], None]] = {}  # for the audit log
@@ -196,6 +198,22 @@ class BackgroundJobs:
     async def dial(self, host: str, port: int) -> PeerConnection:
         """Connects to a node's client port. Raises OSError if that fails."""
         return _SocketLine(await open_stream(host, port))
+
+    def expire_lines(self) -> None:
+        """Call it after a use of `lines`. It closes them when they are idle, or now if no job can start."""
+        self._expires_lines = self._expires_lines or self.start_own(self._close_idle_lines)
+        if not self._expires_lines:
+            self.lines.close_all()
+
+    async def _close_idle_lines(self) -> None:
+        try:
+            self.lines.close_unused()
+            while not self.lines.is_empty:
+                await self.pause(IDLE_MS)
+                self.lines.close_unused()
+        finally:  # also at shutdown
+            self._expires_lines = False
+            self.lines.close_all()
 
     async def ask_until_idle(self, line: PeerConnection, request: bytes, lines: int, idle_ms: int) -> bytes:
         """Sends `request` and reads `lines` lines of replies. Returns b'' after `idle_ms` without progress.

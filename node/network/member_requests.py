@@ -1,6 +1,7 @@
 """Connects to another member and logs in with `masteruser` and `masterauth`.
 
-Background jobs use `dial_member`, which also runs in the simulator. Other tasks use `open_member`.
+Background jobs use `dial_member`, which also runs in the simulator. Other tasks use `open_member`, or
+member_pool.py if they ask often.
 """
 
 from __future__ import annotations

@@ -19,10 +19,11 @@ from client.resp import ErrorReply
 from gossip.register import ChangeRefused, NoMajority
 from gossip.search_register import NO_INDEXES, SEARCH_REGISTER, SearchIndexes
 from node.engine.memory.checkpoints import is_halted
+from node.engine.requests.queries import QueryMemory
 from node.network.endpoints import member_address
+from node.network.member_pool import MemberPool
 from node.search.catalog import Catalog, CatalogChange, decode, in_register
 from node.search.fan_out import TEMPORARY, UNREADABLE, FanOut, member_refusal
-from node.search.member_connections import MemberConnections
 from node.search.shard import Shard
 
 if TYPE_CHECKING:
@@ -33,6 +34,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("grapevine.search")
 
+CONNECTIONS_MAX: Final = 16  # to each member
 ANSWER_MS: Final = 1_000
 POLL_S: Final = 0.005
 
@@ -47,7 +49,7 @@ class ClusterCatalog:
         self._proposing = False
         self._changing = trio.Lock()  # our own proposals would compete with each other
         self.jobs = member.background_jobs
-        self.connections = MemberConnections(config)
+        self.connections = MemberPool(config, CONNECTIONS_MAX, lambda: QueryMemory().add)
         self.shard = Shard(self._role, indexes)
         self.fan_out = FanOut(self._role, self.shard, self.connections, member.search_jobs)
 

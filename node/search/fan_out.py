@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from node.cluster.shard_role import ShardRole
     from node.engine.requests.session import Session
     from node.network.background_jobs import BackgroundJobs
-    from node.search.member_connections import MemberConnections
+    from node.network.member_pool import MemberPool
     from node.search.shard import Shard
 
 T = TypeVar("T")
@@ -52,9 +52,7 @@ def member_refusal(who: str, reply: ErrorReply) -> CommandError:
 class FanOut:
     """`requests`, `retries`, `failures` and `partial_results` are counters for INFO."""
 
-    def __init__(
-        self, role: ShardRole, shard: Shard, connections: MemberConnections, jobs: BackgroundJobs
-    ) -> None:
+    def __init__(self, role: ShardRole, shard: Shard, connections: MemberPool, jobs: BackgroundJobs) -> None:
         self._role, self._shard, self._connections, self._jobs = role, shard, connections, jobs
         self.requests = self.retries = self.failures = self.partial_results = 0
         self._turn = trio.Lock()

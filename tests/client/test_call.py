@@ -36,7 +36,6 @@ def test_only_long_lived_connections_are_opened_by_hand() -> None:
         "client/connection.py",  # one for each node of a ClusterClient
         "node/backups/primaries.py",  # a backup lasts as long as its connections
         "node/network/member_requests.py",  # kept open between requests
-        "node/search/member_connections.py",  # kept open between queries
     }, "use call, call_ok or connect of client/call.py"
 
 

@@ -9,11 +9,10 @@ import msgspec
 import pytest
 import trio
 
-from client.connection import Connection, ConnectionLost, NotConnected
+from client.connection import Connection
 from client.resp import ErrorReply, encode_command
 from client.topology import Address
 from node.replication.link import SEARCH_CAPABILITIES
-from node.search import member_connections
 from node.search.catalog import Definition
 from node.search.cursors import CURSORS_MAX
 from node.search.fan_out import UNREADABLE
@@ -379,25 +378,6 @@ async def test_no_query_answers_after_its_primary_has_stepped_down(nursery, tmp_
     for command in ("FT.SEARCH i *", "FT.AGGREGATE i *", "FT.MGET i a", "FT.TAGVALS i t"):
         node.engine.gate.close(0)
         assert "not confirmed" in str(await send(address, command)), command
-
-
-async def test_a_request_that_a_failed_member_never_got_may_be_repeated(nursery, tmp_path, monkeypatch):
-    node, address = await start_node(nursery, tmp_path)
-    monkeypatch.setattr(member_connections, "CONNECTIONS_MAX", 1)
-    connections, failures = member_connections.MemberConnections(node.config), set()
-
-    async def ask() -> None:
-        with pytest.raises((ConnectionLost, NotConnected)) as failure:
-            await connections.ask(address, b"BLPOP", b"never", b"0")
-        failures.add(failure.type)
-
-    async with trio.open_nursery() as requests:
-        requests.start_soon(ask)
-        requests.start_soon(ask)
-        while b"blocked_clients:1" not in await send(address, "INFO clients"):
-            pass
-        connections.keep(())
-    assert failures == {ConnectionLost, NotConnected}
 
 
 async def test_a_text_is_marked_for_every_field_that_indexes_it(nursery, tmp_path) -> None:
