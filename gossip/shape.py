@@ -164,29 +164,26 @@ def configured(asked: Shape, shards: int) -> Callable[[Plain], Plain]:
     return change
 
 
-def growing(nodes: int) -> Callable[[Plain], Plain]:
-    """A change that raises the wanted number of shards to as many as `nodes` nodes can form."""
+def filling(nodes: int) -> Callable[[Plain], Plain]:
+    """A change that sets the wanted number of shards to as many as `nodes` nodes can form."""
 
     def change(data: Plain) -> Plain:
         wish = Wish.from_data(data)
         if wish is None:
             return data
-        shards = min(nodes // (1 + wish.shape.replicas), SHARDS_MAX)
-        if shards <= wish.shape.shards:
+        shards = max(1, min(nodes // (1 + wish.shape.replicas), SHARDS_MAX))
+        if shards == wish.shape.shards:
             return data
         return replace(wish, shape=replace(wish.shape, shards=shards), settled=False).to_data()
 
     return change
 
 
-def sparing(
-    member_id: str, present: Iterable[str], *, spare: bool = True, nodes: int = 0
-) -> Callable[[Plain], Plain]:
+def sparing(member_id: str, present: Iterable[str], *, spare: bool = True) -> Callable[[Plain], Plain]:
     """A change that marks this member as spare, or with `spare=False` removes the mark.
 
     Args:
         present: the ids of all members. Other ids are dropped from the list of spares.
-        nodes: how many nodes will remain; the wanted shards are reduced to fit. 0 if unknown.
     """
     known = frozenset(present)
 
@@ -194,13 +191,9 @@ def sparing(
         wish = Wish.from_data(data)
         if wish is None:
             return data
-        shape = wish.shape
-        if nodes:
-            shards = max(1, nodes // (1 + shape.replicas))
-            shape = replace(shape, shards=min(shape.shards, shards))
         others = tuple(each for each in wish.spare if each != member_id and each in known)
-        changed = replace(wish, shape=shape, spare=(*others, member_id) if spare else others)
-        if (changed.shape, frozenset(changed.spare)) == (wish.shape, frozenset(wish.spare)):
+        changed = replace(wish, spare=(*others, member_id) if spare else others)
+        if frozenset(changed.spare) == frozenset(wish.spare):
             return data
         return replace(changed, settled=False).to_data()
 

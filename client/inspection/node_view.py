@@ -186,7 +186,7 @@ def parse_view(address: Address, info: dict[str, str], cluster: dict[str, str] |
         name for name, value in info.items()
         if name.startswith("slave") and name[5:].isdigit() and "state=online" in value.split(",")
     ]  # fmt: skip
-    ram_bytes = int(info.get("maxmemory", 0))
+    data_bytes, data_bytes_max = data_usage(info)
     return NodeView(
         address=address,
         cluster=cluster is not None,
@@ -211,12 +211,8 @@ def parse_view(address: Address, info: dict[str, str], cluster: dict[str, str] |
         ),
         writes_refused=write_refusal(info),
         keys=_key_count(info),
-        data_bytes=sum(
-            int(info.get(each, 0))
-            for each in ("used_memory", "tiering_stored_bytes", "compression_saved_bytes")
-        ),
-        data_bytes_max=int(info.get("compression_capacity_bytes", 0))
-        or (ram_bytes and ram_bytes + int(info.get("tiering_capacity_bytes", 0))),
+        data_bytes=data_bytes,
+        data_bytes_max=data_bytes_max,
         busy_s=sum(float(info.get(f"used_cpu_{each}_main_thread", 0)) for each in ("sys", "user")),
         shape=_shape(cluster or {}),
         voters=int((cluster or {}).get("cluster_voters", 0)),
@@ -225,6 +221,15 @@ def parse_view(address: Address, info: dict[str, str], cluster: dict[str, str] |
         offset=int(info.get("slave_repl_offset" if replica else "master_repl_offset", 0)),
         info=info,
     )
+
+
+def data_usage(info: Mapping[str, str]) -> tuple[int, int]:
+    """`NodeView.data_bytes` and `data_bytes_max`, from the fields of INFO."""
+    parts = ("used_memory", "tiering_stored_bytes", "compression_saved_bytes")
+    ram_bytes = int(info.get("maxmemory", 0))
+    plain_bytes = ram_bytes and ram_bytes + int(info.get("tiering_capacity_bytes", 0))
+    room_bytes = int(info.get("compression_capacity_bytes", 0)) or plain_bytes
+    return sum(int(info.get(each, 0)) for each in parts), room_bytes
 
 
 def _key_count(info: Mapping[str, str]) -> int:

@@ -16,8 +16,8 @@ from client.inspection.node_view import NodeView, observe_all
 from client.inspection.risks import crowded_shards
 from client.slot_moves import Interrupted
 from client.topology import Address
-from deploy.machines.repair import Copy, next_repair
 from deploy.operations.rolling import HEALTHY_S, POLL_S, is_in_sync, is_loading, parameters, wait_healthy
+from node.slots.placement_repair import Copy, next_repair
 
 if TYPE_CHECKING:
     from deploy.local.report import Reporter

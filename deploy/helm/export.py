@@ -35,7 +35,7 @@ VALUES: Final = {
     "memcached": "architecture=memcached,maxmemory=700mb",
     "plain": "architecture=replication",
     "proxy": "architecture=proxy",
-    "scaling": _ACCESS,
+    "scaling": f"scaleByPodCount=true,{_ACCESS}",
     "single": "architecture=standalone",
     "tiering": "tiering.size=10Gi",
     "zones": "zones.readFromNodes=true,serviceAccount.create=true",
@@ -81,7 +81,7 @@ def render(*options: str, release: str = "grapevine", namespace: str = "default"
 def documents(directory: str) -> dict[str, str]:
     """The chart's YAML documents for a key of VALUES, by KIND/NAME. Raises as `render`."""
     text = _RELEASE_LINE.sub(
-        "", render("--skip-tests", f"--kube-version={OLDEST}", f"--set={_BASE},{VALUES[directory]}")
+        "", render("--no-hooks", f"--kube-version={OLDEST}", f"--set={_BASE},{VALUES[directory]}")
     )
     return {
         f"{found[1]}/{found[2]}": document.strip() + "\n"

@@ -90,16 +90,17 @@ def _probe_manager(entry: Address) -> str:
     return "the API answers and requires signatures"
 
 
-def main(protocol: str, entry: Address, keys: Path) -> int:
-    """Prints one line and returns the exit status.
-
-    Args:
-        keys: the members' key directory; its `password` and `ca.crt` are used if they exist.
-    """
+def use_keys(keys: Path) -> None:
+    """Connects with `password` and `ca.crt` of the members' key directory from now on, if they exist."""
     if (keys / "password").exists():
         log_in_as(Login(password=read_password_file(keys / "password")))
     if (keys / "ca.crt").exists():
         speak_tls(trusting(str(keys / "ca.crt")))
+
+
+def main(protocol: str, entry: Address, keys: Path) -> int:
+    """Prints one line and returns the exit status. `keys`: as for `use_keys`."""
+    use_keys(keys)
     key = f"grapevine:helm-test:{secrets.token_hex(8)}"
     try:
         if protocol == "manage":

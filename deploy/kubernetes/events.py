@@ -32,6 +32,7 @@ REASONS: Final = {
     "NoReplicaInSync": "Warning",
     "MaxmemoryChanged": "Normal",
     "MemoryLimitTooLow": "Warning",
+    "DataDoesNotFit": "Warning",
     "Leaving": "Normal",
     "LeaveDelayed": "Warning",
     "StopDelayed": "Warning",

@@ -4,7 +4,7 @@ No launcher assigns roles, and addresses change with each start. So, beyond `gra
 router`, the process
 
     discovers its peers   by resolving their pod names until it has met them
-    chooses its role      slots, or a primary to replicate (placement.py)
+    chooses its role      slots, or a primary to replicate (node/slots/first_role.py)
     sets maxmemory        to a share of the container's memory limit (memory_limit.py)
     protects its shard    if it is told to stop with the last copy (last_copy.py)
     reports events        to Kubernetes (events.py)
@@ -30,7 +30,6 @@ from deploy.kubernetes.events import Record, record_roles, recording_events
 from deploy.kubernetes.last_copy import GRACE_S, GRACE_VARIABLE, LastCopy
 from deploy.kubernetes.memory_limit import MemoryLimit
 from deploy.kubernetes.node_zone import zone_of_node
-from deploy.kubernetes.placement import Assignment, part_of
 from deploy.kubernetes.pod_shape import PodShape
 from deploy.kubernetes.service_account import NoAccount, ServiceAccount
 from gossip.errors import PeerError
@@ -53,6 +52,7 @@ from node.lifecycle.daemon import log_to_stderr, settled
 from node.lifecycle.log_format import set_log_format
 from node.lifecycle.signals import run_to_end
 from node.server import Node, serve
+from node.slots.first_role import Assignment, part_of
 from node.slots.shape_planner import due
 from router.server import Router, StartConsole, make_router
 from router.server import build_parser as router_parser

@@ -1,13 +1,9 @@
-"""Keeps the target shape (gossip/shape.py) of a cluster in line with its Kubernetes objects.
+"""Keeps the wanted shape of a cluster in line with its ConfigMap. pod_rules.py has the decisions.
 
-    ConfigMap            a pod that starts with changed numbers applies them
-    kubectl scale, up    a new pod with an ordinal beyond the shape grows it, if the StatefulSet confirms
-                         the count or the pod has no role
-    kubectl scale, down  a terminating pod reads `replicas` of its StatefulSet, if permitted, and leaves
-                         the cluster once nothing depends on it
-    grapevine scale      pods with ordinals beyond the shape are spare and hand over their data
-
-A StatefulSet always removes the pods with the highest ordinals.
+a pod starts         it adopts changed numbers: from the API if permitted, or else from its arguments
+while they run       the first pods poll the ConfigMap, so that a new shape needs no restart
+a pod terminates     if the StatefulSet has removed it, it leaves the cluster once nothing depends on it
+grapevine scale      pods with ordinals beyond the shape are spare and hand over their data
 """
 
 from __future__ import annotations
@@ -15,20 +11,24 @@ from __future__ import annotations
 import logging
 import math
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Final
 
 import trio
 
+from client.inspection.node_view import data_usage
+from client.topology import parse_fields
+from client.units import size
 from deploy.kubernetes.events import Record
+from deploy.kubernetes.last_copy import SAVE_S
+from deploy.kubernetes.pod_rules import Change, PodRules, Stated
 from deploy.kubernetes.service_account import ServiceAccount
-from deploy.kubernetes.stateful_set import StatefulSet
+from deploy.kubernetes.stateful_set import BRIEF_S, StatefulSet
 from gossip.register import ChangeRefused, NoMajority
 from gossip.service import Service
-from gossip.shape import SHAPE_REGISTER, Shape, Wish, configured, growing, sparing
+from gossip.shape import SHAPE_REGISTER, Shape, Wish
 from gossip.slots import SLOT_COUNT
-from gossip.topology import Topology
-from gossip.votes import Plain
+from node.monitoring.info import render
 from node.server import Node
 from node.slots.shape_planner import due
 
@@ -42,6 +42,9 @@ VOTES_S: Final = 5.0
 BUSY_VOTES_S: Final = 60.0  # when many pods terminate at once, they all load the same voters
 ASKED_S: Final = 1.0
 STAY_S: Final = 10.0
+WATCHERS: Final = 2  # pods that poll the ConfigMap
+WATCH_S: Final = 3.0
+DENIED_WATCH_S: Final = 300.0
 
 
 class PodShape:
@@ -49,7 +52,7 @@ class PodShape:
 
     Args:
         host: the pod's name, such as `grapevine-3`.
-        asked: the shape in the ConfigMap.
+        asked: the shape in the pod's arguments.
         account: None if the pod has no service account.
 
     Attributes:
@@ -67,11 +70,11 @@ class PodShape:
         account: ServiceAccount | None,
         record: Record,
     ) -> None:
-        self._node, self._service, self._asked = node, service, asked
+        self._node, self._service = node, service
         named = re.fullmatch(r"(.+)-(\d+)", host)
-        self._set = named[1] if named else ""
-        self._number = int(named[2]) if named else -1
-        self.stateful_set = StatefulSet(account if named else None, self._set)
+        self._rules = PodRules(service.id, int(named[2]) if named else -1, asked)
+        self._may_read = account is not None and named is not None
+        self.stateful_set = StatefulSet(account if named else None, named[1] if named else "")
         self._record = record
         self.counted = trio.Event()
         self.ending = self.left = False
@@ -81,63 +84,57 @@ class PodShape:
         topology = service.topology
         while topology.slots_assigned() < SLOT_COUNT:
             topology = await service.wait_changed(topology.version)
-        shards = len({shard_id for _, _, shard_id in topology.ranges()})
-        await self._propose(configured(self._asked, shards))
-        if self._beyond and await self._is_wanted():
-            await self._propose(growing(self._number + 1))
+        stated = await self.stateful_set.stated()
+        await self._propose(self._rules.on_start(stated, service.topology))
         self.counted.set()
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._read_set, self._beyond)
+            if self._may_read:
+                nursery.start_soon(self._watch_objects, stated)
             await self._watch_shape()
 
     async def _watch_shape(self) -> None:
-        """Marks this node as spare while the shape has no role for it."""
         service = self._service
         while not self.ending:
             topology = service.topology
             with trio.move_on_after(CALM_S):
                 await service.wait_changed(topology.version)
                 continue
-            wish = topology.wish
-            if wish is not None and self._set:
-                beyond = self._number >= wish.shape.nodes
-                if beyond != self._spare:
-                    await self._propose(sparing(service.id, topology.members, spare=beyond))
+            if not self.ending and (change := self._rules.on_topology(topology)):
+                await self._propose(change)
             await service.wait_changed(topology.version)
 
-    @property
-    def _wish(self) -> Wish | None:
-        return self._service.topology.wish
+    async def _watch_objects(self, stated: Stated) -> None:
+        if stated.shape is None:  # the API may have been out
+            stated = await self.stateful_set.stated(math.inf)
+            if stated.shape is not None and not self.ending:
+                await self._propose(self._rules.on_start(stated, self._service.topology))
+        adopted = stated.shape
+        while self._rules.ordinal < WATCHERS:
+            await trio.sleep(DENIED_WATCH_S if adopted is None else WATCH_S)
+            shape = (await self.stateful_set.stated(math.inf)).shape
+            if shape is not None and shape != adopted:
+                await self._propose(self._rules.on_stated(shape, self._service.topology))
+                adopted = shape
 
-    @property
-    def _spare(self) -> bool:
-        return self._wish is not None and self._service.id in self._wish.spare
+    def _warn_of_eviction(self, change: Change) -> None:
+        """Estimates from this node's data whether fewer shards have room. kubectl cannot say so."""
+        topology = self._service.topology
+        before, ranges = topology.wish, topology.ranges_of(topology.members[self._service.id].shard_id)
+        after = before and Wish.from_data(change(before.to_data()))
+        if not ranges or before is None or after is None or after.shape.shards >= before.shape.shards:
+            return
+        data_bytes, room_bytes = data_usage(parse_fields(render(self._node)))
+        slots = sum(last + 1 - first for first, last in ranges)
+        if 0 < room_bytes < (needed_bytes := data_bytes * SLOT_COUNT // slots // after.shape.shards):
+            text = (
+                f"Scaling to {after.shape} evicts or refuses keys: a shard needs about {size(needed_bytes)},"
+                f" and has room for {size(room_bytes)}"
+            )
+            log.warning("%s", text)
+            self._record("DataDoesNotFit", text)
 
-    @property
-    def _beyond(self) -> bool:
-        """Whether this pod's ordinal is beyond the wanted shape."""
-        wish = self._wish
-        return bool(self._set) and wish is not None and self._number >= wish.shape.nodes
-
-    async def _is_wanted(self) -> bool:
-        """Whether this pod should enlarge the cluster.
-
-        A pod that was scaled away and comes back still has its old role on its volume. Only the StatefulSet
-        distinguishes it from a pod that is about to be removed.
-        """
-        wanted = await self.stateful_set.replicas()
-        if wanted is not None:
-            return self._number < wanted
-        cluster = self._node.cluster
-        return cluster is not None and cluster.election.state == "alone" and not self._spare
-
-    async def _read_set(self, beyond: bool) -> None:
-        """Reads the StatefulSet, even after an API outage: for the grace period, and to grow the shape."""
-        wanted = await self.stateful_set.replicas(math.inf)
-        if beyond and self._beyond and not self.ending and self._number < (wanted or 0):
-            await self._propose(growing(self._number + 1))
-
-    async def _propose(self, change: Callable[[Plain], Plain]) -> None:
+    async def _propose(self, change: Change) -> None:
+        self._warn_of_eviction(change)
         while True:
             try:
                 await self._service.propose(SHAPE_REGISTER, change)
@@ -150,33 +147,48 @@ class PodShape:
     async def before_end(self) -> None:
         """Leaves the cluster if this pod is being scaled away. Returns at once if it will come back."""
         self.ending = True
-        wish, service = self._wish, self._service
-        if wish is None or self._number <= 0:  # scaling in never removes the first pod
+        rules, service, terminated_s = self._rules, self._service, trio.current_time()
+        if service.topology.wish is None or rules.ordinal <= 0:  # scaling in never removes the first pod
             return
-        wanted = await self.stateful_set.replicas()
-        wish = self._wish or wish  # another pod may have reached the API meanwhile
-        beyond = self._number >= wish.shape.nodes if wanted is None else 0 < wanted <= self._number
-        if not beyond:  # the pod will come back; or replicas is 0, and the whole cluster stops
+        stated = await self.stateful_set.stated()
+        if not rules.is_removed(stated, service.topology):
             return
         # A pod that may read the StatefulSet also has a longer grace period: see scaling/.
-        with trio.move_on_after(VOTES_S if wanted is None else BUSY_VOTES_S) as scope:
-            await self._propose(sparing(service.id, service.topology.members, nodes=wanted or 0))
+        with trio.move_on_after(VOTES_S if stated.pods is None else BUSY_VOTES_S) as scope:
+            await self._propose(rules.on_removal(stated, service.topology))
         if scope.cancelled_caught:  # too few voters are left
             return
         log.info("this pod is being removed: it leaves as soon as nothing depends on it")
         self._record("Leaving", "Hands over its slots and its vote, then leaves the cluster")
+        if await self._until_unneeded(terminated_s):
+            await until_nobody_is_redirected(self._node.engine.errors_by_code)
+            await service.leave()
+            self.left = True
+
+    async def _until_unneeded(self, terminated_s: float) -> bool:
+        """Returns False if the pod should rather stop as for a restart, which keeps its data."""
         logged_s, delayed_s = trio.current_time(), trio.current_time() + DELAYED_S
-        while what := _depends(service.id, service.topology):
+        while what := self._rules.why_needed(self._service.topology):
             if trio.current_time() - logged_s >= REPORT_INTERVAL_S:
                 logged_s = trio.current_time()
                 log.info("cannot leave yet: %s", what)
+                if await self._is_in_vain(logged_s - terminated_s):
+                    return False
             if trio.current_time() >= delayed_s:
                 delayed_s += DELAYED_S
                 self._record("LeaveDelayed", f"Cannot leave yet: {what}")
             await trio.sleep(POLL_INTERVAL_S)
-        await until_nobody_is_redirected(self._node.engine.errors_by_code)
-        await service.leave()
-        self.left = True
+        return True
+
+    async def _is_in_vain(self, waited_s: float) -> bool:
+        """Whether too few pods stay to take over, and this one is wanted again or its time is nearly up."""
+        topology, grace_s = self._service.topology, self.stateful_set.grace_s
+        step = topology.wish and due(topology, topology.wish)
+        if step is None or not (step.missing and step.waiting_for):
+            return False
+        stated = await self.stateful_set.stated(BRIEF_S)
+        is_wanted = stated.pods is not None and not self._rules.is_removed(stated, topology)
+        return is_wanted or 0 < max(grace_s / 2, grace_s - SAVE_S) <= waited_s
 
 
 async def until_nobody_is_redirected(errors: Mapping[bytes, int]) -> None:
@@ -191,14 +203,3 @@ async def until_nobody_is_redirected(errors: Mapping[bytes, int]) -> None:
         redirected = -1
         while redirected != (redirected := errors.get(b"MOVED", 0)):  # noqa: ASYNC110 - no event for this
             await trio.sleep(ASKED_S)
-
-
-def _depends(me: str, topology: Topology) -> str:
-    """Describes what still depends on this member; '' for nothing. It does not wait for missing nodes."""
-    wish = topology.wish
-    if wish is None:
-        return ""
-    step = due(topology, wish)
-    if step.successors or step.parts or step.moves or step.waiting_for:
-        return str(step)
-    return "it is a voter" if me in topology.voters else ""

@@ -1,12 +1,16 @@
-"""Reads a pod's own StatefulSet, to distinguish scaling from a restart."""
+"""Reads a pod's own StatefulSet and ConfigMap, to learn the shape and to tell scaling from a restart."""
 
 from __future__ import annotations
 
 import logging
 from typing import Any, Final
 
+import trio
+
+from deploy.kubernetes.pod_rules import Stated
 from deploy.kubernetes.retry import LIMIT_S, ApiError
 from deploy.kubernetes.service_account import ServiceAccount
+from gossip.shape import Shape
 
 log = logging.getLogger("grapevine.pod")
 
@@ -23,24 +27,44 @@ class StatefulSet:
     def __init__(self, account: ServiceAccount | None, name: str) -> None:
         self._account, self._name = account, name
         self.grace_s = 0
+        self._last_problem = ""
 
-    async def replicas(self, limit_s: float | None = None) -> int | None:
-        """The wanted number of pods; None if it cannot be read.
+    async def stated(self, limit_s: float | None = None) -> Stated:
+        """The number of pods and the shape. Tools write the ConfigMap first, so the shape is never older.
 
         Args:
             limit_s: how long to retry. None means half of the last known grace period, which leaves a
                 terminating pod the other half to move its slots.
         """
         if self._account is None:
-            return None
+            return Stated()
+        limit_s = limit_s or self.grace_s / 2 or LIMIT_S
+        deadline_s, pods = trio.current_time() + limit_s, None
         try:
-            spec = (await self._read(limit_s or self.grace_s / 2 or LIMIT_S))["spec"]
-        except ApiError as error:
-            level = logging.INFO if error.final else logging.WARNING  # the permission is optional
-            log.log(level, "cannot read the StatefulSet, so this pod ignores kubectl scale: %s", error)
-            return None
-        self.grace_s = spec["template"]["spec"].get("terminationGracePeriodSeconds") or self.grace_s
-        return int(spec["replicas"])
+            spec = (await self._read(limit_s))["spec"]
+            pods, pod = int(spec["replicas"]), spec["template"]["spec"]
+            self.grace_s = pod.get("terminationGracePeriodSeconds") or self.grace_s
+            data = await self._settings(pod, max(BRIEF_S, deadline_s - trio.current_time()))
+            shape = Shape(int(data["SHARDS"]), int(data["REPLICAS"]))
+        except (ApiError, KeyError, ValueError) as error:
+            what = "the StatefulSet" if pods is None else "SHARDS and REPLICAS in the ConfigMap"
+            if (problem := f"cannot read {what}, so this pod misses changes: {error}") != self._last_problem:
+                is_denied = isinstance(error, ApiError) and error.final  # the permission is optional
+                log.log(logging.INFO if is_denied else logging.WARNING, "%s", problem)
+            self._last_problem = problem
+            return Stated(pods)
+        self._last_problem = ""
+        return Stated(pods, shape, data.get("SCALE_BY_POD_COUNT") == "yes")
+
+    async def _settings(self, pod: dict[str, Any], limit_s: float) -> dict[str, str]:
+        """The ConfigMap that new pods get. With kustomize, its name changes with its content."""
+        assert self._account is not None
+        containers = (each for each in pod["containers"] if each["name"] == "node")
+        for source in (source for each in containers for source in each["envFrom"]):
+            if named := source.get("configMapRef"):
+                path = f"/api/v1/namespaces/{self._account.namespace}/configmaps/{named['name']}"
+                return dict((await self._account.get(path, limit_s))["data"])
+        return {}
 
     async def is_stopped(self) -> bool | None:
         """Whether it is deleted or scaled to zero; None if it cannot be read just now."""

@@ -8,8 +8,7 @@ from dataclasses import dataclass, replace
 from client.inspection.node_view import NodeView
 from deploy.local.reshaping import nodes_of
 from gossip.shape import Shape
-from gossip.slots import SLOT_COUNT
-from node.slots.shape_planner import PlannedNode, next_step, primaries_of
+from node.slots.shape_planner import PlannedNode, first_slots, next_step, primaries_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,11 +37,11 @@ def planned_nodes(views: Iterable[NodeView], *, hosts_as_zones: bool = False) ->
     """The nodes, numbered so that each machine's first node comes before any second one.
 
     Args:
-        hosts_as_zones: a node without a zone is in the zone of its IP address.
+        hosts_as_zones: a node without a zone is in the zone of its machine.
     """
     numbered = dict(enumerate(sorted(views, key=lambda view: (view.address.port, view.address.host))))
     zones = {
-        number: view.info.get("availability_zone") or (view.address.host if hosts_as_zones else "")
+        number: view.info.get("availability_zone") or (view.place.machine if hosts_as_zones else "")
         for number, view in numbered.items()
     }
     return nodes_of(numbered, zones)
@@ -51,8 +50,8 @@ def planned_nodes(views: Iterable[NodeView], *, hosts_as_zones: bool = False) ->
 def first_roles(nodes: Sequence[PlannedNode], shape: Shape) -> FirstRoles:
     """Roles for at least `shape.nodes` nodes that have none. Copies of a shard go to different zones."""
     primaries = primaries_of(nodes, shape)
-    bounds = [number * SLOT_COUNT // shape.shards for number in range(shape.shards + 1)]
-    slots = {node.id: (bounds[number], bounds[number + 1] - 1) for number, node in enumerate(primaries)}
+    ranges = zip(primaries, first_slots(shape.shards), strict=False)
+    slots = {node.id: (each[0], each[-1]) for node, each in ranges}
     return FirstRoles(slots, dict(next_step(nodes, shape).parts))
 
 

@@ -148,6 +148,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             join=migrate,
             nominate=self.duties.nominate,
             may_go=self.may_go,
+            may_move=self._may_move,
         )
         service.act_as(self)
         replication.report_to(self)
@@ -536,6 +537,15 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         return shard_id
 
     # -- a replica's duties
+
+    def _may_move(self) -> bool:
+        """Whether this node may change its shard unasked: the one that it leaves must still take writes."""
+        config, shard = self._config, self.election.shard
+        needed = max(
+            1 + config.integer("min-replicas-to-write"), shard.quorum * config.integer("write-quorum")
+        )
+        is_missed = self.id in shard.in_sync and len(shard.in_sync) <= needed and self.replication.is_replica
+        return config.flag("cluster-allow-replica-migration") and not is_missed
 
     def _consider_moving(self, now_ms: int) -> None:
         """Replica migration: moves this replica to a primary that has lost all its replicas."""

@@ -574,7 +574,8 @@ FAILOVER_PARAMETERS = (
     ),
     Parameter(
         "cluster-allow-replica-migration", _YES_NO, True,
-        doc="Let this replica move automatically to a primary that owns slots and has no replica left.",
+        doc="Let this replica move automatically to a primary that owns slots and has no replica left, or"
+        " to keep the copies of a shard apart (docs/operate/scaling.md).",
     ),
     Parameter(
         "cluster-migration-barrier", Integer(0), 1, unit="replicas",

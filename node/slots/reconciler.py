@@ -32,6 +32,7 @@ log = logging.getLogger("grapevine.cluster")
 
 SETTLED_MS: Final = 300  # a role change starts when the task has stayed the same for this long
 ABSENT_MS: Final = 5_000  # replaces SETTLED_MS while a node is down, so that it has time to restart
+REPAIR_MS: Final = 10_000  # longer than a rollout pauses between two nodes
 RETRY_INTERVAL_MS: Final = 500
 REFUSED_MS: Final = 5_000
 POLL_INTERVAL_MS: Final = 10
@@ -47,7 +48,7 @@ class NodeTask:
     Attributes:
         what: 'follow' (replicate from `whom`; '' leaves the shard), 'hand-over' (to `whom`), 'give' (`slots`
             to `whom`), 'settle' (record that the shape is reached) or 'unsettle' (record that it no longer
-            is).
+            is). 'repair' is a 'follow' that only keeps copies apart.
     """
 
     what: str
@@ -84,6 +85,8 @@ def task_of(me: str, topology: Topology, wish: Wish) -> NodeTask | None:
     for move in moves_in_turn(step):
         if move.source == me:
             return NodeTask("give", move.target, move.slots[:TOGETHER])
+    if step.repair is not None and step.repair[0] == me:
+        return NodeTask("repair", step.repair[1])
     return None
 
 
@@ -95,6 +98,7 @@ class Reconciler:
         rng: generates the names of migrations.
         nominate: makes this primary hand its shard to the given member.
         may_go: returns whether this node may give up its copy.
+        may_move: returns whether its parameters let this node move to a better place now.
     """
 
     def __init__(
@@ -106,9 +110,10 @@ class Reconciler:
         join: Callable[[str], Awaitable[None]],
         nominate: Callable[[str, ShardView], Awaitable[None]],
         may_go: Callable[[], bool],
+        may_move: Callable[[], bool],
     ) -> None:
         self._node, self._migrations, self._rng = node, migrations, rng
-        self._join, self._nominate, self._may_go = join, nominate, may_go
+        self._join, self._nominate, self._may_go, self._may_move = join, nominate, may_go, may_move
         self._version = self._slots_version = 0
         self._plan_due_ms = 0
         self._line: NodeTask | None = None
@@ -137,6 +142,8 @@ class Reconciler:
         due_ms = max(self._since_ms + self._delay_ms(topology), self._rests_until_ms)
         if now_ms < due_ms:
             return due_ms
+        if self._line.what == "repair" and not self._may_move():
+            return now_ms + REPAIR_MS
         self._busy = node.background_jobs.start_own(partial(self._carry_out, self._line, wish.shape))
         return None if self._busy else now_ms + RETRY_INTERVAL_MS
 
@@ -146,6 +153,8 @@ class Reconciler:
     def _delay_ms(self, topology: Topology) -> int:
         if self._line is not None and self._line.what == "give":
             return 0  # no delay: the slots' owner is decided, and only the owner migrates them
+        if self._line is not None and self._line.what == "repair":
+            return REPAIR_MS
         members = topology.members.values()
         absent = any(each.kind == "node" and each.status in ("suspect", "dead") for each in members)
         return ABSENT_MS if absent else SETTLED_MS
@@ -153,8 +162,9 @@ class Reconciler:
     async def _carry_out(self, line: NodeTask, shape: Shape) -> None:
         node = self._node
         try:
-            if line.what == "follow":
-                log.info("scaling to %s: this node follows %s", shape, line.whom or "nobody")
+            if line.what in ("follow", "repair"):
+                why = f"scaling to {shape}" if line.what == "follow" else "keeping copies apart"
+                log.info("%s: this node follows %s", why, line.whom or "nobody")
                 await self._check_copy()
                 await self._join(line.whom)
             elif line.what == "give":

@@ -7,6 +7,9 @@ The plan depends only on the observed state, so any member can resume it after a
 At every moment each slot has an owner that keeps its replicas, and each node either has a role in a shard or
 is empty. The members carry out the steps themselves (reconciler.py). `grapevine scale` watches the plan to
 start and stop processes.
+
+The copies of a shard go to different machines and zones. If one of them has all copies anyway, the plan moves
+one replica (placement_repair.py). The shard that then has one too many frees the one that helps most.
 """
 
 from __future__ import annotations
@@ -15,10 +18,12 @@ from collections import Counter
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from functools import cache, lru_cache
-from itertools import chain
+from itertools import chain, pairwise
 
+from client.inspection.placement import MACHINE, ZONE, Place, failure_domains, shared_domains
 from gossip.shape import Shape, Wish
 from gossip.topology import SLOT_COUNT, ShardView, Topology
+from node.slots.placement_repair import Copy, next_repair
 from node.slots.slot_balance import Move, plan_moves
 from node.version import is_at_least
 
@@ -36,6 +41,7 @@ class PlannedNode:
         promotable: False with `replica-priority 0`.
         last_choice: its disk fails or has failed lately.
         needs_replica: it is a primary that commits nothing without a replica, not even a slot's handover.
+        machine: '' for all nodes or none. Without machines, the plan places replicas as version 0.8 does.
     """
 
     name: str
@@ -50,6 +56,11 @@ class PlannedNode:
     promotable: bool = True
     last_choice: bool = False
     needs_replica: bool = False
+    machine: str = ""
+
+    @property
+    def place(self) -> Place:
+        return Place(self.machine, self.zone)
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,6 +76,7 @@ class ShapeStep:
         moves: the slot moves, in order.
         waiting_for: the condition that must hold before the next step.
         free: the ids of the nodes that the shape does not need.
+        repair: (node id, its new primary's id) of a move that keeps copies apart. The node may decline.
     """
 
     missing: int = 0
@@ -73,6 +85,7 @@ class ShapeStep:
     moves: tuple[Move, ...] = ()
     waiting_for: str = ""
     free: tuple[str, ...] = ()
+    repair: tuple[str, str] | None = None
 
     @property
     def done(self) -> bool:
@@ -94,10 +107,11 @@ class ShapeStep:
 def nodes_in(topology: Topology, spare: Collection[str] = ()) -> list[PlannedNode]:
     """The live nodes of a topology. Every member numbers them in the same way."""
     members = [each for each in topology.members.values() if each.kind == "node" and each.usable]
-    # Without several zones, machines take their place. Older members would plan differently, and undo that.
-    by_host = len({each.zone for each in members}) < 2 and all(
-        is_at_least(each.version, (0, 7)) for each in members
-    )
+    # Older members would undo a plan that differs from theirs. In one zone, they go by addresses.
+    versions = {each.version for each in members}
+    by_machine = all(is_at_least(each, (0, 9)) for each in versions)
+    is_one_zone = len({each.zone for each in members}) < 2
+    by_host = not by_machine and is_one_zone and all(is_at_least(each, (0, 7)) for each in versions)
     nodes = []
     for number, member in enumerate(sorted(members, key=lambda each: (each.port, each.id))):
         led, shard = topology.shard_led_by(member.id), topology.shards.get(member.shard_id)
@@ -117,6 +131,7 @@ def nodes_in(topology: Topology, spare: Collection[str] = ()) -> list[PlannedNod
                 promotable=member.promotable,
                 last_choice=member.last_choice,
                 needs_replica=led is not None and led.quorum and len(led.in_sync) > 1,
+                machine=member.machine if by_machine else "",
             )
         )
     return nodes
@@ -157,8 +172,8 @@ def primaries_of(nodes: Sequence[PlannedNode], shape: Shape) -> list[PlannedNode
     """The nodes that should be primaries in this shape; fewer than its shards while nodes are missing.
 
     Primaries with slots are chosen first, by lowest number. Next come primaries that already have replicas.
-    Last come nodes without a shard, from the zones with the fewest primaries. A shard with a departing
-    primary counts as long as one of its replicas stays.
+    Last come nodes without a shard, from the zones and machines with the fewest primaries. A shard with a
+    departing primary counts as long as one of its replicas stays.
     """
     staying: dict[str, list[int]] = {}
     for node in nodes:
@@ -173,13 +188,26 @@ def primaries_of(nodes: Sequence[PlannedNode], shape: Shape) -> list[PlannedNode
     leading = {node.id for node in leaders}
     others = [node for node in free if node.id not in leading and not node.spare]
     while others and len(chosen) < shape.shards:
-        zones = Counter(node.zone for node in chosen)
+        zones, machines = Counter(node.zone for node in chosen), Counter(node.machine for node in chosen)
         best = min(
-            others, key=lambda node: (not node.promotable, node.last_choice, zones[node.zone], node.number)
+            others,
+            key=lambda node: (
+                not node.promotable,
+                node.last_choice,
+                zones[node.zone],
+                machines[node.machine],
+                node.number,
+            ),
         )
         others.remove(best)
         chosen.append(best)
     return chosen
+
+
+def first_slots(shards: int) -> list[range]:
+    """The slots of each shard of a new cluster."""
+    bounds = [number * SLOT_COUNT // shards for number in range(shards + 1)]
+    return [range(first, end) for first, end in pairwise(bounds)]
 
 
 def moves_to(nodes: Sequence[PlannedNode], primaries: Sequence[PlannedNode]) -> list[Move]:
@@ -202,8 +230,12 @@ def next_step(nodes: Sequence[PlannedNode], shape: Shape, *, settled: bool = Fal
         return ShapeStep(parts=tuple((each, "") for each in orphans))
     staying = [node for node in nodes if not node.spare]
     missing = max(0, shape.nodes - len(staying))
-    if missing:
-        there = sum(bool(node.slots) for node in primaries_of(nodes, shape))
+    if missing:  # that costs replicas, but never a shard: the others may have no room for its data
+        there = min(shape.shards, sum(bool(node.slots) for node in nodes))
+        if 0 < len(staying) < there:
+            return ShapeStep(
+                missing=missing, waiting_for="more nodes that stay, or a shape with fewer shards"
+            )
         shape = Shape(max(1, there, len(staying) // (1 + shape.replicas)), shape.replicas)
     primaries = primaries_of(nodes, shape)
     if not primaries:
@@ -215,49 +247,103 @@ def next_step(nodes: Sequence[PlannedNode], shape: Shape, *, settled: bool = Fal
         return ShapeStep(successors=successors)
     if len(primaries) < shape.shards:  # there are enough nodes, but too many are replicas
         return ShapeStep(parts=_given_up(staying, shape.shards - len(primaries)))
+    return _step_with(primaries, nodes, shape, missing, settled=settled)
+
+
+def _step_with(
+    primaries: Sequence[PlannedNode],
+    nodes: Sequence[PlannedNode],
+    shape: Shape,
+    missing: int,
+    *,
+    settled: bool,
+) -> ShapeStep:
+    """The next step once the primaries are in office: they get their replicas, and then their slots."""
     leading = {node.id for node in primaries}
     busy = {node.id for node in nodes if node.slots and node.id not in leading}
     following, free = _replicas(nodes, primaries, busy, shape.replicas)
     lacking = [node for node in primaries for _ in range(shape.replicas - len(following[node.id]))]
     followed = {node.primary_id for node in nodes}
     lacking += [node for node in nodes if node.id in busy and node.needs_replica and node.id not in followed]
-    at_hand = [node for node in free if not node.spare]
-    if parts := _new_replicas(lacking, at_hand, following):
+    syncing = {
+        node.primary_id for each in following.values() for node in each if node.behind and node.machine
+    }
+    at_hand = [node for node in free if not node.spare and (node.behind or node.primary_id not in syncing)]
+    if parts := new_replicas(lacking, at_hand, following):
         return ShapeStep(parts=parts)
     behind = [node.name for each in following.values() for node in each if node.behind]
     if behind:
         return ShapeStep(waiting_for=f"{some(behind)} to be in sync")
+    repair = None if missing or lacking else _repair(primaries, following, at_hand)
+    if repair and _is_dispensable(repair[0], nodes, following):
+        return ShapeStep(parts=(repair,))
     if busy or not settled or not all(node.slots for node in primaries):
         moves = moves_to(nodes, primaries)
         if moves:
             return ShapeStep(moves=tuple(moves))
-    return ShapeStep(missing=missing, free=tuple(node.id for node in free))
+    return ShapeStep(missing=missing, free=tuple(node.id for node in free), repair=repair)
 
 
-def _new_replicas(
+def _repair(
+    primaries: Sequence[PlannedNode], following: dict[str, list[PlannedNode]], free: Sequence[PlannedNode]
+) -> tuple[str, str] | None:
+    """A node and its new primary, as the first move towards fewer shards on one machine or in one zone."""
+    placed = [*primaries, *chain.from_iterable(following.values())]
+    if not placed[0].machine:
+        return None
+    by_id = {node.id: node for node in (*placed, *free)}
+    copies = [Copy(node.id, node.place, node.primary_id or node.id) for node in placed]
+    repair = next_repair([*copies, *(Copy(node.id, node.place, "") for node in free if node.promotable)])
+    if repair is None or not all(by_id[each].promotable for each in repair.shards_after()):
+        return None
+    mover, primary_id = repair.first_move
+    return None if by_id[mover.id].primary_id == primary_id else (mover.id, primary_id)
+
+
+def _is_dispensable(
+    node_id: str, nodes: Sequence[PlannedNode], following: dict[str, list[PlannedNode]]
+) -> bool:
+    """Whether a shard can lend this replica for now: it has no slots yet, or still has a departing copy."""
+    primary_id = next((node.primary_id for node in chain(*following.values()) if node.id == node_id), None)
+    return any(
+        (node.id == primary_id and not node.slots)
+        or (node.primary_id == primary_id and node.spare and not node.behind)
+        for node in nodes
+    )
+
+
+def _clash(node: PlannedNode, copies: Collection[PlannedNode]) -> tuple[bool, bool]:
+    """Whether another of these copies is on the node's machine, and whether one is in its zone."""
+    others = [each for each in copies if each is not node]
+    return any(each.machine == node.machine for each in others), any(
+        each.zone == node.zone for each in others
+    )
+
+
+def new_replicas(
     lacking: Sequence[PlannedNode], free: Sequence[PlannedNode], following: dict[str, list[PlannedNode]]
 ) -> tuple[tuple[str, str], ...]:
-    """Assigns free nodes to shards, preferring zones that a shard lacks. Returns (replica, primary) ids.
+    """Assigns free nodes to shards, away from their other copies. Returns (replica, primary) ids.
 
     Args:
         lacking: each primary once for every replica that it needs.
         following: the present replicas, by their primary's id.
     """
-    zones = {each.id: [each.zone, *(node.zone for node in following.get(each.id, ()))] for each in lacking}
+    copies = {each.id: [each, *following.get(each.id, ())] for each in lacking}
     waiting = list(free)
     pairs: list[tuple[PlannedNode, str]] = []
     for primary in lacking[: len(free)]:
-        near = zones[primary.id]
-        replica = min(waiting, key=lambda node: (node.zone in near, node.number))
+        near = copies[primary.id]
+        replica = min(waiting, key=lambda node: (_clash(node, near), node.number))
         waiting.remove(replica)
-        if replica.zone in near:  # earlier shards took the other zones: trade with one that can use this zone
-            for index, (other, leader) in enumerate(pairs):
-                if other.zone not in near and replica.zone not in zones[leader]:
-                    zones[leader].remove(other.zone)
-                    zones[leader].append(replica.zone)
+        for index, (other, leader) in enumerate(pairs):  # an earlier shard may have a better node to trade
+            clash = _clash(replica, near)
+            if leader != primary.id and _clash(other, near) < clash:
+                rest = [each for each in copies[leader] if each is not other]
+                if _clash(replica, rest) < clash:
+                    copies[leader] = [*rest, replica]
                     pairs[index], replica = (replica, leader), other
-                    break
-        near.append(replica.zone)
+        near.append(replica)
         pairs.append((replica, primary.id))
     return tuple((replica.id, leader) for replica, leader in pairs)
 
@@ -292,13 +378,42 @@ def _replicas(
     for node in nodes:
         if not node.spare:
             staying.setdefault(node.primary_id, []).append(node)
-    for primary in primaries:
-        mine = staying.get(primary.id, [])
+    shards = [[primary, *staying.get(primary.id, ())] for primary in primaries]
+    domains = failure_domains([node.place for node in nodes if not node.spare])
+    needy = [each for each in shards if len(each) <= replicas]
+    needy = needy or [each for each in shards if replicas and _crowding(each, domains)]
+    for primary, *mine in shards:
         mine.sort(key=lambda node: (node.zone == primary.zone != "", node.number))
         # Even if the shape has no replicas: a primary that needs one could take no slots without it.
-        kept[primary.id] = mine[: max(replicas, 1) if busy and primary.needs_replica else replicas]
+        count = max(replicas, 1) if busy and primary.needs_replica else replicas
+        while primary.machine and 0 < count < len(mine):
+            mine.remove(_surplus(primary, mine, [each for each in needy if each[0] is not primary], domains))
+        kept[primary.id] = mine[:count]
     placed = {node.id for each in kept.values() for node in each} | set(kept) | busy
     return kept, [node for node in nodes if node.id not in placed and node.primary_id not in busy]
+
+
+def _crowding(copies: Sequence[PlannedNode], domains: Collection[str]) -> int:
+    """How bad it is where a shard's copies are. One shard on a machine is worse than two in a zone each."""
+    shared = shared_domains([each.place for each in copies], domains) if len(copies) > 1 else domains
+    return 3 * (MACHINE in shared) + (ZONE in shared)
+
+
+def _surplus(
+    primary: PlannedNode,
+    replicas: Sequence[PlannedNode],
+    needy: Sequence[Sequence[PlannedNode]],
+    domains: Collection[str],
+) -> PlannedNode:
+    """The replica that its shard misses least, and that helps one of the `needy` shards most."""
+
+    def merit(node: PlannedNode) -> tuple[int, int, tuple[bool, bool], int]:
+        rest = [primary, *(each for each in replicas if each is not node)]
+        gains = (_crowding(each, domains) - _crowding([*each, node], domains) for each in needy)
+        loss = _crowding(rest, domains)
+        return max(gains, default=0) - loss, -loss, _clash(node, rest), node.number
+
+    return max(replicas, key=merit)
 
 
 def _given_up(nodes: Sequence[PlannedNode], count: int) -> tuple[tuple[str, str], ...]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gossip.shape import SHAPE_REGISTER, Shape, Wish, configured, growing, settling, sparing, wanting
+from gossip.shape import SHAPE_REGISTER, Shape, Wish, configured, filling, settling, sparing, wanting
 from gossip.topology import SHARD_PREFIX, ShardView
 from gossip.votes import MessageError, Plain, freeze
 
@@ -58,11 +58,8 @@ def test_a_configuration_is_followed_when_it_changes() -> None:
 
 
 def test_pods_that_come_and_go() -> None:
-    grown = growing(12)(growing(9)(WISH.to_data()))
+    grown = filling(13)(WISH.to_data())
     assert wish(grown).shape == SIX
-    assert growing(10)(grown) == grown, "whoever comes late knows of fewer"
-    gone = wish(sparing("b", ["b", "c"], nodes=5)(grown))
-    assert (gone.shape, gone.spare) == (Shape(2, 1), ("b",))
-    more = wish(sparing("c", ["b", "c"], nodes=8)(gone.to_data()))
-    assert (more.shape, more.spare) == (Shape(2, 1), ("b", "c"))
+    more = wish(sparing("c", ["b", "c"])(sparing("b", ["b", "c"])(grown)))
+    assert (more.shape, more.spare) == (SIX, ("b", "c"))
     assert wish(sparing("b", ["b", "c"], spare=False)(more.to_data())).spare == ("c",)

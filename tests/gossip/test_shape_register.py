@@ -11,7 +11,7 @@ from gossip.shape import (
     ShapeError,
     Wish,
     configured,
-    growing,
+    filling,
     settling,
     sparing,
     wanting,
@@ -36,18 +36,18 @@ def test_limits_are_inclusive_and_named():
 
 def test_a_change_without_effect_moves_no_slots():
     for change in (
-        growing(7),
+        filling(7),
         configured(SHAPE, 3),
         settling(Shape(2, 1), False),
-        sparing("a", "ab", nodes=8),
+        sparing("a", "ab"),
     ):
         assert (change(SETTLED), change(NO_WISH)) == (SETTLED, NO_WISH)
 
 
 def test_every_other_change_has_to_be_carried_out():
-    for change in (growing(8), configured(Shape(2, 1), 3), wanting(SHAPE), sparing("b", "ab")):
+    for change in (filling(8), configured(Shape(2, 1), 3), wanting(SHAPE), sparing("b", "ab")):
         assert not Wish.from_data(change(SETTLED)).settled
-    assert Wish.from_data(sparing("b", "b", nodes=1)(SETTLED)) == Wish(Shape(1, 1), spare=("b",), asked=SHAPE)
+    assert Wish.from_data(filling(1)(SETTLED)).shape == Shape(1, 1)
 
 
 def test_the_first_config_map_does_not_undo_a_manual_scale():

@@ -258,7 +258,7 @@ async def test_a_pod_learns_its_zone_and_the_pod_count_from_a_busy_api(world):
     world.add("StatefulSet", "ours", spec=spec)
     world.server.faults = itertools.cycle([status(429, "1"), None])
     assert [await zone_of_node(name, world.directory) for name in ("m1", "m2")] == ["b", ""]
-    assert [await StatefulSet(world.account, name).replicas() for name in ("ours", "other")] == [4, None]
+    assert [(await StatefulSet(world.account, name).stated()).pods for name in ("ours", "other")] == [4, None]
 
 
 async def test_a_denied_zone_lookup_is_reported(world):

@@ -161,7 +161,7 @@ def test_a_node_understands_parameters_of_every_yaml_type(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize(
-    ("change", "restarts"), [("shards=5", False), ("replicasPerShard=0", True), ("config.timeout=9", True)]
+    ("change", "restarts"), [("shards=5", False), ("replicasPerShard=0", False), ("config.timeout=9", True)]
 )
 def test_pods_restart_only_for_settings_that_they_read_at_start(change: str, restarts: bool) -> None:
     before, after = (

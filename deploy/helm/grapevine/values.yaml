@@ -9,6 +9,8 @@
 architecture: cluster
 shards: null # cluster and proxy: 3. For memcached, the number of nodes: 3
 replicasPerShard: null # cluster and proxy: 1. replication: 2
+scaleByPodCount: false # lets `kubectl scale` or an autoscaler change the number of shards
+allowEviction: false # lets an upgrade take away shards or memory although the data then does not fit
 
 image:
   registry: ""
@@ -113,7 +115,7 @@ podDisruptionBudget:
   enabled: true # drains evict one pod at a time, whether node or router
 
 rbac:
-  create: true # lets pods read their StatefulSet, which scaling in needs, and record events
+  create: true # lets pods read their StatefulSet and ConfigMap, which scaling in needs, and record events
 serviceAccount:
   create: true
   name: ""

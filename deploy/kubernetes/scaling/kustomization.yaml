@@ -11,6 +11,7 @@ configMapGenerator:
   - name: grapevine
     behavior: merge
     literals:
+      - SCALE_BY_POD_COUNT=yes
       - TERMINATION_GRACE_SECONDS=3600
 patches:
   - target: {kind: StatefulSet}

@@ -144,7 +144,7 @@ async def test_when_a_pod_stops(
     monkeypatch.setattr(trio.to_thread, "run_sync", AsyncMock(side_effect=lambda work: work()))
     stateful_set = StatefulSet(world, "pods")
     guard = LastCopy(world, stateful_set, "pods", world.replicas, world.grace_s, Mock())
-    await stateful_set.replicas()
+    await stateful_set.stated()
     await guard._service_is_missing()  # as at its start
     terminated_s = trio.current_time()
 

@@ -9,7 +9,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from deploy.kubernetes import pod_shape
+from deploy.kubernetes import pod_rules, pod_shape
 from deploy.kubernetes.pod import _take_part
 from deploy.kubernetes.pod_shape import (
     ASKED_S,
@@ -70,6 +70,7 @@ class Membership:
     def __init__(self):
         self.replicas, self.majority, self.left, self.state = None, True, False, "alone"
         self.busy_until_s, self.events = 0, []
+        self.settings = {"SHARDS": "2", "REPLICAS": "0", "SCALE_BY_POD_COUNT": "yes"}
         self._changed = trio.Event()
         self._view = {"shards": {"s": "a", "t": "b"}, "ranges": HALVES, "free": "c", "version": 0}
         self.change(wish=Wish(TWO, asked=TWO))
@@ -101,10 +102,13 @@ class Membership:
                 raise ApiError(429, "busy", "1")
             if self.replicas is None:
                 raise ApiError(404, "not found")
-            template = {"spec": {"terminationGracePeriodSeconds": 3600}}
+            if path.endswith("/configmaps/my-settings"):
+                return {"data": self.settings}
+            node = {"name": "node", "envFrom": [{"configMapRef": {"name": "my-settings"}}]}
+            template = {"spec": {"terminationGracePeriodSeconds": 3600, "containers": [node]}}
             return {"spec": {"replicas": self.replicas, "template": template}}
 
-        assert path.endswith("/namespaces/caches/statefulsets/my-cache")
+        assert path.endswith(("/caches/statefulsets/my-cache", "/caches/configmaps/my-settings"))
         return await with_retries(attempt, limit_s)
 
     def pod(self, host="my-cache-2", asked=TWO):
@@ -115,7 +119,8 @@ class Membership:
 
 
 @pytest.fixture
-def cluster():
+def cluster(monkeypatch):
+    monkeypatch.setattr(pod_shape, "render", lambda _: b"used_memory:60\r\nmaxmemory:100\r\n")
     return Membership()
 
 
@@ -172,7 +177,7 @@ async def test_a_pod_stays_while_something_depends_on_it(cluster, autojump_clock
 
 async def test_a_pod_that_waits_logs_why_every_ten_seconds(cluster, autojump_clock, monkeypatch, caplog):
     caplog.set_level("INFO")
-    monkeypatch.setattr(pod_shape, "due", lambda *_: ShapeStep(parts=(("c", ""),)))
+    monkeypatch.setattr(pod_rules, "due", lambda *_: ShapeStep(parts=(("c", ""),)))
     with trio.move_on_after(25):
         await cluster.pod().before_end()
     assert caplog.messages.count("cannot leave yet: 1 node to change role") == 2
@@ -190,7 +195,7 @@ async def test_without_a_majority_a_pod_ends_and_stays_a_member(cluster, autojum
     [
         (3, "following", ("c",), 3),
         (2, "alone", (), 2),
-        (None, "alone", (), 3),
+        (None, "alone", (), 2),
         (None, "following", (), 2),
         (None, "alone", ("c",), 2),
     ],
@@ -285,3 +290,46 @@ def test_a_founder_whose_slots_went_to_another_becomes_a_replica():
     wish = Wish.from_data(configured(Shape(2, 1), 2)(None))
     topology = topology_of({"s": "ad", "t": "b", "u": "c"}, HALVES, wish=wish)
     assert due(topology, wish).parts == (("c", "b"),)
+
+
+@pytest.mark.parametrize(
+    ("settings", "shape", "events"),
+    [
+        ({"SHARDS": "2", "REPLICAS": "0"}, TWO, []),
+        ({"SHARDS": "2", "REPLICAS": "0", "SCALE_BY_POD_COUNT": "yes"}, TWO, []),
+        ({"SHARDS": "1", "REPLICAS": "1"}, Shape(1, 1), ["DataDoesNotFit"]),
+        ({"SHARDS": "2", "REPLICAS": "1"}, Shape(2, 1), []),
+        ({"SHARDS": "many"}, Shape(2, 1), []),
+    ],
+)
+async def test_the_config_map_says_what_fewer_pods_mean(cluster, autojump_clock, settings, shape, events):
+    cluster.change(shards={"s": "ac", "t": "bd"}, free="", wish=Wish(Shape(2, 1), asked=Shape(2, 1)))
+    cluster.replicas, cluster.settings = 2, settings
+    with trio.move_on_after(0.1):
+        await cluster.pod(asked=Shape(2, 1)).before_end()
+    assert (cluster.topology.wish.shape, cluster.events) == (shape, [*events, "Leaving"])
+
+
+async def test_a_new_shape_needs_no_restart_and_old_arguments_do_not_undo_it(
+    cluster, autojump_clock, nursery
+):
+    cluster.replicas = 2
+    nursery.start_soon(cluster.pod("my-cache-0").run)
+    await trio.sleep(5)
+    cluster.settings = {"SHARDS": "1", "REPLICAS": "1"}
+    await trio.sleep(5)
+    assert cluster.topology.wish.shape == Shape(1, 1)
+    nursery.start_soon(cluster.pod("my-cache-1").run)
+    await trio.sleep(5)
+    assert cluster.topology.wish.shape == Shape(1, 1)
+
+
+async def test_a_pod_whose_shard_has_nowhere_to_go_stays_until_it_is_wanted_again(cluster, autojump_clock):
+    cluster.change(shards={"s": "a", "t": "c"}, free="")
+    cluster.replicas, cluster.settings = 1, {"SHARDS": "2", "REPLICAS": "0"}
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(cluster.pod("my-cache-1").before_end)
+        await trio.sleep(25)
+        assert nursery.child_tasks
+        cluster.replicas = 2
+    assert (cluster.left, cluster.topology.wish.shape, trio.current_time() < 40) == (False, TWO, True)

@@ -62,14 +62,24 @@ services:
 {{/* A quantity such as 1Gi, in bytes. */}}
 {{- define "grapevine.bytes" -}}
 {{- $unit := regexFind "[A-Za-z]*$" . }}
-{{- $units := dict "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 }}
+{{- $units := dict "m" 1e-3 "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 }}
 {{- mulf (trimSuffix $unit .) (get $units $unit) | int64 }}
 {{- end }}
 
-{{/* A node's arguments for data tiering. A part of the volume stays free for the file system's own needs. */}}
+{{/* A size as in redis.conf, such as 700mb, in bytes. */}}
+{{- define "grapevine.redisBytes" -}}
+{{- upper . | replace "B" "i" | replace "K" "k" | replace "ki" "Ki" | include "grapevine.bytes" }}
+{{- end }}
+
+{{/* tiering-max-bytes for a volume's size. A part stays free for the file system's own needs. */}}
+{{- define "grapevine.tieringBytes" -}}
+{{- div (mul (include "grapevine.bytes" .) 95) 100 }}
+{{- end }}
+
+{{/* A node's arguments for data tiering. */}}
 {{- define "grapevine.tieringArguments" -}}
 - --set=tiering-dir=/tier
-- --set=tiering-max-bytes={{ div (mul (include "grapevine.bytes" .) 95) 100 }}
+- --set=tiering-max-bytes={{ include "grapevine.tieringBytes" . }}
 {{- end }}
 
 {{/* The settings that all members must agree on, so that a rolling update cannot change them. */}}
@@ -115,6 +125,9 @@ architecture={{ .Values.architecture | replace "proxy" "cluster" }} auth.enabled
 {{- $name := include "grapevine.fullname" . -}}
 SHARDS: {{ quote $layout.shards }}
 REPLICAS: {{ quote $layout.replicas }}
+{{- if .Values.scaleByPodCount }}
+SCALE_BY_POD_COUNT: "yes"
+{{- end }}
 CLUSTER_MODE: {{ $layout.clusterMode }}
 MEMORY_PERCENT: {{ quote .Values.memoryPercent }}
 TERMINATION_GRACE_SECONDS: {{ int $layout.graceSeconds | quote }}

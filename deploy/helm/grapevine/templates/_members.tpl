@@ -11,8 +11,8 @@ storage and minReadySeconds. Users' kustomize patches address list items by inde
 {{- $port := $router | ternary 6379 7000 }}
 {{- $tier := $router | ternary dict ($values.tiering | default dict) }}
 {{- $hasRole := and $layout.hasRole (not $router) }}
-{{- /* Members follow a new shard count without a restart. */}}
-{{- $readAtStart := list (omit (include "grapevine.settings" $root | fromYaml) "SHARDS") $values.auth.password -}}
+{{- /* Members follow a new shard count without a restart, and any shape if they may read the ConfigMap. */}}
+{{- $readAtStart := list (omit (include "grapevine.settings" $root | fromYaml) "SHARDS" "SCALE_BY_POD_COUNT" ($layout.hasRole | ternary "REPLICAS" "")) $values.auth.password -}}
 apiVersion: apps/v1
 kind: StatefulSet
 {{ include "grapevine.metadata" . }}

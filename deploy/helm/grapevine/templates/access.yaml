@@ -8,12 +8,13 @@ kind: ServiceAccount
 {{- end }}
 {{- if $layout.hasRole }}
 ---
-# A terminating pod reads the StatefulSet's replica count, to distinguish scaling in from a restart.
+# A terminating pod reads the StatefulSet's replica count, to distinguish scaling in from a restart. The ConfigMap states the shape.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 {{ include "grapevine.metadata" (dict "root" . "suffix" "-scaling") }}
-rules: # without resourceNames: kustomize would take the name for the ConfigMap's, and add its hash
+rules: # the StatefulSet has no resourceNames: kustomize would take its name for the ConfigMap's, and add its hash
   - {apiGroups: [apps], resources: [statefulsets], verbs: [get]}
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [{{ $name }}], verbs: [get]}
   - {apiGroups: [""], resources: [events], verbs: [create]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

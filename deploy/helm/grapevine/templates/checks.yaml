@@ -46,6 +46,8 @@
     (and $v.metrics.prometheusRule.enabled (not $v.metrics.serviceMonitor.enabled))
   "rbac.create and zones.readFromNodes need serviceAccount.create=true or serviceAccount.name"
     (and (or $v.rbac.create $v.zones.readFromNodes) (not $v.serviceAccount.create) (not $v.serviceAccount.name))
+  "scaleByPodCount needs rbac.create=true, and the architecture cluster or proxy"
+    (and $v.scaleByPodCount (not (and $layout.hasRole (eq $layout.clusterMode "enabled"))))
   "set resources.limits.memory or maxmemory"
     (and (not $limit) (not $v.maxmemory))
   "memoryPercent leaves less than 50Mi for the process: lower it, or raise resources.limits.memory"
@@ -106,6 +108,11 @@
 {{- $installed := lookup "v1" "ConfigMap" $.Release.Namespace $name | dig "metadata" "annotations" "grapevine/fixed" $wanted }}
 {{- if ne $installed $wanted }}
 {{- fail (printf "a running release cannot change from (%s) to (%s): repeat its values, or install a second release and migrate the data" $installed $wanted) }}
+{{- end }}
+{{- /* Pods before 0.9 divide the new number of pods by their old number of copies. */}}
+{{- $copies := lookup "v1" "ConfigMap" $.Release.Namespace $name | dig "data" "REPLICAS" "0" | add1 }}
+{{- if and (not (contains "GRAPEVINE_MACHINE" (toJson .spec))) (lt (int $layout.nodes) (int .spec.replicas)) (lt (max 1 (div $layout.nodes $copies)) (int64 $layout.shards)) }}
+{{- fail "the running pods would dissolve a shard: first upgrade to this chart with the same replicasPerShard" }}
 {{- end }}
 {{- $informed := and $layout.hasRole .spec.template.spec.automountServiceAccountToken }}
 {{- if and (lt (int $layout.nodes) (int .spec.replicas)) (not $informed) (not $layout.memcached) }}

@@ -6,7 +6,7 @@ from itertools import product
 import pytest
 
 from client.inspection.placement import Place, failure_domains, shared_domains
-from deploy.machines.repair import Copy, next_repair
+from node.slots.placement_repair import Copy, next_repair
 
 
 def cluster(*shards, free="", zones=None):

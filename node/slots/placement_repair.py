@@ -34,6 +34,13 @@ class Repair:
     def swaps(self) -> bool:
         return bool(self.coming.shard) and self.stand_in is None
 
+    @property
+    def first_move(self) -> tuple[Copy, str]:
+        """A node and its new shard, if nodes move in turn. Only the crowded shard ever lacks a copy."""
+        if not self.coming.shard:
+            return self.coming, self.going.shard
+        return self.stand_in or self.going, self.coming.shard
+
     def shards_after(self) -> dict[str, str]:
         """The new shard of each node that moves."""
         moved = {self.coming.id: self.going.shard, self.going.id: self.coming.shard if self.swaps else ""}
@@ -61,6 +68,7 @@ def next_repair(nodes: Sequence[Copy], *, may_swap: bool = True) -> Repair | Non
 
     def candidates() -> Iterator[Repair]:
         crowded = [each for each in replicas if any(risk({}, shards[each.shard]))]
+        crowded.sort(key=lambda each: risk({}, shards[each.shard]), reverse=True)
         yield from (Repair(going, coming) for going in crowded for coming in free)
         for stand_in in (*free, *([None] if may_swap else [])):
             for going in crowded:

@@ -2,8 +2,8 @@
 
 import pytest
 
-from deploy.kubernetes.placement import Assignment, part_of
 from gossip.shape import Shape
+from node.slots.first_role import Assignment, part_of
 from tests.support.views import topology_of
 
 HALVES = ((0, 8191, "s"), (8192, 16383, "t"))
