@@ -133,7 +133,7 @@ class Detector:
         self.me = me
         self.meta = meta
         self.incarnation = incarnation
-        self.leaving = False
+        self.leaving = self.stopping = False
         self.offset = -1
         self.stored = NOTHING_STORED
         self.epoch_seen = 0
@@ -574,7 +574,9 @@ class Detector:
         message = envelope.message
         if isinstance(message, Ping):
             if message.target == self.me:
-                self._send(source, Ack(message.sequence), sender, with_claim=self._stale_accuser)
+                self._send(
+                    source, Ack(message.sequence, self.stopping), sender, with_claim=self._stale_accuser
+                )
         elif isinstance(message, Ack):
             answered = self._probes.acknowledged(message.sequence)
             if answered is not None:

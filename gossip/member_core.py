@@ -54,6 +54,7 @@ from gossip.member_role import MemberRole
 from gossip.members import PRESENT, MemberStatus
 from gossip.messages import (
     INTEGER_MAX,
+    Ack,
     Address,
     Claim,
     Envelope,
@@ -64,6 +65,7 @@ from gossip.messages import (
     MemberRecord,
     Meta,
     News,
+    Ping,
     RegisterNews,
     RegisterRound,
 )
@@ -78,6 +80,7 @@ from gossip.saved_state import SavedState
 from gossip.timer_alignment import on_beat
 from gossip.topology import SHARD_PREFIX, ShardView, Topology, is_shard_register
 from gossip.views import Views, check_content
+from gossip.vote_handover import RollCall, StoppingMembers
 from gossip.voters import VoterPolicy
 from gossip.votes import VOTERS, Message, MessageError, Value, VoterSet
 from gossip.voting import Voting, void
@@ -130,6 +133,7 @@ class MemberCore:
         rolled_back: our state file was an old copy. We no longer vote, and the driver must stop the process.
         role: the callbacks of the node or router that we run in.
         before_removal: the last topology of the cluster that removed us, until we join or found another.
+        roll_call: None unless our process is about to exit.
     """
 
     def __init__(
@@ -142,6 +146,8 @@ class MemberCore:
         self.company = False
         self.before_removal: Topology | None = None
         self.role = MemberRole()
+        self.roll_call: RollCall | None = None
+        self._stopping = StoppingMembers(config)
         self._now_ms = now_ms
         self._forgot_until_ms = (
             0 if saved_state.fresh else now_ms + max(saved_state.lease_ms, config.lease_ms)
@@ -212,7 +218,7 @@ class MemberCore:
             due_ms = self._maintenance_due_ms
         if self._outdated and self._state_syncs.due_ms < due_ms:
             due_ms = self._state_syncs.due_ms
-        return due_ms
+        return due_ms if self.roll_call is None else min(due_ms, self.roll_call.due_ms)
 
     def quiet(self, now_ms: int) -> bool:
         """Whether no time-critical work is pending: no news, suspicion, proposal or expiring lease."""
@@ -306,6 +312,11 @@ class MemberCore:
             self.voting.on_release(message, sender, envelope.vitals.incarnation, now_ms)
         elif isinstance(message, RegisterRound):
             self.voting.on_message(sender, message.payload)
+        elif isinstance(message, (Ping, Ack)):
+            if message.stopping:
+                self._stopping.note(self.topology.members.get(sender), now_ms)
+            if self.roll_call is not None and isinstance(message, Ack):
+                self.roll_call.on_ack(message, sender, envelope.vitals.registers_sum)
 
     def take(
         self, teller: str, records: tuple[MemberRecord, ...], registers: tuple[RegisterNews, ...], now_ms: int
@@ -438,6 +449,12 @@ class MemberCore:
         self._see(now_ms)
         self.detector.leave(now_ms)
 
+    def set_stopping(self, stopping: bool, now_ms: int) -> None:
+        """Begins the roll call before our process exits, or calls it off."""
+        self._see(now_ms)
+        self.detector.stopping = stopping
+        self.roll_call = RollCall(self.id, self.config, now_ms) if stopping else None
+
     @property
     def lease_wanted(self) -> bool:
         """Whether we ask for leases when the register names us primary."""
@@ -564,7 +581,7 @@ class MemberCore:
     def actions(self, now_ms: int) -> list[Action]:
         """Returns the actions to carry out now, in order, and empties the queue."""
         self._see(now_ms)
-        while self._apply_detector() or self._apply_voting() or self._publish():
+        while self._apply_detector() or self._apply_voting() or self._publish() or self._call_roll():
             pass
         out, self._out = self._out, []
         return out
@@ -818,6 +835,9 @@ class MemberCore:
             self._save_wanted = True
         if self._voters_asked is not None or self.topology.replaced:
             return
+        some_stop = self._stopping.among(self.topology.members, now_ms) or self.roll_call is not None
+        if some_stop and not self.voting.voter_set.joining:
+            return  # they look after the votes, and must get none back
         gone_since_ms = {member.id: member.since_ms for member in self.detector.members.all_gone()}
         if self._voters_sound_in == self.topology.version and not gone_since_ms:
             return
@@ -829,3 +849,17 @@ class MemberCore:
         else:
             version = self.voting.voter_set.version
             self._voters_asked = (self.voting.change_voters(wanted, version), wanted)
+
+    def _call_roll(self) -> bool:
+        """Advances the roll call, if we stop. Returns whether it has begun a change of the voters."""
+        call, topology = self.roll_call, self.topology
+        if call is None:
+            return False
+        stopping = self._stopping.among(topology.members, self._now_ms)
+        voters = topology.voter_set.as_value()
+        for ping in call.review(topology, stopping, self.detector.registers_sum, self._now_ms):
+            self._send_to(ping.target, self.detector.envelope(ping, as_news({VOTERS: voters})))
+        if call.wanted is None or self._voters_asked is not None:
+            return False
+        self._voters_asked = (self.voting.change_voters(call.wanted, voters.version), call.wanted)
+        return True

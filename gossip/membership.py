@@ -311,6 +311,16 @@ class Membership(ABC):
             self.core.update_meta(meta, self.now_ms())
             self.carry_out()
 
+    def set_stopping(self, stopping: bool) -> None:
+        """Says that our process is about to exit, or stays after all. See vote_handover.py."""
+        self.core.set_stopping(stopping, self.now_ms())
+        self.carry_out()
+
+    @property
+    def may_stop(self) -> bool:
+        """False after `set_stopping` while the majority depends on us, for up to propose_timeout_ms."""
+        return self.core.roll_call is None or self.core.roll_call.may_stop
+
     def report_broken(self, member_id: str, refused: bool = False) -> None:
         """Checks `member_id` now, because a connection to it was refused, reset or silent.
 

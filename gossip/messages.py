@@ -165,15 +165,20 @@ class MemberRecord:
 
 @dataclass(frozen=True, slots=True)
 class Ping:
-    """A probe. The receiver answers with Ack only if its id is `target`."""
+    """A probe. The receiver answers with Ack only if its id is `target`.
+
+    In both, `stopping` says that the sender's process is about to exit (vote_handover.py).
+    """
 
     sequence: int
     target: str
+    stopping: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class Ack:
     sequence: int
+    stopping: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -525,6 +530,7 @@ def _registers(value: Any) -> tuple[RegisterNews, ...]:
 _INTEGER = _Field(_same, _integer)
 _PORT = _Field(_same, _port)
 _FLAG = _Field(_same, _flag)
+_LATER_FLAG = _Field(_same, lambda value: value is True)  # anything was accepted there before it
 _TEXT = _Field(_same, _text)
 _LONG_TEXT = _Field(_same, _long_text)
 _ID = _Field(bytes.fromhex, _id)
@@ -538,8 +544,8 @@ _REGISTERS = _Field(lambda registers: tuple(_news_to_wire(news) for news in regi
 _NAMES = _Field(_same, lambda value: tuple(_text(item) for item in _array(value, 0)))
 
 WIRE: Final[dict[int, tuple[type[Any], tuple[_Field, ...]]]] = {
-    1: (Ping, (_INTEGER, _ID)),
-    2: (Ack, (_INTEGER,)),
+    1: (Ping, (_INTEGER, _ID, _LATER_FLAG)),
+    2: (Ack, (_INTEGER, _LATER_FLAG)),
     3: (ProbeFor, (_INTEGER, _ID, _TEXT, _PORT)),
     4: (Nack, (_INTEGER,)),
     5: (News, ()),

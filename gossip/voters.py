@@ -90,19 +90,19 @@ def next_voters(
     size = _odd_at_most(min(policy.wanted, len(kept) + len(candidates)))
     if fewer := _size_that_spreads([*(members[voter] for voter in kept), *candidates], size):
         if len(current.voters) > fewer:
-            return _choose(kept, candidates, members, fewer)
+            return choose_voters(kept, candidates, members, fewer)
         size = fewer
     if not gone and len(current.voters) == size:
         return _moved_out(kept, candidates, members)
     if not gone and len(current.voters) > size and len(current.voters) % 2 == 1:
         return None  # the set is larger than wanted but works, which is not worth a change
-    return _choose(kept, candidates, members, size)
+    return choose_voters(kept, candidates, members, size)
 
 
 def first_voters(members: Sequence[MemberView]) -> tuple[str, ...]:
     """The voters of a cluster that starts with these members."""
     size = _odd_at_most(min(VOTERS_WANTED, len(members)))
-    return _choose([], list(members), {each.id: each for each in members}, size)
+    return choose_voters([], list(members), {each.id: each for each in members}, size)
 
 
 def _is_gone(member: MemberView | None, since_ms: int | None, now_ms: int, policy: VoterPolicy) -> bool:
@@ -129,7 +129,7 @@ def _size_that_spreads(pool: Sequence[MemberView], size: int) -> int:
     return largest if largest < size else 0
 
 
-def _choose(
+def choose_voters(
     kept: list[str], candidates: list[MemberView], members: Mapping[str, MemberView], size: int
 ) -> tuple[str, ...]:
     """Grows or shrinks `kept` to `size`, one pick at a time, evening out the zones and machines."""

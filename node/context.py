@@ -116,7 +116,7 @@ class ProcessContext(Protocol):
 
     @property
     def stops_in_ms(self) -> int | None:
-        """The longest time that a shutdown still waits for replicas; None unless one waits."""
+        """The longest time that a shutdown still waits for others; None unless one waits."""
         ...
 
     def abort_stop(self) -> bool:

@@ -82,6 +82,7 @@ from node.lifecycle.daemon import log_to_stderr, settled
 from node.lifecycle.graceful_shutdown import Departure
 from node.lifecycle.housekeeping import Housekeeping
 from node.lifecycle.signals import run_to_end, stop_on_signals
+from node.lifecycle.stop_mark import stops_with_cluster
 from node.lifecycle.supervisor import report_ready, report_stopping
 from node.memcached.listener import MemcachedPort
 from node.memory.compression import watch_compression
@@ -293,6 +294,8 @@ class Node:
         """Serves on after a shutdown that has failed or was aborted. The next one takes every step again."""
         self._stop, self._leaving, self._drain_scope = trio.Event(), trio.CancelScope(), trio.CancelScope()
         self.replication.stay()
+        if self.service is not None:
+            self.service.set_stopping(False)
 
     def stop_at_signal(self, name: str, hurry: bool) -> None:
         """Stops with the options in `shutdown-on-sigterm` or `shutdown-on-sigint`.
@@ -609,7 +612,7 @@ class Node:
         role = None if self.cluster is None else self.cluster.shard_role
         departure = Departure(self.engine, self.replication, role, allow_more_time)
         with scope:
-            await departure.run()
+            await departure.run(keeps_vote=stops_with_cluster(Path(self.config.text("dir"))))
         return departure
 
     async def _beat(self) -> None:

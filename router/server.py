@@ -55,6 +55,7 @@ from node.lifecycle.crash_report import crash_fields
 from node.lifecycle.daemon import log_to_stderr, settled
 from node.lifecycle.log_format import set_log_format
 from node.lifecycle.signals import run_to_end, stop_on_signals
+from node.lifecycle.stop_mark import stops_with_cluster
 from node.lifecycle.supervisor import report_ready, report_stopping
 from node.memcached.listener import MemcachedListeners
 from node.memory.keeper import MemoryKeeper
@@ -68,7 +69,7 @@ from node.network.member_tls import MemberTls, watch_tls_files
 from node.persistence.file_keys import watch_file_keys
 from node.recorders.audit_log import AuditLog
 from router.commands import router_commands
-from router.drain import Drain
+from router.drain import STEP_S, Drain
 from router.endpoints import Endpoints
 from router.proxy.config_set import NOT_FOR_PROXIES, conflict_of
 from router.proxy.memcached import MemcachedProxyPort
@@ -158,6 +159,7 @@ class Router:
         self.searches = False  # it discovers its cluster by itself, as a pod does; set before `run`
         self._stop = trio.Event()
         self._draining = trio.CancelScope()
+        self._stop_deadline_s: float | None = None
         self.pump.descriptors_max = allow_clients(DESCRIPTORS_MAX, reserved=SHARED_DESCRIPTORS)
         watch_config(
             config, self.engine, self.pump, self.cluster.hosts, holds_keys=False, reserved=SHARED_DESCRIPTORS
@@ -205,8 +207,11 @@ class Router:
             self._draining.cancel()
 
     @property
-    def stops_in_ms(self) -> None:
-        return None
+    def stops_in_ms(self) -> int | None:
+        """The longest time that the drain may still take; None before it."""
+        if self._stop_deadline_s is None:
+            return None
+        return max(0, int((self._stop_deadline_s - trio.current_time()) * 1000))
 
     def abort_stop(self) -> bool:
         return False
@@ -305,11 +310,22 @@ class Router:
                 await self._stop.wait()
                 report_stopping(self.config)
                 with self._draining:
-                    await Drain(self.pump, self.endpoints).run(self.config.integer("shutdown-timeout"))
+                    await self._depart()
                 self.ports.close()
                 memcached.close()
                 self.pump.close_all()
                 nursery.cancel_scope.cancel("stopped")
+
+    async def _depart(self) -> None:
+        """Drains the clients and meanwhile hands the vote over, both within `shutdown-timeout`."""
+        timeout_s = self.config.integer("shutdown-timeout")
+        self._stop_deadline_s = trio.current_time() + timeout_s
+        if not stops_with_cluster(self.service.state_directory):
+            self.service.set_stopping(True)
+        await Drain(self.pump, self.endpoints).run(timeout_s)
+        with trio.move_on_at(self._stop_deadline_s):
+            while not self.service.may_stop:  # noqa: ASYNC110 - the core has no event for this
+                await trio.sleep(STEP_S)
 
     async def _console(self, nursery: trio.Nursery) -> "dict[str, Page]":
         """Starts the console and returns its pages, if `http-port` is set."""

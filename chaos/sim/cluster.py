@@ -53,6 +53,7 @@ class Machine:
 
     def __init__(self, number: int, disk: SavedState, clock: Clock) -> None:
         self.number = number
+        self.kind = "node"
         self.disk = disk
         self.data = DataDisk()
         """The node's data files. `disk` is only the state file."""
@@ -98,6 +99,7 @@ class Cluster:
     """A cluster with `shards` primaries. The other machines are replicas. The first `voters` machines vote.
 
     Args:
+        routers: further machines, which gossip and vote as routers. Clients do not use them.
         settings: the nodes' parameters, as `name=value`.
         durability: the value of `write-durability`.
         clocks: the offset (ms) and drift (ppm) of each machine's clocks; empty: all are equal.
@@ -118,6 +120,7 @@ class Cluster:
         nodes: int,
         shards: int,
         voters: int,
+        routers: int = 0,
         settings: tuple[str, ...] = (),
         clocks: tuple[tuple[int, int], ...] = (),
         durability: str = "async",
@@ -177,8 +180,10 @@ class Cluster:
         self._machine_of: dict[str, Machine] = {}
         self.keys = self._choose_keys()
         self._clients: list[Client] = []
-        for number in range(nodes):
+        for number in range(nodes + routers):
             self.machines.append(Machine(number, EMPTY, Clock(events, *(clocks[number] if clocks else ()))))
+        for machine in self.machines[nodes:]:
+            machine.kind = "router"
         processes = [self._boot(machine, self._blank(machine)) for machine in self.machines]
         chosen = VoterSet(2, tuple(process.id for process in processes[:voters]))
         records = tuple(process.core.detector.records()[0] for process in processes)
@@ -186,7 +191,7 @@ class Cluster:
             process.enter(chosen, records, {})
             process.start()
         processes[0].ask(SLOTS_REGISTER, self._share_slots)
-        for process in processes:
+        for process in processes[:nodes]:
             shard = self.shards[process.machine.number % shards]
             if process.machine.number < shards:
                 process.found(shard)
@@ -557,9 +562,11 @@ class Cluster:
             client.stop()
 
     def client_addresses(self) -> tuple[Address, ...]:
-        """The client address of each machine."""
+        """The client address of each node's machine."""
         return tuple(
-            (f"10.0.{self.subnet}.{machine.number + 1}", 7000 + machine.formats) for machine in self.machines
+            (f"10.0.{self.subnet}.{machine.number + 1}", 7000 + machine.formats)
+            for machine in self.machines
+            if machine.kind == "node"
         )
 
     def life_at(self, address: Address) -> str:
@@ -734,7 +741,7 @@ class Cluster:
                 if view is None or view.status != "alive":
                     return f"{process.life} does not hold {other.life} alive"
             follows = process.node.cluster.election.shard.id
-            if self.reshaping and not follows:
+            if (self.reshaping or process.machine.kind == "router") and not follows:
                 continue  # the shape has no role for it
             unlinked = process.leadership is None and not process.node.replication.link_up
             if unlinked and not self.waits_for_operator(follows):

@@ -124,7 +124,7 @@ class Process(Membership):
         now_ms = self.now_ms()
         meta = Meta(
             f"10.0.{cluster.subnet}.{machine.number + 1}", 7000 + machine.formats, 17000 + machine.formats,
-            "node", "", saved_state.shard_id, now_ms, "sim",
+            machine.kind, "", saved_state.shard_id, now_ms, "sim",
         )  # fmt: skip
         self.address: Address = meta.bus_address
         self.client_address: Address = (meta.host, meta.port)

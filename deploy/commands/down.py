@@ -28,10 +28,10 @@ from deploy.local.plan import ProcessPlan
 from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import DirectoryLock, RecordError, existing_record, read_record
 from deploy.local.report import Reporter
-from deploy.local.stop_mark import is_stopping
 from deploy.local.supervision import TERMINATE_MS
 from deploy.operations.stopping import Unsaved, stop_again
 from node.config.config import ConfigError
+from node.lifecycle.stop_mark import is_stopping
 
 if TYPE_CHECKING:
     from deploy.commands.screen import Screen

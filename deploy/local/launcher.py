@@ -83,7 +83,6 @@ from deploy.local.report import Reporter
 from deploy.local.secret_settings import move_secrets_to_file
 from deploy.local.seed import choose_seed
 from deploy.local.spawn import describe_exit, grapevine_argv, last_line
-from deploy.local.stop_mark import mark_stopping
 from deploy.local.supervision import (
     TERMINATE_MS,
     Order,
@@ -97,6 +96,7 @@ from deploy.operations.stopping import Unsaved, stop_again
 from gossip.pacing import pause_ms
 from node.cluster.announcement import announced
 from node.config.config import ConfigError, StartError
+from node.lifecycle.stop_mark import mark_stopping
 
 POLL_INTERVAL_MS: Final = 40  # between two polls of all processes during formation
 POLL_PER_PROCESS_MS: Final = 5  # each poll loads every member, so large clusters are polled less often
@@ -323,7 +323,8 @@ class Launcher:
         """Stops, in order, the processes of a cluster whose launcher has died. Call it instead of `run`."""
         for child in self._children:
             child.ended.set()
-        await self._end_all(True)
+        with mark_stopping(self.plan.directory):
+            await self._end_all(True)
         self._forget_processes()
 
     def _forget_processes(self) -> None:

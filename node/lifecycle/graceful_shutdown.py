@@ -5,6 +5,7 @@
     a primary whose replicas all lag    first pauses writes, and waits while one connects or comes closer
     any other primary                   pauses writes until its online replicas have caught up
     a replica                           disconnects: its primary continues without it
+    every member                        stays while the majority depends on it (gossip/vote_handover.py)
 
 The primary writes the successor into the shard's register. Its normal duties (primary_duties.py,
 planned_failover.py) do the rest, so all handovers take the same path. A replica that is shutting down leaves
@@ -68,8 +69,23 @@ class Departure:
         self._on_progress = on_progress
         self._pause = pause if shard_role is None else shard_role.background_jobs.pause
 
-    async def run(self) -> None:
-        """Returns when the process may exit. It may never return, so the caller sets a deadline."""
+    async def run(self, *, keeps_vote: bool = False) -> None:
+        """Returns when the process may exit. It may never return, so the caller sets a deadline.
+
+        Args:
+            keeps_vote: the whole cluster is known to stop.
+        """
+        if self._shard_role is None or keeps_vote:
+            await self._leave_data()
+            return
+        service = self._shard_role.service
+        service.set_stopping(True)
+        await self._leave_data()
+        self._replication.freeze()  # or our primary could hand the shard to us while we wait
+        while not service.may_stop:
+            await self._pause(POLL_INTERVAL_MS)
+
+    async def _leave_data(self) -> None:
         replication, role = self._replication, self._shard_role
         replication.ending = True
         if role is not None and role.election.leads:

@@ -47,6 +47,8 @@ def why_not_ready(process: ProcessContext) -> str:
 def _problem(process: ProcessContext) -> ProblemKind | None:
     if process.engine.loading:
         return ProblemKind.LOADING
+    if process.stops_in_ms is not None:
+        return ProblemKind.STOPPING
     member = process.cluster
     if member is None and process.engine.cluster:
         return ProblemKind.STARTING

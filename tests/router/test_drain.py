@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 
+from node.monitoring.readiness import why_not_ready
 from router import drain
 from tests.router.proxy.scripted_nodes import CLOSED, Cluster
 from tests.support.waiting import until
@@ -39,6 +40,7 @@ async def has_stopped(cluster):
 @pytest.mark.parametrize("lines", ["LPOP k", "MULTI|LPOP k|EXEC", "EVAL return 1 k"])
 async def test_new_clients_are_refused_and_the_reply_in_flight_arrives(cluster, lines):
     await stop_during(cluster, lines)
+    assert why_not_ready(cluster.router) == "stopping"
     with pytest.raises(OSError, match="all attempts to connect"):
         await trio.open_tcp_stream("127.0.0.1", cluster.router.ports.port)
     await cluster.last_stream.send_all(b":7\r\n")

@@ -31,8 +31,8 @@ class LoopbackPods:
     def host(self, number):
         return f"127.0.0.{number + 2}"
 
-    def start(self, number, grace_s=3600):
-        words = ["node", f"--port={self.port}", f"--nodes=pods:{self.port}", "--shards=1"]
+    def start(self, number, grace_s=3600, kind="node"):
+        words = [kind, f"--port={self.port}", f"--nodes=pods:{self.port}", "--shards=1"]
         words += [f"--replicas={self.replicas}", f"--dir={self.directory / str(number)}"]
         settings = (f"bind={self.host(number)}", f"http-port={self.http_port}", *self.settings)
         words += [f"--set={each}" for each in settings]

@@ -1,4 +1,8 @@
-"""Marks a cluster's directory while its launcher stops it, so that no second signal makes it kill."""
+"""Marks a cluster's directory while its launcher stops it.
+
+`grapevine down` then sends no second signal, which would make the launcher kill. The members keep their
+votes, which would otherwise gather at those that the launcher stops last.
+"""
 
 from __future__ import annotations
 
@@ -33,3 +37,11 @@ def is_stopping(directory: Path) -> bool:
     finally:
         os.close(descriptor)
     return False
+
+
+def stops_with_cluster(member_directory: Path) -> bool:
+    """Whether a launcher is stopping the whole cluster of the member with this directory."""
+    try:
+        return is_stopping(member_directory.absolute().parent)
+    except OSError:  # deleted or unreadable, so no launcher's
+        return False

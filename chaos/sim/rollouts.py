@@ -1,0 +1,158 @@
+"""Routine work on a simulated cluster of nodes and routers, under the clients and checkers of cluster.py.
+
+    python -m chaos.sim.rollouts --seeds 100
+
+The seed chooses a shape and a series of routines. Each routine sends SIGTERM to members, together or shortly
+after each other, and leaves every shard a copy. The rest must keep serving, however long those stay away.
+"""
+
+from __future__ import annotations
+
+import argparse
+import logging
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final
+
+from chaos.sim.checkers import Violation
+from chaos.sim.cluster import Cluster, Machine
+from chaos.sim.events import Events
+from chaos.sim.network import Network, Weather
+from chaos.sim.process import Process
+from chaos.sim.scenario import draw_from
+from node.lifecycle.graceful_shutdown import Departure
+
+ROUTINES: Final = ("fewer-routers", "drain", "wrong-image", "rollout", "all-but-one-copy")
+SHAPES: Final = ((1, 1, 1), (1, 1, 2), (1, 1, 5), (1, 2, 0), (1, 2, 2), (2, 1, 3), (3, 1, 2), (5, 1, 4))
+"""Shards, replicas of each, routers."""
+SPREADS_MS: Final = (0, 5, 400, 1_500)  # between the first signal and the last
+STOP_MS: Final = 4_000  # enough for a primary whose successor stops too; no roll call may time out
+AWAY_MS: Final = 2_500  # outlasts every lease
+WRITE_GAP_MS: Final = 3_000
+RETURN_MS: Final = 15_000
+POLL_INTERVAL_MS: Final = 20
+
+
+class Rollouts:
+    """One run. Its methods raise Violation.
+
+    Args:
+        shape: as in SHAPES; None lets the seed choose.
+        keeps_votes: plants a bug: members stop without a roll call.
+    """
+
+    def __init__(
+        self, seed: int, shape: tuple[int, int, int] | None = None, *, keeps_votes: bool = False
+    ) -> None:
+        self.events = Events(f"rollouts {seed}")
+        self._rng = rng = self.events.rng("routines")
+        self._keeps_votes = keeps_votes
+        shards, replicas, routers = shape or rng.choice(SHAPES)
+        nodes = shards * (1 + replicas)
+        network = Network(self.events, Weather(rng.choice(((1, 3), (1, 10))), loss=rng.choice((0, 0.02))))
+        self.cluster = Cluster(self.events, network, nodes=nodes, shards=shards, voters=1, routers=routers)
+        self._nodes, self._routers = self.cluster.machines[:nodes], self.cluster.machines[nodes:]
+        self._copies = [self._nodes[number::shards] for number in range(shards)]
+        self._start_all()
+
+    def run(self, routines: Sequence[str] = ()) -> None:
+        """Runs these of ROUTINES under clients, or three that the seed chooses."""
+        cluster = self.cluster
+        scenario = {"safety_ms": 1, "liveness_ms": 1, "clients": {"count": 3, "rest_ms": [10, 30]}}
+        cluster.start_clients(draw_from("rollouts", scenario, self.events.rng("options")))
+        cluster.write_gaps.allowed_ms = WRITE_GAP_MS
+        for routine in routines or self._rng.choices(ROUTINES, k=3):
+            for machines in self._steps(routine):
+                self._stop(machines, self._rng.choice(SPREADS_MS))
+                if routine != "rollout":
+                    self.events.run_until(self.events.now_ms + AWAY_MS)
+                    self._wait(f"service after {routine}", cluster.all_lead, AWAY_MS)
+                self._start_all()
+        cluster.stop_clients()
+        cluster.check_histories()
+        if cluster.terms.lost:
+            raise Violation(f"routine: {cluster.terms.lost} acknowledged writes are lost")
+
+    def stop_and_start_all(self) -> None:
+        """The whole cluster stops quickly, and comes back with the voters that it had."""
+        voters = self.cluster.voters()
+        self._stop(self.cluster.machines, 100)
+        self.cluster.terms.excused |= set(self.cluster.shards)  # no node saves its data
+        self._start_all()
+        if self.cluster.voters() != voters:
+            raise Violation("routine: a stop of the whole cluster has changed its voters")
+
+    def _steps(self, routine: str) -> list[list[Machine]]:
+        """The groups of members that stop together. Each is back before the next one stops."""
+        rng, nodes, routers = self._rng, self._nodes[::-1], self._routers[::-1]
+        pairs = [nodes[at : at + 1] + routers[at : at + 1] for at in range(max(len(nodes), len(routers)))]
+        some_routers = rng.sample(routers, rng.randint(len(routers) // 2, len(routers)))
+        other_copies = [each for copies in self._copies for each in rng.sample(copies, len(copies) - 1)]
+        return {
+            "fewer-routers": [routers[:-1]],
+            "drain": [[*map(rng.choice, self._copies), *some_routers]],
+            "wrong-image": pairs[:1],
+            "rollout": pairs,
+            "all-but-one-copy": [[*other_copies, *routers]],
+        }[routine]
+
+    def _stop(self, machines: list[Machine], spread_ms: int) -> None:
+        for process in self.cluster.processes():
+            if process.machine in machines:
+                signal = partial(self._terminate, process)
+                process.later(self._rng.randint(0, spread_ms), signal)
+        self._wait("the exits", lambda: all(each.process is None for each in machines), spread_ms + STOP_MS)
+
+    def _terminate(self, process: Process) -> None:
+        node = process.node
+
+        async def depart() -> None:
+            await Departure(node.engine, node.replication, node.cluster).run(keeps_vote=self._keeps_votes)
+            process.later(0, partial(self.cluster.kill, process.machine))
+
+        self.events.trace(f"{process.life} gets SIGTERM")
+        node.jobs.start_own(depart)
+
+    def _start_all(self) -> None:
+        for machine in self.cluster.machines:
+            self.cluster.restart(machine, lose_disk=False)
+        self._wait("a whole cluster", self._is_whole, RETURN_MS)
+
+    def _is_whole(self) -> bool:
+        cluster = self.cluster
+        if cluster.trouble() or any(each.forgetful() for each in cluster.processes()):
+            return False
+        shards = [shard for each in cluster.processes() for shard in each.topology.shards.values()]
+        is_in_sync = all(len(shard.in_sync) == len(self._copies[0]) for shard in shards)
+        voters = 5 if len(cluster.machines) >= 5 else 3
+        return is_in_sync and cluster.voters_whole() and len(cluster.voters()) == voters
+
+    def _wait(self, what: str, condition: Callable[[], bool], limit_ms: int) -> None:
+        end_ms = self.events.now_ms + limit_ms
+        while not condition():
+            if self.events.now_ms >= end_ms:
+                raise Violation(f"liveness: waited {limit_ms} ms for {what}: {self.cluster.trouble()}")
+            self.events.run_until(self.events.now_ms + POLL_INTERVAL_MS)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--seeds", type=int, default=100, help="how many runs (%(default)s)")
+    parser.add_argument("--keep-votes", action="store_true", help="plant a bug: no vote is handed over")
+    options = parser.parse_args()
+    logging.disable(logging.CRITICAL)  # nodes log every refusal
+    failed = 0
+    for seed in range(options.seeds):
+        try:
+            rollouts = Rollouts(seed, keeps_votes=options.keep_votes)
+            rollouts.run()
+            rollouts.stop_and_start_all()
+        except Violation as violation:
+            failed += 1
+            print(f"seed {seed}: {violation}")
+    print(f"{failed} of {options.seeds} runs failed")
+    return int(failed > 0)
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())

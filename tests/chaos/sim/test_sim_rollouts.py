@@ -1,0 +1,26 @@
+"""Members that are told to stop, alone or together, leave a majority of the voters behind."""
+
+import pytest
+
+from chaos.sim.checkers import Violation
+from chaos.sim.rollouts import Rollouts
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.mark.parametrize(
+    ("routine", "shape"),
+    [("fewer-routers", (1, 1, 5)), ("wrong-image", (1, 1, 1)), ("all-but-one-copy", (1, 1, 2))],
+)
+def test_the_rest_serves_only_if_votes_are_handed_over(routine, shape) -> None:
+    Rollouts(1, shape).run([routine])
+    with pytest.raises(Violation, match="for service after"):
+        Rollouts(1, shape, keeps_votes=True).run([routine])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(8))
+def test_series_of_routines(seed: int) -> None:
+    rollouts = Rollouts(seed)
+    rollouts.run()
+    rollouts.stop_and_start_all()
