@@ -8,7 +8,8 @@ from __future__ import annotations
 from contextlib import ExitStack, suppress
 from typing import Final
 
-from deploy.backups.backup_files import READ_BYTES, files_with, find_source
+from deploy.backups.backup_files import files_with, find_source
+from deploy.backups.decoding import exported
 from manage.settings import ManagerSettings
 from manage.state import Snapshot
 from manage.wire.faults import bad_value
@@ -92,7 +93,7 @@ def export_snapshot(settings: ManagerSettings, snapshot: Snapshot) -> None:
             url = _file(export, number)
             upload = Upload(store, url, part.size_bytes)
             undo.callback(upload.discard)
-            for piece in part.pieces(READ_BYTES):
+            for piece in exported(part):
                 upload.write(piece)
             upload.flush()
             uploads.append((url, upload))

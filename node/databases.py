@@ -6,7 +6,8 @@ node/engine/data/database_layout.py explains spread and whole. node/cluster/spre
 from __future__ import annotations
 
 import logging
-from collections.abc import Collection, Iterator
+from collections import Counter
+from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -25,6 +26,8 @@ log = logging.getLogger("grapevine.cluster")
 
 SETTING: Final = "spread-databases"
 SNAPSHOT_FIELD: Final = b"spread-databases"  # the setting, in snapshots and backups
+COUNT_FIELD: Final = b"database-count"  # there too, unless it is the usual one
+DATABASES_MAX: Final = 16_384
 USUAL_COUNT: Final = 16  # as in a new cluster, so that a node which is started by hand fits in
 _SAMPLED_KEYS: Final = 4_096  # for all whole databases together
 _AT_A_ROUTER: Final = b"connect to a router's port for them (router-proxy-port)"
@@ -136,29 +139,13 @@ def used_places(session: Session, count: int) -> set[Place]:
     return used
 
 
-def hidden_by_restore(
-    used: Collection[Place], saved: DatabaseLayout | None, new: DatabaseLayout
-) -> list[int]:
-    """The databases of a backup whose keys clients would not find under the layout `new`.
-
-    Args:
-        used: the places of its keys.
-        saved: its layout. None if it records none, and then the places must tell.
-    """
-    if saved is not None:
-        return [each.number for each in saved.displaced(used, new)]
-    hidden = {each.number for each in used if new.reader_of(each) is None}
-    if new.isolated:
-        return sorted(
-            hidden | {each.number for each in used if each.whole and each.number in new.spread - {0}}
-        )
-    return sorted(hidden)
-
-
 def snapshot_facts(engine: Engine) -> dict[bytes, bytes]:
-    """The auxiliary field that tells a restore how the keys of a snapshot are arranged."""
+    """The auxiliary fields that tell a restore how the keys of a snapshot are arranged."""
     layout = engine.database_layout
-    return {SNAPSHOT_FIELD: layout.text.encode()} if layout.isolated else {}
+    facts = {SNAPSHOT_FIELD: layout.text.encode()} if layout.isolated else {}
+    if layout.whole and layout.count != USUAL_COUNT:
+        facts[COUNT_FIELD] = b"%d" % layout.count
+    return facts
 
 
 class _Whole(NamedTuple):
@@ -185,6 +172,16 @@ def _wholes(engine: Engine, now_ms: int) -> dict[int, _Whole]:
             size_bytes = keyspace.slot_bytes(0, slot) * keys // size
             found[number] = _Whole(keys, expires, sum(ttls_ms) // (len(ttls_ms) or 1), size_bytes)
     return found
+
+
+def bytes_by_database(engine: Engine) -> dict[int, int]:
+    """The memory of this node's keys, by the database in which clients see them."""
+    keyspace = engine.keyspace
+    sizes = Counter({number: keyspace.database_bytes(number) for number in range(keyspace.shown_count)})
+    for number, each in _wholes(engine, engine.now_ms).items() if engine.cluster else ():
+        sizes[0] -= each.bytes
+        sizes[number] += each.bytes
+    return sizes
 
 
 def prefix_fields(engine: Engine, now_ms: int) -> Iterator[tuple[str, object]]:

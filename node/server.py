@@ -39,6 +39,7 @@ from node.acl.cluster_users import ClusterUsers
 from node.acl.users import Users
 from node.apply_config import users_of, watch_config, watch_forecast, watch_renames
 from node.backups.backup_commands import BackupCommands
+from node.backups.cluster_state import ClusterState
 from node.backups.manager import Backups
 from node.backups.scheduler import Scheduler
 from node.cluster.announcement import announced, parse_seeds, watch_announcement
@@ -185,6 +186,7 @@ class Node:
             config,
             lambda: self.cluster,
             BackupCommands(config, self.jobs, self.files, trio.to_thread.run_sync),
+            state=lambda: ClusterState.of(self.users, self.settings),
         )
         self._close_listeners: list[Callable[[Session], None]] = [
             self.replication.on_close,

@@ -276,7 +276,7 @@ KINDS: Final = (
     StateKind(
         name=b"USERS",
         flush=_KEPT,
-        snapshot=Note("left out"),
+        snapshot=Note("left out, except in a backup (backups/cluster_state.py)"),
         log_replay=_KEPT,
         load=_KEPT,
         set_aside=_KEPT,

@@ -25,7 +25,8 @@ from client.ports import LOCAL_HOST, free_port
 from client.tls import using_tls
 from client.topology import Address, parse_info
 from deploy.backups.backup_directory import DirectoryTarget
-from deploy.backups.backup_files import BackupSource, files_with, find_source
+from deploy.backups.backup_files import BackupSource, SnapshotFile, files_with, find_source
+from deploy.backups.decoding import marked_as_stored
 from deploy.local.spawn import child_environment, grapevine_argv, last_line
 from node.backups.primaries import Primary, close_all, open_all, take_moment
 from node.backups.receiver import receive_all, writing
@@ -34,6 +35,7 @@ from node.engine.data.hidden_databases import ARRIVED, ARRIVING
 from node.engine.files.log_scan import LogScan
 from node.persistence.manifest import BadLogManifest, LogFile, LogManifest
 from node.slot_databases import LOG_HEAD_BYTES, databases_in_head
+from node.snapshots.disk import FreshFile
 
 if TYPE_CHECKING:
     from deploy.local.report import Reporter
@@ -49,7 +51,7 @@ _STAMP_BYTES_MAX: Final = 32
 
 
 class PartlyRestored(Failed):
-    """A restore failed after a shard had taken its part. That shard has replaced its own AOF."""
+    """A restore failed after a shard had taken its part or deleted keys, and so replaced its AOF."""
 
 
 @contextmanager
@@ -210,6 +212,22 @@ async def _drop_hidden(primary: Primary, count: int, source: Path) -> None:
     await primary.ask("SELECT", "0")
 
 
+def _keep(made: SnapshotFile, path: Path, files: Files, *, of_cluster: bool) -> Path:
+    """Moves the temporary node's snapshot to `path`."""
+    assert isinstance(made.path, Path)
+    if not of_cluster:
+        return made.path.rename(path)
+    file = FreshFile(files, path)
+    try:
+        for piece in marked_as_stored(made):
+            file.write([piece])
+        file.finish()
+    finally:
+        file.discard()
+    made.path.unlink()
+    return path
+
+
 async def _save(
     source: Path, scratch: Path, name: str, saved: Path, reporter: Reporter, files: Files, key_file: str
 ) -> Path:
@@ -246,7 +264,8 @@ async def _save(
             except NotYet:  # the node is still loading
                 await trio.sleep(POLL_INTERVAL_S)
             else:
-                return (saved / manifest.shards[0].file).rename(saved.with_suffix(".rdb"))
+                made = SnapshotFile(saved / manifest.shards[0].file, manifest.bytes, files)
+                return _keep(made, saved.with_suffix(".rdb"), files, of_cluster=hidden > 0)
             finally:
                 close_all(primaries)
     finally:

@@ -1,13 +1,16 @@
-"""`grapevine restore`: loads a backup into an empty running cluster with any number of shards.
+"""`grapevine restore`: loads a backup into a running cluster with any shards and any kinds of databases.
 
-Each primary receives the files that may hold keys of its slots, and loads those keys. Clients get LOADING
-until all primaries are done. After a failure, all primaries are empty again, and their files are unchanged.
+rehearse   only if the cluster may have keys: verify the backup, and that it fits
+open       every primary begins to answer LOADING
+load       each receives the files that may hold keys of its slots, and keeps those keys
+commit     all serve again
+wait       until the replicas and the files have the data
 """
 
 from __future__ import annotations
 
 import argparse
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from typing import TYPE_CHECKING, Final
@@ -22,16 +25,21 @@ from client.inspection.node_view import NodeView
 from client.resp import as_bytes, encode_command
 from client.topology import Address
 from deploy.backups.backup_directory import unreachable_warnings
-from deploy.backups.backup_files import BackupSource, SnapshotFile
+from deploy.backups.backup_files import BackupSource, SnapshotFile, check_sum
 from deploy.backups.log_source import PartlyRestored, open_source
 from deploy.backups.nodes_key import find_key_file_if_here
+from deploy.backups.rehearsal import rehearse
+from deploy.backups.users_and_settings import apply_state, missing_state, name_left_out
 from deploy.commands.access import add_access
 from deploy.commands.backup import Members, find_primaries
 from deploy.commands.backup_options import add_key_file, add_skip_types, location
+from deploy.commands.common_options import BadOptions, database
 from deploy.commands.target import named_member
 from deploy.commands.verify import read_source, verify
+from node.backups.cluster_state import ClusterState
 from node.backups.manifest import Ranges, slot_set, write_slots
 from node.backups.primaries import Primary, all_learn, check_slots, close_all, first_failure
+from node.backups.restore_order import INTO_EMPTY, RestoreOrder
 from node.config.config_file import split_words
 from node.config.s3_url import Location
 from node.version import is_at_least
@@ -49,12 +57,13 @@ POLL_INTERVAL_S: Final = 0.2
 SYNC_S: Final = 60.0  # time for the replicas to sync, plus one second per SYNC_BYTES
 SYNC_BYTES: Final = 10_000_000
 STRAYS_SINCE: Final = (0, 8)
-RETRY: Final = "send FLUSHALL and FUNCTION FLUSH to each primary and retry"
+REPLACE_SINCE: Final = (0, 9)  # also of users and settings in backups
+RETRY: Final = "run it again with --replace"
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = (
-        "Restores a backup into an empty running cluster with any number of shards. Also accepts snapshot"
+        "Restores a backup into a running cluster with any number of shards. Also accepts snapshot"
         " files (RDB) from Redis, Valkey and ElastiCache, with any distribution of slots."
     )
     add_access(parser)
@@ -70,6 +79,18 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--verify", action="store_true", help="only check that the backup is complete and undamaged"
     )
+    parser.add_argument(
+        "--replace",
+        action="store_true",
+        help="verify the backup, and then replace the present keys with its own",
+    )
+    parser.add_argument(
+        "--db", type=database, action="append", metavar="N", dest="databases",
+        help="restore only this database, and leave the others as they are; may be repeated",
+    )  # fmt: skip
+    parser.add_argument("--with-users", action="store_true", help="also apply the backup's ACL users")
+    parser.add_argument("--with-settings", action="store_true", help="also apply the backup's settings")
+    parser.add_argument("--without-keys", action="store_true", help="apply only the users or settings")
     add_key_file(
         parser, "key file for an encrypted backup (default: the nodes' key file, if it is on this machine)"
     )
@@ -86,12 +107,43 @@ def _moment(text: str) -> int:
 
 
 def run(options: argparse.Namespace, screen: Screen) -> int:
+    wish = _wish_of(options)
     address = named_member(options)
     keys = str(options.key_file) if options.key_file else find_key_file_if_here(address)
-    if options.verify or options.dry_run:
-        status = verify(options.sources, options.until, screen, keys, skip_types=options.skip_types)
-        return status if status or options.verify else describe_restore(address, screen)
-    return restore(address, options.sources, options.until, screen, keys, skip_types=options.skip_types)
+    if options.verify:
+        return verify(options.sources, options.until, screen, keys, skip_types=options.skip_types)
+    return restore(address, options.sources, options.until, screen, keys, wish=wish, accepts=screen.accepts)
+
+
+@dataclass(frozen=True, slots=True)
+class Wish:
+    """What the user wants of a backup. `order` is None if the keys stay as they are."""
+
+    order: RestoreOrder | None = INTO_EMPTY
+    users: bool = False
+    settings: bool = False
+    dry_run: bool = False
+
+    def divide(self, state: ClusterState) -> tuple[ClusterState, ClusterState]:
+        """What is applied, and what is left out."""
+        return (
+            ClusterState(state.users if self.users else {}, state.settings if self.settings else {}),
+            ClusterState({} if self.users else state.users, {} if self.settings else state.settings),
+        )
+
+
+ONLY_KEYS: Final = Wish()
+
+
+def _wish_of(options: argparse.Namespace) -> Wish:
+    order = RestoreOrder(options.skip_types, options.replace, frozenset(options.databases or ()) or None)
+    if options.without_keys and not (
+        order.needs_empty_cluster and (options.with_users or options.with_settings)
+    ):
+        raise BadOptions("--without-keys needs --with-users or --with-settings, and no --replace or --db", 2)
+    return Wish(
+        None if options.without_keys else order, options.with_users, options.with_settings, options.dry_run
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,6 +153,12 @@ class _Filled:
     epoch: int
     slot: int
     keys: int
+    had_keys: bool = False  # then a replica's number of keys does not tell which ones it has
+
+    @classmethod
+    def of(cls, primary: Primary, had_keys: bool) -> _Filled:
+        slot = min(slot_set(primary.ranges), default=-1)
+        return cls(int(primary.facts.get("epoch", -1)), slot, primary.number("keys"), had_keys)
 
     def serving(self, views: Sequence[NodeView]) -> list[NodeView]:
         """The nodes that serve this part."""
@@ -108,10 +166,15 @@ class _Filled:
         return [view for view in owners if not view.loading]
 
     def check(self, views: Sequence[NodeView]) -> None:
-        """Raises PartlyRestored if the shard serves in a new epoch, and has fewer keys than it was given."""
+        """Raises PartlyRestored if the shard serves in a new epoch, and may lack the keys that it got."""
         for view in self.serving(views):
-            gone = view.keys + view.number("expired_keys") + view.number("evicted_keys") < self.keys
-            if gone and view.number("grapevine_shard_epoch") > self.epoch:
+            if view.number("grapevine_shard_epoch") <= self.epoch:
+                continue
+            if self.had_keys:
+                raise PartlyRestored(
+                    f"the shard of {view.address} failed over, and may have its old keys: {RETRY}"
+                )
+            if view.keys + view.number("expired_keys") + view.number("evicted_keys") < self.keys:
                 raise PartlyRestored(
                     f"the shard of {view.address} failed over before a second copy had its part: it has"
                     f" {view.keys} of {self.keys} keys. To repeat the restore, {RETRY}"
@@ -125,78 +188,167 @@ def restore(
     reporter: Reporter,
     key_file: str = "",
     *,
-    skip_types: Sequence[str] = (),
+    wish: Wish = ONLY_KEYS,
+    accepts: Callable[[Sequence[str]], bool] = lambda _harms: True,
 ) -> int:
-    """Returns 0 when the cluster has all of the backup. `until_s`, `key_file`: see open_source.
+    """Returns 0 when the cluster has all that was wished for.
 
-    The keys of `skip_types` are listed and left behind.
+    Args:
+        until_s, key_file: see open_source.
+        accepts: warns before keys are deleted, and returns whether to go on.
     """
+    members = Members(address)
     try:
         with open_source(paths, until_s, reporter, key_file) as source:
-            if skip_types:
-                _list_left_behind(source, reporter, skip_types)
-            members = Members(address)
-            primaries = trio.run(_fill, members, source, reporter, skip_types)
-            trio.run(_until_whole, members, primaries, source, reporter)
+            wanted, left_out = wish.divide(trio.run(missing_state, address, source))
+            harms = _examine(members, source, wish, reporter)
+            if wish.dry_run:
+                _describe(harms, wanted, reporter)
+            elif accepts(harms):
+                trio.run(_perform, members, source, wish.order, wanted, reporter)
+            else:
+                return 1
+            name_left_out(left_out, source, reporter)
     except Failed as error:
         reporter.failed(str(error))
         return 1
     return 0
 
 
-def describe_restore(address: Address, reporter: Reporter) -> int:
-    """Says where `restore` would put a backup. Returns 1 if the cluster is not empty."""
-    try:
-        shards = trio.run(shards_at, address)
-        if keys := sum(each.keys for each in shards):
-            raise Failed(f"the cluster has {keys} keys, and a restore needs an empty one")
-    except Failed as error:
-        reporter.failed(str(error))
-        return 1
-    reporter.note(f"would restore it into {len(shards)} shards")
-    return 0
-
-
-def _list_left_behind(source: BackupSource, reporter: Reporter, skip_types: Sequence[str]) -> None:
-    try:
-        read_source(source, reporter, skip_types)
-    except OSError as error:
-        raise Failed(f"cannot read {error.filename or source.place}: {error.strerror}") from None
-
-
-async def fill(
-    address: Address, source: BackupSource, reporter: Reporter, skip_types: Sequence[str] = ()
-) -> None:
-    """Restores the backup. On return, clients are served and the replicas begin to sync.
+async def fill(address: Address, source: BackupSource, reporter: Reporter) -> None:
+    """Restores the keys into an empty cluster. On return, clients are served and the replicas begin to sync.
 
     Raises:
         Failed: the restore failed. The cluster is empty again, unless the message says otherwise.
     """
-    await _fill(Members(address), source, reporter, skip_types)
+    left_out = await missing_state(address, source)
+    await _fill(Members(address), source, reporter, INTO_EMPTY)
+    name_left_out(left_out, source, reporter)
+
+
+# -- before anything changes
+
+
+def _examine(members: Members, source: BackupSource, wish: Wish, reporter: Reporter) -> list[str]:
+    """Returns the harms of the restore. Raises Failed if it cannot work."""
+    order, manifest = wish.order, source.manifest
+    if (wish.users or wish.settings) and not (manifest and is_at_least(manifest.grapevine, REPLACE_SINCE)):
+        raise Failed(f"{source.place} has no users or settings: only a backup of 0.9 or later carries them")
+    try:
+        if order is None:
+            check_sum(source.parts[0])
+            return []
+        if order.skip_types or wish.dry_run:
+            read_source(source, reporter, order.skip_types)
+        if order.needs_empty_cluster and not wish.dry_run:  # a failure loses nothing
+            return []
+        shards = trio.run(shards_at, members.known[0])
+        harms = _rehearse(members, shards, source, order, reporter)
+    except OSError as error:
+        raise Failed(f"cannot read {error.filename or source.place}: {error.strerror}") from None
+    except Failed as error:
+        raise Failed(f"{error}. Nothing was changed") from None
+    if wish.dry_run:
+        for line in (*unreachable_warnings(manifest), f"{source.place} can be restored"):
+            reporter.note(line)
+        reporter.note(f"would restore it into {len(shards)} shards")
+    return harms
+
+
+def _rehearse(
+    members: Members,
+    shards: Sequence[NodeView],
+    source: BackupSource,
+    order: RestoreOrder,
+    reporter: Reporter,
+) -> list[str]:
+    present = sum(each.keys for each in shards)
+    if present and order.needs_empty_cluster:
+        raise Failed(f"the cluster has {present} keys, and a restore needs an empty one, or --replace")
+    if older := [each for each in shards if not is_at_least(each.version, REPLACE_SINCE)]:
+        if order.needs_empty_cluster:
+            return []
+        raise Failed(f"--replace and --db need version 0.9: upgrade {older[0].address}")
+    primaries = trio.run(_ask_primaries, members, order, reporter)
+    _check_databases(primaries, source, order)
+    keys = rehearse(source, order, primaries, reporter)
+    if not (order.replaces and present):
+        return []
+    numbers = ", ".join(map(str, sorted(order.databases or ())))
+    what = f"all keys of database {numbers}" if numbers else f"all {present} keys of the cluster"
+    return [f"{keys} keys of the backup replace {what}"]
+
+
+async def _ask_primaries(members: Members, order: RestoreOrder, reporter: Reporter) -> list[Primary]:
+    """Returns their facts, once all of them would begin the restore."""
+    primaries = await _open(members, reporter, [*order.words(), "CHECK"])
+    close_all(primaries)
+    return primaries
+
+
+def _describe(harms: Sequence[str], wanted: ClusterState, reporter: Reporter) -> None:
+    for text in harms:
+        reporter.note(f"warning: {text}")
+    for kind, names in (("users", wanted.users), ("settings", wanted.settings)):
+        if names:
+            reporter.note(f"would restore the {kind} {', '.join(sorted(names))}")
+
+
+# -- the restore
+
+
+async def _perform(
+    members: Members,
+    source: BackupSource,
+    order: RestoreOrder | None,
+    state: ClusterState,
+    reporter: Reporter,
+) -> None:
+    if order is not None:
+        filled = await (_replace if order.replaces else _fill)(members, source, reporter, order)
+        await _until_whole(members, filled, source, reporter)
+    await apply_state(await members.answering(), state, reporter)
+
+
+async def _replace(
+    members: Members, source: BackupSource, reporter: Reporter, order: RestoreOrder
+) -> list[_Filled]:
+    """Like `_fill`, but a failure says what has become of the old keys."""
+    await _ask_primaries(members, order, reporter)  # the rehearsal may have taken long
+    try:
+        return await _fill(members, source, reporter, order)
+    except PartlyRestored:
+        raise
+    except (Failed, KeyboardInterrupt) as error:
+        state = "Each shard has its old keys, unless it needed their memory"
+        if order.databases is not None:
+            state = "The chosen databases may be empty, and the others are unchanged"
+        raise PartlyRestored(f"{str(error) or 'interrupted'}. {state}: repeat the restore") from None
 
 
 async def _fill(
-    members: Members, source: BackupSource, reporter: Reporter, skip_types: Sequence[str]
+    members: Members, source: BackupSource, reporter: Reporter, order: RestoreOrder
 ) -> list[_Filled]:
-    primaries = await _open(members, reporter, ("SKIP-TYPES", ",".join(skip_types)) if skip_types else ())
-    places = [
-        (int(each.facts.get("epoch", -1)), min(slot_set(each.ranges), default=-1)) for each in primaries
-    ]
-    strays = 0
+    primaries = await _open(members, reporter, order.words())
+    had_keys = [bool(each.facts.get("keys")) and not order.needs_empty_cluster for each in primaries]
     try:
-        _check_databases(primaries, source)
-        progress = _Progress(reporter, primaries, source)
-        await _feed_all(primaries, source, progress, strays=False)
-        if source.manifest is not None and _taken(primaries) < source.manifest.reachable_keys:
-            strays = await _add_strays(primaries, source, progress)
+        _check_databases(primaries, source, order)
+        strays = await _load(primaries, source, reporter)
         _check_counts(primaries, source)
         await _adopt_databases(primaries, reporter)
         await _define_namespaces(primaries, source, reporter)
         await _commit(primaries)
     except NotYet as error:
-        raise Failed(f"{error}. The cluster is empty again: retry the restore") from None
+        advice = ". The cluster is empty again: retry the restore" if order.needs_empty_cluster else ""
+        raise Failed(f"{error}{advice}") from None
     finally:
         close_all(primaries)
+    _warn(primaries, source, strays, reporter)
+    _summarize(primaries, source, reporter)
+    return list(map(_Filled.of, primaries, had_keys))
+
+
+def _warn(primaries: Sequence[Primary], source: BackupSource, strays: int, reporter: Reporter) -> None:
     if strays and any(part.known and part.known.imported_slots is None for part in source.parts):
         reporter.note(
             f"warning: {strays} keys were on a shard that did not own their slot, and this backup does not"
@@ -211,24 +363,32 @@ async def _fill(
             f"warning: the backup's database {number} is whole, but cluster-databases spreads it here."
             " Its keys appear only at a router with router-prefix-databases yes"
         )
+    if any(each.facts.get("captured") for each in primaries):
+        reporter.note(
+            "warning: some names in the backup's database 0 begin with {dbN}:, which marks the keys of a"
+            " whole database here. Clients find them in database N, without that prefix"
+        )
+
+
+def _summarize(primaries: Sequence[Primary], source: BackupSource, reporter: Reporter) -> None:
     expired = sum(primary.number("expired") for primary in primaries)
     keys = sum(primary.number("keys") for primary in primaries)
     gone = f"; {expired} had expired" if expired else ""
     reporter.note(f"restored {keys} keys from {source.place} into {len(primaries)} shards{gone}")
     if source.manifest is not None and source.manifest.lost_slots:
         reporter.note(f"slots {source.manifest.lost_slots} are empty: they were lost before this backup")
-    return [_Filled(*place, each.number("keys")) for place, each in zip(places, primaries, strict=True)]
 
 
 async def _open(members: Members, reporter: Reporter, options: Sequence[str]) -> list[Primary]:
     """Begins the restore on all primaries, and returns their connections."""
     began = trio.current_time()
+    timeout_ms = WRITE_MS if "DB" in options else TIMEOUT_MS  # a whole database is deleted key by key
     while True:
         primaries: list[Primary] = []
         try:
             primaries = await find_primaries(members)
-            await all_learn(primaries[:1], "BACKUP", "RESTORE", *options)
-            await all_learn(primaries[1:], "BACKUP", "RESTORE", *options)
+            await all_learn(primaries[:1], "BACKUP", "RESTORE", *options, timeout_ms=timeout_ms)
+            await all_learn(primaries[1:], "BACKUP", "RESTORE", *options, timeout_ms=timeout_ms)
             check_slots(primaries)
         except NotYet as error:
             close_all(primaries)
@@ -243,40 +403,57 @@ async def _open(members: Members, reporter: Reporter, options: Sequence[str]) ->
             return primaries
 
 
-def _check_databases(primaries: Sequence[Primary], source: BackupSource) -> None:
-    there = min(primary.number("databases") for primary in primaries)
-    if source.manifest is not None and source.manifest.databases > there:
+def _check_databases(primaries: Sequence[Primary], source: BackupSource, order: RestoreOrder) -> None:
+    there = min(int(each.facts.get("database-count", each.number("databases"))) for each in primaries)
+    if order.databases is None and source.manifest is not None and source.manifest.databases > there:
+        remedy = "raise databases" if all(map(_translates, primaries)) else "upgrade the nodes"
         raise Failed(
             f"{source.place} has keys in database {source.manifest.databases - 1}, but the number of"
-            f" databases here is {there}: raise cluster-databases, or restore it into a group without"
-            " cluster mode (--cluster-mode disabled)"
+            f" databases here is {there}: {remedy}"
         )
 
 
+def _translates(primary: Primary) -> bool:
+    return "database-count" in primary.facts
+
+
+async def _load(primaries: Sequence[Primary], source: BackupSource, reporter: Reporter) -> int:
+    """Sends the files in up to three passes (node/backups/restore.py). Returns the number of added strays."""
+    progress = _Progress(reporter, source)
+    await _feed_all([(each, _parts_for(each, source)) for each in primaries], progress)
+
+    if changes_slots := any(each.facts.get("changes-slots") for each in primaries):
+        if not all(map(_translates, primaries)):
+            raise Failed("a database has another kind than in the backup: first upgrade all nodes to 0.9")
+        await _feed_all([(each, _other_parts(each, source)) for each in primaries], progress)
+
+    before = sum(each.number("keys") for each in primaries)
+    if source.manifest is not None and _taken(primaries) < source.manifest.reachable_keys:
+        shares = [
+            (each, source.parts if changes_slots else _parts_for(each, source, strays=True))
+            for each in filter(_knows_strays, primaries)
+        ]
+        await _feed_all(shares, progress, strays=True)
+    return sum(each.number("keys") for each in primaries) - before
+
+
 async def _feed_all(
-    primaries: Sequence[Primary], source: BackupSource, progress: _Progress, *, strays: bool
+    shares: Sequence[tuple[Primary, Sequence[SnapshotFile]]], progress: _Progress, *, strays: bool = False
 ) -> None:
-    """One pass over the files; see node/backups/restore.py."""
+    """One pass, in which each primary gets its share of the files."""
+    progress.expect(sum(part.size_bytes for _, parts in shares for part in parts))
     with first_failure():
         async with trio.open_nursery() as nursery:
-            for primary in primaries:
-                nursery.start_soon(_feed, primary, source, progress, strays)
-
-
-async def _add_strays(primaries: Sequence[Primary], source: BackupSource, progress: _Progress) -> int:
-    """The second pass. Returns the number of keys that it has added."""
-    before = sum(each.number("keys") for each in primaries)
-    await _feed_all([*filter(_knows_strays, primaries)], source, progress, strays=True)
-    return sum(each.number("keys") for each in primaries) - before
+            for primary, parts in shares:
+                nursery.start_soon(_feed, primary, parts, progress, strays)
 
 
 def _knows_strays(primary: Primary) -> bool:
     return is_at_least(str(primary.facts["version"]), STRAYS_SINCE)
 
 
-async def _feed(primary: Primary, source: BackupSource, progress: _Progress, strays: bool) -> None:
-    """Sends a primary the files that may hold keys of its slots."""
-    for part in _parts_for(primary, source, strays=strays):
+async def _feed(primary: Primary, parts: Sequence[SnapshotFile], progress: _Progress, strays: bool) -> None:
+    for part in parts:
         slots = ("STRAYS" if strays else "OWNED", write_slots(_chosen(part, strays)))
         await primary.ask("BACKUP", "FILE", str(part.path), *(slots if _knows_strays(primary) else ()))
         try:
@@ -302,8 +479,14 @@ async def _write(primary: Primary, pieces: Sequence[bytes]) -> None:
 
 
 def _parts_for(primary: Primary, source: BackupSource, *, strays: bool = False) -> list[SnapshotFile]:
+    """The files that may hold keys of its slots, if no key changes its slot."""
     mine = slot_set(primary.ranges)
     return [part for part in source.parts if mine & slot_set(_chosen(part, strays))]
+
+
+def _other_parts(primary: Primary, source: BackupSource) -> list[SnapshotFile]:
+    sent = _parts_for(primary, source)
+    return [part for part in source.parts if part not in sent]
 
 
 def _chosen(part: SnapshotFile, strays: bool) -> Ranges:
@@ -312,7 +495,9 @@ def _chosen(part: SnapshotFile, strays: bool) -> Ranges:
 
 def _taken(primaries: Sequence[Primary]) -> int:
     return sum(
-        int(each.facts.get(name, 0)) for each in primaries for name in ("keys", "expired", "duplicates")
+        int(each.facts.get(name, 0))
+        for each in primaries
+        for name in ("keys", "expired", "duplicates", "unwanted")
     )
 
 
@@ -320,8 +505,8 @@ def _check_counts(primaries: Sequence[Primary], source: BackupSource) -> None:
     taken = _taken(primaries)
     if source.manifest is not None and taken != source.manifest.reachable_keys:
         raise Failed(
-            f"{source.place} has {source.manifest.reachable_keys} keys, but {taken} were loaded: the cluster"
-            " is empty again. See grapevine restore --verify"
+            f"{source.place} has {source.manifest.reachable_keys} keys, but {taken} were loaded, so none"
+            " is kept. See grapevine restore --verify"
         )
 
 
@@ -430,13 +615,14 @@ def _is_writing(view: NodeView) -> bool:
 class _Progress:
     """Shows how much of the backup all primaries have loaded."""
 
-    def __init__(self, reporter: Reporter, primaries: Sequence[Primary], source: BackupSource) -> None:
+    def __init__(self, reporter: Reporter, source: BackupSource) -> None:
         self._reporter = reporter
         self._text = f"restoring {source.place}"
-        parts = [part for primary in primaries for part in _parts_for(primary, source)]
-        self._total_bytes = max(1, sum(part.size_bytes for part in parts))
-        self._done_bytes = 0
+        self._total_bytes = self._done_bytes = 0
+
+    def expect(self, count_bytes: int) -> None:
+        self._total_bytes += count_bytes
 
     def add(self, count_bytes: int) -> None:
         self._done_bytes += count_bytes
-        self._reporter.progress(self._text, min(1.0, self._done_bytes / self._total_bytes))
+        self._reporter.progress(self._text, min(1.0, self._done_bytes / max(1, self._total_bytes)))

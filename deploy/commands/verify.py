@@ -3,21 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from client.errors import Failed
 from deploy.backups.backup_directory import unreachable_warnings
-from deploy.backups.backup_files import READ_BYTES, BackupSource, SnapshotFile, check_sum
+from deploy.backups.backup_files import BackupSource, SnapshotFile
+from deploy.backups.decoding import check_key_count, decode
 from deploy.backups.log_source import open_source
 from deploy.following.left_behind import left_behind_line
 from node.config.s3_url import Location
+from node.databases import DATABASES_MAX
 from node.engine.data.keyspace import Keyspace
-from node.engine.data.rdb import Decoder, SnapshotError
+from node.engine.data.rdb import Decoder
 
 if TYPE_CHECKING:
     from deploy.local.report import Reporter
-
-DATABASES_MAX: Final = 16384
 
 
 def verify(
@@ -60,8 +60,7 @@ def read_source(source: BackupSource, reporter: Reporter, skip_types: Sequence[s
     for part in source.parts:
         found = read_through(part, progress, skip_types, lambda *key: reporter.note(left_behind_line(*key)))
         keys = found.other_count
-        if part.known is not None and part.known.keys != keys:
-            raise Failed(f"{part.path} holds {keys} keys, but the manifest lists {part.known.keys}")
+        check_key_count(part, keys)
         functions = f", {len(found.functions)} function libraries" if found.functions else ""
         reporter.note(
             f"{part.path.name}: {keys} keys{functions}, {part.size_bytes / 1e6:.1f} MB, RDB {found.version}"
@@ -89,14 +88,6 @@ def read_through(
     decoder = Decoder(
         Keyspace(databases=DATABASES_MAX), keep_expired=True, slots=(), skip_types=skip_types, on_skip=on_skip
     )
-    try:
-        for piece in part.pieces(READ_BYTES):
-            if decoder.feed(piece):
-                raise SnapshotError(f"unexpected data follows its end at byte {decoder.offset}")
-            progress(len(piece))
-    except SnapshotError as error:
-        check_sum(part)  # a checksum mismatch would be the better explanation
-        raise Failed(f"{part.path}: {error}") from None
-    if not decoder.done:
-        raise Failed(f"{part.path}: it ends after {decoder.offset} bytes, in the middle of its data")
+    for piece_bytes in decode(part, decoder):
+        progress(piece_bytes)
     return decoder

@@ -10,15 +10,19 @@ import logging
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import trio
 
 from gossip.slots import SLOT_COUNT
 from node.backups.backup_commands import BackupCommands
+from node.backups.cluster_state import ClusterState
 from node.backups.dump import DumpStage, ShardDump
 from node.backups.manifest import Ranges, slot_set, write_slots
+from node.backups.present_keys import check_present, delete_databases, room_bytes
 from node.backups.restore import BadBackup, ShardRestore
+from node.backups.restore_order import INTO_EMPTY, RestoreOrder
 from node.backups.strays import stray_facts
 from node.config.config import Config
 from node.engine.data.keyspace import Keyspace
@@ -27,7 +31,7 @@ from node.engine.data.snapshot import SnapshotBusy
 from node.engine.requests.engine import Engine
 from node.engine.requests.reply import BLOCKED, OK, CommandError, Failure, Reply
 from node.engine.requests.session import Session
-from node.engine.scripts.functions import flush_libraries, library_codes
+from node.engine.scripts.functions import library_codes
 from node.engine.sockets.pump import boottime_ms
 from node.replication.manager import ReplicationManager
 from node.replication.sessions import Sessions
@@ -94,6 +98,7 @@ class Backups:
     Args:
         cluster: returns this node as a cluster member, once it is one.
         local: handles the backups on this node's own disk.
+        state: returns the users and settings for a backup.
         clock_ms: monotonic. now_s: Unix time. work_us: processor time of this thread.
     """
 
@@ -106,6 +111,7 @@ class Backups:
         cluster: Callable[[], ClusterNode | None],
         local: BackupCommands,
         *,
+        state: Callable[[], ClusterState] = ClusterState,
         clock_ms: Callable[[], int] = boottime_ms,
         now_s: Callable[[], float] = time.time,
         work_us: Callable[[], int] = lambda: time.thread_time_ns() // 1_000,
@@ -116,6 +122,7 @@ class Backups:
         self._config = config
         self._cluster = cluster
         self.local = local
+        self._state = state
         self._clock_ms = clock_ms
         self._now_s = now_s
         self._work_us = work_us
@@ -254,26 +261,51 @@ class Backups:
         return snapshot
 
     # --- restoring ------------------------------------------------------------------------------------------
-    def restore(self, session: Session, skip_types: tuple[str, ...] = ()) -> Reply:
-        """BACKUP RESTORE: begins a restore into this empty node. Clients get LOADING until BACKUP COMMIT."""
-        place = self._check_place()
+    def check_restore(self, session: Session, order: RestoreOrder) -> Mapping[bytes, Reply]:
+        """BACKUP RESTORE CHECK: refuses like `restore`, and replies with what a backup must fit into."""
+        place, engine = self._check_place(), self._engine
         self._check_free(session)
-        keyspace = self._engine.keyspace
-        keys = sum(keyspace.size(number) for number in range(keyspace.database_count))
-        if keys:
-            raise CommandError(f"ERR this node holds {keys} keys: a backup is restored into an empty cluster")
-        if library_codes(self._engine):
-            raise CommandError("ERR this node has functions (FUNCTION LIST): a backup brings its own")
+        check_present(session, order)
+        if not order.needs_empty_cluster:
+            self._check_undisturbed()
+        return {
+            **self._status(place),
+            b"database-count": engine.database_layout.count,
+            b"spread": engine.database_layout.text.encode(),
+            b"spread-is-set": int(engine.database_layout.isolated),
+            b"room-bytes": room_bytes(engine, order),
+        }
+
+    def _check_undisturbed(self) -> None:
+        """Raises CommandError if keys arrive from other servers, or leave for them."""
+        cluster, keyspace = self._cluster(), self._engine.keyspace
+        if cluster is not None and cluster.topology.follow.mode != "none":
+            raise CommandError(
+                "ERR this cluster follows another, or is fenced: run grapevine follow --promote"
+            )
+        if (role := self._role_with_slots()) is not None:
+            has_hidden = any(map(keyspace.size, range(keyspace.shown_count, keyspace.database_count)))
+            if has_hidden or role.migrations.outgoing() or role.routes.migrating or role.routes.importing:
+                raise CommandError("TRYAGAIN slots are moving")
+
+    def restore(self, session: Session, order: RestoreOrder = INTO_EMPTY) -> Reply:
+        """BACKUP RESTORE: begins a restore. Clients get LOADING until BACKUP COMMIT."""
+        status, data = self.check_restore(session, order), self._replication.data
         self._end(self._session)
-        slots = slot_set(place.ranges)
-        self._session, self._place = session, place
-        self._incoming = ShardRestore(
-            self._engine, None if len(slots) == SLOT_COUNT else sorted(slots), skip_types
-        )
-        self._replication.data.begin_restore()
+        self._session, self._place = session, self._current_place()
+        slots = slot_set(self._place.ranges)
+        chosen = None if len(slots) == SLOT_COUNT else sorted(slots)
+        self._incoming = ShardRestore(self._engine, chosen, order, data.give_up_replaced)
         self._woken.set()
         log.info("a backup is being restored, from %s", session.address)
-        return self._status(place)
+        if order.databases is None:
+            data.begin_restore()
+        else:
+            data.begin_restore(undo=partial(delete_databases, self._engine, order.databases))
+            if order.replaces:
+                data.give_up_replaced()
+                delete_databases(self._engine, order.databases)
+        return status
 
     def begin_file(self, session: Session, name: str, chosen: Ranges | None, *, strays: bool) -> Reply:
         """BACKUP FILE: names the file that the following BACKUP WRITE commands carry."""
@@ -288,16 +320,32 @@ class Backups:
     def finish(self, session: Session) -> Reply:
         """BACKUP FINISH: ends the file, and replies with the counts of restored and skipped keys."""
         incoming = self._fill(session, lambda incoming: incoming.end_file())
-        self._fill(session, lambda incoming: incoming.check_databases(session))
         restored = incoming.restored
+        rare_facts: dict[bytes, bytes | int] = {
+            b"duplicates": restored.duplicates,
+            b"unwanted": restored.unwanted,
+            b"captured": restored.captured,
+            b"changes-slots": int(incoming.changes_slots),
+            b"left-out": "\n".join(self._left_out(incoming)).encode(),
+            b"namespaces": "\n".join(incoming.namespaces).encode(),
+            b"spread-databases": incoming.setting_to_adopt.encode(),
+            b"doubtful-databases": "\n".join(map(str, incoming.doubtful_databases(session))).encode(),
+        }
         counts = {b"keys": restored.keys, b"expired": restored.expired, b"others": restored.others}
-        counts |= {b"duplicates": restored.duplicates} if restored.duplicates else {}
-        left_out = [*incoming.left_out, *take_functions(self._engine, [*incoming.functions])]
-        flush_libraries(self._engine)  # that was a trial: the restore may still be called off
-        texts = {b"left-out": "\n".join(left_out), b"namespaces": "\n".join(incoming.namespaces)}
-        texts[b"spread-databases"] = incoming.setting_to_adopt
-        texts[b"doubtful-databases"] = "\n".join(map(str, incoming.doubtful))
-        return {**counts, **{name: text.encode() for name, text in texts.items() if text}}
+        return {**counts, **{name: fact for name, fact in rare_facts.items() if fact}}
+
+    def _left_out(self, incoming: ShardRestore) -> list[str]:
+        """Describes what the commit will not restore."""
+        left_out, present = [*incoming.left_out], library_codes(self._engine)
+        if incoming.order.databases is None:
+            left_out += take_functions(self._engine, [*incoming.functions])
+            take_functions(self._engine, present)  # that was a trial: the restore may still be called off
+        elif incoming.functions.keys() - set(present):
+            left_out.append("the function libraries, which belong to no database")
+        if incoming.catalogs and (indexes := indexes_of(self._engine)) is not None:
+            whole = filter(incoming.order.covers, incoming.whole & indexes.databases_in(incoming.catalogs))
+            left_out += (f"the search indexes of database {each}, which is whole here" for each in whole)
+        return left_out
 
     def commit(self, session: Session) -> Reply:
         """BACKUP COMMIT: clients are served from now on.
@@ -305,10 +353,12 @@ class Backups:
         Raises:
             CommandError: TRYAGAIN without a lease; the restored data is kept for the next try.
         """
-        if catalogs := self._fill(session, lambda incoming: incoming.end_file()).catalogs:
+        incoming = self._fill(session, lambda incoming: incoming.end_file())
+        if catalogs := incoming.catalogs:
             indexes = indexes_of(self._engine)
             assert indexes is not None, "only a whole node restores indexes"
-            return indexes.restore(session, catalogs, lambda: self._commit(session))
+            databases = set(filter(incoming.order.covers, indexes.databases_in(catalogs) - incoming.whole))
+            return indexes.restore(session, catalogs, databases, lambda: self._commit(session))
         return self._commit(session)
 
     def _commit(self, session: Session) -> Reply:
@@ -317,7 +367,10 @@ class Backups:
             raise CommandError("TRYAGAIN this node has no lease just now")
         incoming = self._fill(session, lambda incoming: incoming.end_file())
         self._incoming = self._session = None
-        for what in [*incoming.left_out, *take_functions(self._engine, [*incoming.functions])]:
+        left_out = [*incoming.left_out]
+        if incoming.order.databases is None:
+            left_out += take_functions(self._engine, [*incoming.functions])
+        for what in left_out:
             log.warning("left out of the backup: %s", what)
         self._replication.data.end_restore(whole=True)
         restored = incoming.restored
@@ -464,6 +517,7 @@ class Backups:
                 b"used-mem": b"%d" % self._engine.keyspace.memory()["used_bytes"],
                 b"repl-id": history.id.encode(),
                 b"repl-offset": b"%d" % self._replication.offset,
+                **self._state().to_aux(),
             },
             limit_bytes=settings.window_bytes,
             packed=self._config.flag("rdbcompression"),
@@ -490,5 +544,5 @@ class Backups:
             self._outgoing = None
         if self._incoming is not None:
             self._incoming = None
-            log.warning("the restore did not finish: this node is empty again")
+            log.warning("the restore did not finish: its keys are deleted again")
             self._replication.data.end_restore(whole=False)

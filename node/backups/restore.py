@@ -1,7 +1,7 @@
 """Loads the keys of this node's slots, and all functions, from the files of a backup. No I/O.
 
-The node starts empty and answers LOADING until the end, so no client sees partial data. After a failure, the
-node is empty again.
+The node answers LOADING until the end, so no client sees partial data. Each key gets the stored name that its
+database has here (saved_layout.py).
 
 A backup that was taken while a slot moved has *strays*: keys in the file of a shard that did not own their
 slot. The owners' keys are loaded first, because a stray may be an older copy of one. If the backup lists more
@@ -10,19 +10,26 @@ keys than that, a second pass adds the strays that clients could reach (strays.p
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from typing import Final
 
 from gossip.slots import SLOT_COUNT
 from node.backups.manifest import Ranges, slot_set
-from node.databases import SNAPSHOT_FIELD, hidden_by_restore, used_places
-from node.engine.data.database_layout import DatabaseLayout
+from node.backups.present_keys import limit_for_loading
+from node.backups.restore_order import INTO_EMPTY, RestoreOrder
+from node.backups.saved_layout import Aux, setting_to_adopt, translation_into
+from node.databases import used_places
 from node.engine.data.rdb import Decoder, SnapshotError
+from node.engine.data.translation import Translation
 from node.engine.requests.engine import Engine
 from node.engine.requests.session import Session
 from node.memory.compression import loaded_bytes
 from node.namespaces.manager import NAMESPACES_FIELD, missing_namespaces
 from node.snapshots.saved_indexes import CATALOG_FIELD
+
+FREED_PER_STEP: Final = 20_000
+FREEING_STEPS_MAX: Final = 50  # for one piece; a running snapshot may keep deleted keys
 
 
 class BadBackup(Exception):
@@ -31,39 +38,55 @@ class BadBackup(Exception):
 
 @dataclass(slots=True)
 class Restored:
-    """The counts of a restore. `others`: entries of other shards' slots; `duplicates`: strays left out."""
+    """The counts of a restore.
+
+    Attributes:
+        others: entries of other shards' slots. duplicates: strays left out.
+        unwanted: entries of databases that are not restored. captured: see Decoder.
+    """
 
     keys: int = 0
     expired: int = 0
     others: int = 0
     duplicates: int = 0
+    unwanted: int = 0
+    captured: int = 0
 
 
 class ShardRestore:
-    """Fills an empty engine from the files of a backup, one after another.
+    """Fills an engine from the files of a backup, one after another.
 
     Args:
         slots: the slots whose keys are restored; None for all.
-        skip_types: the data types whose keys are skipped.
+        make_room: deletes the replaced data. It is called when memory gets short.
 
     Attributes:
         functions: the code of each library that was in a file.
         catalogs: the encoded search indexes of each file that has some.
         namespaces: the arguments of NAMESPACE SET for those of the files that this node lacks.
-        spread_databases: the setting of the cluster that wrote the files; '' if it had none.
-        doubtful: whole databases with keys, whose numbers `cluster-databases` makes spread here.
+        setting_to_adopt: the `spread-databases` that the cluster must take from the files; '' for none.
+        changes_slots: some key has got another name, and may belong to another shard than its old slot.
+        whole: the databases that are restored as whole ones.
         left_out: descriptions of the skipped data.
     """
 
-    def __init__(self, engine: Engine, slots: Sequence[int] | None, skip_types: Sequence[str] = ()) -> None:
-        self._skip_types = skip_types
+    def __init__(
+        self,
+        engine: Engine,
+        slots: Sequence[int] | None,
+        order: RestoreOrder = INTO_EMPTY,
+        make_room: Callable[[], None] = lambda: None,
+    ) -> None:
+        self.order = order
         self.restored = Restored()
         self.functions: dict[bytes, None] = {}
         self.catalogs: dict[bytes, None] = {}
         self.namespaces: dict[str, None] = {}
         self.left_out: dict[str, None] = {}
-        self.spread_databases = ""
-        self.doubtful: list[int] = []
+        self.setting_to_adopt = ""
+        self.changes_slots = False
+        self.whole = frozenset[int]()
+        self._make_room = make_room
         self._engine = engine
         self._slots = slots
         self._name = ""
@@ -81,16 +104,26 @@ class ShardRestore:
         """
         self.end_file()
         self._name = name
-        slots = self._slots
-        if chosen is not None:
-            slots = sorted(slot_set(chosen).intersection(range(SLOT_COUNT) if slots is None else slots))
+        slots = None if chosen is None else slot_set(chosen)
         self._decoder = Decoder(
             self._engine.keyspace,
             keep_expired=False,
             slots=None if slots is None or len(slots) == SLOT_COUNT else slots,
-            skip_types=self._skip_types,
+            translate=self._translation,
+            slots_here=self._slots,
+            databases=self.order.databases,
+            skip_types=self.order.skip_types,
             keep_existing=strays,
         )
+
+    def _translation(self, aux: Aux) -> Translation | None:
+        here = self._engine.database_layout if self._engine.cluster else None
+        adopts = self.order.databases is None  # other databases may have keys, and must keep their kinds
+        if adopts:
+            self.setting_to_adopt = setting_to_adopt(aux, here) or self.setting_to_adopt
+        if (translation := translation_into(here, aux, adopts=adopts)) is not None:
+            self.whole = translation.target_whole
+        return translation
 
     def feed(self, data: bytes) -> None:
         """Decodes the next piece of the file.
@@ -107,14 +140,21 @@ class ShardRestore:
             raise BadBackup(f"{self._name}: {error}") from None
         if rest:
             raise BadBackup(f"{self._name}: something follows its end at byte {decoder.offset}")
-        # A full node stands a little above its limit, under every policy, and its own backup must fit.
-        evictor = self._engine.evictor
-        limit_bytes = max(evictor.load_limit_bytes, evictor.limit_bytes + evictor.limit_bytes // 16)
-        used_bytes = loaded_bytes(self._engine.keyspace)
-        if 0 < limit_bytes < used_bytes:
+        self._check_memory()
+
+    def _check_memory(self) -> None:
+        keyspace, limit_bytes = self._engine.keyspace, self._engine.evictor.limit_bytes
+        # This begins below the limit, or the node would evict restored keys to keep replaced ones.
+        for _ in range(FREEING_STEPS_MAX if limit_bytes and self.order.replaces else 0):
+            if loaded_bytes(keyspace) < limit_bytes - limit_bytes // 8:
+                break
+            self._make_room()
+            if not keyspace.free_some(FREED_PER_STEP):
+                break
+        if 0 < limit_for_loading(self._engine) < (used_bytes := loaded_bytes(keyspace)):
             raise BadBackup(
-                f"the data does not fit: {used_bytes} bytes are used, maxmemory is"
-                f" {evictor.limit_bytes}: raise it or restore into more shards"
+                f"the data does not fit: {used_bytes} bytes are used, maxmemory is {limit_bytes}: raise it or"
+                " restore into more shards"
             )
 
     def end_file(self) -> None:
@@ -128,49 +168,34 @@ class ShardRestore:
             return
         if not decoder.done:
             raise BadBackup(f"{self._name}: it ends after {decoder.offset} bytes, in the middle of its data")
+        try:
+            self._translation(decoder.aux)  # the decoder has not asked if the file has no keys
+        except SnapshotError as error:
+            raise BadBackup(f"{self._name}: {error}") from None
         self.restored.keys += decoder.key_count
         self.restored.expired += decoder.expired_count
         self.restored.others += decoder.other_count
         self.restored.duplicates += decoder.duplicate_count
+        self.restored.unwanted += decoder.unwanted_count
+        self.restored.captured += decoder.captured_count
+        self.changes_slots |= bool(decoder.renamed)
         self.functions.update(dict.fromkeys(decoder.functions))
         if catalog := decoder.aux.get(CATALOG_FIELD):
             self.catalogs[catalog] = None
         self.left_out.update(dict.fromkeys(decoder.left_out))
-        self.spread_databases = (
-            decoder.aux.get(SNAPSHOT_FIELD, b"").decode("latin-1") or self.spread_databases
-        )
         try:
             missing = missing_namespaces(self._engine, decoder.aux.get(NAMESPACES_FIELD, b""))
-            self.namespaces.update(dict.fromkeys(map(str, missing)))
+            self.namespaces.update(
+                dict.fromkeys(str(each) for each in missing if self.order.covers(each.database))
+            )
         except ValueError as reason:
             self.left_out[f"namespaces that cannot be read: {reason}"] = None
 
-    @property
-    def setting_to_adopt(self) -> str:
-        """The `spread-databases` that the cluster must take from the backup, because it has set none."""
-        return (
-            self.spread_databases
-            if self._engine.cluster and not self._engine.database_layout.isolated
-            else ""
+    def doubtful_databases(self, session: Session) -> list[int]:
+        """Those with keys that only router-prefix-databases reaches, as `cluster-databases` spreads them."""
+        here = self._engine.database_layout
+        if self.setting_to_adopt or here.isolated or not self._engine.cluster:
+            return []
+        return sorted(
+            {each.number for each in used_places(session, here.count) if each.whole} & here.spread - {0}
         )
-
-    def check_databases(self, session: Session) -> None:
-        """Raises BadBackup if clients would not find some keys in the database that they were saved from."""
-        here, text = self._engine.database_layout, self.spread_databases
-        if self.setting_to_adopt or not (text or self._engine.cluster):
-            return
-        try:
-            saved = DatabaseLayout.parse(here.count, text) if text else None
-        except ValueError:
-            raise BadBackup(f"{self._name}: its spread-databases is damaged") from None
-        used = used_places(session, max(here.count, saved.count if saved else 0))
-        if (
-            saved is None and not here.isolated
-        ):  # only router-prefix-databases reaches these, and a router may have it
-            self.doubtful = sorted({each.number for each in used if each.whole} & here.spread - {0})
-        for number in hidden_by_restore(used, saved, here)[:1]:
-            remedy = here.command_for(number, whole=number in here.spread)
-            raise BadBackup(
-                f"the keys of database {number} would be hidden, because it is of another kind here: "
-                + (f"first run {remedy}" if self._engine.cluster else "restore it into a cluster")
-            )

@@ -96,6 +96,7 @@ class Scheduler:
                 max(0, int(self._now_s() - (watch.newest_s or watch.since_s))),
             )
             yield "grapevine_backup_last_status", "err" if watch.failed else "ok"
+            yield "grapevine_backup_place", "store" if self._config.text("snapshot-target") else "nodes"
 
     async def run(self) -> None:
         """Calls `tick` once a minute while automatic backups are on, until cancelled."""

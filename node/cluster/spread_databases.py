@@ -80,12 +80,19 @@ def objection(session: Session, config: Config, text: str) -> str:
     if any(map(keyspace.size, range(keyspace.shown_count, keyspace.database_count))):
         return "slots are migrating: try again when that has finished"
     old = session.engine.database_layout
-    for number, _ in losses(old, new, used_places(session, max(old.count, new.count)))[:1]:
-        return (
-            f"database {number} has keys, which the change would hide. Stop its writers, empty it with"
-            f" grapevine delete --db {number} --match '*' (or FLUSHDB), and try again"
-        )
-    return ""
+    lost = [each.number for each in losses(old, new, used_places(session, max(old.count, new.count)))]
+    return _recipe(lost[0], sorted({*lost, *(old.spread ^ new.spread)})) if lost else ""
+
+
+def _recipe(used: int, changing: list[int]) -> str:
+    """It names all databases that change, because other shards may have their keys."""
+    deletions = "; ".join(f"grapevine delete --db {number} --match '*'" for number in changing)
+    options = " ".join(f"--db {number}" for number in changing)
+    return (
+        f"database {used} has keys, which the change would hide. Stop the writers, and run: grapevine backup"
+        f" --to DIR; {deletions}; this command again; grapevine restore --replace {options} --from DIR."
+        " A cache needs neither the backup nor the restore"
+    )
 
 
 async def check_members(service: Service, revision: int, text: str | None) -> None:

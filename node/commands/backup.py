@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from node.backups.manager import HOLD_MS_MAX
 from node.backups.manifest import parse_slots
+from node.backups.restore_order import INTO_EMPTY
 from node.command_table import command
 from node.commands.arguments import SYNTAX_ERROR, integer, shown
 from node.commands.help import help_row
@@ -77,13 +79,39 @@ def adopt(session: Session, args: list[bytes]) -> Reply:
 
 
 def restore(session: Session, args: list[bytes]) -> Reply:
-    if len(args) > 2 and (len(args) != 4 or args[2].lower() != b"skip-types"):
-        raise CommandError(SYNTAX_ERROR)
+    order, only_checks, words = INTO_EMPTY, False, iter(args[2:])
+    for word in words:
+        match word.lower():
+            case b"check":
+                only_checks = True
+            case b"replace":
+                order = replace(order, replaces=True)
+            case b"db" if (value := next(words, None)) is not None:
+                order = replace(order, databases=frozenset({*(order.databases or ()), integer(value, low=0)}))
+            case b"skip-types" if (value := next(words, None)) is not None:
+                order = replace(order, skip_types=_types(value))
+            case _:
+                raise CommandError(SYNTAX_ERROR)
+    if order.replaces:
+        _check_may_delete(session, order.databases)
+    backups = node_of(session).backups
+    return backups.check_restore(session, order) if only_checks else backups.restore(session, order)
+
+
+def _check_may_delete(session: Session, databases: frozenset[int] | None) -> None:
+    """The right to back up is no right to delete. A flush that `rename-commands` disables is no obstacle."""
+    name = "flushall" if databases is None else "flushdb"
+    flush = session.engine.registry.get(name)
+    assert flush is not None
+    if any(session.user.check(flush, [name.encode()], number)[0] for number in databases or (0,)):
+        raise CommandError(f"NOPERM replacing keys needs the permission for {name.upper()}")
+
+
+def _types(word: bytes) -> tuple[str, ...]:
     try:
-        skip_types = parse_types(args[3].decode("latin-1")) if len(args) > 2 else ()
+        return parse_types(word.decode("latin-1"))
     except ValueError as error:
         raise CommandError(f"ERR {error}") from None
-    return node_of(session).backups.restore(session, skip_types)
 
 
 def begin_file(session: Session, args: list[bytes]) -> Reply:
@@ -178,9 +206,9 @@ COMMANDS = (
                 summary="Returns the next chunk of the backup, or nothing after the last.",
             ),
             _backup(
-                "backup|restore", -2, _OUT, handler=restore, arguments="[SKIP-TYPES types:string]",
-                audit=True,
-                summary="Starts a restore into this empty node, which serves no clients meanwhile.",
+                "backup|restore", -2, _OUT, handler=restore, audit=True,
+                arguments="[SKIP-TYPES types:string] [DB index:integer] [REPLACE] [CHECK]",
+                summary="Starts a restore into this node, which serves no clients meanwhile.",
             ),
             _backup(
                 "backup|salvage", 2, _KEPT, handler=salvage, audit=True,

@@ -121,11 +121,14 @@ def _objection(session: Session, text: str | None) -> Reply:
         raise set_error(error) from None
     reason = settings.databases.why_not(wanted)
     restore = None if process.persistence is None else node_of(session).backups.restoring
-    if restore is not None:  # all its keys are the backup's
-        if restore.restored.keys and wanted != restore.spread_databases:
+    if restore is not None:
+        has_keys = restore.restored.keys or not restore.order.needs_empty_cluster
+        if has_keys and wanted != restore.setting_to_adopt:
             reason = reason or "a backup is being restored: try again when that has finished"
     elif process.engine.loading and not process.is_replica:
         reason = reason or "this member is loading its data: try again when it has finished"
+    elif process.is_replica and not node_of(session).replication.link_up:
+        pass  # its primary answers for the shard, and may be replacing these keys with a backup's
     elif not process.engine.loading:
         reason = reason or objection(session, process.config, wanted)
     return [settings.applied.decided.revision, reason.encode()]

@@ -139,6 +139,8 @@ class _Move:
         self._engine = client.engine
         self._keyspace = client.engine.keyspace
         self._database = client.database
+        # The target gets the names that the client uses, not the stored ones.
+        self._prefix = client.prefix or b""
         self._client_id = client.id
         self._valkey_dialect = client.engine.keyspace.valkey_dialect
         self._in_transit: set[bytes] = set()
@@ -281,13 +283,16 @@ class _Move:
         tag_meta = tag_meta_of(self._keyspace, self._database, key)
         if tag_meta is not None:
             options += [b"LABEL", tag_meta]
-        words = [encode_bulk(word) for word in (name, key, b"%d" % ttl_ms, *options)]
+        words = [
+            encode_bulk(word) for word in (name, key.removeprefix(self._prefix), b"%d" % ttl_ms, *options)
+        ]
         return [b"*%d\r\n" % (len(words) + 1), *words[:3], dumped, *words[3:]]
 
     def _greeting(self) -> tuple[bytes, int]:
         """The AUTH and SELECT commands for a new connection, and their number."""
         said = [encode_command(b"AUTH", *self._order.credentials)] if self._order.credentials else []
-        if not self._engine.cluster or (self._order.database and self._engine.keyspace.shown_count > 1):
+        has_databases = self._prefix or self._engine.keyspace.shown_count > 1
+        if not self._engine.cluster or (self._order.database and has_databases):
             said.append(encode_command(b"SELECT", b"%d" % self._order.database))
         return b"".join(said), len(said)
 
@@ -339,7 +344,9 @@ class _Move:
         It gets the client's whole timeout. A DEL that we gave up could run after a client's write there.
         """
         asking = [encode_command(b"ASKING")] * self._engine.cluster
-        answers = await self._ask(b"".join([*asking, encode_command(b"DEL", key)]), len(asking) + 1)
+        answers = await self._ask(
+            b"".join([*asking, encode_command(b"DEL", key.removeprefix(self._prefix))]), len(asking) + 1
+        )
         return self._accepts(answers[-1])
 
     def _accepts(self, answer: bytes) -> bool:

@@ -23,6 +23,7 @@ from gossip.topology import MemberView
 from gossip.votes import Plain
 from node.engine.requests.reply import OK, CommandError, Reply
 from node.follow.connection import SourceClient, info_fields
+from node.follow.names import names_for
 from node.follow.source_map import A_PROXY, Report, check_lineage
 
 if TYPE_CHECKING:
@@ -161,13 +162,14 @@ async def _probe_server(manager: FollowManager, client: SourceClient, address: A
     if isinstance(greeting, ErrorReply):
         raise OSError(A_PROXY if greeting.code == "ERR" else f"it refuses REPLCONF: {greeting.text[:200]}")
     engine = manager.role.engine
+    names = names_for(report, engine)
     for number in (int(name[2:]) for name in info_fields(keyspace) if name[2:].isdecimal()):
-        if number >= engine.keyspace.shown_count:
+        if number not in names.target_whole and number >= engine.keyspace.shown_count:
             raise OSError(f"it has keys in database {number}, which does not exist here")
-        if not report.spread_databases and engine.database_layout.is_whole(number):
+        if names.must_stay and number in names.target_whole:
             raise OSError(engine.database_layout.cannot_take(number))
     spread, settings = report.spread_databases, manager.settings
-    if spread and settings is not None and (reason := settings.databases.why_not(spread)):
+    if spread and engine.cluster and settings is not None and (reason := settings.databases.why_not(spread)):
         raise OSError(f"it has spread-databases {spread}, but here {reason}")
     return report
 

@@ -160,6 +160,7 @@ class FollowManager:
         yield "grapevine_follow_lineage", " ".join((self.cluster_id(), *sources)).strip()
         yield "grapevine_follow_serving", self.serving
         yield "grapevine_follow_databases", self.role.engine.keyspace.shown_count
+        yield "grapevine_follow_translates", True
         yield "grapevine_follow_tickets", len(setting.tickets)
         engine = self.role.engine
         yield "grapevine_follow_needs_redis_7", bool(engine.keyspace.had_streams or library_codes(engine))

@@ -2,7 +2,7 @@
 
 After each batch the primary writes a checkpoint into its own stream:
 
-    REPLCONF capa follow-1 capa <offsets> [capa <layout>]
+    REPLCONF capa follow-1 capa <offsets> [capa <layout> [capa <names>]]
 
 Redis and older members ignore it. The layout (slots, histories, addresses) rarely changes and is usually left
 out. A promoted replica resumes from its last checkpoint, unless its data has changed since.
@@ -28,6 +28,7 @@ class Copied:
 
     Attributes:
         complete_until_ms: Unix time before which all writes have arrived.
+        names: the label of the Names that it was made with.
     """
 
     slots: SlotSet
@@ -36,6 +37,7 @@ class Copied:
     offset: int
     database: int
     complete_until_ms: int
+    names: str = ""
 
 
 class Positions:
@@ -63,6 +65,8 @@ class Positions:
         for index, each in enumerate(self.groups):
             if (each.slots, each.history, each.address) == (copied.slots, copied.history, copied.address):
                 self.groups[index] = copied
+                if each.names != copied.names:
+                    self._layout = b""
                 return
         self.void(copied.slots)
         self.forget(copied.slots)
@@ -97,20 +101,25 @@ class Positions:
         offsets = b"%d" % zlib.crc32(self._layout) + b"".join(
             b" %d,%d,%d" % (each.offset, each.database, each.complete_until_ms) for each in self.groups
         )
-        return [*CHECKPOINT, b"capa", offsets, *((b"capa", self._layout) if with_layout else ())]
+        words = [*CHECKPOINT, b"capa", offsets]
+        if with_layout:
+            words += [b"capa", self._layout]
+            if any(each.names for each in self.groups):
+                words += [b"capa", ";".join(each.names for each in self.groups).encode()]
+        return words
 
 
 class LastCheckpoint:
     """The last checkpoint in this node's data. `changes` is always `Keyspace.changes`."""
 
     def __init__(self) -> None:
-        self._offsets = self._layout = b""
+        self._offsets = self._layout = self._names = b""
         self.changes = -1
 
     def note(self, words: Sequence[bytes], changes: int) -> None:
         self._offsets, self.changes = words[4], changes
         if len(words) > 6:
-            self._layout = words[6]
+            self._layout, self._names = words[6], b"".join(words[8:9])
 
     def positions(self, since: int, changes: int) -> Positions:
         """The positions that a new primary starts with; none if the checkpoint is missing or outdated."""
@@ -120,9 +129,13 @@ class LastCheckpoint:
         written_since, rows = json.loads(self._layout)
         if written_since != since:
             return Positions(since)
-        groups = []
+        groups, labels = [], iter(self._names.decode().split(";"))
         for (slots, history, address), numbers in zip(rows, offsets, strict=True):
             offset, database, until_ms = map(int, numbers.split(b","))
             offset = offset if changes == self.changes else NOT_RESUMABLE
-            groups.append(Copied(from_words(slots.split()), history, address, offset, database, until_ms))
+            groups.append(
+                Copied(
+                    from_words(slots.split()), history, address, offset, database, until_ms, next(labels, "")
+                )
+            )
         return Positions(since, groups)

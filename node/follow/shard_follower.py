@@ -224,7 +224,7 @@ class ShardFollower:
             raise OSError("it has no lease")
         if report.slots:
             self.lineage = report.lineage[:LINEAGE_MAX]
-        if contains(report.slots & self.ours, 0):
+        if self._role.engine.cluster and contains(report.slots & self.ours, 0):
             self._databases.note(report.spread_databases)
         self.map.note(address, report)
         self._assign()

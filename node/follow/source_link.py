@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Final
 from client.follow_status import LinkStatus
 from client.topology import Address
 from node.engine.requests.followed_stream import CannotFollow, applying_session
+from node.follow.names import UNCHANGED, names_for
 from node.follow.positions import Copied
 from node.follow.slot_set import CLUSTER_WIDE_SLOT, SlotSet, contains, to_text
 from node.follow.source_map import Report
@@ -65,6 +66,7 @@ class SourceLink:
         self._follower, self._manager, self._address = follower, follower.manager, address
         self._engine = follower.manager.role.engine
         self._report = report
+        self._names = UNCHANGED  # of the present connection
         self._status = LinkStatus(str(address))
         self._samples: deque[Report] = deque(maxlen=SAMPLES_MAX)  # whose offsets are not applied yet
         self.wanted: SlotSet = 0
@@ -156,6 +158,9 @@ class SourceLink:
         self.slots, status.state = self.wanted, "connecting"
         copied = None if self._needs_snapshot else follower.positions.resumable(self.slots, report.histories)
         self._needs_snapshot = False
+        self._names = names_for(report, self._engine)
+        if copied is not None and not self._names.can_continue(copied.names):
+            copied = None
         position = None if copied is None else Position(copied.history, copied.offset)
         began_unix_ms = self._manager.unix_ms()
         with contextlib.closing(await follower.client.connect(self._address)) as pipe:
@@ -185,7 +190,9 @@ class SourceLink:
                 status.partial_syncs += 1
                 self.slots &= copied.slots
                 rest, slots = begun.leftover, self.slots
-            copied = replace(copied, slots=slots, history=status.replid, address=status.address)
+            copied = replace(
+                copied, slots=slots, history=status.replid, address=status.address, names=self._names.label
+            )
             follower.positions.record(copied)
             self._installing = 0
             await self._stream(connection, copied, rest)
@@ -206,6 +213,7 @@ class SourceLink:
             self._report.hidden_from,
             manager.rng.randbytes(16),
             skip_types=self._follower.setting.skip_types,
+            names=self._names,
         )
         data = load.leftover
         while not staged.feed(data):
@@ -285,6 +293,7 @@ class SourceLink:
             copied.offset,
             copied.database,
             skip_types=follower.setting.skip_types,
+            names=self._names,
         )
         session = applying_session(self._engine)
         began_ms = self._lacking_ms = manager.now_ms()
@@ -299,6 +308,8 @@ class SourceLink:
             follower.check_memory(0)
             if self._report.asked_ms > began_ms and self._report.histories[0] != status.replid:
                 raise OSError("its replication id has changed")
+            if names_for(self._report, self._engine) != self._names:
+                raise OSError("a database has changed its kind")
             copied = await run_as_request(partial(self._advance, stream, session, copied, data))
             self._needs_snapshot = self._new_slots_are_due()
             if self.awaits_report or 0 < len(data) < SMALL_BYTES:
@@ -328,7 +339,9 @@ class SourceLink:
             sample = samples.popleft()
             if sample.histories[0] == copied.history:
                 until_ms = max(until_ms, sample.asked_unix_ms)
-        copied = Copied(self.slots, copied.history, copied.address, offset, stream.filter.database, until_ms)
+        copied = Copied(
+            self.slots, copied.history, copied.address, offset, stream.filter.database, until_ms, copied.names
+        )
         positions.record(copied)
         if commands:
             self._follower.checkpoint()

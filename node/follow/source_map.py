@@ -7,11 +7,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from client.topology import Address, split_node_line
 from node.config.parameter_kinds import DatabaseNumbers
+from node.databases import DATABASES_MAX
+from node.engine.data.database_layout import DatabaseLayout
 from node.follow.slot_set import ALL_SLOTS, SlotSet, from_words, union
 from node.replication.history import is_replication_id
 
@@ -33,6 +35,7 @@ class Report:
         backlog_from: the first offset that it can resume from.
         hidden_from: its first database that holds migrating slots.
         spread_databases: its cluster's setting; '' if it has none.
+        layout: of a Grapevine cluster; None for a server without whole databases.
         lineage: the ids of its Grapevine cluster and of those that this one follows.
         asked_ms, asked_unix_ms: when the request was sent.
     """
@@ -49,6 +52,7 @@ class Report:
     serving: bool = True
     hidden_from: int = NO_HIDDEN_DATABASES
     spread_databases: str = ""
+    layout: DatabaseLayout | None = None
     lineage: tuple[str, ...] = ()
     asked_ms: int = 0
     asked_unix_ms: int = 0
@@ -80,6 +84,7 @@ def read_report(info: Mapping[str, str], nodes: str, asked: Address, *, by_hostn
             report.spread_databases = str(
                 DatabaseNumbers().parse(info.get("grapevine_databases_setting", ""), "")
             )
+            report.layout = _read_layout(info, report.hidden_from)
     else:
         report.slots = ALL_SLOTS
         _read_replication(report, info)
@@ -91,6 +96,15 @@ def read_report(info: Mapping[str, str], nodes: str, asked: Address, *, by_hostn
         raise ValueError("its INFO has a number that is out of range")
     report.serving = not report.slots or info.get("grapevine_follow_serving") != "0"
     return report
+
+
+def _read_layout(info: Mapping[str, str], stored_count: int) -> DatabaseLayout:
+    """Before 0.8, a cluster spread all the databases that its nodes stored."""
+    spread = info.get("grapevine_databases_spread") or " ".join(
+        map(str, range(min(stored_count, DATABASES_MAX)))
+    )
+    layout = DatabaseLayout.parse(int(info.get("grapevine_databases", "16")), spread)
+    return replace(layout, count=min(layout.count, DATABASES_MAX))
 
 
 def _read_replication(report: Report, info: Mapping[str, str]) -> None:

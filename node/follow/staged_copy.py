@@ -13,15 +13,15 @@ from itertools import chain
 from typing import TYPE_CHECKING, Final
 
 from client.resp import encode_command
-from gossip.slots import slot_of
 from node import shard_state
-from node.databases import SNAPSHOT_FIELD
 from node.engine.commands.slot_writer import SlotWriter
 from node.engine.compression.compressor import set_compression
 from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb import Decoder, SnapshotError
+from node.engine.data.whole_databases import home_of
 from node.engine.requests.followed_stream import CannotFollow
-from node.follow.slot_set import SlotSet, members, union
+from node.follow.names import UNCHANGED, Names
+from node.follow.slot_set import ALL_SLOTS, SlotSet, members, union
 from node.memory.compression import loaded_bytes
 from node.namespaces.manager import NAMESPACES_COMMAND, NAMESPACES_FIELD
 from node.replication.actions import Load
@@ -43,6 +43,7 @@ class StagedCopy:
 
     Args:
         hidden_from: see Report. hash_key: 16 secret bytes. skip_types: see Decoder.
+        names: how the keys are stored here.
 
     Attributes:
         rest: the bytes that followed the snapshot.
@@ -57,7 +58,9 @@ class StagedCopy:
         hash_key: bytes,
         *,
         skip_types: Collection[str] = (),
+        names: Names = UNCHANGED,
     ) -> None:
+        self._names = names
         self._engine, self._load, self._hidden_from = engine, load, hidden_from
         shown = engine.keyspace.shown_count
         self._staged = Keyspace(
@@ -70,7 +73,14 @@ class StagedCopy:
             set_compression(self._staged, engine.keyspace.compressor.is_on, engine.evictor.limit_bytes, False)
         if self._staged.compressor is not None:  # or an abandoned copy would wait for the garbage collector
             weakref.finalize(self, self._staged.compressor.detach)
-        self.decoder = Decoder(self._staged, keep_expired=True, slots=members(slots), skip_types=skip_types)
+        self.decoder = Decoder(
+            self._staged,
+            keep_expired=True,
+            slots=None if names.into_cluster else members(slots),
+            slots_here=members(slots) if names.into_cluster else None,
+            translate=lambda _aux: names.translation,
+            skip_types=skip_types,
+        )
         self._databases: list[int] = []  # with old or new keys
         self.rest = b""
 
@@ -85,6 +95,8 @@ class StagedCopy:
             self.rest += decoder.feed(data)
         except SnapshotError as error:
             raise CannotFollow(f"its snapshot cannot be loaded: {error}") from None
+        if self._names.must_stay and decoder.renamed:
+            raise CannotFollow(self._engine.database_layout.cannot_take(min(decoder.renamed)))
         if not decoder.done or len(self.rest) < len(load.mark):
             return False
         if not self.rest.startswith(load.mark) or 0 <= load.length_bytes != decoder.offset:
@@ -92,11 +104,8 @@ class StagedCopy:
         self.rest = self.rest[len(load.mark) :]
         staged, ours = self._staged, self._engine.keyspace
         for number in range(min(self._hidden_from, ours.shown_count), staged.database_count):
-            staged.clear(number)  # slots that were migrating at the source
-        if SNAPSHOT_FIELD not in decoder.aux:  # otherwise our cluster takes the source's layout
-            for number in filter(self._engine.database_layout.is_whole, range(ours.shown_count)):
-                if staged.size(number):
-                    raise CannotFollow(self._engine.database_layout.cannot_take(number))
+            if number >= ours.shown_count or number not in decoder.renamed:
+                staged.clear(number)  # slots that were migrating at the source
         self._databases = [each for each in range(ours.shown_count) if staged.size(each) or ours.size(each)]
         return True
 
@@ -124,8 +133,19 @@ class StagedCopy:
             slots: returns the slots that are still ours.
             on_torn: called before a slot is replaced in several steps.
         """
+        renames = self._names.into_group and bool(self.decoder.renamed)
+        if renames:
+            on_torn(slots() & union(1 << home_of(number) for number in self.decoder.renamed))
         if not self._engine.cluster:
             yield from self._delete_missing(slots())
+        if renames:  # the new names are in any slots. A group loses all its slots at once, or none
+            yield from self._replace(
+                lambda: ALL_SLOTS if slots() else 0, lambda torn: on_torn(torn & slots())
+            )
+        else:
+            yield from self._replace(slots, on_torn)
+
+    def _replace(self, slots: Callable[[], SlotSet], on_torn: Callable[[SlotSet], None]) -> Iterator[bytes]:
         for batch, size_bytes in self._batches(slots()):
             if size_bytes <= ATOMIC_BYTES_MAX:
                 yield from self._replace_at_once(batch, slots)
@@ -203,7 +223,8 @@ class StagedCopy:
                 gone = [
                     name
                     for name in names
-                    if slot_of(name) in chosen and not self._staged.exists(number, name)
+                    if self._names.slot_at_source(number, name) in chosen
+                    and not self._staged.exists(number, name)
                 ]
                 yield b"".join(_deletions(number, gone))
 

@@ -8,12 +8,16 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Collection
+from functools import partial
 from itertools import pairwise
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from gossip.slots import slot_of
+from node.engine.commands.keys import count_whole_keys
+from node.engine.data.whole_databases import home_of
 from node.engine.requests.followed_stream import CannotFollow, StreamFilter
+from node.engine.requests.session import Session
 from node.engine.structures.foreign_types import is_command_of, type_of_payload
+from node.follow.names import UNCHANGED, Names
 from node.follow.slot_set import CLUSTER_WIDE_SLOT, SlotSet, contains, from_ranges
 from node.follow.source_map import Report
 from node.namespaces.manager import NAMESPACES_COMMAND
@@ -35,6 +39,7 @@ class FollowedStream:
     Args:
         ours: returns all slots of our shard.
         skip_types: the data types whose keys are left behind.
+        names: how the keys are stored here.
 
     Attributes:
         slots: those that are copied. A slot is removed when it starts to leave the source's server.
@@ -50,13 +55,19 @@ class FollowedStream:
         database: int,
         *,
         skip_types: Collection[str] = (),
+        names: Names = UNCHANGED,
     ) -> None:
-        self._skip_types = skip_types
+        self._skip_types, self._names = skip_types, names
         self._engine, self._source, self._ours = engine, source, ours
         self.filter = StreamFilter(
-            engine, self._rewrite, offset=offset, database=database, hidden_from=source.hidden_from
+            engine,
+            self._rewrite,
+            offset=offset,
+            database=database,
+            hidden_from=source.hidden_from,
+            translation=names.translation,
+            names_must_stay=names.must_stay,
         )
-        self.filter.sets_databases = bool(source.spread_databases)
         self.filter.leaves_keys = bool(skip_types)
         self.slots = slots
         self.filter.choose(slots)
@@ -94,18 +105,43 @@ class FollowedStream:
         if name == b"function":
             return [(0, _repeatable(spec, words))]
         if name in (b"flushall", b"flushdb", b"swapdb"):
-            if name == b"flushdb" and database >= self._engine.keyspace.shown_count:
-                return []
-            if self.slots != self._ours():
-                raise CannotFollow(f"it ran {_shown(name)}, which concerns only a part of this shard's slots")
-            return [(database if name == b"flushdb" else 0, words)]
+            return self._on_all_keys(name, words, database)
         if database >= self._source.hidden_from:
             return []
-        commands = [(database, each) for each in self._keyed(spec, words)]
+        if (other := _other_database(name, words)) is not None and self._names.target_whole & {
+            database,
+            other,
+        }:
+            raise CannotFollow(
+                f"it ran {_shown(name)} with a database that is whole here, which takes a full sync"
+            )
+        commands = [(database, each) for each in self._keyed(spec, words, database)]
         return (
             self._without_left_behind(name, words, database)
             if commands and self.filter.leaves_keys and name in (b"restore", b"copy")
             else commands
+        )
+
+    def _on_all_keys(self, name: bytes, words: list[bytes], database: int) -> Commands:
+        if name == b"flushdb" and self._names.into_cluster:
+            if self._shares_node_database(database):
+                raise CannotFollow(f"it ran FLUSHDB in database {database}, which takes a full sync here")
+            if database in self._names.target_whole:  # another shard has it
+                return []
+        if name == b"flushdb" and database >= self._engine.keyspace.shown_count:
+            return []
+        if self.slots != self._ours():
+            raise CannotFollow(f"it ran {_shown(name)}, which concerns only a part of this shard's slots")
+        return [(database if name == b"flushdb" else 0, words)]
+
+    def _shares_node_database(self, database: int) -> bool:
+        """Whether this shard may store keys of this database and of others in its database 0."""
+        whole = self._names.target_whole
+        if database in whole:
+            return contains(self.slots, home_of(database))
+        # The filter may hold keys that are not applied yet.
+        return database == 0 and (
+            self.filter.has_renamed or count_whole_keys(Session(self._engine), list(whole), 1) > 0
         )
 
     def _without_left_behind(self, name: bytes, words: list[bytes], database: int) -> Commands:
@@ -113,11 +149,8 @@ class FollowedStream:
         if name == b"restore":
             skipped = type_of_payload(words[3]) in self._skip_types
             return [(database, [b"UNLINK", words[1]] if skipped else words)]
-        target, options = database, [word.lower() for word in words[3:]]
-        for option, value in pairwise(options):
-            if option == b"db" and value.isdigit():
-                target = int(value)
-        return [(target, [b"UNLINK", words[2]]), (database, words)]
+        other = _other_database(name, words)
+        return [(database if other is None else other, [b"UNLINK", words[2]]), (database, words)]
 
     def _leaving(self, words: list[bytes]) -> SlotSet:
         """The slots that this command moves or empties without naming their keys."""
@@ -154,19 +187,23 @@ class FollowedStream:
             raise CannotFollow(f"its stream has the command {_shown(words[0])}, which cannot be applied here")
         return spec
 
-    def _keyed(self, spec: CommandSpec, words: list[bytes]) -> list[list[bytes]]:
+    def _keyed(self, spec: CommandSpec, words: list[bytes], database: int) -> list[list[bytes]]:
         keys = spec.keys_of(words)
         if not keys or spec.name == "migrate":
             raise CannotFollow(
                 f"its stream has the command {spec.name.upper()}, which cannot be applied here"
             )
+        slot_of = partial(self._names.slot_in_stream, database)
         taken = [(at, access) for at, access in keys if contains(self.slots, slot_of(words[at]))]
         if all(access.startswith("RO") for _, access in taken):
             return []
         if spec.splits_by_key and spec.has_whole_groups(words):
             return [spec.part(words, [at]) for at, _ in taken]
         by_pattern = (
-            spec.name == "sort" and not self._source.cluster and any(b"*" in word for word in words[2:])
+            spec.name == "sort"
+            and not self._source.cluster
+            and database not in self._names.target_whole
+            and any(b"*" in word for word in words[2:])
         )
         if len(taken) < len(keys) or (by_pattern and self.slots != self._source.slots):
             raise CannotFollow(
@@ -174,6 +211,14 @@ class FollowedStream:
                 " sync each time: give such keys a common hash tag"
             )
         return [words]
+
+
+def _other_database(name: bytes, words: list[bytes]) -> int | None:
+    """The database that MOVE or COPY names as its destination."""
+    named = words[2:] if name == b"move" else []
+    if name == b"copy":
+        named = [value for option, value in pairwise(words[3:]) if option.lower() == b"db"]
+    return int(named[-1][:20]) if named and named[-1].isdigit() else None
 
 
 def _repeatable(spec: CommandSpec, words: list[bytes]) -> list[bytes]:

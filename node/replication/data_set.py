@@ -57,6 +57,7 @@ class DataSet:
         self._engine, self._config = engine, config
         self._new_id, self._drop_replicas = new_id, drop_replicas
         self._take_back: Callable[[], None] = lambda: None  # undoes the beginning of a full sync or restore
+        self._has_deleted = False  # the present restore cannot bring back the keys that it replaces
         self._has_source = False
         self._resting_offset = 0  # where the stream must stay while nobody may write
         config.after_change("replica-serve-stale-data", self._apply_modes)
@@ -230,18 +231,26 @@ class DataSet:
 
     # -- changes that the stream does not hold
 
-    def begin_restore(self) -> None:
-        """Prepares this empty primary for a restore. Until `end_restore` it serves no client.
+    def begin_restore(self, undo: Callable[[], None] | None = None) -> None:
+        """Prepares this primary for a restore. Until `end_restore` it serves no client.
 
         The stream and the AOF stay as they are, so a restore that fails leaves no trace. The AOF
         may be the very source of the restore.
+
+        Args:
+            undo: deletes what is restored beside our data. Without it, all our data is set aside.
         """
         self.happened(CopyEvent.RESTORE)
-        self._take_back = shard_state.set_aside(self._engine)
+        self._take_back, self._has_deleted = undo or shard_state.set_aside(self._engine), False
         self._drop_replicas("this node's data is being restored from a backup")  # one may await a snapshot
 
+    def give_up_replaced(self) -> None:
+        """The keys that the restore replaces stay deleted, even if it fails."""
+        self._engine.keyspace.drop_aside()
+        self._has_deleted = True
+
     def end_restore(self, *, whole: bool) -> None:
-        """Finishes a restore; if it is not `whole`, the node is empty again. Does nothing if the restore has
+        """Finishes a restore; if it is not `whole`, its keys are deleted. Does nothing if the restore has
         ended already, because the node became a replica.
         """
         if self.copy.state is not CopyState.RESTORING:
@@ -252,6 +261,10 @@ class DataSet:
             self._break_stream("this node's data was restored from a backup")
         else:
             take_back()
+            if self._has_deleted:
+                self._break_stream("a restore has deleted keys, and then failed")
+        if self._engine.leases is not None:
+            self._engine.leases.end_all(-1)
         self._engine.touch_database(-1)
         self.happened(CopyEvent.RESTORE_ENDED)
 

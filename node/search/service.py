@@ -293,10 +293,20 @@ class SearchService:
         elif self.cluster is None or not self.cluster.revision:
             self._install(catalog)
 
-    def restore(self, session: Session, catalogs: Iterable[bytes], commit: Callable[[], Reply]) -> Reply:
-        """Adds the indexes of a backup's files, and then replies with `commit()`."""
+    def databases_in(self, catalogs: Iterable[bytes]) -> set[int]:
+        """The databases that have indexes in a backup's files."""
         try:
-            change = restoring({key: each for data in catalogs for key, each in decode(data).items()})
+            return {each.database for data in catalogs for each in decode(data).values()}
+        except ChangeRefused as error:
+            raise CommandError(f"ERR {error}") from None
+
+    def restore(
+        self, session: Session, catalogs: Iterable[bytes], databases: set[int], commit: Callable[[], Reply]
+    ) -> Reply:
+        """Adds a backup's indexes of these databases, and then replies with `commit()`."""
+        try:
+            saved = {key: each for data in catalogs for key, each in decode(data).items()}
+            change = restoring({key: each for key, each in saved.items() if each.database in databases})
             restored = change(self.indexes.catalog)
         except ChangeRefused as error:
             raise CommandError(f"ERR {error}") from None

@@ -43,8 +43,14 @@ class SavedIndexes(Protocol):
         """
         ...
 
-    def restore(self, session: Session, catalogs: Iterable[bytes], commit: Callable[[], Reply]) -> Reply:
-        """Adds the indexes of a backup's files, and then replies with `commit()`."""
+    def databases_in(self, catalogs: Iterable[bytes]) -> set[int]:
+        """The databases that have indexes in a backup's files."""
+        ...
+
+    def restore(
+        self, session: Session, catalogs: Iterable[bytes], databases: set[int], commit: Callable[[], Reply]
+    ) -> Reply:
+        """Adds a backup's indexes of these databases, and then replies with `commit()`."""
         ...
 
     def resend(self) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -227,12 +228,25 @@ def test_a_backup_carries_the_setting(cluster, tmp_path):
     ask(plain, "CONFIG SET spread-databases 1|SET a 0|SELECT 1|SET a 1")
     assert run(cluster, "backup", "--to", saved).returncode == 0
     assert ask(plain, "FLUSHALL|CONFIG SET spread-databases 0") == ["OK", "OK"]
-    refused = run(cluster, "restore", "--from", saved)
-    assert (refused.returncode, "spread-databases" in refused.stderr) == (1, True), refused.stderr
     assert run(cluster, "config", "reset", "spread-databases").returncode == 0
     restored = run(cluster, "restore", "--from", saved)
     assert restored.returncode == 0, restored.stderr
     assert ask(plain, "GET a|SELECT 1|GET a") == ["0", "OK", "1"]
+    assert last(plain, "CONFIG GET spread-databases")[1] == "1"
+
+
+def test_the_refusal_says_how_a_database_with_keys_changes_its_kind(cluster, tmp_path):
+    plain, change = cluster.proxy_port, "grapevine config set spread-databases 1"
+    ask(plain, "MSET a 0 b 0|SELECT 1|MSET a 1 b 1|SELECT 2|SET a 2")
+    refusal = " ".join(run(cluster, *change.split()[1:]).stderr.split())
+    recipe = refusal.partition("and run: ")[2].partition(". A cache")[0]
+    for line in (
+        recipe.replace("DIR", str(tmp_path / "saved")).replace("this command again", change).split("; ")
+    ):
+        done = run(cluster, *shlex.split(line)[1:], "--yes")
+        assert done.returncode == 0, (line, done.stderr)
+    assert last(plain, "RENAME a c|MGET b c") == ["0", "0"]
+    assert ask(plain, "SELECT 1|MGET a b|SELECT 2|GET a")[1::2] == [["1", "1"], "2"]
 
 
 @pytest.mark.long

@@ -79,6 +79,8 @@ cdef bint _stays(Session s, bytes pattern) except -1:
 
 cdef bint _may_read(Session s, bytes pattern) except -1:
     cdef bytes head = pattern.partition(b"*")[0] + b":"  # an element could supply the colon of a prefix
+    if s.apply_stream:  # a followed Redis replicates SORT itself, and its patterns arrive with stored names
+        return True
     if is_foreign(s, span_of(<const char *> head, len(head))):
         return False
     if not s.engine.cluster and hides_keys(s) and may_begin_stored_name(head[:-1]):  # in a cluster, the pattern has a hash tag

@@ -80,9 +80,10 @@ class DatabaseLayout:
         return f"database {number} is spread. To use any keys together, empty it and run: {command}"
 
     def cannot_take(self, number: int) -> str:
-        """Why a following cluster cannot copy this whole database from a source without the setting."""
-        command = self.command_for(number, whole=False)
-        return f"it has keys in database {number}, which is whole here, and must be spread: run {command}"
+        """Why a following cluster cannot copy this database from a cluster in which it has the other kind."""
+        command = self.command_for(number, whole=not self.is_whole(number))
+        kind, other = ("whole", "spread") if self.is_whole(number) else ("spread", "whole")
+        return f"it has keys in database {number}, which is {kind} here, and must be {other}: run {command}"
 
     def reader_of(self, place: Place) -> Place | None:
         """The database in which clients find the keys of this place; None if they are hidden."""

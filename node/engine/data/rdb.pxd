@@ -7,6 +7,7 @@ from node.engine.memory.entry cimport Entry
 from node.engine.data.keyspace cimport Keyspace
 from node.engine.data.rdb_values cimport ValueReader
 from node.engine.data.snapshot cimport Snapshot, SnapshotSink
+from node.engine.data.translation cimport Translation
 from node.engine.memory.span cimport Span
 from node.engine.memory.value cimport Value
 
@@ -62,6 +63,16 @@ cdef class Decoder(ValueReader):
     cdef bint _choosing  # only some slots are wanted
     cdef uint8_t _chosen[2048]  # one bit a slot
     cdef uint8_t _met[2048]  # with a slot filter: the slots in which the file has keys
+    cdef uint8_t _chosen_here[2048]  # likewise, for the translated names
+    cdef bint _choosing_here
+    cdef object _translate  # makes `_translation` from the aux fields; None once it has
+    cdef Translation _translation  # None: names stay as they are
+    cdef bint _in_hidden  # `database` held migrating slots at the writer, and its names stay
+    cdef frozenset _databases  # the wanted ones, as clients number them; None: all
+    cdef readonly int64_t unwanted_count  # entries of the chosen slots, left out because of their databases
+    cdef readonly int64_t captured_count  # entries of database 0 whose own names put them into a whole database here
+    cdef readonly set renamed  # the databases in which a name has changed
+    cdef Buf _stored_name
     cdef Expecting _expecting
     cdef Buf _buf  # an incomplete piece
     cdef Buf _key
@@ -81,6 +92,11 @@ cdef class Decoder(ValueReader):
     cdef bint _skip(self) except -1
     cdef int _leave_out(self, str what) except -1
     cdef bint _opcode(self) except -1
+    cdef int _select(self, uint64_t number) except -1
+    cdef object _missing_database(self, uint64_t number)
+    # Returns the node database for the current key, and gives its stored name and the database in which clients see it.
+    cdef int _place(self, Span *name, int *number) except -1
+    cdef bint _leaves_out(self, Span name, int number) except -1
     cdef int _store(self) except -1
     cdef bint _chooses(self, Span name) except -1
     cdef int _accept(self) except -1

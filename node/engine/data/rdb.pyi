@@ -5,6 +5,7 @@ from typing_extensions import Buffer
 
 from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb_values import SnapshotError as SnapshotError
+from node.engine.data.translation import Translation
 
 VERSION_ANY: int
 VERSION_OLDEST: int
@@ -42,6 +43,12 @@ class Decoder:
     """Entries left out because of their slots."""
     duplicate_count: int
     """Entries left out because of `keep_existing`."""
+    unwanted_count: int
+    """Entries of the chosen slots that were left out because of `databases`."""
+    captured_count: int
+    """Entries of database 0, in any slot, whose own names put them into a whole database here."""
+    renamed: set[int]
+    """The databases in which the translation has changed a name, in any slot."""
     skipped_count: int
     """Entries left out because of their types."""
 
@@ -54,6 +61,9 @@ class Decoder:
         skip_types: Iterable[str] = (),
         on_skip: Callable[[int, bytes, str], object] | None = None,
         keep_existing: bool = False,
+        translate: Callable[[Mapping[bytes, bytes]], Translation | None] | None = None,
+        slots_here: Iterable[int] | None = None,
+        databases: Iterable[int] | None = None,
     ) -> None:
         """
         Args:
@@ -62,6 +72,9 @@ class Decoder:
             skip_types: entries of these types are left out (structures/foreign_types.py).
             on_skip: gets the database, the key and the type of each such entry, whatever its slot.
             keep_existing: an entry does not replace a key that exists.
+            translate: gets the aux fields before the first key, and returns how names change.
+            slots_here: like `slots`, for the translated names.
+            databases: load only these, as clients number them; None: all.
         """
 
     @property

@@ -39,7 +39,7 @@ cimport cython
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from cpython.list cimport PyList_GET_SIZE
-from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
+from libc.stdint cimport INT32_MAX, int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcmp, memcpy
 
 from node.engine.memory.buf cimport Buf, buf_append, buf_drop_front, buf_free
@@ -66,6 +66,7 @@ from node.engine.data.rdb_write cimport (
     write_value,
 )
 from node.engine.data.snapshot cimport Snapshot, SnapshotSink
+from node.engine.data.whole_databases cimport named_database
 from node.engine.memory.span cimport Span, span_bytes, span_is, span_of
 from node.engine.memory.value cimport value_bytes, value_pin, value_unpin
 from node.engine.structures.reclaim cimport reclaim_some
@@ -128,15 +129,44 @@ VERSION_VALKEY = 80
 SLOTS_ARRIVING = b"slots-arriving"  # an aux field: the writer may have hidden databases
 # Replaces SLOTS_ARRIVING if clients see several databases, and holds their number. Older versions then refuse all but database 0.
 CLUSTER_DATABASES = b"cluster-databases"
+cdef tuple LARGE_FIELDS = (b"search-indexes", b"namespaces-1", b"slot-marks-1", b"users-1", b"settings-1")  # kept at any size
 VERSIONS_READ = range(5, 17)  # newer versions add types, which are refused by name when they occur
 VALKEY_VERSIONS_READ = range(VERSION_VALKEY, 82)
 
 
+# Sets one bit for each slot. Returns False for None, which stands for all slots.
+cdef bint _mark_slots(uint8_t *bits, slots) except -1:
+    cdef uint32_t slot
+    if slots is None:
+        return False
+    for slot in slots:
+        if slot >= SLOT_COUNT:
+            raise ValueError(f"slot {slot} is out of range")
+        bits[slot >> 3] |= <uint8_t> (1 << (slot & 7))
+    return True
+
+
+cdef inline bint _has_slot(const uint8_t *bits, uint32_t slot) noexcept:
+    return (bits[slot >> 3] >> (slot & 7)) & 1
+
+
 cdef class Decoder(ValueReader):
     def __cinit__(
-        self, Keyspace keyspace not None, *, bint keep_expired, slots=None, skip_types=(), on_skip=None, bint keep_existing=False
+        self,
+        Keyspace keyspace not None,
+        *,
+        bint keep_expired,
+        slots=None,
+        skip_types=(),
+        on_skip=None,
+        bint keep_existing=False,
+        translate=None,
+        slots_here=None,
+        databases=None,
     ):
-        cdef uint32_t slot
+        self._translate = translate
+        self._databases = None if databases is None else frozenset(databases)
+        self.renamed = set()
         self._keeps_existing = keep_existing
         self._skip_types = frozenset(skip_types)
         self._on_skip = on_skip
@@ -145,18 +175,15 @@ cdef class Decoder(ValueReader):
         self.aux = {}
         self.functions = []
         self.left_out = []
-        self._choosing = slots is not None
-        if slots is not None:
-            for slot in slots:
-                if slot >= 8 * sizeof(self._chosen):
-                    raise ValueError(f"slot {slot} is out of range")
-                self._chosen[slot >> 3] |= <uint8_t> (1 << (slot & 7))
+        self._choosing = _mark_slots(self._chosen, slots)
+        self._choosing_here = _mark_slots(self._chosen_here, slots_here)
         self._expecting = EXPECT_MAGIC
         self._expire_ms = EXPIRY_NONE
 
     def __dealloc__(self):
         buf_free(&self._buf)
         buf_free(&self._key)
+        buf_free(&self._stored_name)
 
     @property
     def done(self):
@@ -164,7 +191,7 @@ cdef class Decoder(ValueReader):
 
     @property
     def slots_met(self):
-        return [slot for slot in range(SLOT_COUNT) if (self._met[slot >> 3] >> (slot & 7)) & 1]
+        return [slot for slot in range(SLOT_COUNT) if _has_slot(self._met, slot)]
 
     def feed(self, data not None):
         if self._head is not None:
@@ -208,7 +235,7 @@ cdef class Decoder(ValueReader):
             raise SnapshotError(self._broken)
         if self._expecting == EXPECT_NOTHING:
             return PyBytes_FromStringAndSize(<const char *> start, data_bytes)
-        if self.keyspace.reclaim.condemned != NULL and self.other_count + self.expired_count > 0:
+        if self.keyspace.reclaim.condemned != NULL and self.other_count + self.unwanted_count + self.expired_count > 0:
             reclaim_some(&self.keyspace.reclaim, data_bytes)  # during a load, nothing else may free the huge values that it left out
         if buffered:
             buf_append(&self._buf, start, data_bytes)
@@ -334,14 +361,10 @@ cdef class Decoder(ValueReader):
                 self._tag_meta = span_bytes(value)
             elif span_is(span_of(self._key.data, self._key.used_bytes), b"INVALIDATED-TAGS"):
                 take_invalidated(self.keyspace, value)
-            elif span_is(span_of(self._key.data, self._key.used_bytes), b"SEARCH-INDEXES"):
-                self.aux[b"search-indexes"] = span_bytes(value)
-            elif span_is(span_of(self._key.data, self._key.used_bytes), b"NAMESPACES-1"):
-                self.aux[b"namespaces-1"] = span_bytes(value)
-            elif span_is(span_of(self._key.data, self._key.used_bytes), b"SLOT-MARKS-1"):
-                self.aux[b"slot-marks-1"] = span_bytes(value)
+            elif span_bytes(span_of(self._key.data, self._key.used_bytes)) in LARGE_FIELDS:
+                self.aux[span_bytes(span_of(self._key.data, self._key.used_bytes))] = span_bytes(value)
             elif span_is(span_of(self._key.data, self._key.used_bytes), b"SEARCH-GRAPH"):
-                if not self._choosing:  # a reader of some slots has no use for it
+                if not (self._choosing or self._choosing_here):  # a reader of some slots has no use for it
                     self.aux[b"search-graph-%d" % len(self.aux)] = span_bytes(value)
             elif len(self.aux) < 64 and value.len_bytes <= 1024 and self._key.used_bytes <= 1024:
                 self.aux[span_bytes(span_of(self._key.data, self._key.used_bytes))] = span_bytes(value)
@@ -350,15 +373,7 @@ cdef class Decoder(ValueReader):
         if self._expecting == EXPECT_DATABASE:
             if not self._plain_length(&number):
                 return False
-            # Hidden databases hold slots that are being imported. Only our own files may contain them.
-            written = self.aux.get(CLUSTER_DATABASES, b"1" if SLOTS_ARRIVING in self.aux else b"")
-            own = own_database(self.keyspace, number, int(written) if written.isdigit() else 0)
-            if own is None:
-                raise self._damage(
-                    f"database {number} does not exist here: there are {self.keyspace.shown_count} "
-                    f"(parameter {'cluster-databases' if self.keyspace.cluster else 'databases'})"
-                )
-            self.database = own
+            self._select(number)
             self._expecting = EXPECT_OPCODE
             return True
         if self._expecting == EXPECT_RESIZE_KEYS:
@@ -557,34 +572,89 @@ cdef class Decoder(ValueReader):
         self._met[slot >> 3] |= bit
         return (self._chosen[slot >> 3] & bit) != 0
 
+    cdef int _select(self, uint64_t number) except -1:
+        if self._translate is not None:  # the aux fields come before the keys
+            self._translation, self._translate = self._translate(self.aux), None
+        # Hidden databases hold slots that are being imported. Only our own files may contain them.
+        text = self.aux.get(CLUSTER_DATABASES, b"1" if SLOTS_ARRIVING in self.aux else b"")
+        written = int(text) if text.isdigit() else 0
+        self._in_hidden = 0 < written <= number
+        if self._in_hidden or (self._translation is None and self._databases is None):
+            own = own_database(self.keyspace, number, written)
+        else:
+            own = number if number <= INT32_MAX else None  # `_store` checks the database that a key ends up in
+        if own is None:
+            raise self._missing_database(number)
+        self.database = own
+        return 0
+
+    cdef object _missing_database(self, uint64_t number):
+        count, parameter = self.keyspace.shown_count, "cluster-databases" if self.keyspace.cluster else "databases"
+        if self._translation is not None and self._translation.target_whole:
+            count, parameter = max(count, max(self._translation.target_whole) + 1), "databases"
+        return self._damage(f"database {number} does not exist here: there are {count} (parameter {parameter})")
+
+    cdef int _place(self, Span *name, int *number) except -1:
+        cdef int database
+        if self._translate is not None:
+            self._select(0)
+        name[0] = span_of(self._key.data, self._key.used_bytes)
+        number[0] = self.database
+        if self._translation is None or self._in_hidden:
+            return self.database
+        number[0] = self._translation.read(self.database, name)
+        self._stored_name.used_bytes = 0
+        database = self._translation.store(number[0], name[0], &self._stored_name)
+        name[0] = span_of(self._stored_name.data, self._stored_name.used_bytes)
+        if name.len_bytes != self._key.used_bytes:
+            self.renamed.add(number[0])
+        if database == 0 and named_database(name[0]) > number[0] and named_database(name[0]) in self._translation.target_whole:
+            number[0] = named_database(name[0])
+            self.captured_count += 1
+        return database
+
+    # Whether the current entry is not loaded. It counts the reason.
+    cdef bint _leaves_out(self, Span name, int number) except -1:
+        if self._choosing and not self._chooses(span_of(self._key.data, self._key.used_bytes)):
+            self.other_count += 1
+        elif self._choosing_here and not _has_slot(self._chosen_here, slot_of_span(name)):
+            self.other_count += 1
+        elif self._databases is not None and number not in self._databases:
+            self.unwanted_count += 1
+        elif self._expire_ms != EXPIRY_NONE and not self.keep_expired and self._expire_ms < self.keyspace.now_ms:
+            self.expired_count += 1
+        else:
+            return False
+        return True
+
     cdef int _store(self) except -1:
         cdef Key key
+        cdef Span name
+        cdef int number
+        cdef int database = self._place(&name, &number)
         cdef bint noted = self._noted
         cdef bytes tag_meta = self._tag_meta
         self._noted = False
         self._tag_meta = None
-        if self._choosing and not self._chooses(span_of(self._key.data, self._key.used_bytes)):
+        if self._leaves_out(name, number):
             self._builder.drop()
-            self.other_count += 1
             return 0
-        if self._expire_ms != EXPIRY_NONE and not self.keep_expired and self._expire_ms < self.keyspace.now_ms:
-            self._builder.drop()
-            self.expired_count += 1
-            return 0
-        key = self.keyspace.locate(span_of(self._key.data, self._key.used_bytes))
-        if self._keeps_existing and self.keyspace.find_key(self.database, &key) != NULL:
+        if database >= self.keyspace.shown_count and not self._in_hidden:
+            raise self._missing_database(number)
+        key = self.keyspace.locate(name)
+        if self._keeps_existing and self.keyspace.find_key(database, &key) != NULL:
             self._builder.drop()
             self.duplicate_count += 1
             return 0
-        self.key_count += self.put_value(self.database, &key, self._expire_ms)
+        self.key_count += self.put_value(database, &key, self._expire_ms)
         if noted and self._kind == KIND_STRING:
-            put_notes(self.keyspace, self.database, &key, self._client_flags, self._cas, self._item_state)
+            put_notes(self.keyspace, database, &key, self._client_flags, self._cas, self._item_state)
         if tag_meta is not None:
-            attach_tag_meta(self.keyspace, self.database, &key, tag_meta)
+            attach_tag_meta(self.keyspace, database, &key, tag_meta)
         if self.keyspace.tier is not None:
-            self.keyspace.tier.loaded(self.keyspace, self.database, &key)
+            self.keyspace.tier.loaded(self.keyspace, database, &key)
         if self.keyspace.compressor is not None:
-            self.keyspace.compressor.loaded(self.database, &key)
+            self.keyspace.compressor.loaded(database, &key)
         return 0
 
 

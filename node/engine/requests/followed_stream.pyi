@@ -1,5 +1,6 @@
 from collections.abc import Callable
 
+from node.engine.data.translation import Translation
 from node.engine.requests.engine import Engine
 from node.engine.requests.session import Session
 
@@ -12,8 +13,9 @@ class StreamFilter:
     """The end of the last whole unit."""
     database: int
     """The source's selected database at `offset`."""
+    has_renamed: bool
+    """The translation has changed some name."""
     leaves_keys: bool
-    sets_databases: bool
     """Some keys are left behind, so `rewrite` also gets our commands that may concern such a key."""
 
     def __init__(
@@ -24,11 +26,16 @@ class StreamFilter:
         offset: int,
         database: int,
         hidden_from: int,
+        translation: Translation | None,
+        names_must_stay: bool,
     ) -> None:
         """
         Args:
             rewrite: gets an unusual command and its database, and returns the commands to apply, with theirs.
             hidden_from: writes to this database and higher ones are skipped.
+            translation: applied last, also to what `rewrite` returns. The keys of the target's whole
+                databases count for their new slots.
+            names_must_stay: a key that the translation would rename ends the stream.
         """
 
     def choose(self, slots: int) -> None:

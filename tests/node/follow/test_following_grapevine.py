@@ -196,15 +196,15 @@ async def test_a_key_outlives_its_expiry_while_the_extension_is_under_way(nurser
 
 async def test_bad_sources_and_arguments_are_refused_and_change_nothing(nursery, tmp_path) -> None:
     new = await start_ours(nursery, tmp_path, 1)
-    _, alone = await start_node(nursery, tmp_path)
-    await pipeline(alone, "SELECT 3", "SET k v")
+    _, alone = await start_node(nursery, tmp_path, "databases=32")
+    await pipeline(alone, "SELECT 30", "SET k v")
     proxy = await start_scripted(nursery, lambda _line: ErrorReply("ERR unsupported command"))
     web = await start_scripted(nursery, lambda _line: b"HTTP/1.1 400 Bad Request\r\n\r\n")
     for words, text in (
         (f"{new.address}", "cannot follow itself"),
         (f"{proxy}", "probably a proxy"),
         (f"{web}", "does not speak"),
-        (f"{alone}", "database 3"),
+        (f"{alone}", "database 30"),
         (f"{alone} USER nobody PASSWORD x", "refuses the user or password"),
         (f"127.0.0.1:{free_port()}", "cannot be reached"),
         ("no-port", "host:port"),
@@ -219,7 +219,7 @@ async def test_bad_sources_and_arguments_are_refused_and_change_nothing(nursery,
     lines = f"FOLLOW START {alone}", "FOLLOW FENCE x", "FOLLOW STOP", "FOLLOW SYNC a ? -1 plain"
     assert {reply.code for reply in (await pipeline(new.address, "AUTH app x", *lines))[1:]} == {"NOPERM"}
     await run(new.address, "SET ours 1")
-    for address, text in ((new.address, "cannot follow itself"), (alone, "database 3")):
+    for address, text in ((new.address, "cannot follow itself"), (alone, "database 30")):
         await run(new.address, f"FOLLOW START {address} NOCHECK REPLACE")
         await new.reports(text)
     assert "not in sync" in await refusal(new.address, "FOLLOW STOP")

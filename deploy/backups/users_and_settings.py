@@ -1,0 +1,111 @@
+"""Applies the users and settings of a backup, or names those that a restore leaves out."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+import trio
+
+from client.call import call, call_ok
+from client.connection import NoAnswer
+from client.errors import Failed
+from client.inspection.discovery import members_at
+from client.login import present_login
+from client.resp import as_bytes
+from client.settings import as_dict, set_in_cluster
+from deploy.advice.harms import harms_of
+from deploy.backups.decoding import read_aux
+from node.acl.foreign_rules import parse_acl_list
+from node.backups.cluster_state import ClusterState
+
+if TYPE_CHECKING:
+    from client.resp import Reply
+    from client.topology import Address
+    from deploy.backups.backup_files import BackupSource
+    from deploy.local.report import Reporter
+
+
+async def missing_state(address: Address, source: BackupSource) -> ClusterState:
+    """The backup's users and settings that the cluster lacks, or has with other values.
+
+    Raises:
+        Failed: they cannot be read.
+    """
+    if source.manifest is None:
+        return ClusterState()
+    part = source.parts[0]
+    try:
+        saved = ClusterState.from_aux(await trio.to_thread.run_sync(read_aux, part, abandon_on_cancel=True))
+    except OSError as error:
+        raise Failed(f"cannot read {part.path}: {error.strerror}") from None
+    except ValueError as error:
+        raise Failed(f"{part.path}: its users or settings are damaged ({error})") from None
+    lines = await _listing(address, "ACL", "LIST") if saved.users else []
+    users = parse_acl_list([each for each in lines if isinstance(each, bytes)])
+    settings = as_dict(await _listing(address, "GRAPEVINE", "CONFIG", "GET")) if saved.settings else {}
+    return ClusterState(
+        dict(saved.users.items() - users.items()), dict(saved.settings.items() - settings.items())
+    )
+
+
+async def _listing(address: Address, *words: str) -> list[Reply]:
+    """Empty if we cannot see it, so that all of the backup's count as missing."""
+    try:
+        reply = await call(address, *words)
+    except NoAnswer:
+        return []
+    return reply if isinstance(reply, list) else []
+
+
+def name_left_out(state: ClusterState, source: BackupSource, reporter: Reporter) -> None:
+    for kind, names in (("users", state.users), ("settings", state.settings)):
+        if names:
+            reporter.note(
+                f"the backup's {kind} are not restored: {', '.join(sorted(names))}. To apply them, run"
+                f" grapevine restore --without-keys --with-{kind} --from {source.place}"
+            )
+
+
+async def apply_state(address: Address, state: ClusterState, reporter: Reporter) -> None:
+    """Other users and settings stay. Raises Failed with those that were refused, after applying the rest."""
+    problems = await _apply_users(address, state.users, reporter)
+    if state.settings:  # last, because they may change who can connect
+        problems += await _apply_settings(address, state.settings, reporter)
+    if problems:
+        raise Failed(f"everything else is restored, but not {'; '.join(problems)}")
+
+
+async def _apply_users(address: Address, users: Mapping[str, str], reporter: Reporter) -> list[str]:
+    problems = []
+    for name, rules in sorted(users.items()):
+        if name == present_login().user:
+            reporter.note(f"the user {name} stays as it is, because this command is logged in with it")
+            continue
+        try:
+            await call_ok(address, "ACL", "SETUSER", *map(as_bytes, (name, "reset", *rules.split(" "))))
+        except (Failed, NoAnswer) as error:
+            problems.append(f"the user {name} ({error})")
+        else:
+            reporter.note(f"restored the user {name}")
+    return problems
+
+
+async def _apply_settings(address: Address, settings: Mapping[str, str], reporter: Reporter) -> list[str]:
+    """Leaves out a setting that does harm here, such as the maxmemory of a cluster with more shards."""
+    members, problems, harmless = await members_at(address), [], {}
+    has_harm = bool(await harms_of(members, settings))
+    for name, value in sorted(settings.items()):
+        if has_harm and (harms := await harms_of(members, {**harmless, name: value})):
+            problems.append(f"the setting {name}={value} ({harms[0]}): grapevine config set can force it")
+        else:
+            harmless[name] = value
+    if not harmless:
+        return problems
+    try:
+        notes = await set_in_cluster(members, list(harmless.items()))
+    except Failed as error:
+        return [*problems, f"the settings {', '.join(harmless)} ({error})"]
+    for line in (f"restored the settings {', '.join(harmless)}", *notes):
+        reporter.note(line)
+    return problems

@@ -1,0 +1,99 @@
+"""The keys that a node has before a restore: whether they are in its way, their size and their deletion."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import TYPE_CHECKING
+
+from node.databases import bytes_by_database, used_places
+from node.engine.data.whole_databases import database_of, home_of
+from node.engine.memory.checkpoints import with_checkpoints
+from node.engine.requests.reply import CommandError
+from node.engine.scripts.functions import library_codes
+
+if TYPE_CHECKING:
+    from node.backups.restore_order import RestoreOrder
+    from node.engine.data.keyspace import Keyspace
+    from node.engine.requests.engine import Engine
+    from node.engine.requests.session import Session
+
+
+def check_present(session: Session, order: RestoreOrder) -> None:
+    """Raises CommandError if the node lacks a database of the order, or has data that it may not replace."""
+    engine = session.engine
+    keyspace, count = engine.keyspace, engine.database_layout.count
+    if (highest := max(order.databases or (), default=0)) >= count:
+        raise CommandError(f"ERR there is no database {highest}: they are 0 to {count - 1}")
+    if order.replaces:
+        return
+    if order.databases is not None:
+        if used := order.databases & _used_databases(session):
+            raise CommandError(f"ERR database {min(used)} has keys: add --replace to delete them")
+    elif keys := sum(map(keyspace.size, range(keyspace.database_count))):
+        raise CommandError(
+            f"ERR this node holds {keys} keys: a backup is restored into an empty cluster, or with --replace"
+        )
+    elif library_codes(engine):
+        raise CommandError(
+            "ERR this node has functions (FUNCTION LIST): a backup brings its own. Add --replace"
+        )
+
+
+def _used_databases(session: Session) -> set[int]:
+    keyspace, layout = session.engine.keyspace, session.engine.database_layout
+    if not session.engine.cluster:
+        return set(filter(keyspace.size, range(keyspace.shown_count)))
+    return {each.number for each in map(layout.reader_of, used_places(session, layout.count)) if each}
+
+
+def limit_for_loading(engine: Engine) -> int:
+    """The used bytes at which a restore fails; 0 without a limit.
+
+    A full node stands a little above maxmemory, under every policy, and its own backup must fit.
+    """
+    evictor = engine.evictor
+    return max(evictor.load_limit_bytes, evictor.limit_bytes + evictor.limit_bytes // 16)
+
+
+def room_bytes(engine: Engine, order: RestoreOrder) -> int:
+    """The memory that the restored keys may take; -1 if it has no limit, or only loading them can tell."""
+    keyspace, limit_bytes = engine.keyspace, limit_for_loading(engine)
+    if not limit_bytes or keyspace.tier is not None or keyspace.compressor is not None:
+        return -1
+    kept_bytes = sum(size for number, size in bytes_by_database(engine).items() if not order.covers(number))
+    return max(0, limit_bytes - kept_bytes)
+
+
+def delete_databases(engine: Engine, numbers: Iterable[int]) -> None:
+    """Deletes this node's keys of these databases. Neither replicas nor the AOF learn of it."""
+    keyspace = engine.keyspace
+    for number in numbers:
+        if engine.database_layout.is_whole(number):
+            _delete_in_slot(keyspace, home_of(number), spared=partial(_is_outside, number))
+        elif engine.cluster and number == 0:
+            _delete_spread_zero(engine)
+        else:
+            keyspace.clear(number)
+
+
+def _is_outside(number: int, name: bytes) -> bool:
+    return database_of(name) != number
+
+
+def _delete_spread_zero(engine: Engine) -> None:
+    """Slots without a whole database go in one step each, by way of a hidden database."""
+    keyspace, layout = engine.keyspace, engine.database_layout
+    homes = set(map(home_of, layout.whole))
+    for slot in with_checkpoints(keyspace.filled_slots(0)):
+        if slot in homes:
+            _delete_in_slot(keyspace, slot, spared=layout.is_of_whole)
+        else:
+            keyspace.shift_slot(0, keyspace.shown_count, slot)
+    keyspace.clear(keyspace.shown_count)
+
+
+def _delete_in_slot(keyspace: Keyspace, slot: int, *, spared: Callable[[bytes], bool]) -> None:
+    for name in with_checkpoints(keyspace.keys_in_slot(0, slot, keyspace.slot_size(0, slot), ended=True)):
+        if not spared(name):
+            keyspace.delete(0, name)

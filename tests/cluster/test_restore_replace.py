@@ -1,0 +1,140 @@
+"""A restore on the bad day: the cluster has keys, and applications go on writing."""
+
+from __future__ import annotations
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+
+import pytest
+
+from tests.cluster.asking import ask, last, until
+from tests.cluster.local import grapevine, running_cluster
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.slow, pytest.mark.long]
+
+
+@pytest.fixture(scope="module")
+def running(tmp_path_factory):
+    with running_cluster(tmp_path_factory.mktemp("replace"), settings=("maxmemory=24mb",)) as made:
+        yield made
+
+
+@pytest.fixture
+def cluster(running):
+    """Empty, with a queue in /0 and a cache in /1."""
+    assert ask(running.proxy_port, "FLUSHALL|CONFIG SET spread-databases 1") == ["OK", "OK"]
+    return running
+
+
+def run(cluster, *words):
+    done = grapevine(*map(str, words), "--port", str(cluster.router_port))
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout + done.stderr
+
+
+@contextmanager
+def writing(cluster, database):
+    """Pushes numbers to `log` meanwhile, and yields those that were acknowledged. An error fails the test."""
+    done, pushed = threading.Event(), []
+
+    def write():
+        with closing(cluster.node(cluster.proxy_port, db=database, socket_timeout=60)) as client:
+            while not done.wait(0.005):
+                client.rpush("log", len(pushed))
+                pushed.append(str(len(pushed)))
+
+    with ThreadPoolExecutor() as pool:
+        writer = pool.submit(write)
+        try:
+            yield pushed
+        finally:
+            done.set()
+        writer.result()
+
+
+def assert_replicas_agree(cluster):
+    def keys(role):
+        infos = (cluster.node(port).info() for port in cluster.ports)
+        return sorted(
+            [each.get(f"db{n}", {"keys": 0})["keys"] for n in (0, 1)]
+            for each in infos
+            if each["role"] == role
+        )
+
+    wait_until(lambda: keys("master") == keys("slave"))
+
+
+@pytest.mark.parametrize("number", [0, 1])
+def test_one_database_comes_back_and_the_others_lose_no_write(cluster, tmp_path, number):
+    plain = cluster.proxy_port
+    ask(plain, f"SELECT {number}|MSET a old b old")
+    run(cluster, "backup", "--to", tmp_path / "saved")
+    ask(plain, f"SELECT {number}|MSET a bad c bad")
+    with writing(cluster, number), writing(cluster, 1 - number) as pushed:
+        run(cluster, "restore", "--replace", "--db", number, "--from", tmp_path / "saved")
+    assert last(plain, f"SELECT {number}|MGET a b c") == ["old", "old", None]
+    assert last(plain, f"SELECT {1 - number}|LRANGE log 0 -1") == pushed
+    assert_replicas_agree(cluster)
+
+
+@pytest.mark.parametrize("options", [(), ("--db", 1)])
+def test_a_full_cache_takes_its_own_backup(cluster, tmp_path, options):
+    client = cluster.node(cluster.proxy_port, db=1, socket_timeout=60)
+    for at in range(0, 20_000, 200):
+        client.mset(dict.fromkeys(range(at, at + 200), b"v" * 4_000))
+    count = client.dbsize()
+    assert count < 20_000
+    run(cluster, "backup", "--to", tmp_path / "saved")
+    client.set("later", 1)
+    with writing(cluster, 0):
+        run(cluster, "restore", "--replace", *options, "--from", tmp_path / "saved")
+    assert (client.dbsize(), client.get("later")) == (pytest.approx(count, rel=0.05), None)
+    assert_replicas_agree(cluster)
+
+
+def test_a_waiting_worker_gets_a_restored_job(cluster, tmp_path):
+    plain = cluster.proxy_port
+    ask(plain, "RPUSH jobs a")
+    run(cluster, "backup", "--to", tmp_path / "saved")
+    ask(plain, "DEL jobs")
+    with ThreadPoolExecutor() as pool:
+        worker = pool.submit(last, plain, "BRPOP jobs 25")
+        wait_until(lambda: any(cluster.node(port).info()["blocked_clients"] for port in cluster.ports))
+        run(cluster, "restore", "--replace", "--from", tmp_path / "saved")
+        assert worker.result() == ["jobs", "a"]
+
+
+def test_a_new_cluster_in_use_gets_the_layout_and_on_request_the_users_and_settings(cluster, tmp_path):
+    plain, saved = cluster.proxy_port, tmp_path / "saved"
+    ask(
+        plain, "ACL SETUSER shop on >secret ~a +get (~b +set)|CONFIG SET timeout 777|SET a 0|SELECT 1|SET a 1"
+    )
+    run(cluster, "backup", "--to", saved)
+    ask(plain, "FLUSHALL|ACL DELUSER shop")
+    run(cluster, "config", "reset", "spread-databases", "timeout")
+    with writing(cluster, 0), writing(cluster, 1):
+        said = run(cluster, "restore", "--replace", "--from", saved)
+    assert last(plain, "CONFIG GET spread-databases")[1] == "1"
+    assert "users are not restored: shop" in said
+    assert "settings are not restored: timeout" in said
+    run(cluster, "restore", "--without-keys", "--with-users", "--with-settings", "--from", saved)
+    until(plain, "AUTH shop secret|GET a|SET b 1", ["OK", "0", "OK"])
+    assert last(plain, "CONFIG GET timeout")[1] == "777"
+
+
+def test_logs_are_restored_under_the_clients_names(cluster):
+    plain = cluster.proxy_port
+    ask(plain, "SET a 0|SELECT 1|SET a 1|SELECT 2|SET a 2")
+    primaries = [port for port in cluster.ports if cluster.node(port).info()["role"] == "master"]
+    for port in primaries:
+        assert last(port, "WAITAOF 1 0 0")[0] == 1
+    run(
+        cluster,
+        "restore",
+        "--replace",
+        "--from",
+        *(cluster.directory / f"node-{port}" / "appendonlydir" for port in primaries),
+    )
+    assert ask(plain, "GET a|SELECT 1|GET a|SELECT 2|GET a")[::2] == ["0", "1", "2"]

@@ -1,0 +1,83 @@
+"""`restore --replace` and `--db` delete nothing for a backup that cannot be restored."""
+
+from __future__ import annotations
+
+from functools import partial
+from unittest.mock import Mock
+
+import pytest
+import trio
+
+from client.call import call_ok, connect
+from deploy.commands.backup import save
+from deploy.commands.restore import Wish, restore
+from node.backups.restore_order import RestoreOrder
+from tests.node.follow.clusters import LIBRARY
+from tests.support.in_process import call, pipeline, start_node
+from tests.support.layouts import UNSET, contents, start_layout
+from tests.support.waiting import until
+
+REPLACE = RestoreOrder(replaces=True)
+
+
+async def failure_of(address, path, order, **wish) -> str:
+    reporter = Mock()
+    status = await trio.to_thread.run_sync(
+        partial(restore, address, [path], None, reporter, wish=Wish(order, **wish))
+    )
+    return reporter.failed.call_args.args[0] if status else ""
+
+
+@pytest.mark.parametrize("fault", ["checksum differs", "does not fit", "database 2"])
+async def test_the_run_and_the_dry_run_refuse_before_they_delete(nursery, tmp_path, fault):
+    _, old = await start_node(nursery, tmp_path)
+    await pipeline(old, "SETRANGE large 6000000 x", "SELECT 2", "SET b 1")
+    await save(old, tmp_path / "saved", Mock())
+    if fault == "checksum differs":
+        file = tmp_path / "saved" / "shard-1.rdb"
+        file.write_bytes(file.read_bytes()[:-8] + bytes(8))
+    settings = {"does not fit": ["maxmemory=5mb"], "database 2": ["databases=2"]}
+    _, new = await start_node(nursery, tmp_path, *settings.get(fault, ()))
+    await call(new, "SET mine 1")
+    for order in (REPLACE, RestoreOrder(replaces=True, databases=frozenset({0, 2}))):
+        for dry_run in (True, False):
+            assert fault in await failure_of(new, tmp_path / "saved", order, dry_run=dry_run)
+    assert await call(new, "KEYS *") == [b"mine"]
+
+
+async def test_an_abandoned_restore_brings_back_keys_and_functions(nursery, tmp_path):
+    node, address = await start_node(nursery, tmp_path)
+    await call_ok(address, "FUNCTION", "LOAD", LIBRARY)
+    await call(address, "SET mine 1")
+    async with connect(address) as link:
+        await link.request("BACKUP", "RESTORE", "REPLACE")
+        await link.request("BACKUP", "FINISH")
+        assert node.engine.loading
+    await until(lambda: not node.engine.loading)
+    assert await pipeline(address, "GET mine", "FCALL f 0") == [b"1", 7]
+
+
+async def test_replacing_needs_the_right_to_flush(nursery, tmp_path):
+    _, address = await start_node(nursery, tmp_path)
+    lines = ("ACL SETUSER saver on >pw +backup", "AUTH saver pw", "BACKUP RESTORE REPLACE")
+    assert (await pipeline(address, *lines))[-1].code == "NOPERM"
+
+
+@pytest.mark.parametrize("number", [0, 1])
+async def test_a_database_is_replaced_beside_another_in_the_same_slot(nursery, tmp_path, number):
+    ours, only = await start_layout(nursery, tmp_path, UNSET, shards=1), frozenset({number})
+
+    async def write(name):
+        await pipeline(
+            ours.address, f"SET {name} 0", f"SET {{db1}}{name} 0", "CLIENT PREFIX {db1}:", f"SET {name} 1"
+        )
+
+    await write("old")
+    await save(ours.address, tmp_path / "saved", Mock())
+    await write("new")
+    before = await contents(ours)
+    assert "add --replace" in await failure_of(ours.address, tmp_path / "saved", RestoreOrder(databases=only))
+    assert not await failure_of(ours.address, tmp_path / "saved", RestoreOrder(replaces=True, databases=only))
+    assert await contents(ours) == {
+        key: value for key, value in before.items() if key[0] != number or b"old" in key[1]
+    }
