@@ -391,7 +391,8 @@ def forget(session: Session, args: list[bytes]) -> Reply:
         if shard.primary == view.id:
             raise CommandError(
                 f"ERR not applied: {view.id} is the master of slots. Let a replica take over (CLUSTER"
-                " FAILOVER) or move them to another master first"
+                " FAILOVER) or move them to another master first. If all copies are lost, send an empty node"
+                f" CLUSTER REPLICATE {view.id}, then CLUSTER FAILOVER TAKEOVER"
             )
         primary = topology.members.get(shard.primary)
         if view.usable and (primary is None or not primary.usable):
