@@ -24,7 +24,7 @@ cpdef bytes receipt_for(Session client):
 
 cdef bint can_block(Pipeline client, Command command) except -1:
     """A stream read blocks only with BLOCK. If that word is a name here, the read takes a connection that it does not need."""
-    return command.spec.group != "stream" or _has_word(client, "BLOCK")
+    return command.spec.timeout != "block_ms" or _has_word(client, "BLOCK")
 
 
 cdef bint _has_word(Pipeline client, const char *word) noexcept:

@@ -81,8 +81,12 @@ cdef int dispatch_command(Session session, Command command, bint has_modes) exce
             refusal = _route_refusal_of_exec(session)  # it comes before other refusals, because another node may accept it
             if refusal is not None:
                 return _send_exec_away(session, command, refusal)
+        if _only_listens(session, command):  # a subscriber's error ranks above those about the state of the data
+            flags |= FLAG_STALE | FLAG_LOADING
 
-    refusal = _refusal(session, command, flags, has_modes)
+    refusal = cannot_serve(session, command, flags, FROM_CLIENT)
+    if refusal is None and (has_modes or session.notes is not None):  # a fence is no mode: any refusal can set one
+        refusal = _session_refusal(session, command, flags)
     if refusal is not None:
         return session._reject(command, refusal) if refusal else STALLED
 
@@ -169,16 +173,13 @@ cdef inline uint32_t _request_flags(Session session, Command command) except? 0:
     return command.flags
 
 
-cdef inline bytes _refusal(Session session, Command command, uint32_t flags, bint has_modes):
-    cdef bint only_listens = has_modes and _only_listens(session, command)
-    # A subscriber's error ranks above those about the state of the data.
-    cdef bytes refusal = cannot_serve(session, command, flags | FLAG_STALE | FLAG_LOADING if only_listens else flags, FROM_CLIENT)
-    if session.notes is not None and refusal is None:  # no mode: the refusal of any command can set a fence
-        refusal = fence_refusal(session)
-    if refusal is not None or not has_modes:
+# Why this session may not run a command that the node could serve.
+cdef inline bytes _session_refusal(Session session, Command command, uint32_t flags):
+    cdef bytes refusal = fence_refusal(session)
+    if refusal is not None:
         return refusal
 
-    if only_listens:
+    if _only_listens(session, command):
         return (
             b"ERR Can't execute '%b': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed"
             b" in this context" % command.name.encode("ascii")

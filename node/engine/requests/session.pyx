@@ -16,7 +16,7 @@ from libc.string cimport memcpy
 
 from node.engine.data.entries cimport prefetch_step
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly, progress, require_open
-from node.engine.requests.dispatch cimport STALLED, dispatch_command, has_any_mode
+from node.engine.requests.dispatch cimport DISPATCHED, STALLED, dispatch_command, has_any_mode
 from node.engine.requests.replica_apply cimport Applied
 from node.engine.requests.authorization cimport must_log_in, unauthenticated_limits
 from node.engine.requests.blocking cimport Blocking
@@ -101,6 +101,37 @@ cdef bytes _size_refusal(Session session, Command command):
     if largest_bytes <= UNCHECKED_BYTES and session.argc <= UNCHECKED_ARGUMENTS:
         return None
     return size_refusal(session.engine.context, command.spec, session.argc, largest_bytes)
+
+
+# Dispatches the request in argv, which took `len_bytes` of the input, and measures it if it is large.
+cdef inline int _run_request(Session session, Command command, Py_ssize_t len_bytes, bint has_modes) except -1:
+    cdef Py_ssize_t unread_bytes = session.out.used_bytes + session.pinned_bytes
+    cdef Py_ssize_t reply_bytes
+    if has_modes and session.key_prefix is not None and command is not None:
+        session.argv = session.key_prefix.put(command, session.argv, session.argc)
+        session.first_key_index = 0  # the key was located without its prefix
+
+    if _admit_size(session, command, len_bytes) and dispatch_command(session, command, has_modes) == STALLED:
+        return STALLED
+
+    reply_bytes = session.out.used_bytes + session.pinned_bytes - unread_bytes
+    if session.parser.arrived.used_bytes > 0:
+        session.measured(command, len_bytes + _arrived_bytes(&session.parser), reply_bytes)
+        parser_drop_arrived(&session.parser, &session.keyspace.store.values)
+    elif <uint64_t> (len_bytes + reply_bytes) >= session.engine.measured_bytes:
+        session.measured(command, len_bytes, reply_bytes)
+    return DISPATCHED
+
+
+# Returns False after it has refused the request.
+cdef inline bint _admit_size(Session session, Command command, Py_ssize_t len_bytes) except -1:
+    cdef bytes refusal
+    if session.parser.arrived.used_bytes == 0 and <size_t> len_bytes <= UNCHECKED_BYTES:
+        return True
+    refusal = _size_refusal(session, command)
+    if refusal is not None:
+        session._reject(command, refusal)
+    return refusal is None
 
 
 # Leaves the commands from batch[first] on in the input. If the first waits for the disk, the values of the others are read too.
@@ -455,10 +486,8 @@ cdef class Session(Blocking):
         """Runs parsed commands in order. Returns 0 when it had to stop before the last of them."""
         cdef int index
         cdef Parsed *item
-        cdef Command command
+        cdef void *command  # borrowed, which saves counting a reference for each request
         cdef const uint8_t *raw
-        cdef Py_ssize_t unread_bytes, reply_bytes
-        cdef bytes refusal
         cdef bint has_modes = True
         for index in range(count):
             item = &batch[index]
@@ -495,24 +524,9 @@ cdef class Session(Blocking):
             self.first_key_index = item.key_index
             if has_modes and self.engine.renamed is not None and self.address:  # the node's own sessions have no address
                 item.command = self.find_renamed()
-            command = None if item.command == NULL else <Command> <PyObject *> item.command
-            if has_modes and self.key_prefix is not None and command is not None:
-                self.argv = self.key_prefix.put(command, self.argv, self.argc)
-                self.first_key_index = 0  # the key was located without its prefix
-            unread_bytes = self.out.used_bytes + self.pinned_bytes
-            refusal = None
-            if self.parser.arrived.used_bytes > 0 or <size_t> item.len_bytes > UNCHECKED_BYTES:
-                refusal = _size_refusal(self, command)
-            if refusal is not None:
-                self._reject(command, refusal)
-            elif dispatch_command(self, command, has_modes) == STALLED:
+            command = <void *> None if item.command == NULL else item.command
+            if _run_request(self, <Command> command, item.len_bytes, has_modes) == STALLED:
                 return _stall(self, batch, index, count, consumed_bytes)
-            reply_bytes = self.out.used_bytes + self.pinned_bytes - unread_bytes
-            if self.parser.arrived.used_bytes > 0:
-                self.measured(command, item.len_bytes + _arrived_bytes(&self.parser), reply_bytes)
-                parser_drop_arrived(&self.parser, &self.keyspace.store.values)
-            elif <uint64_t> (item.len_bytes + reply_bytes) >= self.engine.measured_bytes:
-                self.measured(command, item.len_bytes, reply_bytes)
             if self.engine.ticks_mark >= self.slice_end_ticks:  # timing the command has read the clock already
                 command_budget[0] = 0
         if self.engine.waiters.due:
