@@ -18,9 +18,9 @@ from tempfile import TemporaryDirectory
 from typing import Final
 
 from bench.harness.client import Client
-from bench.harness.cluster import grapevine, grapevine_cluster
-from bench.harness.servers import ServerFailed
+from bench.harness.cluster import grapevine_cluster
 from bench.harness.writer import WriterProcess, now_ms
+from chaos.launching import ServerFailed, grapevine
 from client.resp import encode_command
 from gossip.slots import SLOT_COUNT, slot_of
 

@@ -17,8 +17,9 @@ from typing import Final
 
 from bench.harness.client import Client, CommandRefused
 from bench.harness.load import Case, arguments
-from bench.harness.servers import Kind, ServerFailed, grapevine_kind, newest_kinds, running, with_settings
+from bench.harness.servers import Kind, grapevine_kind, newest_kinds, running, with_settings
 from bench.harness.writer import Writer
+from chaos.launching import ServerFailed
 from client.resp import encode_command
 
 VALUE_BYTES: Final = 4_000

@@ -25,7 +25,8 @@ from bench.harness.load import LoadFailed
 from bench.harness.measure import cpu_ns, peak_resident_bytes, reset_peak_resident, resident_bytes
 from bench.harness.probe import Probe
 from bench.harness.result_files import write_figures
-from bench.harness.servers import Kind, Server, ServerFailed, grapevine_kind, redis_kind, running
+from bench.harness.servers import Kind, Server, grapevine_kind, redis_kind, running
+from chaos.launching import ServerFailed
 from client.resp import encode_command
 
 SIZES_BYTES: Final = (60, 150, 300, 520, 900, 1_500, 2_600)
@@ -70,9 +71,7 @@ def _set(client: Client, settings: str) -> None:
 
 
 def _info(client: Client, name: str) -> int:
-    (text,) = client.ask([encode_command(b"INFO", b"memory")])
-    assert text is not None
-    return int(text.partition(f"\n{name}:".encode())[2].split()[0])
+    return int(client.info("memory")[name])
 
 
 @contextmanager

@@ -22,15 +22,8 @@ from bench.harness.load import PROGRAM, Case, LoadFailed, Sample, run
 from bench.harness.measure import machine, resident_bytes
 from bench.harness.paired import Ratio, alternate, ratio_of
 from bench.harness.result_files import write_figures
-from bench.harness.servers import (
-    Server,
-    ServerFailed,
-    floor_kind,
-    grapevine_kind,
-    redis_kind,
-    running,
-    with_tls,
-)
+from bench.harness.servers import Server, floor_kind, grapevine_kind, redis_kind, running, with_tls
+from chaos.launching import ServerFailed
 from client.ports import BUS_OFFSET
 from deploy.local.certificates import make_certificates
 from deploy.local.tls_files import ca_file

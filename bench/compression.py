@@ -29,8 +29,9 @@ from bench.harness.cache_aside import CacheAside, fresh_keys
 from bench.harness.client import Client, CommandRefused
 from bench.harness.measure import peak_resident_bytes, reset_peak_resident, resident_bytes, resting_cpu_ns
 from bench.harness.result_files import write_figures
-from bench.harness.servers import Kind, ServerFailed, newest_kinds
+from bench.harness.servers import Kind, newest_kinds
 from bench.harness.traces import BadTrace, Trace
+from chaos.launching import ServerFailed
 from client.inspection.cluster_view import ClusterView
 from client.inspection.discovery import members_at
 from client.resp import encode_command

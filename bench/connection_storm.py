@@ -28,7 +28,8 @@ from typing import Final
 from bench.harness.load import LoadFailed
 from bench.harness.measure import cpu_ns
 from bench.harness.probe import Latencies, Probe
-from bench.harness.servers import Kind, Server, ServerFailed, grapevine_kind, redis_kind, running, with_tls
+from bench.harness.servers import Kind, Server, grapevine_kind, redis_kind, running, with_tls
+from chaos.launching import ServerFailed
 from client.ports import BUS_OFFSET
 from deploy.local.certificates import make_certificates
 from deploy.local.spawn import grapevine_argv

@@ -16,8 +16,9 @@ from typing import Final
 
 from bench.harness.load import Case, LoadFailed, run
 from bench.harness.measure import cpu_ns
-from bench.harness.servers import Server, ServerFailed
+from bench.harness.servers import Server
 from bench.proxies import carrying
+from chaos.launching import ServerFailed
 
 CASES: Final = {
     "50 connections": Case("set", 50, 1),

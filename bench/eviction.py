@@ -20,12 +20,13 @@ from typing import Final
 
 from bench.harness.cache_aside import SETTLE_S, CacheAside, fresh_keys
 from bench.harness.client import CommandRefused
-from bench.harness.cluster import grapevine, grapevine_cluster
+from bench.harness.cluster import grapevine_cluster
 from bench.harness.load import LoadFailed
 from bench.harness.result_files import write_figures
-from bench.harness.servers import Kind, ServerFailed, grapevine_kind, in_cluster, newest_kinds, running
+from bench.harness.servers import Kind, grapevine_kind, in_cluster, newest_kinds, running
 from bench.harness.traces import BadTrace, Trace, exact_lru_ratio, read_trace, zipf_trace
 from bench.slot_migration import redis_cli
+from chaos.launching import ServerFailed, grapevine
 from client.resp import encode_command
 
 REQUESTS: Final = 500_000

@@ -17,15 +17,14 @@ from typing import Any, Final
 
 from bench.exchange_rows import EXCHANGES, PASSWORD, WHOLE, Exchange, Step
 from bench.harness.client import Client, CommandRefused
-from bench.harness.cluster import grapevine
 from bench.harness.job_queues import JOB_QUEUES
 from bench.harness.load import LoadFailed
 from bench.harness.measure import resting_cpu_ns
 from bench.harness.paired import OURS, Ratio, alternate, ratio_of
-from bench.harness.servers import OTHER_INSTALLATION, Kind, ServerFailed, newest_kinds, running
+from bench.harness.servers import OTHER_INSTALLATION, Kind, newest_kinds, running
+from chaos.launching import ServerFailed, grapevine, launched
 from client.ports import free_ports
 from client.resp import encode_command
-from deploy.local.record import read_record
 
 TITLES: Final = {name: row.title for rows in (EXCHANGES, JOB_QUEUES) for name, row in rows.items()}
 SHARDS: Final = 3
@@ -132,18 +131,13 @@ def _load(name: str, port: int) -> AbstractContextManager[Load]:
 @contextmanager
 def _cluster(directory: Path, program: str | None = None) -> Iterator[Endpoint]:
     node, *_, router, proxy = free_ports(SHARDS + 2)
-    words = ["--port", str(node), "--router-port", str(router), "--dir", str(directory)]
+    words = ["--port", str(node), "--router-port", str(router)]
     words += ["--shards", str(SHARDS), "--replicas", "0"]
     words += ["--set", f"router-proxy-port={proxy}", "--set", f"requirepass={PASSWORD}"]
-    try:
-        grapevine(["up", "--detach", *words], program)
-        record = read_record(directory)
-        assert record is not None, "up has written it"
+    with launched(directory, words, partial(grapevine, program=program)) as record:
         pids = {each.name: each.key.pid for each in record.started}
         node_pids = [pid for name, pid in pids.items() if name.startswith("node-")]
         yield Endpoint(proxy, pids[f"router-{router}"], node_pids)
-    finally:
-        grapevine(["down", "--dir", str(directory)], program)
 
 
 @contextmanager

@@ -18,7 +18,7 @@ from typing import Final
 import trio
 
 from bench.harness.measure import cpu_ns, resident_bytes, voluntary_switches
-from bench.harness.servers import ServerFailed
+from chaos.launching import ServerFailed
 from chaos.peers import PeerOptions, redis_cluster
 from chaos.scenarios.hurt_primary import Fault, Plan, Result, run
 from chaos.scenarios.watch import Timeouts

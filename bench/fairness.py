@@ -24,8 +24,9 @@ from statistics import median
 from typing import Final, Literal
 
 from bench.harness.load import LoadFailed
-from bench.harness.servers import Kind, ServerFailed, grapevine_kind, redis_kind, running, with_tls
+from bench.harness.servers import Kind, grapevine_kind, redis_kind, running, with_tls
 from bench.proxies import carrying
+from chaos.launching import ServerFailed
 from client.ports import BUS_OFFSET, free_port
 from client.resp import encode_command
 from deploy.local.certificates import make_certificates

@@ -20,13 +20,13 @@ from typing import Final, NamedTuple
 
 import trio
 
-from bench.harness.cluster import grapevine
 from bench.harness.result_files import write_figures
-from bench.harness.servers import ServerFailed, grapevine_kind
+from bench.harness.servers import grapevine_kind
 from bench.harness.slow_link import Site, cut, inside, linked_sites, mend
 from bench.harness.writer import now_ms, trio_writer
 from chaos.checkers.gaps import longest_gap
 from chaos.checkers.losses import missing_writes
+from chaos.launching import ServerFailed, grapevine, launched
 from chaos.workloads.writer_core import ACKNOWLEDGED, WriterCore
 from client.connection import ClusterClient, WriteOutcome, WriteResult
 from client.ports import free_ports
@@ -82,14 +82,14 @@ def running(site: Site, shards: int) -> Iterator[Cluster]:
     words = ["--shards", str(shards), "--port", str(ports[0]), "--router-port", str(router)]
     if site.namespace:
         words += ["--host", site.host, "--set", "protected-mode=no"]
-    with TemporaryDirectory() as directory:
-        try:
-            with inside(site):
-                grapevine(["up", "--detach", "--fork", "--dir", directory, "--set", "maxmemory=2gb", *words])
-            yield Cluster(site, Address(site.host, router))
-        finally:
-            with inside(site):
-                grapevine(["down", "--dir", directory])
+    words += ["--fork", "--set", "maxmemory=2gb"]
+
+    def run_at_site(command: Sequence[str]) -> None:
+        with inside(site):
+            grapevine(command)
+
+    with TemporaryDirectory() as directory, launched(Path(directory), words, run_at_site):
+        yield Cluster(site, Address(site.host, router))
 
 
 async def store(client: ClusterClient, values: dict[bytes, bytes]) -> dict[bytes, bytes]:

@@ -23,8 +23,9 @@ from bench.harness.client import Client, CommandRefused
 from bench.harness.cluster import grapevine_cluster
 from bench.harness.load import LoadFailed
 from bench.harness.result_files import write_figures
-from bench.harness.servers import ServerFailed, grapevine_kind
+from bench.harness.servers import grapevine_kind
 from bench.harness.traces import BadTrace, Trace, zipf_trace
+from chaos.launching import ServerFailed
 from client.resp import encode_command
 from node.monitoring.hit_ratio import REASONS
 

@@ -16,7 +16,8 @@ from typing import Final
 
 from bench.harness.client import Client, CommandRefused
 from bench.harness.result_files import write_figures
-from bench.harness.servers import Kind, ServerFailed, grapevine_kind, running
+from bench.harness.servers import Kind, grapevine_kind, running
+from chaos.launching import ServerFailed
 from client.resp import encode_command
 
 DIMENSIONS: Final = 128

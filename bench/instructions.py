@@ -23,8 +23,9 @@ from pathlib import Path
 from typing import Final
 
 from bench.harness.load import LoadFailed
-from bench.harness.servers import ServerFailed, built
+from bench.harness.servers import built
 from bench.timing import CALLGRIND_S_MAX, PIPELINE
+from chaos.launching import ServerFailed
 from deploy.local.spawn import last_words
 from node.engine.requests import session
 

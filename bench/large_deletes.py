@@ -47,7 +47,8 @@ from bench.harness.load import LoadFailed
 from bench.harness.machine_stalls import LONG_US, WITNESS_US, hurry
 from bench.harness.probe import Phase, Probe, Running
 from bench.harness.result_files import write_figures
-from bench.harness.servers import Kind, Server, ServerFailed, grapevine_kind, redis_kind, running
+from bench.harness.servers import Kind, Server, grapevine_kind, redis_kind, running
+from chaos.launching import ServerFailed
 from client.resp import encode_command
 from node.commands import all_commands
 from node.engine.compiled_commands import install_compiled

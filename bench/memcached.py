@@ -16,13 +16,12 @@ from pathlib import Path
 from statistics import median
 from typing import Final
 
-from bench.harness.cluster import grapevine
 from bench.harness.measure import cpu_ns, resident_bytes
 from bench.harness.paired import alternate
 from bench.harness.probe import Probe
 from bench.harness.servers import Kind, running
+from chaos.launching import launched
 from client.ports import free_port, free_ports
-from deploy.local.record import read_record
 from deploy.local.spawn import grapevine_argv
 from node.version import GRAPEVINE_VERSION
 
@@ -75,14 +74,9 @@ def our_kind() -> Kind:
 def on_two_cores(directory: Path) -> Iterator[Cache]:
     """`grapevine up --engine memcached --threads 2`. Raises ServerFailed."""
     port = free_ports(5).start
-    words = ["--engine", "memcached", "--threads", "2", "--port", str(port), "--dir", str(directory)]
-    try:
-        grapevine(["up", "--detach", *words, "--set", "maxmemory=1gb"])
-        record = read_record(directory)
-        assert record is not None, "up has written it"
+    words = ["--engine", "memcached", "--threads", "2", "--port", str(port)]
+    with launched(directory, [*words, "--set", "maxmemory=1gb"]) as record:
         yield Cache("grapevine, 2 threads", port, tuple(each.key.pid for each in record.started))
-    finally:
-        grapevine(["down", "--dir", str(directory)])
 
 
 @contextmanager

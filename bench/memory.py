@@ -21,7 +21,8 @@ from typing import Final
 from bench.harness.client import CommandRefused
 from bench.harness.measure import commit, cpu_ns, machine, resident_bytes
 from bench.harness.result_files import write_figures
-from bench.harness.servers import Kind, Server, ServerFailed, grapevine_kind, redis_kind, running
+from bench.harness.servers import Kind, Server, grapevine_kind, redis_kind, running
+from chaos.launching import ServerFailed
 from client.resp import encode_command
 
 ENTRIES: Final = 1_000_000  # between the two measurements; half as many are there at the first

@@ -27,9 +27,9 @@ from typing import Any, Final
 
 import redis
 
-from bench.harness.cluster import grapevine
 from bench.harness.servers import grapevine_kind, running
 from bench.harness.traces import zipf_trace
+from chaos.launching import grapevine, launched
 from client.ports import free_ports
 from deploy.local.password import read_password
 from deploy.local.spawn import child_environment
@@ -84,9 +84,8 @@ class _Cluster:
         self._stack, self._directory = stack, directory
         self._clients: dict[tuple[int, int], Any] = {}
         self.router_port, first, *_ = free_ports(2 * (SHARDS + 1) + 1)
-        where = ["--dir", str(directory), "--port", str(first), "--router-port", str(self.router_port)]
-        stack.callback(grapevine, ["down", "--dir", str(directory)])
-        grapevine(["up", "--detach", "--tls", "--auth", *where, *(f"--set={each}" for each in SETTINGS)])
+        words = ["--tls", "--auth", "--port", str(first), "--router-port", str(self.router_port)]
+        stack.enter_context(launched(directory, [*words, *(f"--set={each}" for each in SETTINGS)]))
         self.proxy = self.client(self.router_port)
 
     def url(self, port: int, database: int) -> str:

@@ -19,7 +19,8 @@ from bench.harness.client import Client, CommandRefused
 from bench.harness.load import LoadFailed
 from bench.harness.measure import peak_resident_bytes, reset_peak_resident, resident_bytes
 from bench.harness.probe import Phase, Probe, Running
-from bench.harness.servers import Kind, Server, ServerFailed, running
+from bench.harness.servers import Kind, Server, running
+from chaos.launching import ServerFailed
 from client.resp import encode_command
 
 VALUE_BYTES: Final = 1000

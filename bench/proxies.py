@@ -18,11 +18,10 @@ from pathlib import Path
 from typing import Final
 
 from bench.compare import Comparison, compare
-from bench.harness.cluster import grapevine
 from bench.harness.load import Case
 from bench.harness.servers import Kind, Server, running
+from chaos.launching import launched
 from client.ports import free_port, free_ports
-from deploy.local.record import read_record
 
 PIPELINES: Final = (1, 16)
 REPEATS: Final = 3
@@ -70,21 +69,16 @@ def carrying(directory: Path, *options: str, shards: int = 1) -> Iterator[list[S
         ServerFailed: it does not come up.
     """
     node, *_, router, _, endpoint = free_ports(shards + 3)
-    words = ["--port", str(node), "--router-port", str(router), "--dir", str(directory)]
+    words = ["--port", str(node), "--router-port", str(router)]
     words += ["--shards", str(shards), "--replicas", "0", "--router-mode", "proxy", *options]
     words += ["--set", f"router-primary-port={endpoint}"] if shards == 1 else []
-    try:
-        grapevine(["up", "--detach", *words])
-        record = read_record(directory)
-        assert record is not None, "up has written it"
+    with launched(directory, words) as record:
         pids = {each.name: each.key.pid for each in record.started}
         yield [
             Server("grapevine", router, pids[f"router-{router}"]),
             Server("endpoint", endpoint, pids[f"router-{router}"]),
             Server("node", node, pids[f"node-{node}"]),
         ]
-    finally:
-        grapevine(["down", "--dir", str(directory)])
 
 
 def measure_proxies(redis: Kind | None, directory: Path, *, quick: bool) -> Iterator[Comparison]:

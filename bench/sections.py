@@ -27,16 +27,9 @@ from bench import (
 from bench.harness.cluster import grapevine_cluster
 from bench.harness.load import LoadFailed
 from bench.harness.probe import Probe
-from bench.harness.servers import (
-    Kind,
-    Server,
-    ServerFailed,
-    floor_kind,
-    memcached_kind,
-    newest_kinds,
-    running,
-)
+from bench.harness.servers import Kind, Server, floor_kind, memcached_kind, newest_kinds, running
 from bench.shape_rows import PUBLISHED
+from chaos.launching import ServerFailed
 
 Figures = dict[str, object]
 SMALL_BYTES: Final = 64  # compared with the bare loop, which knows no larger ones

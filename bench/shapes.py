@@ -30,9 +30,10 @@ from bench.harness.mixes import MIXES, write_mix
 from bench.harness.paired import OURS, PEERS, alternate, to_better_peer
 from bench.harness.probe import Probe
 from bench.harness.result_files import write_figures
-from bench.harness.servers import Kind, ServerFailed, installed_kind, newest_kinds, redis_kind
+from bench.harness.servers import Kind, installed_kind, newest_kinds, redis_kind
 from bench.harness.turns import TakeTurn, Turn, access, probe_turns, redis_benchmark_turns
 from bench.shape_rows import LOADS, PUBLISHED, SAME_OPENSSL, Cost, Row, select
+from chaos.launching import ServerFailed
 from client.resp import encode_command
 from deploy.local.certificates import make_certificates
 from deploy.local.tls_files import ca_file

@@ -19,7 +19,8 @@ from typing import Final
 from bench.harness.client import REPLY_S, Client, CommandRefused
 from bench.harness.measure import resting_cpu_ns
 from bench.harness.paired import alternate, to_better_peer
-from bench.harness.servers import Server, ServerFailed, newest_kinds, running, with_tls
+from bench.harness.servers import Server, newest_kinds, running, with_tls
+from chaos.launching import ServerFailed
 from client.ports import BUS_OFFSET
 from client.resp import encode_command
 from deploy.local.certificates import make_certificates

@@ -25,8 +25,9 @@ import trio
 
 from bench.harness.client import Client, CommandRefused
 from bench.harness.load import LoadFailed
-from bench.harness.servers import Kind, Server, ServerFailed, in_cluster, running
+from bench.harness.servers import Kind, Server, in_cluster, running
 from bench.harness.writer import Writer
+from chaos.launching import ServerFailed
 from client.resp import encode_command
 from client.slot_moves import move_group
 from client.topology import Address, parse_fields

@@ -19,18 +19,12 @@ from bench.harness.client import CommandRefused
 from bench.harness.load import PROGRAM, LoadFailed
 from bench.harness.measure import commit, machine
 from bench.harness.result_files import write_figures
-from bench.harness.servers import (
-    ServerFailed,
-    grapevine_kind,
-    memcached_kind,
-    newest_kinds,
-    redis_kind,
-    valkey_kind,
-)
+from bench.harness.servers import grapevine_kind, memcached_kind, newest_kinds, redis_kind, valkey_kind
 from bench.harness.traces import BadTrace
 from bench.registry import SECTIONS
 from bench.sections import Workspace, say
 from bench.shapes import compared_kinds
+from chaos.launching import ServerFailed
 
 WITHOUT_VALKEY: Final = ("memcached", "timing", "proxies", "routes", "outages")
 

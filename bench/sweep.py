@@ -22,7 +22,8 @@ from typing import Final
 from bench.harness.client import Client, CommandRefused
 from bench.harness.measure import cpu_ns
 from bench.harness.samples import plain_word, rows, sample
-from bench.harness.servers import Server, ServerFailed, newest_kinds, running
+from bench.harness.servers import Server, newest_kinds, running
+from chaos.launching import ServerFailed
 from client.resp import encode_command
 from node.command_table import CommandSpec
 from node.commands.syntax import Argument

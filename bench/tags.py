@@ -14,12 +14,11 @@ from pathlib import Path
 from tempfile import mkdtemp
 from typing import Final
 
-from bench.harness.cluster import grapevine
 from bench.harness.load import Case, run
 from bench.harness.measure import cpu_ns
+from chaos.launching import launched
 from client.ports import free_ports
 from client.resp import encode_command
-from deploy.local.record import read_record
 
 KEYS: Final = 1_000_000
 AT_ONCE: Final = 5_000
@@ -64,14 +63,9 @@ def _cluster(directory: Path, *words: str) -> Iterator[dict[str, tuple[int, int]
     """One shard with its router. Port and process id by name."""
     record_at = Path(mkdtemp(dir=directory))
     ports = free_ports(5)
-    try:
-        where = ["--port", str(ports[0]), "--router-port", str(ports[3]), "--dir", str(record_at)]
-        grapevine(["up", "--detach", "--shards", "1", *where, *words])
-        record = read_record(record_at)
-        assert record is not None, "up has written it"
+    where = ["--port", str(ports[0]), "--router-port", str(ports[3])]
+    with launched(record_at, ["--shards", "1", *where, *words]) as record:
         yield {each.name: (int(each.name.rpartition("-")[2]), each.key.pid) for each in record.started}
-    finally:
-        grapevine(["down", "--dir", str(record_at)])
 
 
 def tags(directory: Path) -> None:

@@ -23,7 +23,8 @@ from typing import Any, Final
 
 from bench.harness.client import Client, CommandRefused
 from bench.harness.result_files import write_figures
-from bench.harness.servers import Kind, ServerFailed, grapevine_kind, redis_kind, running
+from bench.harness.servers import Kind, grapevine_kind, redis_kind, running
+from chaos.launching import ServerFailed
 from client.resp import encode_command
 
 VOCABULARY: Final = 100_000

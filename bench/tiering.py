@@ -27,7 +27,8 @@ from bench.harness.client import Client, CommandRefused
 from bench.harness.load import LoadFailed
 from bench.harness.measure import cpu_ns
 from bench.harness.probe import Phase, Probe
-from bench.harness.servers import Kind, Server, ServerFailed, grapevine_kind, memcached_kind, running
+from bench.harness.servers import Kind, Server, grapevine_kind, memcached_kind, running
+from chaos.launching import ServerFailed
 from client.resp import encode_command
 
 MB: Final = 1 << 20

@@ -23,7 +23,7 @@ from bench.harness.client import REPLY_S, Client, CommandRefused
 from bench.harness.load import LoadFailed
 from bench.harness.probe import Probe
 from bench.harness.result_files import write_figures
-from bench.harness.servers import Kind, Server, ServerFailed, grapevine_kind, redis_kind, running
+from bench.harness.servers import Kind, Server, grapevine_kind, redis_kind, running
 from bench.vector_libraries import (
     DIMENSIONS,
     EF_CONSTRUCTION,
@@ -34,6 +34,7 @@ from bench.vector_libraries import (
     M,
     measure_library,
 )
+from chaos.launching import ServerFailed
 from client.resp import encode_command
 
 CONNECTIONS: Final = 4

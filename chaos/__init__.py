@@ -4,6 +4,7 @@
     faults/       kills, freezes and thaws processes
     checkers/     pure functions that judge the record afterwards
     scenarios/    the order of the faults; its TOML files are the simulator's scenarios
+    launching     starts and stops servers, for bench/ and the tests too
     peers         a throw-away redis-server cluster to compare with
     lifecycle/    takes every kind of data through every event of a cluster
     soak/         runs a cluster for a long time, and reports what grows

@@ -9,18 +9,20 @@ import shutil
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
-from subprocess import DEVNULL
 from typing import Final
 
 import trio
 
+from chaos.launching import ServerFailed, ServerProcess, answers
 from chaos.scenarios.watch import Timeouts, wait_whole
 from client.call import call
-from client.connection import NoAnswer
 from client.ports import free_ports
 from client.resp import ErrorReply, Reply
 from client.topology import Address, parse_info
+from deploy.local.adoption import Adopted
+from deploy.local.processes import identify
 from gossip.slots import SLOT_COUNT
 
 START_LIMIT_S: Final = 10.0
@@ -87,39 +89,27 @@ async def _supervise(
         program, "--port", str(address.port), "--bind", address.host, "--dir", str(home),
         "--cluster-enabled", "yes",
         "--cluster-node-timeout", str(options.node_timeout_ms), "--save", "", "--appendonly", "no",
-        "--repl-diskless-sync-delay", "0", "--logfile", str(home / "log"),
+        "--repl-diskless-sync-delay", "0",
     ]  # fmt: skip
     first = True
     while True:
-        process = await trio.lowlevel.open_process(command, stdin=DEVNULL, stdout=DEVNULL, stderr=DEVNULL)
+        process = ServerProcess(f"redis-server on {address}", command, home / "log")
         try:
             if first:
-                await _answers(address, process, home / "log")
+                await trio.to_thread.run_sync(
+                    process.wait_ready, partial(answers, address.port), START_LIMIT_S
+                )
                 task_status.started()
                 first = False
-            await process.wait()
+            if (key := identify(process.pid)) is not None:
+                await Adopted(key).wait()
+        except ServerFailed as error:
+            raise PeerMissing(str(error)) from None
         finally:
-            if process.returncode is None:
-                process.kill()  # nothing to save: no log, no snapshot
-                with trio.CancelScope(shield=True):
-                    await process.wait()
+            process.kill_and_wait()  # nothing to save: no log, no snapshot
         if options.restart_after_ms is None:
             return
         await trio.sleep(options.restart_after_ms / 1000)
-
-
-async def _answers(address: Address, process: trio.Process, log: Path) -> None:
-    deadline = trio.current_time() + START_LIMIT_S
-    while trio.current_time() < deadline:
-        if process.poll() is not None:
-            raise PeerMissing(f"redis-server on {address} ended with status {process.returncode}; see {log}")
-        try:
-            await call(address, "PING")
-        except NoAnswer:
-            await trio.sleep(0.02)
-            continue
-        return
-    raise PeerMissing(f"redis-server on {address} does not answer within {START_LIMIT_S:.0f} s; see {log}")
 
 
 async def _form(addresses: Sequence[Address], options: PeerOptions) -> None:

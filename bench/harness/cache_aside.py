@@ -6,7 +6,7 @@ from itertools import count
 from typing import Final
 
 from bench.harness.client import Client
-from bench.harness.servers import ServerFailed
+from chaos.launching import ServerFailed
 from client.resp import encode_command
 from gossip.slots import SLOT_COUNT, slot_of
 

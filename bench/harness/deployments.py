@@ -11,7 +11,8 @@ from typing import Final
 
 from bench.harness.client import Client
 from bench.harness.measure import resting_cpu_ns
-from bench.harness.servers import READY_S, Kind, ServerFailed, in_cluster, running, with_settings, with_tls
+from bench.harness.servers import Kind, in_cluster, running, with_settings, with_tls
+from chaos.launching import READY_S, ServerFailed
 from client.ports import free_port
 from client.resp import encode_command
 from client.topology import parse_fields

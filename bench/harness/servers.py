@@ -4,27 +4,21 @@ import os
 import re
 import shlex
 import shutil
-import socket
 import subprocess
-import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
+from chaos.launching import PING, READY_S, ServerFailed, ServerProcess, answers
 from client.ports import BUS_OFFSET, free_port
-from deploy.local.spawn import child_environment, describe_exit, grapevine_argv, last_line
+from deploy.local.spawn import grapevine_argv
 from deploy.local.tls_files import tls_directory
 from node.version import GRAPEVINE_VERSION
 
-READY_S: Final = 60.0
 END_S: Final = 10.0
 OTHER_INSTALLATION: Final = "grapevine-other"
-
-
-class ServerFailed(Exception):
-    """A server did not come up; the text names its log's last line."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +31,7 @@ class Kind:
     name: str
     version: str
     argv: Callable[[int, Path], list[str]]
-    greeting: bytes = b"*1\r\n$4\r\nPING\r\n"
+    greeting: bytes = PING
     welcome: bytes = b"+"
 
     @property
@@ -198,36 +192,10 @@ def running(kind: Kind, directory: Path, *, ready_s: float = READY_S) -> Iterato
         ServerFailed: it ended early, or does not answer in time.
     """
     directory.mkdir(parents=True, exist_ok=True)
-    log_file = directory / "server.log"
     port = free_port()
-    with log_file.open("wb") as log:
-        process = subprocess.Popen(
-            kind.argv(port, directory), stdin=subprocess.DEVNULL, stdout=log, stderr=subprocess.STDOUT,
-            env=child_environment(),
-        )  # fmt: skip
+    process = ServerProcess(kind.name, kind.argv(port, directory), directory / "server.log")
     try:
-        deadline = time.monotonic() + ready_s
-        while not _answers(kind, port):
-            if process.poll() is not None:
-                how = describe_exit(process.returncode)
-                raise ServerFailed(f"{kind.name} {how}: {last_line(log_file)}")
-            if time.monotonic() > deadline:
-                raise ServerFailed(f"{kind.name} does not answer for {ready_s:.0f} s: {last_line(log_file)}")
-            time.sleep(0.02)
+        process.wait_ready(lambda: answers(port, kind.greeting, kind.welcome), ready_s)
         yield Server(kind.name, port, process.pid)
     finally:
-        process.terminate()
-        try:
-            process.wait(END_S)
-        except subprocess.TimeoutExpired:
-            process.kill()
-            process.wait()
-
-
-def _answers(kind: Kind, port: int) -> bool:
-    try:
-        with socket.create_connection(("127.0.0.1", port), timeout=1) as link:
-            link.sendall(kind.greeting)
-            return link.recv(1) == kind.welcome
-    except OSError:
-        return False
+        process.stop(END_S)

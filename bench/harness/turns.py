@@ -14,7 +14,7 @@ from bench.harness.deployments import Deployment
 from bench.harness.load import Case, LoadFailed
 from bench.harness.measure import resting_cpu_ns
 from bench.harness.probe import Probe
-from bench.harness.servers import READY_S
+from chaos.launching import READY_S
 
 ENDLESS_REQUESTS: Final = 2_000_000_000
 

@@ -13,7 +13,6 @@ import argparse
 import json
 import math
 import signal
-import subprocess
 import sys
 from collections.abc import Sequence
 from pathlib import Path
@@ -21,6 +20,7 @@ from typing import Final
 
 import trio
 
+from chaos.launching import ServerFailed, launched
 from chaos.soak.load import SoakLoad
 from chaos.soak.plot import plot
 from chaos.soak.sampler import Sampler
@@ -32,7 +32,6 @@ from client.ports import LOCAL_HOST, free_ports
 from client.topology import Address
 from deploy.commands.access import enter_own
 from deploy.local.record import read_record
-from deploy.local.spawn import child_environment, grapevine_argv
 
 SHARDS: Final = 2
 NODES: Final = 2 * SHARDS
@@ -78,30 +77,21 @@ def main(argv: Sequence[str]) -> int:
     except OSError as error:
         return _refuse(f"cannot create {directory}: {error.strerror}. Choose another --dir")
     ports = free_ports(2 * (NODES + 1))
-    words = ["up", "--detach", "--auth", "--tls", "--no-restart", "--dir", str(directory)]
+    words = ["--auth", "--tls", "--no-restart"]
     words += ["--shards", str(SHARDS), "--replicas", "1", "--port", str(ports[0])]
     words += ["--router-port", str(ports[NODES]), "--router-mode", "proxy"]
     for setting in (*SETTINGS, f"http-port={ports[NODES + 1]}", *options.set):
         words += ["--set", setting]
+
+    status = None
     try:
-        started = _grapevine(words)
-        if started.returncode:
-            return _refuse(f"the cluster does not start: {started.stdout.strip()}")
-        return trio.run(_soak, directory, [Address(LOCAL_HOST, port) for port in ports], options)
-    finally:
-        _grapevine(["down", "--force", "--dir", str(directory)])
-
-
-def _grapevine(words: list[str]) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        grapevine_argv(words),
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        text=True,
-        env=child_environment(),
-        check=False,
-    )
+        with launched(directory, words, force=True):
+            status = trio.run(_soak, directory, [Address(LOCAL_HOST, port) for port in ports], options)
+    except ServerFailed as error:
+        if status is None:
+            return _refuse(f"the cluster does not start: {error}")
+        _say(str(error))  # the verdict stands
+    return status
 
 
 async def _soak(directory: Path, addresses: list[Address], options: argparse.Namespace) -> int:

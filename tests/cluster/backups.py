@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 from client.ports import free_ports
-from tests.cluster.local import LocalCluster, grapevine, kill_leftovers
+from tests.cluster.local import LocalCluster, launched
 
 DEBUG = ("enable-debug-command=yes",)
 
@@ -28,14 +28,7 @@ def restored(
     ports = free_ports(shards * (1 + replicas) + 1)
     cluster = LocalCluster(directory, ports[0], ports[-1], shards, replicas)
     shape = ["--shards", str(shards), "--replicas", str(replicas), "--port", str(cluster.port)]
-    shape += ["--router-port", str(cluster.router_port), "--set", *DEBUG, "--dir", str(directory)]
+    shape += ["--router-port", str(cluster.router_port), "--set", *DEBUG]
     source = [] if restore is None else ["--restore", str(restore)]
-    started = grapevine("up", "--detach", "--fork", *shape, *source, *words)
-    try:
-        assert started.returncode == 0, started.stdout + started.stderr + cluster.logs()
+    with launched(directory, "--fork", *shape, *source, *words), closing(cluster):
         yield cluster
-    finally:
-        cluster.close()
-        ended = grapevine("down", "--dir", str(directory))
-        leftovers = kill_leftovers(directory)
-    assert (ended.returncode, leftovers) == (0, []), ended.stdout + ended.stderr

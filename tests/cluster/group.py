@@ -10,7 +10,7 @@ import redis
 
 from client.ports import free_ports
 from deploy.local.processes import ProcessKey, identify, send_signal
-from tests.cluster.local import grapevine, kill_leftovers
+from tests.cluster.local import grapevine, launched
 from tests.support.waiting import wait_until
 
 
@@ -27,6 +27,15 @@ class Group:
 
     def client(self, port: int, **options: object) -> redis.Redis:
         return redis.Redis("127.0.0.1", port, socket_timeout=30, **options)
+
+    def up(self, *words: str) -> None:
+        done = grapevine("up", "--detach", "--fork", "--dir", str(self.directory), *words)
+        assert done.returncode == 0, done.stdout + done.stderr
+
+    def call(self, *words: str) -> object:
+        """Asks the first node."""
+        with self.client(self.nodes[0]) as client:
+            return client.execute_command(*words)
 
     def info(self, port: int) -> dict[str, object]:
         with self.client(port) as client:
@@ -55,16 +64,23 @@ class Group:
 @contextmanager
 def running_group(directory: Path, *words: str, replicas: int = 2) -> Iterator[Group]:
     """Starts a group detached and ends it, whatever happens. `words`: more options of `grapevine up`."""
+    group, options = _on_free_ports(directory, replicas)
+    with launched(directory, "--fork", *options, *words):
+        yield group
+
+
+def group_with_a_key(directory: Path, *settings: str, replicas: int = 0) -> Group:
+    """Starts a group for a test that stops it by itself."""
+    group, options = _on_free_ports(directory, replicas)
+    group.up(*options, *(word for each in settings for word in ("--set", each)))
+    group.call("SET", "k", "precious")
+    return group
+
+
+def _on_free_ports(directory: Path, replicas: int) -> tuple[Group, list[str]]:
     first, *ports = free_ports(5 + replicas)
     group = Group(directory, [first, *ports[:replicas]], *ports[replicas:])
-    said = ["--cluster-mode", "disabled", "--replicas", str(replicas), "--port", str(first)]
+    options = ["--cluster-mode", "disabled", "--replicas", str(replicas), "--port", str(first)]
     for name in ("router", "primary", "reader", "sentinel"):
-        said += [f"--{name}-port", str(getattr(group, name))]
-    started = grapevine("up", "--detach", "--fork", "--dir", str(directory), *said, *words)
-    try:
-        assert started.returncode == 0, started.stdout + started.stderr
-        yield group
-    finally:
-        ended = grapevine("down", "--dir", str(directory))
-        leftovers = kill_leftovers(directory)
-    assert (ended.returncode, leftovers) == (0, []), ended.stdout + ended.stderr
+        options += [f"--{name}-port", str(getattr(group, name))]
+    return group, options

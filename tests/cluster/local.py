@@ -11,8 +11,8 @@ import re
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager, nullcontext
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -21,6 +21,7 @@ import redis
 import trio
 from redis.cluster import RedisCluster
 
+from chaos import launching
 from chaos.scenarios.watch import Timeouts, members, wait_whole
 from client.inspection.cluster_view import ClusterView
 from client.ports import free_ports
@@ -30,6 +31,7 @@ from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import read_record
 from tests.cluster.access import client_options, connect, grapevine_options, logged_in, open_socket, securing
 from tests.support import preloaded, timings
+from tests.support.processes import ServerProcess
 
 HERE = Path(__file__).resolve().parent.parent.parent
 START_LIMIT_S = 90.0  # beyond what the launcher itself allows
@@ -137,12 +139,35 @@ class LocalCluster:
         self._clients.clear()
 
     def logs(self, lines: int = 15) -> str:
-        """The ends of all logs, for a failure that should explain itself."""
-        parts = []
-        for path in sorted(self.directory.glob("*/node.log")):
-            tail = path.read_text(errors="replace").splitlines()[-lines:]
-            parts.append(f"--- {path.parent.name}\n" + "\n".join(tail))
-        return "\n".join(parts)
+        return _logs(self.directory, lines)
+
+
+def _logs(directory: Path, lines: int = 15) -> str:
+    """The ends of all logs, for a failure that should explain it"""
+    parts = []
+    for path in sorted(directory.glob("*/node.log")):
+        tail = path.read_text(errors="replace").splitlines()[-lines:]
+        parts.append(f"--- {path.parent.name}\n" + "\n".join(tail))
+    return "\n".join(parts)
+
+
+@contextmanager
+def launched(directory: Path, *options: str) -> Iterator[str]:
+    """A cluster with the tests' timings. Yields what `up OPTIONS` printed. No process outlives the block."""
+    printed = []
+
+    def run(words: Sequence[str]) -> None:
+        done = grapevine(*words)
+        printed.append(done.stdout)
+        if done.returncode:
+            raise launching.ServerFailed(f"{done.stdout}{done.stderr}\n{_logs(directory)}")
+
+    try:
+        with launching.launched(directory, options, run):
+            yield printed[0]
+    finally:
+        leftovers = kill_leftovers(directory)
+    assert leftovers == []
 
 
 @contextmanager
@@ -177,47 +202,30 @@ def running_cluster(
     with (
         securing(directory, lambda: {*cluster.all_ports(), cluster.proxy_port} - {0})
         if secured
-        else nullcontext()
+        else nullcontext(),
+        launched(directory, *_options(cluster, restart=restart)),
+        closing(cluster),
     ):
-        try:
-            started = up(cluster, restart=restart)
-            assert started.returncode == 0, f"{started.stdout}{started.stderr}\n{cluster.logs()}"
-            yield cluster
-        finally:
-            cluster.close()
-            ended = grapevine("down", "--dir", str(directory))
-            leftovers = kill_leftovers(directory)
-    assert ended.returncode == 0, f"{ended.stdout}{ended.stderr}\n{cluster.logs()}"
-    assert leftovers == []
+        yield cluster
 
 
 @contextmanager
 def threaded_cache(directory: Path, threads: int) -> Iterator[int]:
     """One cache for memcached clients on several cores; its port."""
     port = free_ports(2 * threads + 1).start
-    words = ("--engine", "memcached", "--threads", str(threads), "--port", str(port), "--dir", str(directory))
-    try:
-        started = grapevine("up", "--detach", *words)
-        assert started.returncode == 0, started.stdout + started.stderr
-        assert f"127.0.0.1:{port}" in started.stdout
+    with launched(directory, "--engine", "memcached", "--threads", str(threads), "--port", str(port)) as said:
+        assert f"127.0.0.1:{port}" in said
         yield port
-    finally:
-        ended = grapevine("down", "--dir", str(directory))
-        leftovers = kill_leftovers(directory)
-    assert (ended.returncode, leftovers) == (0, []), ended.stdout + ended.stderr
 
 
 def up(cluster: LocalCluster, *, restart: bool = True) -> subprocess.CompletedProcess[str]:
     """`grapevine up --detach` for this cluster, for the first time or again."""
-    words = ["up", "--detach", "--shards", str(cluster.shards), "--replicas", str(cluster.replicas)]
-    words += [
-        "--port",
-        str(cluster.port),
-        "--router-port",
-        str(cluster.router_port),
-        "--dir",
-        str(cluster.directory),
-    ]
+    return grapevine("up", "--detach", "--dir", str(cluster.directory), *_options(cluster, restart=restart))
+
+
+def _options(cluster: LocalCluster, *, restart: bool) -> list[str]:
+    words = ["--shards", str(cluster.shards), "--replicas", str(cluster.replicas)]
+    words += ["--port", str(cluster.port), "--router-port", str(cluster.router_port)]
     for setting in cluster.settings:
         words += ["--set", setting]
     if cluster.secured:
@@ -228,7 +236,7 @@ def up(cluster: LocalCluster, *, restart: bool = True) -> subprocess.CompletedPr
         words += ["--memcached-port", str(cluster.memcached_port)]
     if cluster.zones:
         words += ["--zones", ",".join(cluster.zones)]
-    return grapevine(*words, *([] if restart else ["--no-restart"]))
+    return words if restart else [*words, "--no-restart"]
 
 
 def kill_leftovers(directory: Path) -> list[str]:
@@ -258,24 +266,8 @@ def raw(port: int, *lines: str) -> list[str]:
 
 
 @contextmanager
-def process(*words: str, log: Path) -> Iterator[subprocess.Popen[bytes]]:
+def process(*words: str, log: Path) -> Iterator[ServerProcess]:
     """One `grapevine` process in the foreground, ended with the block."""
-    with log.open("ab") as out:
-        child = preloaded.Popen(
-            _command(*words),
-            cwd=HERE,
-            stdin=subprocess.DEVNULL,
-            stdout=out,
-            stderr=subprocess.STDOUT,
-            env={**os.environ, "PYTHONPATH": str(HERE)},
-        )
-    with child:
-        try:
-            yield child
-        finally:
-            child.terminate()
-            try:
-                child.wait(30)
-            except subprocess.TimeoutExpired:
-                child.kill()
-                raise
+    environment = {**os.environ, "PYTHONPATH": str(HERE)}
+    with ServerProcess(words[0], _command(*words), log, cwd=HERE, env=environment) as child:
+        yield child

@@ -35,8 +35,8 @@ from manage.steps import StepOutcome
 from node.persistence.manifest import LogManifest
 from node.snapshots.disk import Files
 from tests.cluster.access import logged_in
+from tests.cluster.group import group_with_a_key
 from tests.cluster.local import HERE, grapevine, kill_leftovers, running_cluster
-from tests.cluster.local_group import Group
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended]
@@ -189,17 +189,17 @@ def test_recover_fails_if_a_new_primary_has_died(cluster, monkeypatch, alive):
 
 @pytest.fixture
 def group(tmp_path):
-    yield lambda *settings: Group(tmp_path, *settings)
+    yield lambda *settings: group_with_a_key(tmp_path, *settings)
     kill_leftovers(tmp_path)
 
 
 def test_commands_refuse_or_name_the_loss_of_data_that_is_in_memory_only(group):
     alone = group()
     for words in (("restart",), ("enable-cluster",), ("enable-cluster", "--yes")):
-        done = grapevine(*words, "--dir", alone.directory)
+        done = grapevine(*words, "--dir", str(alone.directory))
         assert (done.returncode, "has no replica that can take over" in done.stderr) == (1, True)
     assert alone.call("GET", "k") == b"precious"
-    assert "in memory only" in grapevine("down", "--dir", alone.directory).stdout
+    assert "in memory only" in grapevine("down", "--dir", str(alone.directory)).stdout
 
 
 @pytest.mark.long
@@ -207,7 +207,7 @@ def test_commands_refuse_or_name_the_loss_of_data_that_is_in_memory_only(group):
 def test_down_kills_no_primary_that_it_cannot_ask(group, tmp_path, monkeypatch, trouble):
     alone = group("save=3600 1000")
     (key,) = [each.key for each in read_record(tmp_path).started if each.kind == "node"]
-    (tmp_path / f"node-{alone.port}/dump.rdb/x").mkdir(parents=True)
+    (tmp_path / f"node-{alone.nodes[0]}/dump.rdb/x").mkdir(parents=True)
     if trouble == "frozen":
         send_signal(key, signal.SIGSTOP)
     else:
@@ -226,15 +226,17 @@ def test_down_fails_if_a_primary_dies_before_its_last_snapshot(group, tmp_path):
     alone = group("save=3600 1000")
     (key,) = [each.key for each in read_record(tmp_path).started if each.kind == "node"]
     # Step 1 is the signal to the launcher, after the nodes were asked.
-    words = [*Interruption("failover", 1, key.pid).program(), "down", "--dir", alone.directory]
+    words = [*Interruption("failover", 1, key.pid).program(), "down", "--dir", str(alone.directory)]
     done = subprocess.run(words, cwd=HERE, capture_output=True, text=True, check=False)
-    assert (done.returncode, f"data of node-{alone.port} is lost" in done.stderr) == (1, True), done.stderr
+    assert (done.returncode, f"data of node-{alone.nodes[0]} is lost" in done.stderr) == (1, True), (
+        done.stderr
+    )
 
 
 @pytest.mark.long
 def test_the_manager_stops_a_node_that_cannot_save_only_to_erase_it(group, tmp_path):
     alone = group("save=3600 1000")
-    (tmp_path / f"node-{alone.port}/dump.rdb/x").mkdir(parents=True)
+    (tmp_path / f"node-{alone.nodes[0]}/dump.rdb/x").mkdir(parents=True)
     record = read_record(tmp_path)
     stop = partial(LocalPlatform.stop, Mock(), record.plan(tmp_path))
     assert trio.run(stop) != StepOutcome()
@@ -253,7 +255,7 @@ def test_down_lets_a_primary_save_that_ignores_sigterm(group, tmp_path):
 @pytest.mark.long
 def test_enable_cluster_finishes_after_it_was_killed_at_each_step(group):
     alone = group("appendonly=yes")
-    words = ("enable-cluster", "--dir", alone.directory, "--yes")
+    words = ("enable-cluster", "--dir", str(alone.directory), "--yes")
     for step in count(1):
         program = Interruption("tool-killed", step, 0).program()
         done = subprocess.run([*program, *words], cwd=HERE, capture_output=True, text=True, check=False)

@@ -15,8 +15,8 @@ import redis
 from chaos.lifecycle.interruption import FAULTS, HIT, Interruption
 from deploy.local.record import read_record
 from tests.cluster.access import connect
+from tests.cluster.group import group_with_a_key
 from tests.cluster.local import HERE, grapevine, kill_leftovers
-from tests.cluster.local_group import Group
 from tests.support.waiting import wait_until
 
 
@@ -26,7 +26,7 @@ def write(group, ended):
     for number in count():
         if ended.wait(0.02):
             break
-        with suppress(redis.RedisError), connect(group.primary_port) as client:
+        with suppress(redis.RedisError), connect(group.primary) as client:
             client.set(f"{{k}}{number}", "precious")
             keys.append(f"{{k}}{number}")
     return keys
@@ -43,15 +43,17 @@ def check(group, keys):
                 return client.mget(keys) == [b"precious"] * len(keys)
         return False
 
-    wait_until(lambda: is_whole(group.port) and is_whole(group.port + 1), "both nodes have all keys")
+    wait_until(lambda: is_whole(group.nodes[0]) and is_whole(group.nodes[1]), "both nodes have all keys")
 
 
 def interrupt(directory, fault, step):
     """Returns whether the command has that step."""
-    group = Group(directory, "appendonly=yes", "write-durability=fsync", "write-quorum=1", replicas=1)
+    group = group_with_a_key(
+        directory, "appendonly=yes", "write-durability=fsync", "write-quorum=1", replicas=1
+    )
     group.call("SAVE")  # so that there is a snapshot to renew
-    words, ended = ("enable-cluster", "--dir", group.directory, "--yes"), Event()
-    (victim,) = [each.key.pid for each in read_record(directory).started if each.port == group.port]
+    words, ended = ("enable-cluster", "--dir", str(group.directory), "--yes"), Event()
+    (victim,) = [each.key.pid for each in read_record(directory).started if each.port == group.nodes[0]]
     with ThreadPoolExecutor() as pool:
         written = pool.submit(write, group, ended)
         try:
@@ -65,7 +67,7 @@ def interrupt(directory, fault, step):
             ended.set()
     assert len(written.result()) > 1, "no write was acknowledged"
     check(group, written.result())
-    assert grapevine("down", "--dir", group.directory).returncode == 0
+    assert grapevine("down", "--dir", str(group.directory)).returncode == 0
     group.up()
     check(group, written.result())
     return HIT in first.stdout

@@ -27,7 +27,7 @@ from redis.cluster import RedisCluster
 
 from client.ports import free_ports
 from tests.cluster.group import running_group
-from tests.cluster.local import grapevine, running_cluster, threaded_cache
+from tests.cluster.local import launched, running_cluster, threaded_cache
 from tests.support.memcached import node, real_memcached
 from tests.support.oracle import NodeServer, RedisServer
 
@@ -63,19 +63,15 @@ def empty(mode: str, port: int) -> None:
 @contextmanager
 def _secure(directory: Path) -> Iterator[int]:
     port = free_ports(4).start
-    where = ("--dir", str(directory), "--port", str(port))
-    started = grapevine(
-        "up", "--tls", "--auth", "--detach", "--replicas", "0", "--router-port", str(port + 3), *where
-    )
-    try:
-        assert started.returncode == 0, started.stdout + started.stderr
+    ports = ("--port", str(port), "--router-port", str(port + 3))
+    with launched(directory, "--tls", "--auth", "--replicas", "0", *ports):
         os.environ["SSL_CERT_FILE"] = str(directory / "tls" / "ca.crt")
         os.environ["REDISCLI_AUTH"] = (directory / "password").read_text().strip()
-        yield port
-    finally:
-        os.environ.pop("SSL_CERT_FILE", None)
-        os.environ.pop("REDISCLI_AUTH", None)
-        grapevine("down", "--dir", str(directory))
+        try:
+            yield port
+        finally:
+            os.environ.pop("SSL_CERT_FILE", None)
+            os.environ.pop("REDISCLI_AUTH", None)
 
 
 @contextmanager

@@ -5,6 +5,7 @@ import re
 
 import pytest
 
+from client.topology import parse_fields
 from tests.machines.machine import ROOT
 from tests.support.waiting import wait_until
 
@@ -49,9 +50,7 @@ def test_the_tutorial(station):
 
         station.run(fill)
         wait_for_orders(200)
-        evicted = [
-            re.search(r"^evicted_keys:(\d+)", ask(port, "info stats"), re.M)[1] for port in primaries()
-        ]
+        evicted = [parse_fields(ask(port, "info stats"))["evicted_keys"] for port in primaries()]
         assert len(evicted) == 3
         assert "0" not in evicted
 

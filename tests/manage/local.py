@@ -16,7 +16,7 @@ import boto3
 from botocore.config import Config
 
 from client.ports import free_port
-from tests.support import preloaded
+from tests.support.processes import ServerProcess
 from tests.support.waiting import wait_until
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -54,21 +54,11 @@ class LocalManager:
             "--cache-port", str(self.cache_port), "--network", self.network, "--credentials", str(keys),
             *more,
         ]  # fmt: skip
-        with (self.directory.parent / "manage.log").open("ab") as log:
-            self.process = preloaded.Popen(
-                words,
-                cwd=ROOT,
-                env={**os.environ, **environment},
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-            )
-        wait_until(self._answers, "the manager to be ready", within_s=START_S, describe=self.log)
-
-    def _answers(self) -> bool:
-        assert self.process is not None
-        assert self.process.poll() is None, self.log()
-        return f"ready (pid {self.process.pid})" in self.log()
+        log = self.directory.parent / "manage.log"
+        process = self.process = ServerProcess(
+            "the manager", words, log, cwd=ROOT, env={**os.environ, **environment}
+        )
+        process.wait_ready(lambda: f"ready (pid {process.pid})" in self.log(), START_S)
 
     def log(self) -> str:
         return (self.directory.parent / "manage.log").read_text()

@@ -29,7 +29,7 @@ from tests.support.oracle import Ours
 from tests.support.waiting import until
 
 
-class Group(AsyncExitStack):
+class NodeBehindRouter(AsyncExitStack):
     """A node with a plain port and a TLS port, and a router's primary endpoint."""
 
     async def start(self, nursery, directory):
@@ -74,7 +74,7 @@ async def group(nursery, tmp_path, monkeypatch):
     for name in ("CHANNEL_S", "TUNNEL_S", "REFUSED_S"):
         monkeypatch.setattr(tunnels, name, TIMEOUT_MS / 1000)
     monkeypatch.setattr(endpoints, "HOLD_S", 2 * TIMEOUT_MS / 1000)
-    async with Group() as group:
+    async with NodeBehindRouter() as group:
         await group.start(nursery, tmp_path)
         yield group
 

@@ -12,6 +12,7 @@ from __future__ import annotations
 import shlex
 from contextlib import ExitStack
 
+from client.topology import parse_fields
 from tests.support.oracle import Server, Wire, decoded
 from tests.support.protocol import request
 from tests.support.waiting import wait_until
@@ -23,7 +24,7 @@ def _blocked(watcher: Wire) -> int:
     text = decoded(watcher.call(b"INFO", b"clients"))
     data = text.data if hasattr(text, "data") else text
     assert isinstance(data, bytes)
-    return int(data.partition(b"blocked_clients:")[2].split()[0])
+    return int(parse_fields(data)["blocked_clients"])
 
 
 def play(server: Server, scene: str, resp: int) -> list[tuple[str, bytes]]:

@@ -6,11 +6,10 @@ import os
 import re
 import shutil
 import socket
-import subprocess
 import sys
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from types import SimpleNamespace
@@ -33,8 +32,8 @@ from router.commands import router_commands
 from router.proxy.command_routing import routings_of
 from router.proxy.fan_out import Join
 from router.proxy.memcached import WholeCluster
-from tests.support import oracle, preloaded
-from tests.support.waiting import wait_until
+from tests.support import oracle
+from tests.support.processes import ServerProcess
 
 DEADLINE_S = 30.0
 HASH_KEY = b"memcached oracle"
@@ -82,32 +81,21 @@ class Process:
         self.port = 0
 
     def __enter__(self) -> Self:
-        self._directory = tempfile.TemporaryDirectory(prefix="grapevine-memcached-")
         self.port = free_port()
-        directory = Path(self._directory.name)
-        log = directory / "log"
-        with log.open("wb") as stream:
-            self.process = preloaded.Popen(
-                self._command(self.port, directory), stdout=subprocess.DEVNULL, stderr=stream
-            )
-
-        def answers() -> bool:
-            assert self.process.poll() is None, log.read_text()
-            with suppress(OSError), self.connect() as wire:
-                return wire.ask(b"version\r\n").startswith((b"VERSION ", b"CLIENT_ERROR unauth"))
-            return False
-
-        try:
-            wait_until(answers, f"port {self.port}", within_s=DEADLINE_S, describe=log.read_text)
-        except BaseException:
-            self.__exit__()
-            raise
+        with ExitStack() as stack:
+            directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="grapevine-memcached-")))
+            self.process = ServerProcess("the cache", self._command(self.port, directory), directory / "log")
+            stack.enter_context(self.process).wait_ready(self._answers)
+            self._started = stack.pop_all()
         return self
 
+    def _answers(self) -> bool:
+        with suppress(OSError), self.connect() as wire:
+            return wire.ask(b"version\r\n").startswith((b"VERSION ", b"CLIENT_ERROR unauth"))
+        return False
+
     def __exit__(self, *_: object) -> None:
-        self.process.terminate()
-        self.process.wait(DEADLINE_S)
-        self._directory.cleanup()
+        self._started.close()
 
     @contextmanager
     def connect(self) -> Iterator[Wire]:

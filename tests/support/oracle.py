@@ -17,14 +17,12 @@ import re
 import secrets
 import shutil
 import socket
-import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
-from types import TracebackType
 from typing import Self
 
 from client.ports import free_port
@@ -45,15 +43,14 @@ from node.namespaces.manager import NamespaceManager
 from node.network.background_jobs import BackgroundJobs
 from node.recorders.audit_log import AuditLog
 from node.search_hooks import LazyIndexes
-from tests.support import preloaded, timings
+from tests.support import timings
 from tests.support.halts import Intruders
 from tests.support.held_clock import HeldClock
 from tests.support.old_peer import request_for_old_peer
 from tests.support.peers import NEWEST, OLDEST, PROGRAMS
+from tests.support.processes import ServerProcess
 from tests.support.protocol import Incomplete, Words, parse_reply, reply_end, request, split_replies
-from tests.support.waiting import wait_until
 
-START_DEADLINE_S = 30.0  # a busy machine; a quick one needs a tenth of a second
 END_DEADLINE_S = 30.0
 COMMANDS_AT_ONCE = 10_000  # neither side's socket buffers fill while the other still writes
 REPLY_DEADLINE_S = 30.0
@@ -79,8 +76,7 @@ class Server:
         self._options = options
         self._clock = clock
         self.port = 0
-        self._process: subprocess.Popen[bytes] | None = None
-        self._directory: tempfile.TemporaryDirectory[str] | None = None
+        self._process: ServerProcess | None = None
 
     def command(self, directory: Path) -> list[str]:
         raise NotImplementedError
@@ -96,42 +92,23 @@ class Server:
         return self._process.wait(deadline_s)
 
     def __enter__(self) -> Self:
-        self._directory = tempfile.TemporaryDirectory(prefix="grapevine-oracle-")
         self.port = free_port()
-        directory = Path(self._directory.name)
-        log = directory / "stderr"
-        with ExitStack() as unless_started, log.open("wb") as stream:
-            unless_started.callback(self._directory.cleanup)
-            self._process = preloaded.Popen(
-                [*self.command(directory), *self._options],
-                stdout=subprocess.DEVNULL,
-                stderr=stream,
-                env={**os.environ, **(self._clock.environment() if self._clock is not None else {})},
-            )
-            unless_started.pop_all()
-
-        def answers() -> bool:
-            assert self._process.poll() is None, f"{self.name} ended at once: {log.read_text()}"
-            with suppress(OSError), self.connect() as wire:
-                return wire.call(b"PING") == b"+PONG\r\n"
-            return False
-
-        what = f"{self.name} on port {self.port}"
-        try:
-            wait_until(answers, what, within_s=START_DEADLINE_S, describe=log.read_text)
-        except BaseException:
-            self.__exit__(None, None, None)
-            raise
+        environment = {**os.environ, **(self._clock.environment() if self._clock is not None else {})}
+        with ExitStack() as stack:
+            directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="grapevine-oracle-")))
+            argv = [*self.command(directory), *self._options]
+            self._process = ServerProcess(self.name, argv, directory / "output", env=environment)
+            stack.enter_context(self._process).wait_ready(self._answers)
+            self._started = stack.pop_all()
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        assert self._process is not None
-        assert self._directory is not None
-        self._process.terminate()
-        self._process.wait(END_DEADLINE_S)
-        self._directory.cleanup()
+    def _answers(self) -> bool:
+        with suppress(OSError), self.connect() as wire:
+            return wire.call(b"PING") == b"+PONG\r\n"
+        return False
+
+    def __exit__(self, *_: object) -> None:
+        self._started.close()
 
     @contextmanager
     def connect(self) -> Iterator[Wire]:

@@ -6,7 +6,6 @@ import http.client
 import json
 import os
 import shutil
-import subprocess
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
@@ -19,7 +18,7 @@ import pytest
 from client.ports import free_ports
 from node.backups.object_store import ObjectStore, StoreError
 from node.config.s3_url import S3Url
-from tests.support.waiting import wait_until
+from tests.support.processes import ServerProcess
 
 BUCKET = S3Url("backups")
 KEY, SECRET = "test-key", "test-secret"
@@ -79,31 +78,27 @@ def seaweedfs(directory: Path) -> Iterator[int]:
         words += [f"-{part}.port={ports[number]}", f"-{part}.port.grpc={ports[4 + number]}"]
     log = directory / "weed.log"
     clean = {"PATH": os.environ["PATH"], "HOME": str(directory)}
-    with (
-        log.open("wb") as output,
-        subprocess.Popen(
-            ["setpriv", "--pdeathsig=KILL", *words], cwd=directory, env=clean, stdout=output, stderr=output
-        ) as process,
-    ):
-        try:
-            store = store_at(ports[0])
+    process = ServerProcess(
+        "the store", ["setpriv", "--pdeathsig=KILL", *words], log, cwd=directory, env=clean
+    )
+    try:
+        store = store_at(ports[0])
 
-            def writable() -> bool:
-                assert process.poll() is None, log.read_text()
-                with suppress(StoreError):
-                    store.call("create", BUCKET, "create_bucket", retry=False)
-                with suppress(StoreError):
-                    store.call("write", BUCKET, "put_object", retry=False, Key="probe", Body=b"x" * 4096)
-                    store.delete(BUCKET / "probe")
-                    return True
-                return False
+        def writable() -> bool:
+            with suppress(StoreError):
+                store.call("create", BUCKET, "create_bucket", retry=False)
+            with suppress(StoreError):
+                store.call("write", BUCKET, "put_object", retry=False, Key="probe", Body=b"x" * 4096)
+                store.delete(BUCKET / "probe")
+                return True
+            return False
 
-            wait_until(writable, "the store", within_s=120, describe=log.read_text)
-            yield ports[0]
-        finally:
-            process.kill()
-            for number, part in enumerate(PARTS):  # no option moves these sockets
-                Path(f"/tmp/seaweedfs-{part}-grpc-{ports[4 + number]}.sock").unlink(missing_ok=True)
+        process.wait_ready(writable, within_s=120)
+        yield ports[0]
+    finally:
+        process.kill_and_wait()
+        for number, part in enumerate(PARTS):  # no option moves these sockets
+            Path(f"/tmp/seaweedfs-{part}-grpc-{ports[4 + number]}.sock").unlink(missing_ok=True)
 
 
 class FaultyProxy(ThreadingHTTPServer):

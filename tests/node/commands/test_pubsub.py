@@ -11,6 +11,7 @@ from contextlib import ExitStack
 import pytest
 import redis.cache
 
+from client.topology import parse_fields
 from node.engine.requests.session import Session
 from tests.support import memcached
 from tests.support.oracle import NodeServer, Ours, Wire
@@ -163,7 +164,7 @@ def test_who_never_reads_is_ended_and_nobody_else_suffers(listen: bytes) -> None
 
         wait_until(ended, "its end")
         memory = writer.call(b"INFO", b"memory")
-        assert int(memory.split(b"used_memory:")[1].split()[0]) < 80_000_000
+        assert int(parse_fields(memory)["used_memory"]) < 80_000_000
         assert writer.call(b"PUBLISH", b"small", b"x") == b":1\r\n"
         assert other.receive().endswith(b"$1\r\nx\r\n")
         deaf.close()

@@ -11,7 +11,8 @@ from node.engine.requests.reply import Verbatim
 from node.monitoring.info import MemoryAccount, render
 from node.recorders.meter import Meter, Rates
 from node.version import REDIS_VERSION
-from tests.support.oracle import NodeServer, Ours, Wire, decoded
+from tests.support.engines import info
+from tests.support.oracle import NodeServer, Ours, Wire
 
 SECTIONS = ["Server", "Clients", "Memory", "Tiering", "Persistence", "Stats", "Replication", "CPU"]
 SECTIONS += ["Modules", "Errorstats", "Cluster", "Keyspace"]
@@ -125,18 +126,12 @@ NOT_OURS = {
 @pytest.mark.oracle
 def test_monitoring_finds_what_redis_has(node_server: NodeServer, theirs: Wire) -> None:
     with node_server.connect() as mine:
-        found, its = (_everything(wire) for wire in (mine, theirs))
+        found, its = (info(wire) for wire in (mine, theirs))
     statistics = ("cmdstat_", "errorstat_", "latency_percentiles_", "db")
     missing = {name for name in its.keys() - found.keys() if not name.startswith(statistics)}
     assert missing == NOT_OURS & its.keys()
     for name in its.keys() & found.keys():
         assert _is_number(found[name]) == _is_number(its[name]), name
-
-
-def _everything(wire: Wire) -> dict[str, str]:
-    reply = decoded(wire.call(b"INFO", b"everything"))
-    assert isinstance(reply, bytes)
-    return parse_fields(reply.decode())
 
 
 def _is_number(text: str) -> bool:

@@ -4,20 +4,18 @@ from __future__ import annotations
 
 import os
 import socket
-import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Self
 
 from client.ports import free_port
 from client.topology import parse_fields
-from tests.support import preloaded
 from tests.support.collections_oracle import Rolled, families
 from tests.support.oracle import RedisServer, Wire
+from tests.support.processes import ServerProcess, has_loaded
 from tests.support.protocol import parse_reply
-from tests.support.waiting import wait_until
 
 ROOT = Path(__file__).parents[3]
 
@@ -31,7 +29,7 @@ class Lasting:
         self.settings = settings
         self.environment: dict[str, str] = {}
         self.port = free_port()
-        self._process: subprocess.Popen[bytes] | None = None
+        self._process: ServerProcess | None = None
 
     def command(self) -> list[str]:
         command = [sys.executable, "-m", "node", "--port", str(self.port), "--dir", str(self.directory)]
@@ -39,25 +37,17 @@ class Lasting:
             command += ["--set", setting]
         return command
 
-    def spawn(self) -> subprocess.Popen[bytes]:
+    def spawn(self) -> ServerProcess:
         """Starts it and waits for nothing."""
-        with (self.directory / "log").open("ab") as log:
-            self._process = preloaded.Popen(
-                self.command(), cwd=ROOT, stdout=log, stderr=log, env={**os.environ, **self.environment}
-            )
+        environment = {**os.environ, **self.environment}
+        self._process = ServerProcess(
+            "the server", self.command(), self.directory / "log", cwd=ROOT, env=environment
+        )
         return self._process
 
     def start(self) -> Self:
         """Returns when its data is there."""
-        process = self.spawn()
-
-        def serves() -> bool:
-            assert process.poll() is None, self.log
-            with suppress(OSError), self.wire() as wire:
-                return wire.call(b"DBSIZE")[:1] == b":"
-            return False
-
-        wait_until(serves, "the data is loaded", describe=lambda: self.log)
+        self.spawn().wait_ready(lambda: has_loaded(self.port))
         return self
 
     @property
@@ -81,8 +71,7 @@ class Lasting:
 
     def kill(self) -> None:
         assert self._process is not None
-        self._process.kill()
-        self._process.wait(30)
+        self._process.kill_and_wait()
 
     def terminate(self) -> int:
         assert self._process is not None

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import shutil
-import socket
-import subprocess
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from functools import cache
 from pathlib import Path
 from unittest.mock import Mock
@@ -26,9 +24,10 @@ from node.engine.memory.crc64 import crc64
 from tests.node.replication.parts import clients
 from tests.support.foreign_module import foreign_module
 from tests.support.in_process import call, pipeline, start_node
-from tests.support.oracle import Ours, Wire
+from tests.support.oracle import Ours
 from tests.support.peers import needs, peers, program
-from tests.support.waiting import until, wait_until
+from tests.support.processes import ServerProcess, has_loaded
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.oracle, pytest.mark.slow]
 
@@ -87,17 +86,10 @@ both_ways = pytest.mark.parametrize("inwards", [True, False], ids=["to us", "fro
 def start_peer(stack: ExitStack, peer: str, directory: Path, *options: str, port: int = 0) -> Address:
     address = Address("127.0.0.1", port or free_port())
     words = [program(peer), "--port", str(address.port), "--bind", address.host, "--dir", str(directory)]
-    words += ["--save", "", "--repl-diskless-sync-delay", "0", "--hz", "100", "--logfile", "log", *options]
-    process = stack.enter_context(subprocess.Popen(words))
-    stack.callback(process.kill)
-
-    def serves() -> bool:
-        assert process.poll() is None, (directory / "log").read_text()
-        with suppress(OSError), socket.create_connection((address.host, address.port)) as connection:
-            return Wire(connection).call(b"DBSIZE").startswith(b":")
-        return False
-
-    wait_until(serves)
+    words += ["--save", "", "--repl-diskless-sync-delay", "0", "--hz", "100", *options]
+    process = ServerProcess(peer, words, directory / "log")
+    stack.callback(process.kill_and_wait)
+    process.wait_ready(lambda: has_loaded(address.port))
     return address
 
 

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import os
 import select
 import signal
 import socket
-import subprocess
 import sys
 import threading
 import time
@@ -21,7 +19,7 @@ import redis
 
 from bench.harness.writer import Writer
 from client.ports import free_port
-from tests.support import preloaded
+from tests.support.processes import ServerProcess
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -41,19 +39,16 @@ class Process:
     def start(self, *more: str) -> None:
         command = [sys.executable, "-m", "node", "--port", str(self.port), "--dir", str(self.directory)]
         command += ["--set", "enable-debug-command=yes", *more]
-        with (self.directory / "log").open("ab") as log:
-            self.process = preloaded.Popen(command, cwd=ROOT, stdout=log, stderr=log, env=os.environ)
-        wait_until(self.answers)
+        self.process = ServerProcess("the node", command, self.directory / "log", cwd=ROOT)
+        self.process.wait_ready(self.answers)
 
     def answers(self) -> bool:
-        assert self.process.poll() is None, (self.directory / "log").read_text()
         with suppress(redis.ConnectionError, redis.TimeoutError):
             return bool(self.client.ping())
         return False
 
     def kill(self) -> None:
-        self.process.kill()
-        self.process.wait(30)
+        self.process.kill_and_wait()
 
     def info(self, field: str) -> object:
         return self.client.info("replication").get(field)
@@ -63,14 +58,7 @@ class Process:
 
     def end(self) -> None:
         self.client.close()
-        if self.process.poll() is None:
-            self.process.send_signal(signal.SIGCONT)
-            self.process.terminate()
-            try:
-                self.process.wait(30)
-            except subprocess.TimeoutExpired:
-                self.process.kill()
-                self.process.wait(30)
+        self.process.stop()
 
 
 @contextmanager

@@ -5,10 +5,9 @@ from __future__ import annotations
 import gc
 import random
 import shutil
-import subprocess
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -26,8 +25,8 @@ from node.engine.data.rdb import SLOTS_ARRIVING, Decoder, SnapshotError, Snapsho
 from node.engine.memory.crc64 import crc64
 from tests.support.halts import Intruders
 from tests.support.oracle import Ours
+from tests.support.processes import ServerProcess, has_loaded
 from tests.support.protocol import request
-from tests.support.waiting import wait_until
 
 LIMIT = 64 << 20
 NOW_MS = 1_700_000_000_000
@@ -489,26 +488,11 @@ needs_redis = pytest.mark.skipif(shutil.which("redis-server") is None, reason="r
 @contextmanager
 def redis_server(directory: Path, *options: str) -> Iterator[redis.Redis]:
     port = free_port()
-    process = subprocess.Popen(
-        ["redis-server", "--port", str(port), "--dir", str(directory), "--save", "", *options],
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-    )
-    client = redis.Redis(port=port, socket_timeout=30)
-    try:
-
-        def answers() -> bool:
-            assert process.poll() is None, process.communicate()[0].decode()
-            with suppress(redis.ConnectionError, redis.BusyLoadingError):
-                return bool(client.ping())
-            return False
-
-        wait_until(answers, "redis-server answers")
-        yield client
-    finally:
-        client.close()
-        process.terminate()
-        process.communicate(timeout=30)
+    words = ["redis-server", "--port", str(port), "--dir", str(directory), "--save", "", *options]
+    with ServerProcess("redis-server", words, directory / "log") as process:
+        process.wait_ready(lambda: has_loaded(port))
+        with redis.Redis(port=port, socket_timeout=30) as client:
+            yield client
 
 
 @pytest.mark.oracle
