@@ -134,26 +134,13 @@ def replconf(session: Session, args: list[bytes]) -> Reply:
     """REPLCONF: a replica's settings and acknowledgements, or a primary's messages in its stream."""
     manager = node_of(session).replication
     if session.apply_stream:
-        match [word.lower() for word in args[1:3]]:
-            case [b"getack", b"always" | b"seldom" as how]:
-                manager.replicator.acknowledge_always(how == b"always")
-            case [b"capa", b"follow-1"] if len(args) >= 5 and (replicate := node_of(session).follow):
-                replicate.note_checkpoint(args)
-            case [b"capa", b"search-1"] if len(args) == 5:
-                search_service(session.engine).apply(args[4])
-            case [b"capa", b"namespaces-1"] if len(args) == 5 and not session.engine.loading:
-                node_of(session).namespaces.receive(args[4])
-            case [b"capa", b"slots-1"] if len(args) == 5 and not session.engine.loading:
-                _on_own_slots(session, args[4])
-            case [b"getack", *_]:
-                manager.replicator.acknowledge()
-            case [b"slots", kind] if len(args) == 5 and node_of(session).cluster is not None:
-                _on_slot_mark(session, kind, integer(args[3]), shown(args[4]))
+        _on_primary_message(session, args)
         return NO_REPLY
     if len(args) == 5 and args[1].lower() == b"grapevine":
         return _grapevine(manager, session, args)
     if len(args) % 2 == 0 or len(args) > 2 * _OPTIONS_MAX:
         raise CommandError(SYNTAX_ERROR)
+
     for option, value in zip(args[1::2], args[2::2], strict=True):
         match option.lower():
             case b"ack":
@@ -164,31 +151,59 @@ def replconf(session: Session, args: list[bytes]) -> Reply:
                 return NO_REPLY  # only a primary sends this, and only in its stream
             case b"fack":
                 continue  # sent with ACK: the offset that is on the replica's disk
-            case b"listening-port":
-                port = integer(value, low=0, high=65535)
-                manager.feeder.greet(session).port = port
-            case b"ip-address":
-                if len(value) > 255:
-                    raise CommandError("ERR REPLCONF ip-address provided by replica instance is too long")
-                manager.feeder.greet(session).address = shown(value)
-            case b"capa":
-                replica = manager.feeder.greet(session)
-                if len(replica.capabilities) < _OPTIONS_MAX:
-                    replica.capabilities |= {shown(value).lower()}
-            case b"version":
-                manager.feeder.note_version(session, shown(value))
-            case b"cluster-databases":
-                manager.feeder.databases.announce(session.id, integer(value, low=1))
-            case b"rdb-only":
-                wrong = "ERR value is out of range, value must between 0 and 1"
-                manager.feeder.greet(session).rdb_only = integer(value, low=0, high=1, range_error=wrong) == 1
-            case b"rdb-filter-only":
-                if value.lower() not in (b"functions", b""):
-                    raise CommandError(f"ERR Unsupported rdb-filter-only option: {shown(value)}")
-                manager.feeder.greet(session).functions_only = bool(value)
             case _:
-                raise CommandError(f"ERR Unrecognized REPLCONF option: {shown(option)}")
+                _note_replica_option(session, option, value)
     return OK
+
+
+def _on_primary_message(session: Session, args: list[bytes]) -> None:
+    """Unknown messages are skipped."""
+    manager = node_of(session).replication
+    match [word.lower() for word in args[1:3]]:
+        case [b"getack", b"always" | b"seldom" as how]:
+            manager.replicator.acknowledge_always(how == b"always")
+        case [b"capa", b"follow-1"] if len(args) >= 5 and (replicate := node_of(session).follow):
+            replicate.note_checkpoint(args)
+        case [b"capa", b"search-1"] if len(args) == 5:
+            search_service(session.engine).apply(args[4])
+        case [b"capa", b"namespaces-1"] if len(args) == 5 and not session.engine.loading:
+            node_of(session).namespaces.receive(args[4])
+        case [b"capa", b"slots-1"] if len(args) == 5 and not session.engine.loading:
+            _on_own_slots(session, args[4])
+        case [b"getack", *_]:
+            manager.replicator.acknowledge()
+        case [b"slots", kind] if len(args) == 5 and node_of(session).cluster is not None:
+            _on_slot_mark(session, kind, integer(args[3]), shown(args[4]))
+
+
+def _note_replica_option(session: Session, option: bytes, value: bytes) -> None:
+    """What a replica says about itself before it asks for data."""
+    feeder = node_of(session).replication.feeder
+    match option.lower():
+        case b"listening-port":
+            port = integer(value, low=0, high=65535)
+            feeder.greet(session).port = port
+        case b"ip-address":
+            if len(value) > 255:
+                raise CommandError("ERR REPLCONF ip-address provided by replica instance is too long")
+            feeder.greet(session).address = shown(value)
+        case b"capa":
+            replica = feeder.greet(session)
+            if len(replica.capabilities) < _OPTIONS_MAX:
+                replica.capabilities |= {shown(value).lower()}
+        case b"version":
+            feeder.note_version(session, shown(value))
+        case b"cluster-databases":
+            feeder.databases.announce(session.id, integer(value, low=1))
+        case b"rdb-only":
+            wrong = "ERR value is out of range, value must between 0 and 1"
+            feeder.greet(session).rdb_only = integer(value, low=0, high=1, range_error=wrong) == 1
+        case b"rdb-filter-only":
+            if value.lower() not in (b"functions", b""):
+                raise CommandError(f"ERR Unsupported rdb-filter-only option: {shown(value)}")
+            feeder.greet(session).functions_only = bool(value)
+        case _:
+            raise CommandError(f"ERR Unrecognized REPLCONF option: {shown(option)}")
 
 
 def _on_slot_mark(session: Session, kind: bytes, slot: int, member_id: str) -> None:
