@@ -37,7 +37,7 @@ def resize_shortages(
 
     Args:
         views: the nodes. If shards are removed, those of the first nodes stay.
-        slot_bytes: the size of each slot.
+        slot_bytes: the size of each slot; only needed for fewer shards.
     """
     found, smallest = [], []
     for view in views:

@@ -73,7 +73,8 @@ async def _check(options: argparse.Namespace) -> int:
     maxmemory = Config.load(None, [f"maxmemory={options.maxmemory}"]).integer("maxmemory")
     limits = [each for each in (maxmemory, options.limit_bytes - OWN_BYTES) if each > 0]
     size = NodeSize(min(limits, default=0), options.tiering_bytes)
-    slot_bytes = await slot_weights([view.address for view in views if view.owned], MEASURES["memory"])
+    primaries = [view.address for view in views if view.owned]
+    slot_bytes = await slot_weights(primaries, MEASURES["memory"]) if options.shards < len(primaries) else []
     if not (found := resize_shortages(views, options.shards, size, slot_bytes)):
         print("The data fits")
         return 0

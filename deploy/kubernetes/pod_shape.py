@@ -120,10 +120,10 @@ class PodShape:
         """Estimates from this node's data whether fewer shards have room. kubectl cannot say so."""
         topology = self._service.topology
         before, ranges = topology.wish, topology.ranges_of(topology.members[self._service.id].shard_id)
-        after = before and Wish.from_data(change(before.to_data()))
+        after = None if before is None else Wish.from_data(change(before.to_data()))
         if not ranges or before is None or after is None or after.shape.shards >= before.shape.shards:
             return
-        data_bytes, room_bytes = data_usage(parse_fields(render(self._node)))
+        data_bytes, room_bytes = usage_of(self._node)
         slots = sum(last + 1 - first for first, last in ranges)
         if 0 < room_bytes < (needed_bytes := data_bytes * SLOT_COUNT // slots // after.shape.shards):
             text = (
@@ -183,12 +183,17 @@ class PodShape:
     async def _is_in_vain(self, waited_s: float) -> bool:
         """Whether too few pods stay to take over, and this one is wanted again or its time is nearly up."""
         topology, grace_s = self._service.topology, self.stateful_set.grace_s
-        step = topology.wish and due(topology, topology.wish)
+        step = None if topology.wish is None else due(topology, topology.wish)
         if step is None or not (step.missing and step.waiting_for):
             return False
         stated = await self.stateful_set.stated(BRIEF_S)
         is_wanted = stated.pods is not None and not self._rules.is_removed(stated, topology)
         return is_wanted or 0 < max(grace_s / 2, grace_s - SAVE_S) <= waited_s
+
+
+def usage_of(node: Node) -> tuple[int, int]:
+    """The bytes of the node's data, and the room for it (0 for no limit), as tools reckon them."""
+    return data_usage(parse_fields(render(node)))
 
 
 async def until_nobody_is_redirected(errors: Mapping[bytes, int]) -> None:
