@@ -30,7 +30,7 @@ from node.backups.local_backup import make_kept
 from node.config.cluster_parameters import why_not_shared
 from node.config.parameter_kinds import BadValue
 from node.config.redis_conf import EFFECTIVE_PARAMETERS
-from node.slots.slot_balance import plan_moves
+from node.slots.slot_balance import Move, plan_moves
 
 FAILOVER_MS: Final = 10_000
 _PARAMETERS: Final = {row.name: row for row in EFFECTIVE_PARAMETERS if not row.secret}
@@ -55,6 +55,7 @@ class ConfirmedAction:
     long: bool = False
     typed: str = ""
     audited: Sequence[bytes] = ()
+    moves: Sequence[Move] = ()  # of slots, which need room at their targets
 
 
 def plan(name: str, fields: Mapping[str, str], members: Views) -> ConfirmedAction:
@@ -171,6 +172,7 @@ def _rebalance(members: Views) -> ConfirmedAction:
         f" number{f'; {new} of them have none yet' if new else ''}. The cluster stays available.",
         do,
         long=True,
+        moves=moves,
     )
 
 

@@ -24,7 +24,7 @@ from console.authentication import SAFE, Authentication, Json, Work
 from console.cluster import GETS, POSTS, ClusterPages
 from console.jobs import Jobs
 from console.members import observe_cluster
-from console.scaling import plan_scale
+from console.scaling import plan_scale, with_room_warning
 from console.sessions import LoginSession, is_here
 from deploy.advice.harms import harms_of
 from deploy.commands.backups import find_kept
@@ -69,7 +69,7 @@ class RunningCluster:
             return await plan_scale(fields, members)
         action = actions.plan(name, fields, members)
         if name != "parameter":
-            return action
+            return await with_room_warning(action, members)
         harms = await harms_of(members, canonical([f"{fields.get('name')}={fields.get('value', '')}"]))
         return replace(action, text=" ".join([action.text, *(f"Warning: {each}." for each in harms)]))
 

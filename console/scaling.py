@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import subprocess
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -22,12 +23,15 @@ from client.errors import Failed
 from client.inspection.node_view import NodeView, Views
 from client.topology import Address, BadView
 from console.actions import ActionFailed, ConfirmedAction
+from deploy.commands.rebalance import room_warning
 from deploy.commands.scale_local import forecast, scalable
 from deploy.commands.scale_remote import reach
 from deploy.local.ports import cluster_directory
 from deploy.local.record import RecordError, read_record
 from deploy.local.report import Reporter
+from deploy.local.reshaping import foresee
 from deploy.local.spawn import grapevine_argv, last_words
+from deploy.machines.roles import planned_nodes
 from gossip.shape import Shape, ShapeError
 
 READ_BYTES: Final = 4_096
@@ -50,7 +54,8 @@ async def plan_scale(fields: Mapping[str, str], members: Views) -> ConfirmedActi
         raise ActionFailed("a stand-alone node cannot be scaled")
     home = _home(members)
     if home is None:
-        return _set_wanted_shape(shape, nodes)
+        _, moves = foresee(planned_nodes(_views(members)), shape)
+        return await with_room_warning(replace(_set_wanted_shape(shape, nodes), moves=moves), members)
     directory, address = home
     await _check_rights(address)
     try:
@@ -66,6 +71,17 @@ async def plan_scale(fields: Mapping[str, str], members: Views) -> ConfirmedActi
     if shape.nodes < len(nodes):
         text += " Surplus nodes hand over their slots, then they and their files are removed."
     return ConfirmedAction(text, partial(_scale, words), long=True)
+
+
+async def with_room_warning(action: ConfirmedAction, members: Views) -> ConfirmedAction:
+    """Adds to the action's text which shards have no room for the slots that it moves."""
+    views = _views(members)
+    warning = await room_warning(planned_nodes(views), action.moves, views) if action.moves else ""
+    return replace(action, text=f"{action.text} {warning[0].upper()}{warning[1:]}.") if warning else action
+
+
+def _views(members: Views) -> list[NodeView]:
+    return [each for each in members.values() if isinstance(each, NodeView)]
 
 
 def wanted_shape(fields: Mapping[str, str]) -> Shape:

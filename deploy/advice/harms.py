@@ -1,4 +1,4 @@
-"""Foresees when a change would evict a large share of the keys, refuse all writes or lock the operator out.
+"""Foresees when a change would evict keys, refuse all writes or lock the operator out.
 
 Such a change is legal, so the tools warn and ask. Only harm that the change adds is named.
 """
@@ -21,6 +21,7 @@ from client.settings import configured_at, values_at
 from client.tls import present_tls
 from client.topology import Address
 from client.units import percent, size
+from deploy.advice.room import NodeSize
 from node.config.security_parameters import read_network
 from node.slots.shape_planner import some
 
@@ -30,6 +31,7 @@ TINY_BYTES: Final = 1 << 20
 RELEVANT: Final = (
     *("maxmemory", "maxmemory-policy", "min-replicas-to-write", "min-replicas-max-lag", "write-durability"),
     *("write-quorum", "maxclients", "client-allow", "protected-mode", "tls-auth-clients"),
+    "tiering-max-bytes",
 )
 DATA_FILES: Final = ("*.rdb", "appendonlydir/*")
 _EVICTS: Final = "evicts"
@@ -74,7 +76,8 @@ async def present_harms(members: Views) -> list[str]:
         with suppress(Failed):
             if (values := await values_at(view, *RELEVANT)).keys() >= set(RELEVANT):
                 troubles = _data_troubles(view, values, view.replicas_online)
-                if view.number("evicted_keys") > LARGE_SHARE * (view.keys + view.number("evicted_keys")):
+                evicted = view.number("evicted_keys")
+                if evicted + _evicted_keys(view, values) > LARGE_SHARE * (view.keys + evicted):
                     troubles.append(_EVICTS)
                 for text in dict.fromkeys(troubles):
                     found.setdefault(text, []).append(str(view.address))
@@ -112,8 +115,9 @@ async def harms_of(
             for text in after:
                 if text not in before:
                     found.setdefault(text, []).append(str(view.address))
-            if _EVICTS in after and _EVICTS not in before:
-                lost_keys.append(view.keys * _excess(view, then))
+            if (keys := _evicted_keys(view, then)) > _evicted_keys(view, now):
+                found.setdefault(_EVICTS, []).append(str(view.address))
+                lost_keys.append(keys)
 
     if values or replicas is not None:
         async with trio.open_nursery() as nursery:
@@ -131,19 +135,31 @@ def _excess(view: NodeView, values: Mapping[str, str]) -> float:
     """The share of a node's data that has no room; below 0 if there is room to spare."""
     if not (limit_bytes := int(values["maxmemory"])) or not view.data_bytes:
         return -1.0
-    room_bytes = limit_bytes * view.compression_factor + view.number("tiering_capacity_bytes")
-    return 1 - room_bytes / view.data_bytes
+    return 1 - NodeSize(limit_bytes, int(values["tiering-max-bytes"])).room_bytes(view) / view.data_bytes
+
+
+def _takes_writes(view: NodeView) -> bool:
+    return view.role == "primary" and bool(view.owned or not view.cluster)
+
+
+def _evictable_keys(view: NodeView, policy: str) -> int:
+    databases = (line for name, line in view.info.items() if name[:2] == "db" and name[2:].isdecimal())
+    expiring = sum(int(line.partition("expires=")[2].partition(",")[0] or 0) for line in databases)
+    return 0 if policy == "noeviction" else expiring if policy.startswith("volatile-") else view.keys
+
+
+def _evicted_keys(view: NodeView, values: Mapping[str, str]) -> float:
+    """About how many keys a primary evicts at once with these parameters."""
+    if not _takes_writes(view):
+        return 0
+    return min(view.keys * max(0, _excess(view, values)), _evictable_keys(view, values["maxmemory-policy"]))
 
 
 def _data_troubles(view: NodeView, values: Mapping[str, str], replicas: int) -> list[str]:
     found = []
-    if view.role == "primary" and (view.owned or not view.cluster):
+    if _takes_writes(view):
         excess, policy = _excess(view, values), values["maxmemory-policy"]
-        databases = (line for name, line in view.info.items() if name[:2] == "db" and name[2:].isdecimal())
-        expiring = sum(int(line.partition("expires=")[2].partition(",")[0] or 0) for line in databases)
-        evictable = 0 if policy == "noeviction" else expiring if policy.startswith("volatile-") else view.keys
-        if evictable and min(excess, evictable / view.keys) >= LARGE_SHARE:
-            found.append(_EVICTS)
+        evictable = _evictable_keys(view, policy)
         if not policy.startswith("allkeys-") and excess - evictable / max(1, view.keys) >= FULL - 1:
             limit = size(int(values["maxmemory"]))
             found.append(

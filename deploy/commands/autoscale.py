@@ -126,7 +126,13 @@ class _Keeper:
                 else:
                     self._screen.note(decision.reason)
                     await scale_until(
-                        self._directory, decision.shards, None, self._screen, stop, dry_run=self._dry_run
+                        self._directory,
+                        decision.shards,
+                        None,
+                        self._screen,
+                        stop,
+                        dry_run=self._dry_run,
+                        may_evict=False,
                     )
                     self._busy.clear()  # the cost of scaling must not count as load
                     self._scaler.acted(_now_ms())

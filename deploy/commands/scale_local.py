@@ -105,8 +105,13 @@ async def scale_until(
     *,
     dry_run: bool,
     ending: Sequence[int] = (),
+    may_evict: bool = True,
 ) -> int:
-    """Like `scale`, inside trio. Setting `stop` interrupts it."""
+    """Like `scale`, inside trio. Setting `stop` interrupts it.
+
+    Args:
+        may_evict: False keeps the shards if fewer have no room for the data.
+    """
     try:
         record = scalable(directory)
         Shape(1 if shards is None else shards, replicas or 0)  # refuses impossible numbers at once
@@ -119,6 +124,8 @@ async def scale_until(
             found = await forecast(record.plan(directory), record, shape)
             _foretell(found, shape, screen)
             if found is not None:
+                if found.lacks_room and shape.shards < there.shards and not may_evict:
+                    raise Failed("the shards stay, because fewer have no room for the data")
                 harms = await harms_of(found.views, {}, replicas=shape.replicas)
                 if not await is_accepted(screen, harms, stop, has_warned=found.lacks_room):
                     return 1
@@ -189,6 +196,7 @@ async def forecast(plan: ClusterPlan, record: ClusterRecord, shape: Shape) -> Fo
     if (
         len(nodes) == shape.nodes
         and all(node.slots or node.primary_id for node in nodes)
+        and sum(bool(node.slots) for node in nodes) == shape.shards
         and not moves
         and not down
         and len(there) == plan.node_count

@@ -157,7 +157,7 @@ def shortages(
                 outcome += ", or refuse slots and writes if too many keys are in namespaces with EVICT no"
             found.append(
                 f"about {_megabytes(held_bytes)} do not fit into the {_megabytes(rooms[target])} of"
-                f" {names[target]}, so {outcome}"
+                f" {names.get(target, 'a new node')}, so {outcome}"
             )
         for name, usage in node_usage(model.info):
             held_bytes = namespace_change[target, name] + (usage.bytes if target in by_id else 0)
@@ -165,7 +165,7 @@ def shortages(
                 evicts = usage.evict and model.info.get("maxmemory_policy") != "noeviction"
                 found.append(
                     f"about {_megabytes(held_bytes)} of namespace '{name}' do not fit into its quota of"
-                    f" {_megabytes(usage.maxmemory)} on {names[target]}, so it will"
+                    f" {_megabytes(usage.maxmemory)} on {names.get(target, 'a new node')}, so it will"
                     f" {'evict the rest' if evicts else 'refuse writes'}"
                 )
     return found

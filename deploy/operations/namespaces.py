@@ -101,7 +101,8 @@ def quota_harms(shards: Sequence[NodeView], old: Definition | None, new: Definit
         held_bytes = usage.get(new.name, 0) + (0 if is_counted else usage.get(DEFAULT, view.data_bytes))
         if view.keys and 0 < (quota := new.quota_bytes(view.quota_base_bytes)) < held_bytes * (1 - excess):
             excess, quota_bytes = 1 - quota / held_bytes, quota
-    if excess < LARGE_SHARE if new.evicts else not excess:
+    keeps_quota = is_counted and old is not None and old.maxmemory == new.maxmemory
+    if not excess or (new.evicts and keeps_quota and excess < LARGE_SHARE):  # it evicts at its quota anyway
         return []
     effect = "are evicted" if new.evicts else "stay, and its writes are refused"
     if is_counted:

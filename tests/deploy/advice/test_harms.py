@@ -50,6 +50,12 @@ async def test_the_foreseen_harm_is_the_real_one(address, values, harm):
     assert is_refused == (harm == "refuse") or values["maxmemory"] == "512"
 
 
+async def test_a_small_eviction_is_foreseen_too(address):
+    members = await observe_all([address])
+    (said,) = await harms_of(members, {"maxmemory": str(members[address].data_bytes * 95 // 100)})
+    assert f"will evict about {KEYS // 20} keys" in said
+
+
 async def test_a_lockout_is_foreseen_and_old_harm_is_not_repeated(address, monkeypatch):
     async def remote(*_):
         return "10.0.0.9"
