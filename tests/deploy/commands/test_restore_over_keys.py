@@ -81,3 +81,36 @@ async def test_a_database_is_replaced_beside_another_in_the_same_slot(nursery, t
     assert await contents(ours) == {
         key: value for key, value in before.items() if key[0] != number or b"old" in key[1]
     }
+
+
+async def test_a_value_may_span_portions_of_the_rehearsal(nursery, tmp_path, monkeypatch):
+    monkeypatch.setattr("deploy.backups.rehearsal.PORTION_BYTES", 0)
+    monkeypatch.setattr("deploy.backups.decoding.READ_BYTES", 4_096)
+    _, address = await start_node(nursery, tmp_path)
+    fill = "for i = 1, 3000 do redis.call('hset', 'h', i, i) redis.call('zadd', 'z', i, i) end"
+    await call_ok(address, "EVAL", fill, "0")
+    await save(address, tmp_path / "saved", Mock())
+    await call(address, "DEL h")
+    assert not await failure_of(address, tmp_path / "saved", REPLACE)
+    assert await pipeline(address, "HLEN h", "ZCARD z") == [3000, 3000]
+
+
+@pytest.mark.extended
+async def test_a_replica_learns_what_an_abandoned_restore_has_deleted(nursery, tmp_path):
+    ours = await start_layout(nursery, tmp_path, UNSET, shards=1, replica=True)
+    await pipeline(ours.address, "SET page 1", "CLIENT PREFIX {db1}:", "SET job 1")
+    await until(lambda: ours.nodes[1].engine.keyspace.size(0) == 2)
+    await call_ok(ours.address, "BACKUP", "RESTORE", "REPLACE", "DB", "1")
+    await until(lambda: ours.nodes[1].engine.keyspace.size(0) == 1)
+    assert list(await contents(ours)) == [(0, b"page")]
+
+
+@pytest.mark.extended
+async def test_the_index_of_a_database_that_becomes_whole_is_named(nursery, tmp_path):
+    _, old = await start_node(nursery, tmp_path)
+    await pipeline(old, "FT.CREATE kept SCHEMA t TAG", "SELECT 1", "FT.CREATE lost SCHEMA t TAG")
+    await save(old, tmp_path / "saved", Mock())
+    ours, reporter = await start_layout(nursery, tmp_path, UNSET, shards=1), Mock()
+    assert await trio.to_thread.run_sync(restore, ours.address, [tmp_path / "saved"], None, reporter) == 0
+    reporter.note.assert_any_call("left out the search indexes of database 1, which is whole here")
+    assert await call(ours.address, "FT._LIST") == [b"kept"]
