@@ -59,8 +59,13 @@ class LazyIndexes:
         take_graphs(service.indexes, (aux.pop(name) for name in list(aux) if name.startswith(GRAPH_FIELD)))
         return left_out
 
-    def restore(self, session: Session, catalogs: Iterable[bytes], commit: Callable[[], Reply]) -> Reply:
-        return search_service(self._engine).restore(session, catalogs, commit)
+    def databases_in(self, catalogs: Iterable[bytes]) -> set[int]:
+        return search_service(self._engine).databases_in(catalogs)
+
+    def restore(
+        self, session: Session, catalogs: Iterable[bytes], databases: set[int], commit: Callable[[], Reply]
+    ) -> Reply:
+        return search_service(self._engine).restore(session, catalogs, databases, commit)
 
     def resend(self) -> None:
         if service := used_service(self._engine):

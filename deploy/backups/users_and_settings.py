@@ -93,7 +93,8 @@ async def _apply_users(address: Address, users: Mapping[str, str], reporter: Rep
 
 async def _apply_settings(address: Address, settings: Mapping[str, str], reporter: Reporter) -> list[str]:
     """Leaves out a setting that does harm here, such as the maxmemory of a cluster with more shards."""
-    members, problems, harmless = await members_at(address), [], {}
+    members, problems = await members_at(address), []
+    harmless: dict[str, str] = {}
     has_harm = bool(await harms_of(members, settings))
     for name, value in sorted(settings.items()):
         if has_harm and (harms := await harms_of(members, {**harmless, name: value})):

@@ -116,7 +116,7 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
 
 
 @dataclass(frozen=True, slots=True)
-class Wish:
+class RestoreWish:
     """What the user wants of a backup. `order` is None if the keys stay as they are."""
 
     order: RestoreOrder | None = INTO_EMPTY
@@ -132,16 +132,16 @@ class Wish:
         )
 
 
-ONLY_KEYS: Final = Wish()
+ONLY_KEYS: Final = RestoreWish()
 
 
-def _wish_of(options: argparse.Namespace) -> Wish:
+def _wish_of(options: argparse.Namespace) -> RestoreWish:
     order = RestoreOrder(options.skip_types, options.replace, frozenset(options.databases or ()) or None)
     if options.without_keys and not (
         order.needs_empty_cluster and (options.with_users or options.with_settings)
     ):
         raise BadOptions("--without-keys needs --with-users or --with-settings, and no --replace or --db", 2)
-    return Wish(
+    return RestoreWish(
         None if options.without_keys else order, options.with_users, options.with_settings, options.dry_run
     )
 
@@ -188,7 +188,7 @@ def restore(
     reporter: Reporter,
     key_file: str = "",
     *,
-    wish: Wish = ONLY_KEYS,
+    wish: RestoreWish = ONLY_KEYS,
     accepts: Callable[[Sequence[str]], bool] = lambda _harms: True,
 ) -> int:
     """Returns 0 when the cluster has all that was wished for.
@@ -229,7 +229,7 @@ async def fill(address: Address, source: BackupSource, reporter: Reporter) -> No
 # -- before anything changes
 
 
-def _examine(members: Members, source: BackupSource, wish: Wish, reporter: Reporter) -> list[str]:
+def _examine(members: Members, source: BackupSource, wish: RestoreWish, reporter: Reporter) -> list[str]:
     """Returns the harms of the restore. Raises Failed if it cannot work."""
     order, manifest = wish.order, source.manifest
     if (wish.users or wish.settings) and not (manifest and is_at_least(manifest.grapevine, REPLACE_SINCE)):

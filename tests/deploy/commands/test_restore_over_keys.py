@@ -10,7 +10,7 @@ import trio
 
 from client.call import call_ok, connect
 from deploy.commands.backup import save
-from deploy.commands.restore import Wish, restore
+from deploy.commands.restore import RestoreWish, restore
 from node.backups.restore_order import RestoreOrder
 from tests.node.follow.clusters import LIBRARY
 from tests.support.in_process import call, pipeline, start_node
@@ -23,7 +23,7 @@ REPLACE = RestoreOrder(replaces=True)
 async def failure_of(address, path, order, **wish) -> str:
     reporter = Mock()
     status = await trio.to_thread.run_sync(
-        partial(restore, address, [path], None, reporter, wish=Wish(order, **wish))
+        partial(restore, address, [path], None, reporter, wish=RestoreWish(order, **wish))
     )
     return reporter.failed.call_args.args[0] if status else ""
 
