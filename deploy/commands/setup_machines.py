@@ -6,7 +6,7 @@
     DIR/HOST/                       the script `provision`, the units, the wheel, and etc/ for /etc/grapevine
     DIR/compose.yaml, containers/   with --compose
 
-Each run keeps the secrets and the earlier options, and writes everything else anew.
+Each run keeps the secrets, the certificates and the earlier options, and writes everything else anew.
 """
 
 from __future__ import annotations
@@ -27,14 +27,25 @@ from typing import TYPE_CHECKING, Final
 from client.login import MEMBER_PASSWORD_FILE
 from client.ports import BUS_OFFSET
 from deploy.commands.access import port
-from deploy.local.certificates import make_authority, write_certificate
+from deploy.local.certificates import make_authority
 from deploy.local.password import empty_password_notice, make_password, password_file, read_password
 from deploy.local.plan import PROXY_PORT, PlanError
 from deploy.local.proxy_port import DATABASES, DATABASES_LIMIT, USUAL_PORT, refuse_other_layout
 from deploy.local.tls_files import ca_file, tls_directory
+from deploy.machines.certificates import certify_machine, update_authority
 from deploy.machines.compose import compose_file
-from deploy.machines.layout import CONTAINERS, NODES_IN_COMPOSE, SUBNET, Layout, Member, parse_hosts, seeds_of
+from deploy.machines.layout import (
+    CONTAINERS,
+    NODES_IN_COMPOSE,
+    SUBNET,
+    Layout,
+    Member,
+    parse_hosts,
+    parse_tls_names,
+    seeds_of,
+)
 from deploy.machines.member_config import check_shared, member_config
+from deploy.machines.overrides import override_notes
 from node.config.config import Config, ConfigError
 from node.config.config_file import ConfigFile, UnreadableFile, read_typed, replace_file
 from router.proxy.config_set import conflict_of
@@ -55,7 +66,7 @@ ZONES_MIN: Final = 3  # with fewer, one zone holds a majority of the voters
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Writes a directory for each machine, with configuration files, a password, TLS certificates, a"
-        " gossip key, systemd units and a script that installs them. It contacts no machine. A later run"
+        " gossip key, systemd units and a script that installs them. It changes no machine. A later run"
         " keeps the secrets, the machines and the options. See docs/operate/several-machines.md."
     )
     parser.add_argument(
@@ -76,6 +87,12 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument("--port", type=port, metavar="P", help="port of the first node (default: 7000)")
     parser.add_argument("--router-port", type=port, metavar="P", help="port of the routers (default: 6379)")
+    parser.add_argument("--r", type=port, dest="router_port", help=argparse.SUPPRESS)  # an abbreviation
+    parser.add_argument(
+        "--tls-name", action="append", metavar="NAME", dest="tls_names",
+        help="a DNS name or IP address that leads clients to any machine; all certificates get it",
+    )  # fmt: skip
+    parser.add_argument("--renew", action="store_true", help="renew the generated certificates and their CA")
     parser.add_argument(
         "--without", action="append", default=[], metavar="HOST", help="drop a machine from the files"
     )
@@ -104,6 +121,8 @@ class SetupOptions:
     router_port: int | None = None
     settings: Sequence[str] = ()
     wheel: Path | None = None
+    tls_names: Sequence[str] | None = None
+    renew: bool = False
 
 
 def setup(options: SetupOptions, reporter: Reporter, *, dry_run: bool = False) -> int:
@@ -128,6 +147,8 @@ def setup(options: SetupOptions, reporter: Reporter, *, dry_run: bool = False) -
             refuse_other_layout(in_file, options.settings)
         if dry_run:
             reporter.note(f"would write the files for {len(members)} processes into {directory}")
+            for note in override_notes(directory, members, shared) if before else ():
+                reporter.note(note)
             return 0
         if notice := empty_password_notice(directory, replaced=True):
             reporter.note(notice)
@@ -139,20 +160,20 @@ def setup(options: SetupOptions, reporter: Reporter, *, dry_run: bool = False) -
         if before is None:  # an existing cluster keeps its login
             make_password(directory, MEMBER_PASSWORD_FILE)
         make_authority(directory)
+        notes = update_authority(directory, renew=options.renew and before is not None)
         _keep_settings(shared_file, shared)
         if options.wheel is not None:
             _keep_wheel(options.wheel, directory)
-        replace_file(directory / LAYOUT_FILE, json.dumps(asdict(layout), indent=1).encode() + b"\n")
-        for host in set(before.zones if before else ()) - set(layout.zones):
-            shutil.rmtree(directory / host, ignore_errors=True)
-        _write_all(directory, layout, members, shared)
+        _keep_layout(directory, layout, before)
+        notes += _write_all(directory, layout, members, shared, renew=options.renew)
+        notes += override_notes(directory, members, shared) if before else []
     except (PlanError, ConfigError, UnreadableFile) as error:
         reporter.failed(str(error))
         return 1
     except OSError as error:
         reporter.failed(f"{error.filename or directory}: {error.strerror or error}")
         return 1
-    for line in _next_steps(directory, layout, members, shared.integer(PROXY_PORT), new=before is None):
+    for line in (*_next_steps(directory, layout, members, shared.integer(PROXY_PORT), before), *notes):
         reporter.note(line)
     return 0
 
@@ -172,6 +193,7 @@ def _read_layout(directory: Path) -> Layout | None:
     try:
         layout = Layout(**json.loads(read_typed(file)))
         parse_hosts([f"{host}={zone}" for host, zone in layout.zones.items()])
+        parse_tls_names(layout.tls_names)
     except FileNotFoundError:
         ours = {
             SHARED_FILE,
@@ -222,6 +244,7 @@ def _merged(before: Layout | None, options: SetupOptions) -> Layout:
     return replace(
         before, zones=zones, subnet=subnet, nodes=before.nodes if options.nodes is None else options.nodes,
         port=options.port or before.port, router_port=options.router_port or before.router_port,
+        tls_names=before.tls_names if options.tls_names is None else parse_tls_names(options.tls_names),
     )  # fmt: skip
 
 
@@ -263,6 +286,16 @@ def _check_secrets(directory: Path) -> None:
             raise PlanError(f"{file} is missing or empty: restore it, or use a new --dir for a new cluster")
 
 
+def _keep_layout(directory: Path, layout: Layout, before: Layout | None) -> None:
+    """Stores the options, and deletes the files of the machines that are dropped."""
+    stored = asdict(layout)
+    if not layout.tls_names:  # version 0.8 refuses a file with this field
+        del stored["tls_names"]
+    replace_file(directory / LAYOUT_FILE, json.dumps(stored, indent=1).encode() + b"\n")
+    for host in set(before.zones if before else ()) - set(layout.zones):
+        shutil.rmtree(directory / host, ignore_errors=True)
+
+
 def _keep_settings(file: Path, shared: Config) -> None:
     """Puts the values of --set into the user's file. Its other lines stay."""
     if not file.exists():
@@ -279,7 +312,11 @@ def _keep_wheel(wheel: Path, directory: Path) -> None:
             older.unlink()
 
 
-def _write_all(directory: Path, layout: Layout, members: Sequence[Member], shared: Config) -> None:
+def _write_all(
+    directory: Path, layout: Layout, members: Sequence[Member], shared: Config, *, renew: bool
+) -> list[str]:
+    """Returns the notes on certificates."""
+    notes = []
     password, seeds = read_password(directory), seeds_of(members)
     own = read_password(directory, MEMBER_PASSWORD_FILE)
     typed = directory / ENVIRONMENT_FILE
@@ -288,17 +325,20 @@ def _write_all(directory: Path, layout: Layout, members: Sequence[Member], share
         here = [each for each in members if each.host == host]
         configs = {each.config_name: member_config(each, seeds, password, shared, own) for each in here}
         configs[ENVIRONMENT_FILE] = environment
-        addresses = [each.address.host for each in here]
+        names = [*(each.address.host for each in here), *layout.tls_names]
         if layout.subnet:
             files = directory / CONTAINERS
-            _write_etc(directory, files, configs, [*addresses, "localhost", "127.0.0.1"])
+            _write_etc(directory, files, configs)
+            notes += certify_machine(directory, files, [*names, "localhost", "127.0.0.1"], renew=renew)
             for each in (files, *files.iterdir()):  # `directory` keeps the other users of this host out
                 each.chmod(0o750 if each.is_dir() else 0o640)
             compose = compose_file(members, layout.subnet, files.stat().st_gid, shared.integer(PROXY_PORT))
             replace_file(directory / "compose.yaml", compose.encode())
         else:
             _write_machine(directory, directory / host, here)
-            _write_etc(directory, directory / host / "etc", configs, [*addresses, host])
+            _write_etc(directory, directory / host / "etc", configs)
+            notes += certify_machine(directory, directory / host / "etc", [*names, host], renew=renew)
+    return notes
 
 
 def _for_systemd(environment: str) -> str:
@@ -322,18 +362,16 @@ def _write_machine(directory: Path, target: Path, members: Sequence[Member]) -> 
     (target / "units").write_text("".join(f"{each.unit}\n" for each in members))
 
 
-def _write_etc(directory: Path, target: Path, configs: Mapping[str, str], names: Sequence[str]) -> None:
+def _write_etc(directory: Path, target: Path, configs: Mapping[str, str]) -> None:
     """The files for /etc/grapevine. The folder itself stays, because running containers have it mounted."""
     target.mkdir(mode=0o700, exist_ok=True)
     for name, text in configs.items():
         replace_file(target / name, text.encode(errors="surrogateescape"))
-    for name in ("ca.crt", "gossip.keys"):
-        replace_file(target / name, (tls_directory(directory) / name).read_bytes())
-    write_certificate(directory, target, names)
+    replace_file(target / "gossip.keys", (tls_directory(directory) / "gossip.keys").read_bytes())
 
 
 def _next_steps(
-    directory: Path, layout: Layout, members: Sequence[Member], proxy_port: int, *, new: bool
+    directory: Path, layout: Layout, members: Sequence[Member], proxy_port: int, before: Layout | None
 ) -> list[str]:
     def quoted(path: Path) -> str:
         return shlex.quote(str(path))
@@ -348,11 +386,15 @@ def _next_steps(
             f"start    copy {directory}/HOST to each machine, and run `sh HOST/provision` there as root"
         )
     lines.append(f"password export REDISCLI_AUTH=$(cat {quoted(password_file(directory))})")
-    if new:
+    if before is None:
         shape = f"--shards {max(1, nodes // 2)} --replicas {min(1, nodes - 1)}"
         lines.append(f"form     grapevine scale {shape} {access}")
     else:
         lines.append(f"apply    grapevine restart {access}   (if parameters or the wheel have changed)")
+        dropped = [host for host in before.zones if host not in layout.zones]
+        lines += [
+            f"remove   grapevine remove {host} {access}   (if it is still a member)" for host in dropped
+        ]
     if proxy_port:
         lines.append(f"clients  plain ones use port {proxy_port}, cluster clients port {layout.router_port}")
     if layout.zones and len(set(layout.zones.values())) < ZONES_MIN:

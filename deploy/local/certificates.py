@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import ipaddress
 import os
+import re
 import secrets
 import socket
 from collections.abc import Iterable
@@ -26,10 +27,17 @@ from node.network.listeners import addresses_to_bind
 VALID: Final = timedelta(days=3650)
 EARLIER: Final = timedelta(days=1)  # backdates certificates, because clocks differ
 KEY_BYTES: Final = 32
+_OWN_SUBJECT: Final = re.compile(r"CN=Grapevine (node|[0-9a-f]{8})")
+_OWN_EXTENSIONS: Final = (
+    x509.BasicConstraints, x509.SubjectKeyIdentifier, x509.AuthorityKeyIdentifier, x509.KeyUsage,
+)  # fmt: skip
 
 
 def certify_cluster(plan: ClusterPlan, config: Config) -> None:
-    """As `make_certificates`, for all names and addresses of a local cluster."""
+    """As `make_certificates`, for all names and addresses of a local cluster. The user's own one stays."""
+    if not all(map(is_generated, read_certificates(tls_directory(plan.directory) / "node.crt")[:1])):
+        make_authority(plan.directory)
+        return
     names = [*plan.certified_hosts, announced(config, "node").host, *addresses_to_bind(config)]
     names.append(config.text("cluster-announce-hostname"))
     make_certificates(plan.directory, (each for each in names if each not in ("", "0.0.0.0", "::")))
@@ -73,6 +81,41 @@ def write_certificate(directory: Path, target: Path, names: Iterable[str]) -> No
     Raises:
         OSError: the CA cannot be used, or something could not be written.
     """
+    ca, ca_key = _read_authority(directory)
+    key = ec.generate_private_key(ec.SECP256R1())
+    shown = _certificate("Grapevine node", key.public_key(), ca, ca_key, dict.fromkeys(names))
+    _write(target / "node.key", _pem(key))
+    _write(target / "node.crt", _public(shown))
+
+
+def renew_authority(directory: Path) -> None:
+    """Gives a generated CA a new term. It keeps its name and key, so old and new files verify each other.
+
+    Raises:
+        OSError: the CA cannot be used, or something could not be written.
+    """
+    file = tls_directory(directory) / "ca.crt"
+    ca, key = _read_authority(directory)
+    renewed = _certificate(ca.subject.rfc4514_string().removeprefix("CN="), key.public_key(), None, key)
+    _write(file, b"".join(map(_public, [renewed, *read_certificates(file)[1:]])))
+
+
+def read_certificates(file: Path) -> list[x509.Certificate]:
+    """The certificates in a PEM file; none if it is missing or damaged. Raises OSError."""
+    try:
+        return x509.load_pem_x509_certificates(file.read_bytes())
+    except (FileNotFoundError, ValueError):
+        return []
+
+
+def is_generated(certificate: x509.Certificate) -> bool:
+    """Whether this module has made it. A user may copy our subject, but other tools order extensions anew."""
+    kinds = tuple(type(each.value) for each in certificate.extensions)
+    has_own_subject = _OWN_SUBJECT.fullmatch(certificate.subject.rfc4514_string()) is not None
+    return has_own_subject and kinds in (_OWN_EXTENSIONS, (*_OWN_EXTENSIONS, x509.SubjectAlternativeName))
+
+
+def _read_authority(directory: Path) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
     files = tls_directory(directory)
     try:
         ca = x509.load_pem_x509_certificate((files / "ca.crt").read_bytes())
@@ -81,10 +124,7 @@ def write_certificate(directory: Path, target: Path, names: Iterable[str]) -> No
         ca_key = None
     if not isinstance(ca_key, ec.EllipticCurvePrivateKey) or ca_key.public_key() != ca.public_key():
         raise OSError(errno.EINVAL, "ca.crt and ca.key are not a CA and its unencrypted EC key", str(files))
-    key = ec.generate_private_key(ec.SECP256R1())
-    shown = _certificate("Grapevine node", key.public_key(), ca, ca_key, dict.fromkeys(names))
-    _write(target / "node.key", _pem(key))
-    _write(target / "node.crt", _public(shown))
+    return ca, ca_key
 
 
 def _certificate(

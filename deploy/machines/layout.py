@@ -63,6 +63,7 @@ class Layout:
         zones: by host; empty for Compose.
         subnet: of the containers; '' for machines.
         nodes: the number of nodes on each machine, or in the Compose file.
+        tls_names: the names and addresses that every machine's certificate has, besides its own.
     Raises:
         PlanError: the options describe an impossible cluster.
     """
@@ -72,6 +73,7 @@ class Layout:
     nodes: int = NODES_PER_MACHINE
     port: int = 7000
     router_port: int = 6379
+    tls_names: Sequence[str] = ()
 
     def __post_init__(self) -> None:
         if bool(self.zones) == bool(self.subnet):
@@ -123,6 +125,22 @@ def seeds_of(members: Sequence[Member]) -> list[Address]:
         if member.kind == "node":
             first.setdefault(member.address.host, member.address)
     return list(first.values())[:SEEDS_MAX]
+
+
+def parse_tls_names(words: Sequence[str]) -> list[str]:
+    """The DNS names and IP addresses in these words, as a certificate has them. Raises PlanError."""
+    names = []
+    for word in _BETWEEN_HOSTS.sub(" ", " ".join(words)).split():
+        try:
+            name = str(ip_address(word))
+        except ValueError:
+            name = word.lower().removesuffix(".")
+            if not _HOST_NAME.fullmatch(name.removeprefix("*.")) or ".." in name:
+                raise PlanError(
+                    f"--tls-name {word!a}: give a DNS name or an IP address, without a port"
+                ) from None
+        names.append(name)
+    return list(dict.fromkeys(names))
 
 
 def parse_hosts(words: Sequence[str]) -> dict[str, str]:

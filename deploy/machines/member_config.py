@@ -9,7 +9,7 @@ from client.login import MEMBER_USER
 from client.ports import BUS_OFFSET
 from client.topology import Address
 from deploy.local.plan import PORT_MAX, PROXY_PORT, PlanError, is_outside_dir
-from deploy.machines.layout import Member
+from deploy.machines.layout import CONTAINERS, Member
 from node.config.config import Config, StartError
 from node.config.config_text import parameter_line
 from node.config.tiering_parameters import check_tiering
@@ -19,7 +19,9 @@ INSTALLED: Final = "/etc/grapevine"  # where a process finds its files, also in 
 # Parameters that the shared file must not have, and what to use instead.
 _MANAGED: Final = {
     **dict.fromkeys(("requirepass", "masterauth"), "write the password into the file `password`"),
-    **dict.fromkeys(("bind", "join", "cluster-announce-ip"), "it follows from the list of machines"),
+    **dict.fromkeys(
+        ("bind", "join", "cluster-announce-ip", "machine"), "it follows from the list of machines"
+    ),
     **dict.fromkeys(("port", "tls-port", "cluster-port"), "use --port and --router-port"),
     **dict.fromkeys(("cluster-announce-port", "cluster-announce-bus-port"), "each process has its own"),
     **dict.fromkeys(("cluster-announce-tls-port", "cluster-announce-hostname"), "each process has its own"),
@@ -105,6 +107,8 @@ def member_config(
     ]
     if has_own_user:
         own.append(f"masteruser {MEMBER_USER}")
+    if member.host == CONTAINERS:  # their addresses would pass for machines
+        own.append("machine host")
     if member.zone:
         own.append(f"zone {member.zone}")
     if first := shared.integer("http-port"):

@@ -40,9 +40,26 @@ fi
 # The units run as dynamic users, who read the password and the keys through this group.
 getent group grapevine-keys >/dev/null || groupadd --system grapevine-keys
 install -d /etc/grapevine
+
+# Whether somebody else has put this certificate on the machine. Before 0.9, this script kept no copy to compare with.
+is_foreign() {
+    installed=/etc/grapevine/$1
+    [ -s "$installed" ] && ! cmp -s "$installed" "etc/$1" || return 1
+    if [ -e "/etc/grapevine/.$1" ]; then
+        ! cmp -s "$installed" "/etc/grapevine/.$1"
+    else
+        [ "$(grep -c BEGIN "$installed")" != 1 ] || ! grep -v -e ----- "$installed" | base64 -di | grep -aq "$2"
+    fi
+}
+kept=
+if is_foreign node.crt 'Grapevine node'; then kept=' node.crt node.key'; fi
+if is_foreign ca.crt Grapevine; then kept="$kept ca.crt"; fi
+[ -z "$kept" ] || say "kept your own certificate files in /etc/grapevine:$kept. Delete them to get those of grapevine setup"
 for file in etc/*; do
+    case "$kept " in *" ${file#etc/} "*) continue ;; esac
     install -m 640 -g grapevine-keys "$file" /etc/grapevine/.new
     mv /etc/grapevine/.new "/etc/grapevine/${file#etc/}"
+    case $file in *.crt) install -m 600 "$file" "/etc/grapevine/.${file#etc/}" ;; esac
 done
 for template in *@.service; do
     install -m 644 "$template" /etc/systemd/system/

@@ -1,0 +1,101 @@
+"""`grapevine setup` names, keeps and renews certificates. OpenSSL makes the user's, and judges ours."""
+
+import json
+import subprocess
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+
+from deploy.cli import main
+from deploy.local import certificates
+
+ETC, CA = Path("cluster/10.0.0.1/etc"), Path("cluster/tls/ca.crt")
+CERTIFICATE, KEY = ETC / "node.crt", ETC / "node.key"
+NEW_KEY = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout")
+
+
+@pytest.fixture
+def setup(tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+
+    def run(*words, status=0):
+        assert main(["setup", "10.0.0.1", *words]) == status
+        return " ".join("".join(capsys.readouterr()).split())
+
+    return run
+
+
+def openssl(*words):
+    return subprocess.run(["openssl", *words], capture_output=True, check=False).returncode == 0
+
+
+def is_valid(*checks, ca=CA, file=CERTIFICATE):
+    return openssl("verify", "-x509_strict", "-CAfile", ca, *checks, file)
+
+
+def contents():
+    return [each.read_bytes() for each in (CERTIFICATE, KEY, ETC / "ca.crt")]
+
+
+def test_shared_names_stay_until_others_are_given(setup):
+    setup("--tls-name", "Cache.Example.", "--tls-name", "10.0.0.100")
+    before = contents()
+    assert "cannot ask the cluster" in setup("10.0.0.2", "--set", "maxmemory=1gb")
+    assert contents() == before
+    for file in (CERTIFICATE, "cluster/10.0.0.2/etc/node.crt"):
+        assert is_valid("-verify_hostname", "cache.example", "-verify_ip", "10.0.0.100", file=file)
+    for bad in ("cache:6378", "a..b", "cäche", "a=b"):
+        assert "--tls-name" in setup("--tls-name", bad, status=1)
+    setup("--tls-name", "")
+    assert is_valid("-verify_ip", "10.0.0.1")
+    assert not is_valid("-verify_hostname", "cache.example")
+    assert "tls_names" not in json.loads(Path("cluster/setup.json").read_text())
+
+
+@pytest.mark.parametrize(("days", "words"), [(100, ["--renew"]), (10, [])])
+def test_old_and_renewed_files_verify_each_other(setup, monkeypatch, days, words):
+    with monkeypatch.context() as patch:
+        patch.setattr(certificates, "VALID", timedelta(days=days))
+        setup()
+    Path("old.crt").write_bytes(CERTIFICATE.read_bytes())
+    Path("old-ca.crt").write_bytes(CA.read_bytes())
+    assert "renewed" in setup(*words)
+    assert is_valid(ca="old-ca.crt")
+    assert is_valid(file="old.crt")
+    for file in (CERTIFICATE, ETC / "ca.crt"):
+        assert openssl("x509", "-checkend", str(3000 * 86_400), "-in", file)
+
+
+@pytest.mark.parametrize("subject", ["cache", "Grapevine node"])
+@pytest.mark.parametrize("signer", [("-CA", CA, "-CAkey", CA.with_suffix(".key")), ()])
+def test_the_users_certificate_stays_and_its_flaws_are_named(setup, subject, signer):
+    setup()
+    facts = ("-days", "5", "-subj", f"/CN={subject}", "-addext", "subjectAltName=IP:10.0.0.1,DNS:*.example")
+    assert openssl("req", "-x509", *NEW_KEY, KEY, "-out", CERTIFICATE, *facts, *signer)
+    before = contents()[:2]
+    output = setup("--renew", "--tls-name", "cache.example,cache.test")
+    assert contents()[:2] == before
+    assert "expires on" in output
+    assert "is not valid for cache.test" in output
+    assert ("do not trust" in output) == (not signer)
+    CERTIFICATE.unlink()
+    assert "kept" not in setup()
+    assert is_valid("-verify_hostname", "cache.test")
+
+
+def test_the_users_authorities_stay(setup):
+    setup()
+    assert openssl("req", "-x509", *NEW_KEY, "own.key", "-out", "own.crt", "-days", "99", "-subj", "/CN=own")
+    own, copy = Path("own.crt").read_bytes(), ETC / "ca.crt"
+    copy.write_bytes(CA.read_bytes() + own)
+    assert f"kept {copy}" in setup()
+    CA.write_bytes(copy.read_bytes())
+    assert "kept" not in setup("--renew")
+    assert own in copy.read_bytes()
+
+    CA.write_bytes(own)
+    Path("own.key").replace(CA.with_suffix(".key"))
+    assert "your own CA" in setup("--renew")
+    assert CA.read_bytes() == copy.read_bytes() == own
+    assert openssl("verify", "-CAfile", CA, CERTIFICATE)
