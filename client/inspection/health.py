@@ -39,7 +39,7 @@ UNWRITABLE: Final = STATUS | {ProblemKind.WRITES_REFUSED}
 UNFIT: Final = frozenset({ProblemKind.DISK_FAILED, ProblemKind.NOT_IN_SYNC})
 """A replica runs, but a failover to it would stop writes or lose some."""
 
-HEALTH: Final = UNWRITABLE | UNFIT
+HEALTH: Final = (UNWRITABLE | UNFIT) - {ProblemKind.NO_SLOTS}
 """The definition of health: every shard takes writes, and each of its replicas could take over."""
 
 REPORTED: Final = HEALTH | {

@@ -24,7 +24,14 @@ from client.inspection.databases import crowded_databases, databases_of, held_by
 from client.inspection.namespace_usage import node_usage
 from client.inspection.node_view import NodeView, Views
 from client.inspection.placement import MACHINE, failure_domains, shared_domains
-from client.inspection.problems import CERTIFICATE_FIELDS, DAY_S, NEARLY_FULL, WARN_AHEAD_S
+from client.inspection.problems import (
+    CERTIFICATE_FIELDS,
+    DAY_S,
+    NEARLY_FULL,
+    WARN_AHEAD_S,
+    ProblemKind,
+    state_problem,
+)
 from client.settings import has_settings
 from client.units import duration, percent
 
@@ -59,6 +66,7 @@ def find_risks(members: Views) -> list[Risk]:
     return [
         *_logins(clustered),
         *crowded_shards(clustered),
+        *_idle_nodes(clustered),
         *_settings(clustered),
         *_differences([each for each in clustered if has_settings(each)]),
         *_dead_routers(clustered),
@@ -94,6 +102,21 @@ def crowded_shards(views: Sequence[NodeView]) -> Iterator[Risk]:
                 f"all copies of the shard of {primary.address} are {where}",
                 "Run grapevine rebalance, which moves a replica. If it cannot, add a node elsewhere first.",
             )
+
+
+def _idle_nodes(views: Sequence[NodeView]) -> Iterator[Risk]:
+    """The nodes that a scaling has left over, or has not reached. One that goes on reports by itself."""
+    idle = {each.id for each in views if each.lines and state_problem(each) is ProblemKind.NO_SLOTS}
+    shapes = [each.shape for each in views if each.shape is not None]
+    idle -= {each.id for each in views if each.removed}
+    if idle and not any(each.to_do for each in shapes):
+        yield Risk(
+            f"no slots are on {_named([each for each in views if idle & {each.id, each.primary_id}])}",
+            "The wanted shape does not need them. Keep them to replace lost replicas, use them with grapevine"
+            " scale, or remove them (docs/operate/scaling.md)."
+            if shapes
+            else "To use them, or to finish an interrupted scaling, run grapevine scale --shards N.",
+        )
 
 
 def _logins(views: Sequence[NodeView]) -> Iterator[Risk]:

@@ -111,8 +111,17 @@ class Formation:
             *[f"{_some(removed)}: removed from the cluster. CLUSTER MEET brings it back, and {scale}"]
             * bool(removed),
             *[f"{_some(spare)}: without a role in the cluster's shape. {scale}"] * bool(spare),
+            *self._unfinished_scaling(views),
             *(f"{name} refuses writes: {why}" for name, why in self._refusing(views)),
         ]
+
+    def _unfinished_scaling(self, views: Mapping[int, NodeView]) -> list[str]:
+        """A sentence if the plan has more shards than the cluster, which has no wanted shape to go by."""
+        shards, plan = sum(bool(view.owned) for view in views.values()), self._plan
+        if not 0 < shards < plan.shards or any(view.shape for view in views.values()):
+            return []
+        finish = f"grapevine scale --dir {plan.directory} --shards N"
+        return [f"the slots are on {shards} of {plan.shards} shards. To finish a scaling, run {finish}"]
 
     def _introduction(self, views: Mapping[int, NodeView], now_ms: int) -> tuple[Command, ...]:
         """Reintroduces the seed node if it lost its state file and the others have formed without it."""
@@ -194,11 +203,14 @@ class Formation:
         return [] if is_complete else idle
 
     def _without_role(self, views: Mapping[int, NodeView]) -> list[int]:
-        """Nodes that neither own slots nor are replicas."""
+        """Nodes in no shard. An interrupted scaling can leave a shard that has replicas and no slots."""
+        followed = {view.primary_id for view in views.values()}
         return [
             each.port
             for each in self._nodes
-            if views[each.port].role != "replica" and not views[each.port].owned
+            if views[each.port].role != "replica"
+            and not views[each.port].owned
+            and views[each.port].id not in followed
         ]
 
     def _refusing(self, views: Mapping[int, NodeView]) -> list[tuple[str, str]]:

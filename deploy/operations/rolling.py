@@ -54,7 +54,7 @@ async def wait_healthy(
     """
     limit_s = HEALTHY_S if limit_s is None else limit_s
     deadline_s = trio.current_time() + limit_s
-    kinds = {ProblemKind.NO_ANSWER} if only_answers else HEALTH - {ProblemKind.NO_SLOTS}
+    kinds = {ProblemKind.NO_ANSWER} if only_answers else HEALTH
     disks_worked_s = trio.current_time()
     while True:
         check()

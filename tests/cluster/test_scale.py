@@ -108,6 +108,37 @@ def test_who_interrupts_leaves_a_whole_cluster(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.parametrize(
+    ("before", "after", "moment", "ending"),
+    [
+        (1, 2, "starting", signal.SIGINT),
+        (1, 2, "starting", signal.SIGKILL),
+        (1, 2, "slots to move", signal.SIGINT),
+        (2, 1, "slots to move", signal.SIGKILL),
+        (2, 1, "stopping", signal.SIGKILL),
+    ],
+)
+def test_a_cluster_restarts_and_resumes_wherever_scaling_has_ended(
+    tmp_path: Path, before: int, after: int, moment: str, ending: signal.Signals
+) -> None:
+    here = ("--dir", str(tmp_path))
+    scale = ("scale", "--shards", str(after))
+    with running_cluster(tmp_path, shards=before, replicas=1) as cluster:
+        words = [sys.executable, "-m", "deploy.cli", *scale, *here]
+        with subprocess.Popen(words, cwd=HERE, stdin=subprocess.DEVNULL, stdout=-1, text=True) as scaling:
+            if any(moment in line for line in scaling.stdout):  # a short step may pass unreported
+                scaling.send_signal(ending)
+            scaling.communicate(timeout=120)
+        for command in (("down",), ("up", "--detach"), scale):
+            wait_until(
+                lambda up="up" in command: up or not grapevine("status", *here).returncode, within_s=60
+            )
+            done = grapevine(*command, *here, timeout_s=200)
+            assert done.returncode == 0, done.stdout + done.stderr
+        assert len(owners(cluster)) == after
+
+
+@pytest.mark.long
 def test_a_cluster_grows_by_itself_when_its_memory_fills(tmp_path: Path) -> None:
     with running_cluster(tmp_path, shards=1, replicas=0) as cluster:
         with cluster.client() as client:

@@ -267,6 +267,16 @@ def test_a_cluster_that_goes_on_refusing_writes_starts_so_that_it_can_be_correct
     assert formation.odd_ones(cluster.views())[0] == "node-7000 refuses writes: NOREPLICAS x"
 
 
+def test_a_shard_that_an_interrupted_scaling_has_left_without_slots_stays() -> None:
+    cluster, formation = grown(), Formation(PLAN, assign=False)
+    cluster.slots = {7000: (0, 16383)}
+    for now_ms in (0, IDLE_MS):
+        step = formation.next(cluster.views(), now_ms)
+        assert (step.commands, step.ready) == ((), True)
+    (note,) = formation.odd_ones(cluster.views())
+    assert "on 1 of 2 shards" in note
+
+
 def test_a_member_that_knows_too_few_others_holds_everything_up() -> None:
     views = grown().views()
     views[7003] = replace(views[7003], lines=views[7003].lines[:2])
