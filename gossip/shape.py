@@ -128,6 +128,20 @@ def wanting(shape: Shape | None) -> Callable[[Plain], Plain]:
     return change
 
 
+def wanting_without(shape: Shape, spare: Iterable[str]) -> Callable[[Plain], Plain]:
+    """A change that sets the wanted shape, and marks exactly these members as spare.
+
+    Uneven shares stay, unless slots have to move anyway.
+    """
+    leaving = tuple(sorted(set(spare)))
+
+    def change(data: Plain) -> Plain:
+        wish = Wish.from_data(data) or Wish(shape, settled=True)
+        return replace(wish, shape=shape, spare=leaving).to_data()
+
+    return change
+
+
 def settling(shape: Shape, settled: bool) -> Callable[[Plain], Plain]:
     """A change that marks this shape as reached or not; it does nothing if another shape is wanted by
     then."""

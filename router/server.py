@@ -263,16 +263,11 @@ class Router:
         with ExitStack() as stack:
             stack.callback(self._tags.close)
             stack.enter_context(self.ports.bound())
-            beside: list[tuple[socket.socket, ProxyPort]] = []
             stack.enter_context(memcached.bound())
             if carries:
                 self.ports.protocol = ProxyPort(self.proxy)
-            for name, is_open, protocol in (
-                ("router-reader-port", carries, ProxyPort(self.proxy, reads=True)),
-                (PROXY_PORT, True, ProxyPort(self.proxy, isolated=True)),
-            ):
-                if is_open and self.config.integer(name):
-                    beside += [(each, protocol) for each in stack.enter_context(listening(self.config, name))]
+            is_removed = self.cluster.health.is_removed
+            beside = [] if is_removed else self._bind_proxy_ports(stack)
             async with trio.open_nursery() as nursery:
                 cluster_users = ClusterUsers(self.users, self.service, searches=self.searches)
                 await nursery.start(stop_on_signals, lambda _name, hurry: self.stop(now=hurry))
@@ -302,6 +297,8 @@ class Router:
                 self.ports.open()
                 for listener, protocol in beside:
                     self.ports.open_beside(self.pump, listener, protocol)
+                if is_removed:
+                    nursery.start_soon(self._open_proxy_ports_as_member, stack)
                 if memcached.wanted:
                     memcached.open(MemcachedProxyPort(self.proxy, self.engine, self.config, self.users))
                 log.info("ready: port %d, process %d", self.ports.port, os.getpid())
@@ -326,6 +323,26 @@ class Router:
         with trio.move_on_at(self._stop_deadline_s):
             while not self.service.may_stop:  # noqa: ASYNC110 - the core has no event for this
                 await trio.sleep(STEP_S)
+
+    def _bind_proxy_ports(self, stack: ExitStack) -> list[tuple[socket.socket, ProxyPort]]:
+        """The proxy's listeners beside the main port. `stack` closes them. Raises StartError."""
+        protocols = {PROXY_PORT: ProxyPort(self.proxy, isolated=True)}
+        if self.config.text("router-mode") == "proxy":
+            protocols["router-reader-port"] = ProxyPort(self.proxy, reads=True)
+        return [
+            (listener, protocol)
+            for name, protocol in protocols.items()
+            if self.config.integer(name)
+            for listener in stack.enter_context(listening(self.config, name))
+        ]
+
+    async def _open_proxy_ports_as_member(self, stack: ExitStack) -> None:
+        """A removed router could only answer errors. A refused connection sends clients to the next one."""
+        log.warning("this router was removed: its proxy ports stay closed until it meets a cluster")
+        while self.cluster.health.is_removed:
+            await self.service.wait_changed(self.service.topology.version)
+        for listener, protocol in self._bind_proxy_ports(stack):
+            self.ports.open_beside(self.pump, listener, protocol)
 
     async def _console(self, nursery: trio.Nursery) -> "dict[str, Page]":
         """Starts the console and returns its pages, if `http-port` is set."""

@@ -24,6 +24,7 @@ from deploy.commands.placement import repair_placement
 from deploy.commands.target import any_member
 from deploy.local.interrupts import until_interrupted
 from deploy.local.reshaping import dead_nodes, missed_replicas, nodes_of, shortages
+from deploy.machines.failovers import spread_primaries
 from gossip.slots import SLOT_COUNT, slot_ranges
 from node.slots.shape_planner import PlannedNode, some
 from node.slots.slot_balance import Move, plan_moves
@@ -43,8 +44,8 @@ SLOT_STATS_TIMEOUT_MS: Final = 10_000  # the reply has a row for each slot
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Moves slots between the shards of any running cluster until they are balanced, while clients keep"
-        " working. Moves a replica if one machine or zone has all copies of a shard. Prints the plan first."
-        " Ctrl-C is safe."
+        " working. Moves a replica if one machine or zone has all copies of a shard, and spreads"
+        " the primaries over the machines by planned failovers. Prints the plan first. Ctrl-C is safe."
     )
     add_access(parser)
     parser.add_argument("--use-empty", action="store_true", help="turn unassigned nodes into new shards")
@@ -87,6 +88,7 @@ class _Rebalance:
         try:
             await self._move_slots(stop)
             await repair_placement(self._address, self._screen, stop, dry_run=self._dry_run)
+            await spread_primaries(self._address, self._screen, stop, dry_run=self._dry_run)
         except Interrupted:
             self._screen.note(
                 "interrupted: the cluster is consistent, and the remaining slots were not moved"
@@ -101,6 +103,12 @@ class _Rebalance:
         nodes = nodes_of(dict(enumerate(views[at] for at in sorted(views))), {})
         wanted = [node for node in nodes if node.slots or (self._use_empty and not node.primary_id)]
         owned = {node.id: node.slots for node in nodes if node.slots}
+        shape = next((view.shape for view in views.values() if view.shape is not None), None)
+        if shape is not None and len(wanted) > max(shape.shards, len(owned)):
+            raise Failed(
+                f"--use-empty would make {len(wanted)} shards, and the cluster would return to its"
+                f" wanted shape of {shape.shards}. Use grapevine scale --shards N, or send CLUSTER SHAPE NONE"
+            )
         primaries, measure = [view.address for view in views.values() if view.owned], MEASURES[self._by]
         weights = await slot_weights(primaries, measure) if measure else None
         moves = plan_moves(owned, [node.id for node in wanted], weights)

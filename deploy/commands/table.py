@@ -83,8 +83,22 @@ GROUPS: Final = {
         ),
         Command(
             "rebalance",
-            "spread the slots evenly over the shards of a running cluster",
+            "spread the slots over the shards, and the primaries over the machines",
             "deploy.commands.rebalance",
+            talks=True,
+            changes=True,
+        ),
+        Command(
+            "drain",
+            "move the primaries off a machine, so that you can shut it down",
+            "deploy.commands.drain",
+            talks=True,
+            changes=True,
+        ),
+        Command(
+            "remove",
+            "take a running or lost machine out of a cluster for good",
+            "deploy.commands.remove",
             talks=True,
             changes=True,
         ),

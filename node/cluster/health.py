@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from gossip.membership import Membership
+from gossip.removal import was_removed
 from gossip.topology import SLOT_COUNT, Topology
 
 # A member has lost contact with the majority after this many lease periods without news of it. In a quiet
@@ -51,6 +52,12 @@ class ClusterHealth:
     def only_redirects(self) -> bool:
         """Whether this member was removed, and only redirects clients using its last slot map."""
         return self.service.core.before_removal is not None
+
+    @property
+    def is_removed(self) -> bool:
+        """Whether this member was removed, perhaps before its restart, and has joined no cluster since."""
+        is_alone = len(self.topology.members) == 1 and not self.topology.ranges()
+        return self.only_redirects or (is_alone and was_removed(self.service.core.saved_state()))
 
     @property
     def served(self) -> bool:

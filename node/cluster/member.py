@@ -12,7 +12,6 @@ from typing import Protocol
 import trio
 
 from client.inspection.placement import Place, failure_domains, shared_domains
-from gossip.removal import was_removed
 from gossip.service import Service
 from gossip.topology import Topology
 from node.cluster.health import ClusterHealth
@@ -82,8 +81,7 @@ class ClusterMember:
             self._about_nodes = [*self._voter_fields(), *self._placement_fields()]
             self._described = topology
         yield from self._about_routers
-        is_alone = len(topology.members) == 1 and not topology.ranges()
-        if self.health.only_redirects or (is_alone and was_removed(self.service.core.saved_state())):
+        if self.health.is_removed:
             yield "grapevine_removed", 1
         yield "grapevine_reaches_majority", int(self.health.reaches_majority)
         yield from self._about_nodes

@@ -21,7 +21,7 @@ import trio
 from gossip.errors import PeerError
 from gossip.recovery_messages import RecoveryOrder
 from gossip.service import BUS_PORT_OFFSET, MeetRefused
-from gossip.shape import SHAPE_REGISTER, Shape, ShapeError, wanting
+from gossip.shape import SHAPE_REGISTER, Shape, ShapeError, wanting, wanting_without
 from gossip.slots import slot_of
 from gossip.topology import SLOT_COUNT, MemberView
 from gossip.votes import MessageError
@@ -486,6 +486,7 @@ def shape(session: Session, args: list[bytes]) -> Reply:
     """CLUSTER SHAPE: replies with the wanted shape (0 shards: none is set) and the remaining work.
 
     SHAPE shards replicas sets the wanted shape. SHAPE NONE clears it, and leaves the cluster as it is.
+    After the numbers, WITHOUT [id ...] names all members that are to hand over their data and votes.
     """
     member = _member(session)
     match args[2:]:
@@ -497,22 +498,34 @@ def shape(session: Session, args: list[bytes]) -> Reply:
                 b"to-do": to_do(member.topology).encode(),
             }
         case [word] if word.lower() == b"none":
-            wanted = None
+            change = wanting(None)
         case [shards, replicas]:
-            try:
-                wanted = Shape(integer(shards), integer(replicas))
-            except ShapeError as error:
-                raise CommandError(f"ERR {str(error).removeprefix('--')}") from None
-            if not session.engine.cluster and wanted.shards != 1:
-                raise CommandError("ERR cluster mode is disabled here, so there is one shard")
+            change = wanting(_wanted_shape(session, shards, replicas))
+        case [shards, replicas, word, *ids] if word.lower() == b"without":
+            if (wish := member.topology.wish) is not None and wish.asked is not None:
+                raise CommandError("ERR Kubernetes decides which pods leave: use kubectl drain, or scale")
+            spare = {shown(each).lower() for each in ids}
+            if unknown := spare - member.topology.members.keys():
+                raise CommandError(f"ERR Unknown node {min(unknown)}")
+            change = wanting_without(_wanted_shape(session, shards, replicas), spare)
         case _:
             raise CommandError("ERR syntax error")
 
     async def decide() -> Reply:
-        await member.service.propose(SHAPE_REGISTER, wanting(wanted))
+        await member.service.propose(SHAPE_REGISTER, change)
         return OK
 
     return member.background_jobs.start(session, decide)
+
+
+def _wanted_shape(session: Session, shards: bytes, replicas: bytes) -> Shape:
+    try:
+        wanted = Shape(integer(shards), integer(replicas))
+    except ShapeError as error:
+        raise CommandError(f"ERR {str(error).removeprefix('--')}") from None
+    if not session.engine.cluster and wanted.shards != 1:
+        raise CommandError("ERR cluster mode is disabled here, so there is one shard")
+    return wanted
 
 
 def reset(session: Session, args: list[bytes]) -> Reply:
@@ -876,7 +889,7 @@ _SUBCOMMANDS = (
     ),
     _cluster(
         "cluster|shape", -2, _ADMIN, handler=shape, since="9.0.0", audit=if_word(2),
-        arguments="[shape=(wanted=(shards:integer replicas:integer) | NONE)]",
+        arguments="[shape=(wanted=(shards:integer replicas:integer [WITHOUT] [node-id:string]...) | NONE)]",
         complexity="O(N) in the number of members",
         summary="Returns or sets the desired number of shards and replicas.",
     ),

@@ -25,6 +25,7 @@ LEFT_OUT = {
     "another kind of cluster, with its own tests": "up--engine up--nodes up--threads up--zones"
     " up--cluster-mode up--primary-port up--reader-port up--sentinel-port up--memcached-port scale--nodes"
     " up--at-rest-encryption up--no-restart up--log-bytes-max up--restore",
+    "it needs several machines (test_machine_routines.py)": "drain remove",
     "it is --set from a file": "up--config restart--config",
     "it needs processes that no launcher has": "restart--exec rebalance--use-empty",
     "it runs until Ctrl-C": "scale--auto scale--min scale--max scale--memory scale--load scale--after"

@@ -1,11 +1,7 @@
 """The light case of `make machines`: the files of `grapevine setup`, at three loopback addresses."""
 
 import json
-import socket
-import subprocess
-import sys
-import threading
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 
 import pytest
 from redis.cluster import RedisCluster
@@ -13,36 +9,13 @@ from redis.cluster import RedisCluster
 from client.ports import free_ports
 from deploy.cli import main
 from tests.cluster import namespaces
-from tests.cluster.local import HERE, grapevine
+from tests.cluster.local import grapevine
+from tests.cluster.units import listens, supervised
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
 HOSTS = ("127.0.0.2", "127.0.0.3", "127.0.0.4")
-
-
-@contextmanager
-def supervised(kind, config, directory):
-    """Starts the process again whenever it ends, as the systemd units do."""
-    words = [sys.executable, "-m", "deploy.cli", kind, "--config", config, "--dir", directory]
-    lock, children = threading.Lock(), []
-
-    def supervise():
-        while lock.acquire(blocking=False):
-            children.append(subprocess.Popen(words, cwd=HERE))
-            lock.release()
-            if children[-1].wait():
-                return
-
-    thread = threading.Thread(target=supervise)
-    thread.start()
-    try:
-        yield
-    finally:
-        with lock:
-            for child in children:
-                child.kill()
-            thread.join()
 
 
 @pytest.mark.long
@@ -103,8 +76,3 @@ def test_a_local_cluster_names_the_address_that_other_machines_use(tmp_path):
             ]  # fmt: skip
         finally:
             grapevine("down", "--dir", str(tmp_path))
-
-
-def listens(host, port):
-    with socket.socket() as probe:
-        return probe.connect_ex((host, port)) == 0

@@ -161,7 +161,7 @@ class Workstation:
             finally:
                 process.send_signal(signal.SIGINT)
                 print(f"[{process.wait(120)}] {output.read_text()}", flush=True)
-        assert process.returncode in (0, 130)
+        assert process.returncode in (0, 130, -signal.SIGINT)
 
     def _client(self, action, keys, routers):
         words = [sys.executable, HERE / "writer.py", action, keys, self.ca_file, *(routers or ["127.0.0.1"])]

@@ -31,6 +31,13 @@ def blocks(page, heading, placeholders=None):
     return found
 
 
+def listing(page, language):
+    """The page's only block in this language."""
+    found = _HEADING_OR_BLOCK.findall((PAGES / f"{page}.md").read_text())
+    (text,) = (text for _, _, each, text in found if each == language)
+    return text
+
+
 def commands(page, heading, placeholders=None):
     """The same, as single commands."""
     return re.findall(r"(?:.*\\\n)*.+", "".join(blocks(page, heading, placeholders)))

@@ -17,7 +17,7 @@ import pytest
 from deploy.packaging.wheel import build_wheel
 from tests.cluster.namespaces import HUB, ip, machines, name
 from tests.machines.machine import HERE, ROOT, SCP, SSH, Machine, Workstation
-from tests.machines.recipes import blocks
+from tests.machines.recipes import blocks, listing
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.machines
@@ -96,7 +96,16 @@ def site(tmp_path, wheels):
     assert [log.name for log in tmp_path.glob("*.journal") if "Traceback" in log.read_text()] == []
 
 
-def test_three_machines(tmp_path, site):
+def created(station, asked="10.0.0.2"):
+    cluster = Cluster(station, "cluster", asked)
+    create, _ = blocks("several-machines", "Create the cluster")
+    station.run(create)
+    cluster.whole(3, 3)
+    cluster.fill()
+    return cluster
+
+
+def test_three_machines(site):
     station, hosts = site
     cluster = Cluster(station, "cluster", "10.0.0.2")
 
@@ -138,6 +147,15 @@ def test_three_machines(tmp_path, site):
         cluster.whole(3, 3)
         cluster.check_keys()
 
+
+def test_machines_come_and_go(tmp_path, site):
+    station, hosts = site
+    cluster = created(station)
+    drain, rebalance = blocks("several-machines", "Drain a machine")
+    with station.losing_no_write("10.0.0.1", "10.0.0.2", "10.0.0.3"):
+        assert "takes over from 10.0.0.3" in station.run(drain)
+        assert "takes over" in station.run(rebalance)
+
     (add,) = blocks("several-machines", "Add a machine")
     with station.losing_no_write("10.0.0.1", "10.0.0.2", "10.0.0.3"):
         assert "warning" not in station.run(add)
@@ -146,21 +164,64 @@ def test_three_machines(tmp_path, site):
     (replace,) = blocks("several-machines", "Replace a machine")
     save_journal(station, hosts[1], tmp_path)
     hosts[1].destroy()
-    wait_until(lambda: [m["role"] for m in cluster.status()["members"]].count("primary") == 4, within_s=90)
-    assert "ERR" not in station.run(replace)
+    assert "warning" not in station.run(replace)
     cluster.whole(4, 4)
     cluster.check_keys()
     assert "10.0.0.1:" not in cluster.cli("info cluster")  # nor its router
+
+    (remove,) = blocks("several-machines", "Remove a machine")
+    with station.losing_no_write("10.0.0.2", "10.0.0.3", "10.0.0.5"):
+        assert "warning" not in station.run(remove)
+    cluster.whole(3, 3)
+    cluster.check_keys()
+
+
+def test_one_address_and_its_certificates(site):
+    if shutil.which("haproxy") is None:
+        pytest.skip("haproxy is not on PATH")
+    station, hosts = site
+    cluster = created(station)
+    for language in ("hosts", "python", "haproxy"):
+        (station.home / f"page.{language}").write_text(listing("several-machines", language))
+    (station.home / "local.hosts").write_text("127.0.0.1 cache.example\n")
+
+    def is_served(records):
+        script = f"mount --bind {records} /etc/hosts && python page.python && echo served"
+        return station.run(f"unshare --mount sh -c '{script}'", check=False, quiet=True) == "served\n"
+
+    def shows_its_certificate(host):
+        shown = station.run(f"openssl s_client -connect {host}:6378", check=False, quiet=True)
+        return (station.home / f"cluster/{host}/etc/node.crt").read_text() in shown
+
+    assert not is_served("page.hosts")
+    station.run("ssh root@10.0.0.2 rm /etc/grapevine/.node.crt /etc/grapevine/.ca.crt")  # as after 0.8
+    (add_name,) = blocks("several-machines", "One address for plain clients")
+    (renew,) = blocks("several-machines", "Certificates")
+    with station.losing_no_write("10.0.0.1", "10.0.0.2", "10.0.0.3"):
+        assert "kept" not in station.run(add_name) + station.run(renew)
+        wait_until(lambda: all(shows_its_certificate(hosts[number].address) for number in (1, 2, 3)))
+    assert is_served("page.hosts")
+
+    with station.serving("haproxy -d -f page.haproxy", "polling mechanism"):
+        assert is_served("local.hosts")
+        hosts[1].power_off()
+        wait_until(
+            lambda: [m["role"] for m in cluster.status()["members"]].count("primary") == 3, within_s=90
+        )
+        assert all(map(is_served, ["page.hosts", *["local.hosts"] * 3]))
+
+    own = "openssl req -x509 -key /etc/grapevine/node.key -subj /CN=own -out /etc/grapevine/node.crt"
+    for change in (own, "rm /etc/grapevine/.node.crt"):
+        assert "kept your own" in station.run(f"ssh root@10.0.0.2 '{change} && sh 10.0.0.2/provision'")
+        assert "own" in station.run(
+            "ssh root@10.0.0.2 openssl x509 -in /etc/grapevine/node.crt -noout -subject"
+        )
 
 
 def test_recovery(tmp_path, site):
     """Two of three machines are lost for good."""
     station, hosts = site
-    cluster = Cluster(station, "cluster", "10.0.0.1")
-    create, _ = blocks("several-machines", "Create the cluster")
-    station.run(create)
-    cluster.whole(3, 3)
-    cluster.fill()
+    cluster = created(station, "10.0.0.1")
     for number in (2, 3):
         save_journal(station, hosts[number], tmp_path)
         hosts[number].destroy()

@@ -1,0 +1,131 @@
+"""Finds the members of a running cluster that are on one machine, including the dead ones."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+import trio
+
+from client.errors import Failed
+from client.inspection.discovery import members_at
+from client.inspection.health import HEALTH, judge, majority_trouble, summarize
+from client.inspection.node_view import NodeView, Views
+from client.slot_moves import Interrupted
+from client.topology import Address, parse_address
+from deploy.local.reshaping import dead_nodes
+from deploy.operations.rolling import HEALTHY_S, POLL_S, is_loading
+
+if TYPE_CHECKING:
+    from deploy.local.report import Reporter
+
+
+@dataclass(frozen=True, slots=True)
+class Survey:
+    """A cluster, divided into one machine and the rest.
+
+    Attributes:
+        here, elsewhere: the members that answer.
+        dead: the machine's members that gossip has declared dead, by id.
+        obstacles: why the machine cannot be taken out now. Its own faults are none: they may be the motive.
+    """
+
+    here: list[NodeView]
+    elsewhere: list[NodeView]
+    dead: dict[str, Address]
+    obstacles: list[str]
+
+    @property
+    def views(self) -> list[NodeView]:
+        return [*self.here, *self.elsewhere]
+
+    @property
+    def has_all_routers(self) -> bool:
+        return "router" in {each.role for each in self.here} - {each.role for each in self.elsewhere}
+
+
+async def survey_when_ready(address: Address, machine: str, reporter: Reporter, stop: trio.Event) -> Survey:
+    """Waits until there is no obstacle, as after the reboot of another machine.
+
+    Args:
+        address: of any member.
+        machine: its name in the cluster, its IP address, or a DNS name for that.
+    Raises:
+        Failed: there is no such machine, or no other one, or an obstacle stays for HEALTHY_S.
+        Interrupted: `stop` was set.
+    """
+    seen = await members_at(address)
+    names = await _names_of(machine, seen)
+    deadline_s = trio.current_time() + HEALTHY_S
+    while (found := divide(seen, names)).obstacles:
+        if any(map(is_loading, seen.values())):
+            deadline_s = trio.current_time() + HEALTHY_S
+        if trio.current_time() > deadline_s:
+            raise Failed(f"the cluster cannot do without {machine} now: {'; '.join(found.obstacles)}")
+        if stop.is_set():
+            raise Interrupted
+        reporter.progress(f"waiting: {found.obstacles[0]}")
+        await trio.sleep(POLL_S)
+        seen = await members_at(address)
+    if all(each.role == "router" for each in found.elsewhere):
+        raise Failed(f"all nodes run on {machine}: add another machine first")
+    return found
+
+
+def divide(seen: Views, names: Collection[str]) -> Survey:
+    """The survey for the machine that has any of these names or IP addresses. No I/O."""
+    views = [each for each in seen.values() if isinstance(each, NodeView) and not each.removed]
+    machines = {*names, *(each.place.machine for each in views if each.address.host in names)}
+    here = [each for each in views if each.place.machine in machines]
+    elsewhere = [each for each in views if each.place.machine not in machines]
+    hosts = {*names, *(each.address.host for each in here)} - {each.address.host for each in elsewhere}
+    lines = dead_nodes(views)
+    dead = {line.id: line.address for line in lines if line.address.host in hosts}
+    dead |= {router: at for router, at in _dead_routers(views).items() if at.host in hosts}
+    silent = [at for at, each in seen.items() if isinstance(each, str) and at.host in hosts]
+
+    obstacles = [lost] if (lost := majority_trouble(seen)) else []
+    obstacles += [
+        f"{at} does not answer here, but the members have not declared it dead"
+        for at in silent
+        if at not in dead.values()
+    ]
+    obstacles += [  # wherever that primary is, its last copy may be on this machine's disk
+        f"no replica has taken over from {line.address}, which is down (docs/operate/failover.md)"
+        for line in lines
+        if line.slots
+    ]
+    if here:  # a dead machine helps nobody, however ill the others are
+        own = {str(at) for at in (*silent, *(each.address for each in here))}
+        problems = [each for each in judge(seen, HEALTH) if each.row is None or each.row.address not in own]
+        obstacles += summarize(problems, len(seen))
+    return Survey(here, elsewhere, dead, obstacles)
+
+
+def _dead_routers(views: Collection[NodeView]) -> dict[str, Address]:
+    lists = (each.info.get("grapevine_routers_down", "").split(",") for each in views)
+    entries = (entry.partition("@") for each in lists for entry in each if entry)
+    return {member_id: parse_address(address) for member_id, _, address in entries}
+
+
+async def _names_of(machine: str, seen: Views) -> set[str]:
+    """What the members call this machine. Raises Failed unless it is exactly one of theirs."""
+    views = [each for each in seen.values() if isinstance(each, NodeView)]
+    if not any(each.cluster and each.ranges and not each.removed for each in views):
+        raise Failed(f"{views[0].address} is no member of a cluster with slots: ask another member")
+    known = {at.host for at in (*seen, *_dead_routers(views).values())}
+    known |= {each.place.machine for each in views}
+    names = {machine} & known
+    if not names:
+        with suppress(OSError, UnicodeError):  # it is no DNS name either
+            names = {str(each[4][0]) for each in await trio.socket.getaddrinfo(machine, None)} & known
+    if not names:
+        raise Failed(f"the cluster has no member on {machine}. It knows {', '.join(sorted(known))}")
+    meant = {each.place.machine for each in views if each.address.host in names}
+    if len(names) > 1 or len(meant) > 1:
+        raise Failed(
+            f"{machine} stands for several machines: name one of {', '.join(sorted(meant or names))}"
+        )
+    return names

@@ -1,0 +1,43 @@
+"""Processes that run the files of `grapevine setup` without systemd."""
+
+import socket
+import subprocess
+import sys
+import threading
+from contextlib import contextmanager
+
+from tests.cluster.local import HERE
+
+
+@contextmanager
+def supervised(kind, config, directory):
+    """Starts the process again whenever it ends, as the systemd units do. Yields `systemctl stop`."""
+    words = [sys.executable, "-m", "deploy.cli", kind, "--config", config, "--dir", directory]
+    lock, children, stopped = threading.Lock(), [], threading.Event()
+
+    def supervise():
+        while lock.acquire(blocking=False):
+            children.append(subprocess.Popen(words, cwd=HERE))
+            lock.release()
+            if children[-1].wait() or stopped.is_set():
+                return
+
+    def stop():
+        stopped.set()
+        children[-1].terminate()
+        thread.join()
+
+    thread = threading.Thread(target=supervise)
+    thread.start()
+    try:
+        yield stop
+    finally:
+        with lock:
+            for child in children:
+                child.kill()
+            thread.join()
+
+
+def listens(host, port):
+    with socket.socket() as probe:
+        return probe.connect_ex((host, port)) == 0

@@ -1,0 +1,62 @@
+"""What keeps `drain` and `remove` from taking a machine out, and who may take over from it."""
+
+from dataclasses import replace
+
+import pytest
+
+from client.topology import Address
+from deploy.machines.primaries import failovers_to_drain
+from deploy.machines.survey import divide
+from tests.support.views import node_views
+
+# Two primaries, and their replicas.
+A, B, C, D = ADDRESSES = [Address(f"10.0.0.{number}", 7000) for number in range(1, 5)]
+FIT = {"grapevine_data_complete": "1", "master_link_status": "up"}
+HEALTHY = {view.address: replace(view, info=FIT) for view in node_views(ADDRESSES)}
+
+
+def with_dead(*dead):
+    failed = frozenset({"fail"})
+    lines = tuple(replace(each, flags=failed) if each.address in dead else each for each in HEALTHY[A].lines)
+    return {at: "refused" if at in dead else replace(view, lines=lines) for at, view in HEALTHY.items()}
+
+
+def telling(address, **fields):
+    return HEALTHY | {address: replace(HEALTHY[address], info=FIT | fields)}
+
+
+@pytest.mark.parametrize(
+    ("seen", "obstacle"),
+    [
+        (HEALTHY, ""),
+        (telling(C, grapevine_disk_failure="full"), ""),
+        (telling(D, grapevine_disk_failure="full"), "cannot write its files"),
+        (with_dead(D), "do not answer"),
+        (with_dead(C), ""),
+        (with_dead(C, D), ""),
+        (with_dead(C, A), f"no replica has taken over from {A}"),
+        (HEALTHY | {C: "refused"}, "have not declared it dead"),
+    ],
+)
+def test_only_a_machine_that_the_cluster_can_do_without_may_go(seen, obstacle):
+    assert [obstacle in each for each in divide(seen, {C.host}).obstacles] == [True] * bool(obstacle)
+
+
+def test_a_named_machine_includes_its_dead_router():
+    found = divide(telling(C, machine="m", grapevine_routers_down=f"r@{C.host}:1,s@{D.host}:1"), {"m"})
+    assert ([each.address for each in found.here], list(found.dead)) == ([C], ["r"])
+
+
+@pytest.mark.parametrize(
+    ("seen", "successors"),
+    [
+        (HEALTHY, [C]),
+        (telling(C, grapevine_promotable="0"), []),
+        (telling(C, grapevine_last_choice="1"), []),
+        (telling(C, master_link_status="down"), []),
+        (telling(C, machine=A.host), []),
+        (telling(A, grapevine_in_sync="n0"), []),
+    ],
+)
+def test_only_a_fit_replica_elsewhere_takes_over(seen, successors):
+    assert [each.successor.address for each in failovers_to_drain(seen.values(), A.host)] == successors
