@@ -280,6 +280,11 @@ def _backups(view: NodeView) -> Iterator[Risk]:
             f"there has been no automatic backup for {age_s // 3600} hours",
             f"Read the log of {view.address}.",
         )
+    if view.info.get("grapevine_backup_place") == "nodes":
+        yield Risk(
+            "the automatic backups would not survive the loss of a machine: each part is on one node's disk",
+            "Send them to a store: grapevine config set snapshot-target s3://BUCKET/PREFIX",
+        )
 
 
 def _certificates(view: NodeView) -> Iterator[Risk]:

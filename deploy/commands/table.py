@@ -134,7 +134,7 @@ GROUPS: Final = {
         ),
         Command(
             "restore",
-            "restore a backup into an empty running cluster",
+            "restore a backup into a running cluster",
             "deploy.commands.restore",
             talks=True,
             changes=True,

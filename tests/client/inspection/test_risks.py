@@ -116,6 +116,8 @@ def on_hosts(hosts):
         (telling(C, grapevine_clock_offset_ms="7200000"), "10.0.0.3:7000 expires keys .* 7,200 s ahead"),
         (telling(C, grapevine_clock_offset_ms="-9000"), "10.0.0.3:7000 expires keys .* 9 s behind"),
         (telling(C, grapevine_clock_offset_ms="1500"), ""),
+        (telling(A, grapevine_backup_place="nodes"), "would not survive the loss of a machine"),
+        (telling(A, grapevine_backup_place="store"), ""),
         (telling(A, grapevine_backup_last_status="err"), "cannot take automatic backups"),
         (telling(A, grapevine_backup_age_seconds=str(27 * 3600)), "no automatic backup for 27 hours"),
         (telling(A, grapevine_backup_age_seconds=str(25 * 3600)), ""),
