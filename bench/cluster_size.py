@@ -12,7 +12,6 @@ import argparse
 import os
 import signal
 import statistics
-import subprocess
 import tempfile
 import time
 from collections.abc import Iterator, Sequence
@@ -25,10 +24,10 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
+from chaos.launching import ServerFailed, grapevine
 from client.ports import free_ports
 from deploy.local.processes import send_signal
 from deploy.local.record import read_record
-from deploy.local.spawn import grapevine_argv
 from gossip.slots import SLOT_COUNT, slot_of
 
 STEPS: Final = ("rest", "status", "restart", "kill", "scale")
@@ -38,13 +37,11 @@ FAILOVER_LIMIT_S: Final = 15
 def timed(*words: object, limit_s: float) -> float:
     """Seconds that `grapevine WORDS` takes. Exits with its output when it fails."""
     began_s = time.monotonic()
-    argv = grapevine_argv([str(word) for word in words])
     try:
-        done = subprocess.run(argv, capture_output=True, text=True, timeout=limit_s, check=False)
-    except subprocess.TimeoutExpired:
-        raise SystemExit(f"grapevine {words[0]} took more than {limit_s:g} s: raise --limit-s") from None
-    if done.returncode:
-        raise SystemExit(f"grapevine {words[0]} failed: {done.stdout[-1000:]}{done.stderr[-1000:]}")
+        grapevine([str(word) for word in words], within_s=limit_s)
+    except ServerFailed as error:
+        is_late = time.monotonic() - began_s >= limit_s
+        raise SystemExit(f"{error}: raise --limit-s" if is_late else str(error)) from None
     return time.monotonic() - began_s
 
 

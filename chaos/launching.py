@@ -89,16 +89,19 @@ def answers(port: int, request: bytes = PING, welcome: bytes = b"+") -> bool:
         return False
 
 
-def grapevine(words: Sequence[str], program: str | None = None) -> None:
-    """Runs our command, or the `program` of another installation. Raises ServerFailed if it fails."""
-    done = subprocess.run(
-        [program, *words] if program else grapevine_argv(words),
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        text=True,
-        timeout=COMMAND_S,
-        check=False,
-    )
+def grapevine(words: Sequence[str], program: str | None = None, *, within_s: float = COMMAND_S) -> None:
+    """Runs our command, or the `program` of another installation.
+
+    Raises:
+        ServerFailed: it fails, or does not end in time.
+    """
+    argv = [program, *words] if program else grapevine_argv(words)
+    try:
+        done = subprocess.run(
+            argv, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=within_s, check=False
+        )
+    except subprocess.TimeoutExpired:
+        raise ServerFailed(f"grapevine {words[0]} took more than {within_s:g} s") from None
     if done.returncode:
         raise ServerFailed(f"grapevine {words[0]}: {(done.stderr or done.stdout).strip()}")
 

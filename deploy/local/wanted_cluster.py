@@ -10,9 +10,7 @@ from typing import Final
 from client.ports import BUS_OFFSET, LOCAL_HOST, is_free, reserve_ports
 from client.topology import EndpointPorts
 from deploy.local.endpoint_ports import NOWHERE, choose_endpoints
-from deploy.local.password import (
-    own_config,
-)
+from deploy.local.password import own_config
 from deploy.local.plan import (
     ENDPOINT_PARAMETERS,
     MEMCACHED,
@@ -23,9 +21,7 @@ from deploy.local.plan import (
     last_settings,
 )
 from deploy.local.ports import ROUTER_PORT, PortTaken, choose_router_port
-from deploy.local.record import (
-    ClusterRecord,
-)
+from deploy.local.record import ClusterRecord
 from deploy.local.shared_settings import (
     with_changes,
     with_member_login,

@@ -4,7 +4,7 @@ import signal
 
 import pytest
 
-from chaos.launching import ServerFailed, ServerProcess, launched
+from chaos.launching import ServerFailed, ServerProcess, grapevine, launched
 
 
 def test_an_early_end_is_told_with_the_last_words(tmp_path):
@@ -30,6 +30,11 @@ def test_a_server_that_ignores_sigterm_is_killed(tmp_path):
     process = ServerProcess("it", ["sh", "-c", "trap '' TERM; echo deaf; exec sleep 600"], tmp_path / "log")
     process.wait_ready(lambda: "deaf" in process.log.read_text())
     assert (process.stop(within_s=0), process.returncode) == (False, -signal.SIGKILL)
+
+
+def test_a_command_that_does_not_end_fails_like_any_other():
+    with pytest.raises(ServerFailed, match="took more than 0 s"):
+        grapevine(["600"], "sleep", within_s=0)
 
 
 @pytest.mark.extended

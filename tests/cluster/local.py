@@ -143,7 +143,7 @@ class LocalCluster:
 
 
 def _logs(directory: Path, lines: int = 15) -> str:
-    """The ends of all logs, for a failure that should explain it"""
+    """The ends of all logs, for a failure that should explain itself."""
     parts = []
     for path in sorted(directory.glob("*/node.log")):
         tail = path.read_text(errors="replace").splitlines()[-lines:]
