@@ -245,7 +245,7 @@ class ManagedConsole:
             }  # fmt: skip
             if arguments.get("password"):
                 wanted["AuthToken"] = str(arguments["password"])
-        self._api.check(operation, wanted)
+        self._api.check((operation, wanted))
 
         async def do(reporter: Reporter) -> str:
             await self._api.call(operation, wanted)
@@ -270,7 +270,7 @@ class ManagedConsole:
             operation, key = "DeleteCacheCluster", "CacheClusterId"
         elif group.serverless:
             operation, key = "DeleteServerlessCache", "ServerlessCacheName"
-        self._api.check(operation, {key: group.id})
+        self._api.check((operation, {key: group.id}))
 
         async def do(reporter: Reporter) -> str:
             await self._api.call(operation, {key: group.id})

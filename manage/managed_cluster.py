@@ -52,11 +52,12 @@ class InProcessApi:
         self._manager = manager
         self._service = AwsService(SERVICE)
 
-    def check(self, operation: str, arguments: Values) -> None:
-        """Raises ActionFailed if the operation would be refused now."""
+    def check(self, *requests: tuple[str, Values]) -> list[str]:
+        """The warnings that these operations would cause. Raises ActionFailed if one would be refused now."""
         with _refusals():
-            self._service.check(operation, arguments)
-            self._manager.dry_run(SERVICE, operation, arguments)
+            for operation, arguments in requests:
+                self._service.check(operation, arguments)
+            return self._manager.dry_run(SERVICE, requests)
 
     async def call(self, operation: str, arguments: Values) -> None:
         """Raises ActionFailed if it was refused. Then nothing has changed."""
@@ -135,7 +136,7 @@ class ManagedCluster:
         known = members_of(group, plan_of(group, self._reconciler.settings))
         name = next(each.id for each in known if str(self._platform.reach(each.asked)) == asked["node"])
         wanted = {**self._named(), "PrimaryClusterId": name, "ApplyImmediately": True}
-        self._api.check("ModifyReplicationGroup", wanted)
+        self._api.check(("ModifyReplicationGroup", wanted))
 
         async def do(_reporter: Reporter) -> str:
             await self._api.call("ModifyReplicationGroup", wanted)
@@ -228,7 +229,8 @@ class ManagedCluster:
 
     def _action(self, text: str, steps: list[tuple[str, Values]], done: str) -> ConfirmedAction:
         """An action that calls operations and waits for their effect."""
-        self._api.check(*steps[0])
+        for warning in self._api.check(*steps):
+            text += f" {warning}."
 
         async def do(reporter: Reporter) -> str:
             for step in steps:

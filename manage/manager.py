@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, TypeVar
 
@@ -110,8 +110,12 @@ class Manager:
             lambda: perform(self.reconciler, service, operation, arguments, time.time(), region)
         )
 
-    def dry_run(self, service: str, operation: str, arguments: Values) -> None:
-        """Raises the Fault with which a request would be refused now. Nothing changes."""
+    def dry_run(self, service: str, requests: Sequence[tuple[str, Values]]) -> list[str]:
+        """Tries operations in turn on a copy of the state, and returns the warnings among their events.
+
+        Raises:
+            Fault: one would be refused now.
+        """
         reconciler = GroupReconciler(
             decode(encode(self.reconciler.state)),
             self._settings,
@@ -119,7 +123,12 @@ class Manager:
             self.reconciler.samples,
         )
         reconciler.observed, reconciler.failed = dict(self.reconciler.observed), self.reconciler.failed
-        perform(reconciler, service, operation, arguments, time.time())
+        now_s = time.time()
+        for operation, arguments in requests:
+            perform(reconciler, service, operation, arguments, now_s)
+
+        news = (each.message for each in reconciler.state.events if each.at_s == now_s)
+        return [text for text in news if text.startswith("Warning:")]
 
     async def _change(self, act: Callable[[], T]) -> T:
         """Applies `act` to the state and saves it, or rolls back."""

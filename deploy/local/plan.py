@@ -164,7 +164,7 @@ class ClusterPlan:
         first_shards: the number of shards at the first start, which determines zones; 0: `shards`.
         settings: `name=value` for every process, as with --set.
         zones: the processes are spread over these. A shard's copies get different ones if possible.
-            A list that repeats a name gives the zone of each process, in their order.
+            A list that repeats a name gives the zone of each process, in their order; later ones take turns.
         host: the first address, if each process has its own; '' if all use 127.0.0.1.
         seed: the port of the node that new ones join; 0 for the first node.
         memcached_port: the routers' port that serves the whole cluster to memcached clients; 0: none.
@@ -333,9 +333,10 @@ class ClusterPlan:
         """The process's zone; '' without zones. A shard's n-th copy is n zones after its primary's."""
         if not self.zones:
             return ""
-        if len(set(self.zones)) < len(self.zones):
-            return self.zones[self.index_of(process) % len(self.zones)]
-        copy, shard = divmod(self.index_of(process), self.first_shards or self.shards)
+        index, names = self.index_of(process), list(dict.fromkeys(self.zones))
+        if len(names) < len(self.zones):
+            return self.zones[index] if index < len(self.zones) else names[index % len(names)]
+        copy, shard = divmod(index, self.first_shards or self.shards)
         return self.zones[(shard + copy) % len(self.zones)]
 
     def index_of(self, process: ProcessPlan) -> int:

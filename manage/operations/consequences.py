@@ -27,23 +27,24 @@ class Standing:
 
     Attributes:
         problem: why its nodes could not start.
-        room_bytes: the memory that is meant for the keys that one of its nodes has today.
+        room_bytes: the maxmemory of a node.
+        shards: how many of today's node groups it keeps.
         users, hidden: the users that count, and the ids of those that do not.
     """
 
     problem: str = ""
     node_type: str = ""
     room_bytes: int = 0
+    shards: int = 1
     users: tuple[User, ...] = ()
     hidden: frozenset[str] = frozenset()
 
 
 def standing_of(state: ManagerState, group: Group) -> Standing:
     room_bytes = memory_limit_bytes(state, group)
-    if group.engine != MEMCACHED:  # its keys do not move to the nodes that stay
-        room_bytes = room_bytes * min(group.shards, group.wanted_shape[0]) // group.shards
+    shards = min(group.shards, group.wanted_shape[0])
     users, hidden = tuple(users_of(state, group)), frozenset(hidden_users(state, group))
-    return Standing(problem_of(state, group), group.node_type, room_bytes, users, hidden)
+    return Standing(problem_of(state, group), group.node_type, room_bytes, shards, users, hidden)
 
 
 def check_consequences(request: Request, group: Group, before: Standing) -> None:
@@ -61,7 +62,7 @@ def _check_users(request: Request, group: Group, before: Standing, after: Standi
         if user.id in after.hidden and _locks_out(by_name[user.name], user):
             raise bad_combination(
                 f"{by_name[user.name].id} would lock {user.id} out of {group.id}, because both have the"
-                f" UserName {user.name}: remove {user.id} or its user group, or give the other its passwords"
+                f" UserName {user.name}: remove {user.id} or its user group, or give the other its login"
             )
     for user_id in sorted(after.hidden - before.hidden):
         text = f"Warning: the user {user_id} has no effect in {group.id}: a later user group has its UserName"
@@ -70,21 +71,38 @@ def _check_users(request: Request, group: Group, before: Standing, after: Standi
 
 def _locks_out(new: User, old: User) -> bool:
     """Replacing an open default user is how a group gets its first password."""
-    if new.nopass or (old.nopass and old.name == DEFAULT):
+    if not _is_on(old) or (old.nopass and old.name == DEFAULT):
         return False
-    return set(old.passwords).isdisjoint(new.passwords)
+    keeps_login = new.nopass or not set(old.passwords).isdisjoint(new.passwords)
+    return not (_is_on(new) and keeps_login)
+
+
+def _is_on(user: User) -> bool:
+    switches = [word for word in user.rules.lower().split() if word in ("on", "off")]
+    return switches[-1:] == ["on"]
+
+
+def _needed_bytes(request: Request, group: Group, shards: int) -> int:
+    """What its fullest node would hold with `shards` node groups: its data, and a share of what moves."""
+    nodes = request.reconciler.observed.get(group.id, UNOBSERVED).nodes.values()
+    fullest_bytes = max((node.needed_bytes for node in nodes), default=0)
+    others = sorted(node.needed_bytes for node in nodes if node.role == "primary")[:-1]
+    if group.engine == MEMCACHED or not others:  # memcached's keys do not move to the nodes that stay
+        return fullest_bytes
+    moved_bytes = (group.shards - shards) * sum(others) // len(others)
+    return fullest_bytes + moved_bytes // shards
 
 
 def _check_room(request: Request, group: Group, before: Standing, after: Standing) -> None:
     """A node type's name does not show its memory. Every other way to shrink a group says so by itself."""
-    nodes = request.reconciler.observed.get(group.id, UNOBSERVED).nodes.values()
-    needed_bytes = max((node.needed_bytes for node in nodes), default=0)
-    if after.room_bytes >= min(before.room_bytes, needed_bytes):
+    shrinks = after.room_bytes < before.room_bytes or after.shards < before.shards
+    needed_bytes = _needed_bytes(request, group, after.shards)
+    if not shrinks or needed_bytes <= after.room_bytes:
         return
 
     text = (
-        f"the data of {group.id} does not fit: {size(needed_bytes)} of a node get {size(after.room_bytes)}"
-        " of memory, so it evicts keys or refuses writes"
+        f"the data of {group.id} does not fit: a node needs {size(needed_bytes)} and gets"
+        f" {size(after.room_bytes)}, so it evicts keys or refuses writes"
     )
     if after.node_type != before.node_type and SCALE_DOWN not in request.tagged(group, ACCEPT_TAG):
         raise bad_combination(

@@ -41,5 +41,9 @@ def _planned(named: Sequence[Sequence[str]], shards: int, replicas: int) -> list
     places = [(shard, copy) for copy in range(1 + replicas) for shard in range(shards)]
     in_turn = [zones[sum(place) % len(zones)] for place in places]
     exact = [wanted.get(place, zone) for place, zone in zip(places, in_turn, strict=True)]
-    # The router's zone comes last. It repeats a name, so the plan takes the list process by process.
-    return zones if exact == in_turn else [*exact, exact[0]]
+    if exact == in_turn:
+        return zones
+
+    # The next process begins to take turns. It repeats a name, so the plan takes the list process by process.
+    names = list(dict.fromkeys(exact))
+    return [*exact, names[len(exact) % len(names)]]

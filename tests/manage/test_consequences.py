@@ -1,9 +1,16 @@
 """Requests that would do other things than their callers mean."""
 
+from dataclasses import replace
+
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from manage.managed_cluster import InProcessApi, ManagedCluster
+from manage.manager import Manager
+from manage.metrics_store import MetricsStore
+from manage.state import encode
+from manage.step_executor import StepExecutor
 from manage.wire.faults import Fault
 from tests.manage.groups import FEWER, MODIFY, MORE, PAIR, SHARDED, SHARDS, TYPE, Prod
 from tests.manage.sequences.targets import Nodes
@@ -51,6 +58,34 @@ def test_only_a_request_that_takes_needed_memory_warns(megabytes, operation, arg
     assert ("does not fit" in warnings(prod)) == warns
 
 
+def test_one_full_node_group_does_not_count_for_the_empty_ones():
+    prod = filled(1_200)
+    nodes = prod.reconciler.observed["prod"].nodes
+    nodes |= {host: replace(node, needed_bytes=0) for host, node in nodes.items() if node.shard}
+    prod.ask(SHARDS, NodeGroupCount=1)
+    assert not warnings(prod)
+
+
+@pytest.mark.parametrize(
+    ("name", "asked", "warns"),
+    [
+        ("scale", {"shards": "2", "replicas": "1"}, False),
+        ("scale", {"shards": "1", "replicas": "1"}, True),
+        ("parameter", {"name": "reserved-memory-percent", "value": "75"}, True),
+    ],
+)
+async def test_the_console_warns_before_it_asks(name, asked, warns):
+    prod = filled(600)
+    state, its_settings = prod.reconciler.state, prod.reconciler.settings
+    manager = Manager(state, its_settings, StepExecutor(its_settings, prod.world), MetricsStore(None))
+    manager.reconciler.observed = prod.reconciler.observed
+    before = encode(state)
+
+    action = await ManagedCluster("prod", manager, prod.world, InProcessApi(manager)).plan(name, asked, {})
+    assert ("does not fit" in action.text) == warns
+    assert encode(state) == before
+
+
 def test_multi_az_rests_while_a_group_has_no_replica():
     prod = Prod(PAIR | {"MultiAZEnabled": True, "AutomaticFailoverEnabled": True})
     for operation, count, shown in ((FEWER, 0, "disabled"), (MORE, 1, "enabled")):
@@ -67,6 +102,17 @@ def test_each_node_gets_the_zone_that_is_named_for_it(zones):
     assert [
         [node["PreferredAvailabilityZone"] for node in each["NodeGroupMembers"]] for each in groups
     ] == zones
+
+
+@settings(max_examples=5)
+@given(st.lists(st.permutations("ab"), min_size=2, max_size=3))
+@example([["a", "b"], ["a", "b"]])
+def test_later_nodes_are_spread_over_the_named_zones(zones):
+    shards = [{"PrimaryAvailabilityZone": each[0], "ReplicaAvailabilityZones": each[1:]} for each in zones]
+    prod = Prod({"NodeGroupConfiguration": shards, "ReplicasPerNodeGroup": 1})
+    prod.ask(SHARDS, NodeGroupCount=len(zones) + 1)
+    nodes = [node for each in described(prod)["NodeGroups"] for node in each["NodeGroupMembers"]]
+    assert [node["PreferredAvailabilityZone"] for node in nodes].count("a") == len(zones) + 1
 
 
 @pytest.mark.parametrize(("shape", "shards"), [({}, 3), (PAIR, 1), ({"ClusterMode": "disabled"}, 1)])
@@ -98,6 +144,19 @@ def test_a_second_user_group_locks_nobody_out(teams):
         teams.ask(MODIFY, UserGroupIdsToAdd=["two"])
     teams.ask(MODIFY, UserGroupIdsToAdd=["two"], UserGroupIdsToRemove=["one"])
     assert described(teams)["UserGroupIds"] == ["two"]
+
+
+def test_a_user_that_is_off_has_no_login_to_lose(teams):
+    teams.call("ModifyUser", UserId="one", AccessString="off -@all")
+    teams.settle()
+    teams.ask(MODIFY, UserGroupIdsToAdd=["two"])
+    assert described(teams)["UserGroupIds"] == ["one", "two"]
+
+
+def test_a_user_that_is_off_takes_nobodys_login(teams):
+    teams.call("ModifyUser", UserId="two", AccessString="off -@all", NoPasswordRequired=True)
+    with pytest.raises(Fault, match="two would lock one out"):
+        teams.ask(MODIFY, UserGroupIdsToAdd=["two"])
 
 
 def test_a_revocation_that_misses_is_refused_and_a_repeated_one_is_not(teams):

@@ -182,9 +182,11 @@ class ApiSequences(RuleBasedStateMachine):
                 : len(members)
             ]
         counting, members = self.counting_users()
+        is_on = {each["UserId"]: each["AccessString"].startswith("on") for each in self.listed("Users")}
         for group in counted.keys() & counting.keys():
             for name, user in counted[group].items():
-                if user in members[group] and self.users[user]:
+                if user in members[group] and self.users[user] and is_on[user]:
+                    assert is_on[counting[group][name]], f"{user} is switched off"
                     valid = self.users[counting[group][name]] or PASSWORDS
                     assert set(valid) & set(self.users[user]), f"{user} is locked out"
 
@@ -354,7 +356,8 @@ class ApiSequences(RuleBasedStateMachine):
             self.do("CreateUser", UserId=user, UserName=name, Engine="redis", AccessString=rules, **login)
         self.do("CreateUserGroup", UserGroupId="red", Engine="redis", UserIds=["ann", "bob"])
         if rng.random() < 0.5:
-            twin = {"UserName": "app", "AccessString": "on ~* +@all", "Passwords": [rng.choice(PASSWORDS)]}
+            rules = rng.choice(list(READS))
+            twin = {"UserName": "app", "AccessString": rules, "Passwords": [rng.choice(PASSWORDS)]}
             self.do("CreateUser", UserId="eve", Engine="redis", **twin)
             self.do("CreateUserGroup", UserGroupId="blue", Engine="redis", UserIds=["ann", "eve"])
         place = rng.choice(({"MultiAZEnabled": True}, {"PreferredCacheClusterAZs": rng.choices(ZONES, k=3)}))
