@@ -17,7 +17,7 @@ import trio
 from client.inspection.node_view import NodeView, observe_all
 from client.topology import Address
 from deploy.advice.room import NodeSize, resize_shortages
-from deploy.commands.rebalance import MEASURES, slot_weights
+from deploy.commands.rebalance import slot_sizes
 from deploy.helm.release_probe import use_keys
 from deploy.kubernetes.memory_limit import OWN_BYTES
 from node.config.config import Config
@@ -74,7 +74,7 @@ async def _check(options: argparse.Namespace) -> int:
     limits = [each for each in (maxmemory, options.limit_bytes - OWN_BYTES) if each > 0]
     size = NodeSize(min(limits, default=0), options.tiering_bytes)
     primaries = [view.address for view in views if view.owned]
-    slot_bytes = await slot_weights(primaries, MEASURES["memory"]) if options.shards < len(primaries) else []
+    slot_bytes = await slot_sizes(primaries) if options.shards < len(primaries) else []
     if not (found := resize_shortages(views, options.shards, size, slot_bytes)):
         print("The data fits")
         return 0

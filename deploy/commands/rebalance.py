@@ -161,6 +161,14 @@ async def slot_weights(primaries: Sequence[Address], measure: str) -> list[float
     return weights
 
 
+async def slot_sizes(primaries: Sequence[Address]) -> list[float]:
+    """The memory of each slot. Without the right to CLUSTER SLOT-STATS, equal slots are the best estimate."""
+    try:
+        return await slot_weights(primaries, MEASURES["memory"])
+    except Failed:
+        return [1.0] * SLOT_COUNT
+
+
 async def room_warning(
     nodes: Sequence[PlannedNode], moves: Sequence[Move], views: Collection[NodeView]
 ) -> str:
@@ -169,14 +177,7 @@ async def room_warning(
     if not has_quotas and not any(view.data_bytes_max for view in views):
         return ""
     sources = {move.source for move in moves}
-    try:
-        slot_bytes = await slot_weights(
-            [view.address for view in views if view.id in sources], MEASURES["memory"]
-        )
-    except (
-        Failed
-    ):  # the user may lack the right to CLUSTER SLOT-STATS. Equal slots are the next best estimate
-        slot_bytes = [1.0] * SLOT_COUNT
+    slot_bytes = await slot_sizes([view.address for view in views if view.id in sources])
     found = shortages(nodes, moves, views, slot_bytes)
     limit = "maxmemory or the quota" if has_quotas else "maxmemory"
     return f"warning: {some(found)}. To keep all keys, raise {limit} first" if found else ""
