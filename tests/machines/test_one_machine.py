@@ -140,7 +140,8 @@ def test_backups(local):
     station = local.station
     station.run("grapevine up --detach --fork --set appendonly=yes --set aof-timestamp-enabled=yes")
     local.fill()
-    backup, verify, new, restore = commands("backup", "Backup")
+    local.ask("acl setuser shop on nopass")
+    backup, verify, new, restore, replace = commands("backup", "Backup")
     now = time.gmtime()
     values = {"03:00-05:00": f"{now.tm_hour:02}:00-{(now.tm_hour + 2) % 24:02}:00", "DIR": "copied"}
     today = f"automatic-{time.strftime('%F', now)}"
@@ -161,6 +162,12 @@ def test_backups(local):
             local.at_each("redis-cli FLUSHALL", "primary")
             station.run(command)
             local.check_keys()
+        local.at_each("redis-cli FLUSHALL", "primary")
+        station.succeeds(
+            *commands("backup", "Users and settings"), replace, *commands("backup", "Replacing keys")
+        )
+        assert "shop" in local.ask("acl users")
+        local.check_keys()
 
 
 @s3_store.needs_store
