@@ -6,6 +6,7 @@ The limit comes from the cgroup. The pod's spec would also show a resize that is
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
@@ -48,10 +49,13 @@ class MemoryLimit:
         """The value for maxmemory."""
         return self._limit_bytes * self._percent // 100
 
-    async def watch(self, config: Config, record: Record, *, fixed: bool) -> None:
+    async def watch(
+        self, config: Config, record: Record, usage: Callable[[], tuple[int, int]], *, fixed: bool
+    ) -> None:
         """Sets maxmemory as a restart would, whenever the limit changes. Runs until cancelled.
 
         Args:
+            usage: returns the bytes of the node's data, and the room for it.
             fixed: the command line sets maxmemory, so only warn if it does not fit.
         """
         while True:
@@ -64,10 +68,17 @@ class MemoryLimit:
             if limit_bytes in (0, self._limit_bytes):
                 continue
             self._limit_bytes = limit_bytes
+            data_bytes, _ = usage()
             if not fixed and config.reconfigure("maxmemory", self.share_bytes):
                 text = f"maxmemory is {self.share_bytes >> 20} MB of the new limit of {limit_bytes >> 20} MB"
                 log.info("%s", text)
                 record("MaxmemoryChanged", text)
+                if data_bytes > (room_bytes := usage()[1]):
+                    text = (
+                        f"Evicts or refuses keys: {data_bytes >> 20} MB do not fit into {room_bytes >> 20} MB"
+                    )
+                    log.warning("%s", text)
+                    record("DataDoesNotFit", text)
             if shortage := self._shortage(config.integer("maxmemory")):
                 text = f"maxmemory is {config.integer('maxmemory') >> 20} MB: {shortage}"
                 log.warning("%s", text)

@@ -30,7 +30,7 @@ from deploy.kubernetes.events import Record, record_roles, recording_events
 from deploy.kubernetes.last_copy import GRACE_S, GRACE_VARIABLE, LastCopy
 from deploy.kubernetes.memory_limit import MemoryLimit
 from deploy.kubernetes.node_zone import zone_of_node
-from deploy.kubernetes.pod_shape import PodShape
+from deploy.kubernetes.pod_shape import PodShape, usage_of
 from deploy.kubernetes.service_account import NoAccount, ServiceAccount
 from gossip.errors import PeerError
 from gossip.machine import UNKNOWN_MACHINE
@@ -263,8 +263,9 @@ async def _live(
         trio.open_nursery() as nursery,
     ):
         nursery.start_soon(_find_part, process, nodes, shape, account, record)
-        if memory is not None:
-            nursery.start_soon(partial(memory.watch, process.config, record, fixed=fixed))
+        if memory is not None and isinstance(process, Node):
+            usage = partial(usage_of, process)
+            nursery.start_soon(partial(memory.watch, process.config, record, usage, fixed=fixed))
         if isinstance(process, Node):
             await serve(process)
         else:

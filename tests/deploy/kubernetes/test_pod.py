@@ -74,7 +74,7 @@ def test_invalid_pod_options_give_a_one_line_error(
     [
         (2048 * MB, False, 1536, "MaxmemoryChanged"),
         (512 * MB, False, 384, "MaxmemoryChanged"),
-        (128 * MB, False, 96, "MaxmemoryChanged MemoryLimitTooLow"),
+        (128 * MB, False, 96, "MaxmemoryChanged DataDoesNotFit MemoryLimitTooLow"),
         (1024 * MB, False, 500, ""),  # a deferred or infeasible resize leaves the cgroup alone
         ("max", False, 500, ""),
         (2048 * MB, True, 500, ""),
@@ -86,7 +86,12 @@ async def test_maxmemory_follows_a_resize(tmp_path, autojump_clock, limit, fixed
     memory, config, found = MemoryLimit(75, tmp_path), Config.load(None, ["maxmemory=500mb"]), []
     (tmp_path / "memory.max").write_text(str(limit))
     with trio.move_on_after(5):
-        await memory.watch(config, lambda reason, _: found.append(reason), fixed=fixed)
+        await memory.watch(
+            config,
+            lambda reason, _: found.append(reason),
+            lambda: (100 * MB, config.integer("maxmemory")),
+            fixed=fixed,
+        )
     assert (config.integer("maxmemory"), found) == (maxmemory_mb * MB, reasons.split())
 
 
