@@ -61,22 +61,6 @@ MUST_EXCEED: Final = (
 )
 
 
-# Parameters that differ between the processes on one machine.
-_OWN: Final = frozenset(
-    {
-        *("port", "dir", "logfile", "pidfile", "daemonize", "supervised", "join"),
-        *("replica-announce-ip", "replica-announce-port"),
-        *(
-            "cluster-enabled",
-            "replication-group",
-            "cluster-port",
-            "cluster-announce-port",
-            "cluster-announce-bus-port",
-        ),
-        *("tls-port", "cluster-announce-tls-port"),
-    }
-)
-
 log = logging.getLogger("grapevine.node")
 
 
@@ -291,7 +275,7 @@ class Config:
         return tuple(
             f"{parameter.name}={parameter.kind.show(self._values[parameter.name])}"
             for parameter in EVERY_PARAMETER
-            if parameter.name in self.given - _OWN
+            if parameter.name in self.given and not parameter.per_process
         )
 
     def lines(self, names: Collection[str]) -> list[str]:

@@ -324,6 +324,7 @@ class Parameter:
             that is read only at the start, needs no reason.
         compared: whether members should agree in it, because clients would notice a failover otherwise.
             None: if a cluster can set it. False suits one that only tunes, or helps to diagnose.
+        per_process: the processes of a local cluster must not share its value, as with a port.
     """
 
     name: str
@@ -339,3 +340,4 @@ class Parameter:
     grapevine_only: bool = False
     not_shared: str = ""
     compared: bool | None = None
+    per_process: bool = False

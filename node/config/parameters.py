@@ -96,7 +96,7 @@ COLLECTION_LIMITS = (
 
 PROCESS_PARAMETERS = (
     Parameter(
-        "port", _PORT, 6379, runtime=False,
+        "port", _PORT, 6379, runtime=False, per_process=True,
         doc="TCP port for clients. 0: none if there is a `tls-port` or a Unix socket, else any free port.",
     ),
     Parameter(
@@ -106,7 +106,7 @@ PROCESS_PARAMETERS = (
         " only this machine can connect, because a new node has no password.",
     ),
     Parameter(
-        "dir", _TEXT, ".", runtime=False,
+        "dir", _TEXT, ".", runtime=False, per_process=True,
         doc="Directory for all files that the node writes. Each node needs its own.",
     ),
     Parameter(
@@ -130,17 +130,17 @@ PROCESS_PARAMETERS = (
         " level, logger, pid and message.",
     ),
     Parameter(
-        "logfile", _TEXT, "", runtime=False,
+        "logfile", _TEXT, "", runtime=False, per_process=True,
         doc="Log to this file instead of standard error. You can move it at any time (logrotate); the next"
         " log line creates a new file.",
     ),
     Parameter(
-        "daemonize", _YES_NO, False, runtime=False,
+        "daemonize", _YES_NO, False, runtime=False, per_process=True,
         doc="Run in the background. The command returns at once, and the log is discarded unless `logfile`"
         " is set. Use `no` under a service manager.",
     ),
     Parameter(
-        "pidfile", _TEXT, "", runtime=False,
+        "pidfile", _TEXT, "", runtime=False, per_process=True,
         doc="File that holds the process id while the process runs. Empty: no file, even with `daemonize`.",
     ),
     Parameter(
@@ -431,12 +431,13 @@ REPLICATION_PARAMETERS = (
         " MASTERDOWN.",
     ),
     Parameter(
-        "replica-announce-ip", _TEXT, "", alias="slave-announce-ip", not_shared=OWN_VALUE,
+        "replica-announce-ip", _TEXT, "", alias="slave-announce-ip", not_shared=OWN_VALUE, per_process=True,
         doc="Address that the primary lists for this replica in INFO and ROLE, from the next connection on"
         " (NAT, containers). Empty: `cluster-announce-ip`, or else the source address.",
     ),
     Parameter(
         "replica-announce-port", _PORT, 0, alias="slave-announce-port", not_shared=OWN_VALUE,
+        per_process=True,
         doc="The same for the port. 0: the port that it listens on.",
     ),
     Parameter(
@@ -494,11 +495,11 @@ CLUSTER_PARAMETERS = (
         " give the host's name, or `unknown` (docs/operate/scaling.md).",
     ),
     Parameter(
-        "cluster-enabled", _YES_NO, False, runtime=False,
+        "cluster-enabled", _YES_NO, False, runtime=False, per_process=True,
         doc="Run as a member of a cluster, with slots, gossip and automatic failover.",
     ),
     Parameter(
-        "join", _TEXT, "", runtime=False, grapevine_only=True,
+        "join", _TEXT, "", runtime=False, grapevine_only=True, per_process=True,
         doc="Members of the cluster to join, as `host:port` with their client ports, separated by commas or"
         " spaces. Add `@bus-port` for a member with a `cluster-port`. All members can have the same list, and"
         " start in any order (docs/operate/several-machines.md). Empty: this member starts a new cluster.",
@@ -520,7 +521,7 @@ CLUSTER_PARAMETERS = (
         " also raises `spread-databases-limit`. Use the same value on all nodes and routers.",
     ),
     Parameter(
-        "replication-group", _YES_NO, False, runtime=False, grapevine_only=True,
+        "replication-group", _YES_NO, False, runtime=False, grapevine_only=True, per_process=True,
         doc="Run as a member of a replication group, which fails over like a cluster but looks like a"
         " stand-alone Redis (docs/use/endpoints.md). Ignored with `cluster-enabled`.",
     ),
@@ -531,11 +532,11 @@ CLUSTER_PARAMETERS = (
         " address of the outgoing interface.",
     ),
     Parameter(
-        "cluster-announce-port", _PORT, 0, not_shared=OWN_VALUE,
+        "cluster-announce-port", _PORT, 0, not_shared=OWN_VALUE, per_process=True,
         doc="Port announced to clients. 0: `port`.",
     ),
     Parameter(
-        "cluster-announce-bus-port", _PORT, 0, not_shared=OWN_VALUE,
+        "cluster-announce-bus-port", _PORT, 0, not_shared=OWN_VALUE, per_process=True,
         doc="Cluster bus port announced to members. 0: the port on which the bus listens.",
     ),
     Parameter(
@@ -550,7 +551,7 @@ CLUSTER_PARAMETERS = (
         " reuses the host that it is connected to.",
     ),
     Parameter(
-        "cluster-port", _PORT, 0, runtime=False,
+        "cluster-port", _PORT, 0, runtime=False, per_process=True,
         doc="Port of the cluster bus (gossip), UDP and TCP. 0: `port` + 10000.",
     ),
 )  # fmt: skip

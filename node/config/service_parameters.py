@@ -54,7 +54,7 @@ SERVICE_PARAMETERS: Final = (
         doc="Name of the group that owns the Unix sockets. Empty: the process's group.",
     ),
     Parameter(
-        "supervised", Choice(("upstart", "systemd", "auto", "no")), "no", runtime=False,
+        "supervised", Choice(("upstart", "systemd", "auto", "no")), "no", runtime=False, per_process=True,
         doc="Tell this service manager when the data is loaded and clients are served (systemd:"
         " `Type=notify`). `auto` goes by the environment. A supervised process ignores `daemonize`.",
     ),

@@ -20,7 +20,7 @@ _YES_NO: Final = YesNo()
 
 TLS_PARAMETERS: Final = (
     Parameter(
-        "tls-port", Integer(0, 65535), 0, not_shared=OWN_VALUE,
+        "tls-port", Integer(0, 65535), 0, not_shared=OWN_VALUE, per_process=True,
         doc="Port for TLS clients (docs/operate/security.md). With `port 0` the node accepts only TLS. 0:"
         " off.",
     ),
@@ -47,7 +47,7 @@ TLS_PARAMETERS: Final = (
         doc="Passphrase of `tls-client-key-file`.",
     ),
     Parameter(
-        "cluster-announce-tls-port", Integer(0, 65535), 0, not_shared=OWN_VALUE,
+        "cluster-announce-tls-port", Integer(0, 65535), 0, not_shared=OWN_VALUE, per_process=True,
         doc="Port announced to TLS clients. 0: `tls-port`.",
     ),
     Parameter(
