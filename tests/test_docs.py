@@ -43,7 +43,7 @@ COMMAND = re.compile(
 # `grapevine-cache` is not published, so anybody could take that name.
 STRANGERS = re.compile(
     r"(?<![\w/.-])grapevine\["
-    r"|\b(?:install|add|download)\s+(?:[^\s`&;|,]+\s+)*['\"]?grapevine(?:[-_]cache)?(?![\w/.…*-])"
+    r"|\b(?:install|add|download)\s+(?:[^\s`&;|,]+ +|\\\s+)*['\"]?grapevine(?:[-_]cache)?(?![\w/.…*-])"
 )
 
 
