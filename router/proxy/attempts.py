@@ -16,6 +16,8 @@ if TYPE_CHECKING:
     from router.proxy.node_connections import NodeConnections
 
 PAUSES_MS: Final = (1, 50)
+# The cluster follows a source or is fenced, so no other node would take the write.
+WRITES_ELSEWHERE: Final = b"-READONLY This cluster "
 
 
 class Attempts:
@@ -70,7 +72,7 @@ class Attempts:
         self._since_ms += waited_ms
 
     async def again(self, why: bytes = b"", *, at_once: bool = False) -> bool:
-        """Records a failed attempt, and waits until the next is due. Returns False at the timeout.
+        """Records a failed attempt, and waits until the next is due. Returns False if none is.
 
         Args:
             at_once: the next attempt goes to a node that has had none.
@@ -80,7 +82,7 @@ class Attempts:
         self.why, self.target = why, _asked(why)
         if self._engine.paused:  # so are the primaries
             self.restart()
-        if self.passed_ms >= self._timeout_ms:
+        if self.passed_ms >= self._timeout_ms or why.startswith(WRITES_ELSEWHERE):
             return False
         if not at_once and (was_redirected or self.target is None):
             await self.pause()
@@ -113,5 +115,7 @@ def _asked(reply: bytes) -> Address | None:
 
 def timed_out(slot: int, passed_ms: int, why: bytes = b"") -> bytes:
     """The error for a request that no node served in time."""
+    if why.startswith(WRITES_ELSEWHERE):
+        return why
     last = b"" if not why.startswith(b"-") else b"; the last node said: " + why[1:].rstrip()
     return b"-CLUSTERDOWN no node has served slot %d for %d ms%b\r\n" % (slot, passed_ms, last)

@@ -26,7 +26,7 @@ from node.engine.proxy.departures import GAVE_UP, has_left
 from node.engine.proxy.forwarding import Client
 from node.engine.proxy.pipeline import after_loss
 from node.network.boundary import boundary
-from router.proxy.attempts import PAUSES_MS, Attempts, timed_out
+from router.proxy.attempts import PAUSES_MS, WRITES_ELSEWHERE, Attempts, timed_out
 from router.proxy.node_connections import BROKEN, LoginRefused, NodeConnections, send_and_wait, serving
 from router.proxy.repeats import Aspect, commands_of, footprint_of, is_repeatable, unrepeatable
 from router.proxy.suspect_requests import NOT_RESENT, suspect_error
@@ -299,7 +299,7 @@ class Retries:
                 client.answer(number, errors[number])
             elif number in final or (is_late and each.was_executed):
                 client.answer(number, SILENCE % (slot, timeout_ms) if why == SILENT else why)
-            elif is_late:
+            elif is_late or why.startswith(WRITES_ELSEWHERE):
                 client.answer(number, links.refusal_at(slot) or timed_out(slot, passed_ms, why))
         return client.retry_count > 0
 
