@@ -203,6 +203,8 @@ class PatternDeletion:
                         self._database_count = now.database_count
             except (NoAnswer, _Disturbed, Failed) as error:
                 raise Failed(explain_no_answer(seed, str(error))) from None
+            if self._database >= self._database_count:
+                raise Failed(f"{seed} has only {self._database_count} databases: DB index is out of range")
             self._seeds, self._parts = [seed], {}
         self._parts = dict.fromkeys(self._parts, 0.0)
         self._give_up_s = math.inf

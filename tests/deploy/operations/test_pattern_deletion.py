@@ -310,3 +310,9 @@ async def test_a_whole_database_is_apart_from_database_0(nursery, tmp_path, glob
     await Watched(glob, database).delete(ours.address)
     own, stored = await pipeline(ours.address, "KEYS *", "KEYS {db*")
     assert sorted(own + stored) == left.encode().split()
+
+
+async def test_a_database_that_does_not_exist_is_refused(nursery, tmp_path):
+    ours = await start_ours(nursery, tmp_path, 1)
+    with pytest.raises(Failed, match="only 16 databases"):
+        await Watched(b"*", 99).count(ours.address)
