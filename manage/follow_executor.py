@@ -19,7 +19,7 @@ from deploy.following.follower import promote, read_progress, start
 from deploy.following.left_behind import list_left_behind
 from deploy.following.side import Layout, Side, survey
 from deploy.following.switch import switch
-from deploy.following.switch_core import Undecided
+from deploy.following.switch_core import SwitchOptions, Undecided
 from deploy.local.plan import ClusterPlan
 from deploy.local.reshaping import nodes_of
 from deploy.local.tls_files import ca_file
@@ -101,7 +101,7 @@ async def _switch(group: Layout, step: Switch, settings: ManagerSettings) -> Ste
     if (await read_progress(group)).newest.mode == "none":  # an earlier attempt got through
         return StepOutcome()
     try:
-        done = await switch(_side(step.source, settings), group.side, accept=step.accept)
+        done = await switch(_side(step.source, settings), group.side, SwitchOptions(accept=step.accept))
     except Failed as error:
         return StepOutcome(str(error), final=not isinstance(error, Undecided))
     paused = f"Writers were paused for {done.pause_ms:.0f} ms"

@@ -28,7 +28,7 @@ from client.topology import Address
 from client.units import percent, size
 from deploy.advice.compression import compression_in_use
 from deploy.commands.access import add_access
-from deploy.commands.follow import show_progress
+from deploy.commands.follow_progress import show_progress
 from deploy.commands.target import any_member, is_here
 from deploy.following.follower import FollowProgress, read_progress
 from deploy.following.side import Side, survey

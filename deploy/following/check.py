@@ -2,23 +2,32 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Collection, Iterator
+from collections.abc import AsyncIterator, Collection, Iterator, Mapping
 from typing import Final
 
+from client.inspection.databases import layout_of
 from client.inspection.node_view import NodeView
 from client.resp import ErrorReply
-from client.topology import parse_info
+from client.units import size
 from deploy.following.fence import REPLICAS
-from deploy.following.findings import Finding, accepting, named
+from deploy.following.findings import Finding, accepting, listed, named
 from deploy.following.follower import read_progress, require_follow
-from deploy.following.hazards import config_of, hazards, obstacle
-from deploy.following.side import Layout, databases, for_each, pairs
+from deploy.following.footprint import Footprint, measure, reported_bytes
+from deploy.following.hazards import BRIDGE_HINT, config_of, hazards, needs_bridge, obstacle, source_hazards
+from deploy.following.setbacks import evictions, evicts_more, setbacks
+from deploy.following.side import Layout, databases
+from deploy.following.traffic import Traffic, read_traffic, used_commands
 from deploy.following.users import extra_users, user_findings
 from gossip.slots import SLOT_COUNT
+from node.commands import commands_by_name
+from node.engine.data.whole_databases import home_of
 from node.engine.structures.foreign_types import is_command_of
 
 TESTED_MAJORS: Final = {"Redis": ("5", "6", "7", "8"), "Valkey": ("8", "9")}
 BACKLOG_S: Final = 10  # the shortest break of the link that the source's backlog should cover
+COPY_FACTOR_MAX: Final = 1.25  # of maxmemory; a link halts there
+# FOLLOW START refuses these problems, whatever the operator accepts.
+REFUSED_BY_NODES: Final = frozenset({"proxy", "loop", "databases", "keys"})
 # Operators and the servers themselves send these; applications do not miss them.
 OPERATORS_COMMANDS: Final = (
     "cluster|",
@@ -30,13 +39,11 @@ OPERATORS_COMMANDS: Final = (
     "sflush",
     "pfdebug",
     "pfselftest",
+    "relay",
+    "invalidated",
+    "ft._shard",
 )
 COPIED_MODULES: Final = frozenset({b"lua", b"json", b"ReJSON", b"vectorset"})
-TWO_KEY_WRITES: Final = frozenset({
-    "rename", "renamenx", "copy", "smove", "lmove", "blmove", "rpoplpush", "brpoplpush", "bitop", "pfmerge",
-    "sunionstore", "sinterstore", "sdiffstore", "zunionstore", "zinterstore", "zdiffstore", "zrangestore",
-    "geosearchstore",
-})  # fmt: skip
 
 
 def product(node: NodeView) -> tuple[str, str]:
@@ -48,6 +55,39 @@ def product(node: NodeView) -> tuple[str, str]:
     return "Redis", node.info.get("redis_version", "of unknown version")
 
 
+def translates(side: Layout) -> bool:
+    """Whether its nodes can copy whole databases from and to other layouts. They can since 0.9."""
+    return all("grapevine_follow_translates" in node.info for node in side.nodes)
+
+
+async def check_source(
+    source: Layout, cluster: Layout | None, *, users: bool, skip_types: Collection[str]
+) -> list[Finding]:
+    """The findings that no shape or setting of the cluster would mend. Arguments and errors: see `check`.
+
+    Args:
+        cluster: None for a future one of this program's version.
+    """
+    source.require_whole()
+    if _is_proxy(source):
+        return [Finding("proxy", f"{source.side} reports no replication state: name a server, not a proxy")]
+    found = [each async for each in _access(source)]
+    found += [each async for each in _commands(cluster, source, skip_types)]
+    found += [*await source_hazards(source), *_backlogs(source)]
+    if users:
+        found += await user_findings(cluster, source, source.side.login.user, copied=False)
+    for name, version in sorted(set(map(product, source.nodes))):
+        if name in TESTED_MAJORS and version.partition(".")[0] not in TESTED_MAJORS[name]:
+            found.append(
+                Finding("version", f"{name} {version} has not been tested as a source", blocks=False)
+            )
+    return found
+
+
+def _is_proxy(source: Layout) -> bool:
+    return not all("master_replid" in node.info for node in source.primaries)
+
+
 async def check(
     cluster: Layout,
     source: Layout,
@@ -56,6 +96,8 @@ async def check(
     way_back: bool = True,
     users: bool = True,
     skip_types: Collection[str] = (),
+    traffic: Traffic | None = None,
+    footprints: Mapping[int, Footprint] | None = None,
 ) -> list[Finding]:
     """All findings, blocking ones first.
 
@@ -63,50 +105,33 @@ async def check(
         replace: the cluster's keys may be discarded.
         way_back: warn if the source could not follow the cluster after the switch.
         users: ACL users will be copied. skip_types: the data types whose keys will be left behind.
+        traffic, footprints: of the source, if the caller has them already.
     Raises:
         Failed: the sides are not two distinct clusters that answer, so nothing else can be checked.
     """
     require_follow(cluster)
     cluster.require_whole()
-    source.require_whole()
-    if not all("master_replid" in node.info for node in source.primaries):
-        return [Finding("proxy", f"{source.side} reports no replication state: name a server, not a proxy")]
+    found = await check_source(source, cluster, users=users, skip_types=skip_types)
+    if _is_proxy(source):
+        return found
     if await follows(source, cluster):
         return [Finding("loop", f"{source.side} follows this cluster: two clusters cannot follow each other")]
     if histories(cluster) & histories(source):
         return [
             Finding("loop", f"{source.side} is this cluster or its replica: a cluster cannot follow itself")
         ]
-    found = [*_capacity(cluster, source)]
-    found += [each async for each in _access(source)]
-    found += [each async for each in _commands(cluster, source, skip_types)]
+    if any(node.data_bytes_max for node in cluster.primaries):
+        found += _capacity(cluster, source, footprints or await measure(source))
+    found += _databases(cluster, source)
+    found += await setbacks(source, cluster, traffic or await read_traffic(source))
     found += await hazards(source, cluster, way_back=way_back)
     if users:
-        found += await user_findings(cluster, source, source.side.login.user, copied=False)
         found += await extra_users(cluster, source)
-    last = max((number for node in source.primaries for number in databases(node)), default=0)
-    if last and not source.primaries[0].info.get(
-        "grapevine_databases_setting"
-    ):  # the cluster would copy that
-        (selected,) = await cluster.side.pipeline(cluster.primaries[0].address, [("SELECT", last)])
-        if isinstance(selected, ErrorReply):
-            text = f"the source has keys in database {last}, which {cluster.side} lacks"
-            found.append(
-                Finding(
-                    "databases",
-                    f"{text}: add it to spread-databases, or raise databases in a replication group",
-                )
-            )
     keys = sum(node.keys for node in cluster.primaries)
     if keys and not replace and not await follows(cluster, source):
         found.append(Finding("keys", f"{cluster.side} has {keys} keys, which following would replace"))
-    for name, version in sorted(set(map(product, source.nodes))):
-        if name in TESTED_MAJORS and version.partition(".")[0] not in TESTED_MAJORS[name]:
-            found.append(
-                Finding("version", f"{name} {version} has not been tested as a source", blocks=False)
-            )
     why = "it would delete the keys that are left behind" if skip_types else obstacle(source, cluster)
-    if way_back and why:
+    if way_back and why and (skip_types or not needs_bridge(source, cluster)):
         found.append(Finding("way-back", f"there will be no way back: {why}", blocks=False))
     return sorted(found, key=lambda each: not each.blocks)
 
@@ -116,10 +141,12 @@ async def before_switch(old: Layout, new: Layout) -> list[Finding]:
 
     Problems that were accepted when the copy began come back as warnings.
     """
+    if needs_bridge(new, old):
+        return [Finding("bridge", f"{obstacle(new, old)}: use {BRIDGE_HINT}")]
     if not new.is_grapevine:
         return []
     progress = await read_progress(new)
-    options, found = progress.newest, list[Finding]()
+    options, found = progress.newest, [*evictions(old, new)]
     if not old.is_grapevine:
         found += [each async for each in _commands(new, old, options.skip_types)]
     # A node of 0.5.0 does not report its options, only the failure.
@@ -145,27 +172,47 @@ async def follows(one: Layout, other: Layout) -> bool:
     )
 
 
-def _capacity(cluster: Layout, source: Layout) -> Iterator[Finding]:
-    data_bytes = sum(
-        sum(map(node.number, ("used_memory_dataset", "tiering_stored_bytes", "compression_saved_bytes")))
-        or node.data_bytes
-        for node in source.primaries
-    )
+def _databases(cluster: Layout, source: Layout) -> Iterator[Finding]:
+    """What the nodes' own probe refuses (node/follow/control.py)."""
+    ours, theirs = cluster.primaries[0], source.primaries[0]
+    count = ours.number("grapevine_follow_databases") or 1
+    if cluster.has_slots and source.has_slots and theirs.info.get("grapevine_databases_setting"):
+        if (last := max(layout_of(theirs).spread, default=0)) >= count:
+            yield Finding(
+                "databases", f"the source spreads database {last}: raise spread-databases-limit here"
+            )
+        return  # the cluster copies that setting
+    for number in sorted({number for node in source.primaries for number in databases(node)}):
+        if not cluster.is_whole_database(number):
+            if number >= count:
+                text = f"the source has keys in database {number}, which {cluster.side} lacks"
+                yield Finding("databases", f"{text}: raise the parameter databases")
+        elif source.has_slots or not translates(cluster):
+            yield Finding("databases", f"{source.side}: {layout_of(ours).cannot_take(number)}")
+
+
+def _capacity(cluster: Layout, source: Layout, footprints: Mapping[int, Footprint]) -> Iterator[Finding]:
+    their_bytes = sum(map(reported_bytes, source.primaries))
+    is_whole = source.is_whole_database if source.has_slots else cluster.is_whole_database
+    wholes = {number: each.whole_bytes for number, each in footprints.items() if is_whole(number)}
+    spread_bytes = sum(each.spread_bytes for number, each in footprints.items() if number not in wholes)
     for node in cluster.primaries:
-        share_bytes = data_bytes * sum(last - first + 1 for first, last in node.owned) // SLOT_COUNT
-        if 0 < node.room_for(source.primaries[0]) < share_bytes:
+        part = sum(last - first + 1 for first, last in node.owned) / SLOT_COUNT
+        here = (number for number in wholes for first, last in node.owned if first <= home_of(number) <= last)
+        need_bytes = spread_bytes * part + sum(wholes[number] for number in here)
+        if 0 < (room_bytes := node.room_for(source.primaries[0])) < need_bytes:
             limit = "maxmemory plus its disk" if "tiering_state" in node.info else "maxmemory"
+            # An estimate that is slightly too large must not stop a cache.
+            is_certain = their_bytes * part > room_bytes or need_bytes > COPY_FACTOR_MAX * room_bytes
             yield Finding(
                 "memory",
-                f"{node.address} would get about {share_bytes / 1e6:.0f} MB, and its {limit} is"
+                f"{node.address} would get about {size(need_bytes)}, and its {limit} is"
                 f" {node.data_bytes_max / 1e6:.0f} MB: raise it, or add shards",
+                blocks=is_certain or evicts_more(source, node),
             )
-    ours, theirs = cluster.primaries[0], source.primaries[0]
-    policy = ours.info.get("maxmemory_policy")
-    if theirs.info.get("maxmemory_policy") == "noeviction" != policy:
-        yield Finding(
-            "eviction", f"the source never evicts keys, and maxmemory-policy here is {policy}", blocks=False
-        )
+
+
+def _backlogs(source: Layout) -> Iterator[Finding]:
     for node in source.primaries:
         input_bytes_per_s = float(node.info.get("instantaneous_input_kbps", 0)) * 1024
         if 0 < node.number("repl_backlog_size") < BACKLOG_S * input_bytes_per_s:
@@ -229,22 +276,25 @@ async def _access(source: Layout) -> AsyncIterator[Finding]:
         )
 
 
-async def _commands(cluster: Layout, source: Layout, skip_types: Collection[str]) -> AsyncIterator[Finding]:
-    async def used_on(node: NodeView) -> set[str]:
-        stats = parse_info(await source.side.call(node.address, "INFO", "commandstats"), node.address)
-        return {
-            name.removeprefix("cmdstat_").lower()
-            for name in stats
-            if pairs(stats[name]).get("calls", "0") != "0"
-        }
-
-    used = set[str]().union(*await for_each(source.nodes, used_on))
-    names = sorted(name for name in used if not name.startswith(OPERATORS_COMMANDS))
+async def _lacking(cluster: Layout | None, names: list[str]) -> list[str]:
+    if cluster is None:
+        known = {each.name for spec in commands_by_name().values() for each in (spec, *spec.subcommands)}
+        return [name for name in names if name not in known]
     rows = await cluster.side.pipeline(cluster.primaries[0].address, [("COMMAND", "INFO", n) for n in names])
-    for name in (name for name, row in zip(names, rows, strict=True) if row == [None]):
+    return [name for name, row in zip(names, rows, strict=True) if row == [None]]
+
+
+async def _commands(
+    cluster: Layout | None, source: Layout, skip_types: Collection[str]
+) -> AsyncIterator[Finding]:
+    if cluster is None and source.is_grapevine:  # only a running member has all of its commands
+        return
+    used = await used_commands(source)
+    names = sorted(name for name in used if not name.startswith(OPERATORS_COMMANDS))
+    for name in await _lacking(cluster, names):
         yield Finding(
             named("command", name.replace("|", "-")),
-            f"the source's clients use a command that Grapevine lacks: {_listed([name])}",
+            f"the source's clients use a command that Grapevine lacks: {listed([name])}",
             blocks=not is_command_of(name, skip_types),
         )
     if "vadd" in used and any(_loses_vadd(node) for node in source.primaries):
@@ -254,21 +304,9 @@ async def _commands(cluster: Layout, source: Layout, skip_types: Collection[str]
             " old vector. Send VREM before such a VADD until the switch",
             blocks=False,
         )
-    unsharded = source.is_single or source.primaries[0].plain
-    if unsharded and len(cluster.primaries) > 1 and (crossing := sorted(used & TWO_KEY_WRITES)):
-        yield Finding(
-            "cross-shard",
-            f"the source's clients use {_listed(crossing)}: with keys in different shards, each call costs a"
-            " full sync, and fails after the switch. Use hash tags, or a replication group",
-            blocks=False,
-        )
 
 
 def _loses_vadd(node: NodeView) -> bool:
     """Whether the server has the VADD bug seen in Redis 8.8.0. No later version is known to fix it."""
     name, version = product(node)
     return name == "Redis" and [int(part) for part in version.split(".")[:2] if part.isdecimal()] >= [8, 8]
-
-
-def _listed(commands: list[str]) -> str:
-    return ", ".join(commands).upper().replace("|", " ")

@@ -30,6 +30,11 @@ def named(kind: str, subject: str) -> str:
     return f"{kind}:{quote(subject, safe='', errors='replace')}"
 
 
+def listed(commands: Iterable[str]) -> str:
+    """Names from the command table, as a user types them."""
+    return ", ".join(sorted(commands)).upper().replace("|", " ")
+
+
 def unaccepted(findings: Iterable[Finding], accepted: Collection[str]) -> list[Finding]:
     """The problems that still block."""
     return [each for each in findings if each.blocks and each.name not in accepted]

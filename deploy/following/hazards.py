@@ -11,9 +11,10 @@ from client.resp import ErrorReply
 from deploy.following.fence import FENCE, REPLICAS, scripts_pass
 from deploy.following.findings import Finding
 from deploy.following.follower import read_progress
-from deploy.following.side import Layout, for_each
+from deploy.following.side import Layout, for_each, used_databases
 
 WEAK_FENCE: Final = "weak-fence"
+BRIDGE_HINT: Final = "--back --through BRIDGE (docs/start/migration.md)"
 FENCED_SOURCE: Final = "fenced-source"
 
 
@@ -37,14 +38,20 @@ def fenced_source(old: Layout, writes_to: str) -> Finding:
     return Finding(FENCED_SOURCE, text, only_switch=True)
 
 
+def needs_bridge(server: Layout, cluster: Layout) -> bool:
+    """Whether this is a single server that can copy the cluster only through a bridge (bridge.py). No I/O."""
+    numbers = (0, *used_databases(cluster, cluster.primaries[0]))
+    return server.is_single and (len(cluster.primaries) > 1 or any(map(cluster.is_whole_database, numbers)))
+
+
 def obstacle(old: Layout, new: Layout) -> str:
     """Why `old` cannot follow `new`; '' if it can. No I/O."""
     if old.is_grapevine:
         return ""
     if not old.is_single:
         return f"the cluster at {old.side} cannot follow another cluster"
-    if len(new.primaries) > 1:
-        return f"{old.side} can replicate only one shard (see docs/start/migration.md)"
+    if needs_bridge(old, new):
+        return f"{old.side} can replicate neither shards nor whole databases"
     # Redis deletes its data before it looks at the snapshot.
     if scripts_pass(old) and new.primaries[0].info.get("grapevine_follow_needs_redis_7") != "0":
         return f"{old.side} is older than Redis 7, and cannot load the streams or functions of {new.side}"
@@ -59,8 +66,8 @@ async def config_of(side: Layout, name: str, at: int = 0) -> str | None:
     return None
 
 
-async def hazards(source: Layout, cluster: Layout, *, way_back: bool) -> list[Finding]:
-    """The findings of this module. `way_back`: the source will follow the cluster later. Raises Failed."""
+async def source_hazards(source: Layout) -> list[Finding]:
+    """The findings that hold for any cluster. Raises Failed."""
     found = [*weak_fence(source), *await _not_writable(source)]
     if await _replicates_scripts(source):
         text = (
@@ -68,6 +75,12 @@ async def hazards(source: Layout, cluster: Layout, *, way_back: bool) -> list[Fi
             " sync. Set lua-replicate-commands yes there"
         )
         found.append(Finding("verbatim-scripts", text))
+    return found
+
+
+async def hazards(source: Layout, cluster: Layout, *, way_back: bool) -> list[Finding]:
+    """The findings for this cluster. `way_back`: the source will follow it later. Raises Failed."""
+    found = []
     if source.side.login.password and not await _is_open(source) and await _is_open(cluster):
         text = f"{source.side} needs a password, and {cluster.side} would serve its data without one"
         found.append(Finding("open-target", f"{text}: set a password here first", blocks=False))
@@ -96,12 +109,16 @@ async def _has_sentinels(source: Layout) -> bool:
     return False
 
 
+async def is_fenced(server: Layout) -> bool:
+    """Whether a switch has fenced this side, which is no Grapevine cluster. Raises Failed."""
+    replicas = await config_of(server, REPLICAS) or ""
+    return replicas.isdecimal() and int(replicas) >= FENCE
+
+
 async def _not_writable(source: Layout) -> list[Finding]:
     """Warns if the source takes no writes. A copy still works, and the switch checks the state again."""
     if not source.is_grapevine:
-        replicas = await config_of(source, REPLICAS) or ""
-        fenced = replicas.isdecimal() and int(replicas) >= FENCE
-        return [fenced_source(source, "")._replace(blocks=False)] if fenced else []
+        return [fenced_source(source, "")._replace(blocks=False)] if await is_fenced(source) else []
     newest = (await read_progress(source)).newest
     if newest.mode == "following":
         text = f"{source.side} follows {newest.writes_to}, so a switch must finish there first"

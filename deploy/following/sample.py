@@ -11,11 +11,10 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from client.errors import Failed
-from client.inspection.databases import held_by, layout_of
 from client.inspection.node_view import NodeView
 from client.resp import ErrorReply, Reply
 from deploy.following.follower import read_progress
-from deploy.following.side import Layout, Words, databases, for_each
+from deploy.following.side import Layout, Words, databases, for_each, used_databases
 from gossip.slots import slot_of
 from node.engine.data.whole_databases import home_of, prefix_of
 
@@ -26,7 +25,6 @@ TTL_TOLERANCE_MS: Final = 30_000
 # The most vector components that are compared per sampled set, and for all sets on one primary.
 SET_NUMBERS_MAX: Final = 32_768
 NUMBERS_MAX: Final = 262_144
-_SETTING: Final = "grapevine_databases_setting"
 VECTOR_TOLERANCE: Final = 0.02  # of the largest component: two steps of the 8-bit quantization
 # By type: the command for the length, and the one for the contents with its arguments after the key.
 READS: Final[dict[bytes, tuple[str, Words]]] = {
@@ -52,16 +50,14 @@ class SampledKey(NamedTuple):
 
 async def choose(source: Layout, count: int) -> list[SampledKey]:
     """Up to about `count` random keys, from every primary and database. Raises Failed."""
-    places = [(node, *each) for node in source.primaries for each in _places(node)]
+    places = [(node, number) for node in source.primaries for number in used_databases(source, node)]
 
-    async def draw(place: tuple[NodeView, int, bytes]) -> list[SampledKey]:
-        node, number, prefix = place
-        enter: list[Words] = [("CLIENT", "PREFIX", prefix)] if prefix else []
-        draws = [("RANDOMKEY",)] * -(-count // len(places))
-        drawn = (await _ask(source, node, number, [*enter, *draws]))[len(enter) :]
+    async def draw(place: tuple[NodeView, int]) -> list[SampledKey]:
+        node, number = place
+        drawn = await _ask(source, node, number, [("RANDOMKEY",)] * -(-count // len(places)))
         if isinstance(drawn[0], ErrorReply):
             raise Failed(f"{node.address} refuses RANDOMKEY, so no keys can be compared: {drawn[0].text}")
-        names = sorted({prefix + name for name in drawn if isinstance(name, bytes)})
+        names = sorted({name for name in drawn if isinstance(name, bytes)})
         questions = [words for name in names for words in (("TYPE", name), ("MEMORY", "USAGE", name))]
         facts = await _ask(source, node, number, questions)
         keys = [
@@ -77,21 +73,6 @@ async def choose(source: Layout, count: int) -> list[SampledKey]:
         ]
 
     return [key for keys in await for_each(places if count else (), draw) for key in keys]
-
-
-def _places(node: NodeView) -> list[tuple[int, bytes]]:
-    """Where this node has keys: a database, and a prefix in it.
-
-    Without `spread-databases`, the other side may know a whole database's keys only by their stored names.
-    """
-    if node.info.get(_SETTING):
-        return [(each.number, b"") for each in held_by(node) if each.kind != "hidden"]
-    wholes = [(0, prefix_of(each.number)) for each in held_by(node) if each.kind == "whole"]
-    return [*((number, b"") for number in databases(node)), *wholes]
-
-
-def _is_whole(node: NodeView, database: int) -> bool:
-    return bool(node.info.get(_SETTING)) and layout_of(node).is_whole(database)
 
 
 async def _with_elements(source: Layout, node: NodeView, key: SampledKey, numbers_max: int) -> SampledKey:
@@ -223,7 +204,7 @@ async def _read(side: Layout, keys: Sequence[SampledKey]) -> dict[SampledKey, tu
 
 
 def _owner(side: Layout, key: SampledKey) -> int:
-    slot = home_of(key.database) if _is_whole(side.primaries[0], key.database) else slot_of(key.name)
+    slot = home_of(key.database) if side.is_whole_database(key.database) else slot_of(key.name)
     runs = ((at, run) for at, node in enumerate(side.primaries) for run in node.owned)
     return next((at for at, (first, last) in runs if first <= slot <= last), 0)
 
@@ -247,6 +228,6 @@ def _digest(kind: bytes, size: Reply, value: Reply) -> bytes:
 
 async def _ask(side: Layout, node: NodeView, database: int, commands: Sequence[Words]) -> list[Reply]:
     select: list[Words] = [("SELECT", database)] if database else []
-    if _is_whole(node, database):
+    if side.is_whole_database(database):
         select = [("CLIENT", "PREFIX", prefix_of(database))]
     return (await side.side.pipeline(node.address, [*select, *commands]))[len(select) :]

@@ -13,10 +13,11 @@ import trio
 from client.call import Refused, call_ok, connect
 from client.connection import TIMEOUT_MS, NoAnswer
 from client.errors import Failed
+from client.inspection.databases import held_by, layout_of
 from client.inspection.node_view import NodeView, Views, observe_all
 from client.login import Login, acting_as
 from client.resp import Reply, encode_command
-from client.tls import using_tls
+from client.tls import close_at_once, open_stream, using_tls
 from client.topology import Address
 from gossip.slots import SLOT_COUNT
 
@@ -48,13 +49,14 @@ class Side:
         return str(self.seeds[0])
 
     @contextmanager
-    def _entered(self) -> Iterator[None]:
+    def entered(self) -> Iterator[None]:
+        """New connections in the block use this side's login and TLS."""
         with acting_as(self.login), using_tls(self.tls):
             yield
 
     async def call(self, address: Address, *words: str | int) -> Reply:
         """As `call_ok`."""
-        with self._entered():
+        with self.entered():
             return await call_ok(address, *words, timeout_ms=COMMAND_TIMEOUT_MS)
 
     async def pipeline(
@@ -71,7 +73,7 @@ class Side:
         commands = list(commands)
         votes = any(words[0] == "FOLLOW" and words[1] != "STATUS" for words in commands)
         try:
-            with self._entered():
+            with self.entered():
                 async with connect(address) as node:
                     replies = await node.pipeline(
                         [encode_command(*words) for words in commands],
@@ -83,9 +85,29 @@ class Side:
         except NoAnswer as error:
             raise Refused(str(error)) from None
 
+    async def monitor(self, address: Address, duration_s: float, bytes_max: int) -> list[bytes]:
+        """The lines of MONITOR until either limit. They can be too long for a Connection. Raises Refused."""
+        login = [self.login.words()] if self.login.password else []
+        received = bytearray()
+        try:
+            with self.entered(), trio.move_on_after(duration_s):
+                stream = await open_stream(*address)
+                try:
+                    await stream.send_all(b"".join(encode_command(*each) for each in (*login, ["MONITOR"])))
+                    while len(received) < bytes_max and (data := await stream.receive_some(bytes_max)):
+                        received += data
+                finally:
+                    close_at_once(stream)
+        except (OSError, trio.BrokenResourceError) as error:
+            raise Refused(f"MONITOR at {address} has failed: {error}") from None
+        lines = bytes(received).split(b"\r\n")[len(login) : -1]
+        if lines and lines[0].startswith(b"-"):
+            raise Refused(f"{address} answers MONITOR with: {lines[0][1:].decode(errors='replace')}")
+        return lines[1:]
+
     async def observe(self, addresses: Iterable[Address]) -> Views:
         """As `observe_all`."""
-        with self._entered():
+        with self.entered():
             return await observe_all(addresses, TIMEOUT_MS)
 
 
@@ -118,9 +140,23 @@ class Layout:
         return not self.primaries[0].cluster
 
     @property
+    def has_slots(self) -> bool:
+        """Whether it is in cluster mode, even with one shard."""
+        return not self.is_single and not self.primaries[0].plain
+
+    def is_whole_database(self, number: int) -> bool:
+        """Whether its nodes store this database under a prefix."""
+        node = self.primaries[0]
+        if not (self.has_slots and self.is_grapevine):
+            return False
+        if "grapevine_databases_spread" not in node.info:  # before 0.8
+            return number >= max(1, node.number("grapevine_follow_databases"))
+        return layout_of(node).is_whole(number)
+
+    @property
     def is_sealed(self) -> bool:
         """Whether it is a single server that a switch has made the replica of SEAL."""
-        return _primary_of(self.primaries[0]) == SEAL
+        return primary_of(self.primaries[0]) == SEAL
 
     @property
     def is_whole(self) -> bool:
@@ -145,9 +181,9 @@ async def survey(side: Side, *, ascend: bool = True) -> Layout:
     """
     entry = await _first_answer(side, side.seeds)
     for _ in range(CHAIN_MAX * ascend):
-        if entry.cluster or entry.role != "replica" or _primary_of(entry) == SEAL:
+        if entry.cluster or entry.role != "replica" or primary_of(entry) == SEAL:
             break
-        entry = await _first_answer(side, [_primary_of(entry)])
+        entry = await _first_answer(side, [primary_of(entry)])
     views = await side.observe(
         (line.address for line in entry.lines) if entry.cluster else _replicas_of(entry)
     )
@@ -170,7 +206,8 @@ async def _first_answer(side: Side, addresses: Sequence[Address]) -> NodeView:
     raise Failed(f"cannot use {addresses[0]} ({reasons[0]}): check the address, the password and TLS")
 
 
-def _primary_of(replica: NodeView) -> Address:
+def primary_of(replica: NodeView) -> Address:
+    """The address that a single server replicates."""
     return Address(replica.info.get("master_host", ""), replica.number("master_port"))
 
 
@@ -193,6 +230,13 @@ def databases(node: NodeView) -> dict[int, dict[str, str]]:
         for name, text in node.info.items()
         if name.startswith("db") and name[2:].isdecimal()
     }
+
+
+def used_databases(side: Layout, node: NodeView) -> list[int]:
+    """The databases, as clients number them, of which this node may have keys."""
+    spread = {number for number in databases(node) if not side.is_whole_database(number)}
+    whole = {each.number for each in held_by(node) if each.kind == "whole"}
+    return sorted(spread | set(filter(side.is_whole_database, whole)))
 
 
 async def for_each(items: Iterable[T], work: Callable[[T], Awaitable[R]]) -> list[R]:

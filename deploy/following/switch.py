@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Collection
 from random import Random
 from typing import TypeVar
 
@@ -27,22 +26,13 @@ from deploy.following.actions import (
 from deploy.following.check import before_switch
 from deploy.following.sample import choose, differences
 from deploy.following.side import Side, for_each, survey
-from deploy.following.switch_core import SAMPLE_KEYS, TIMEOUT_S, SwitchCore, Switched, SwitchOptions
+from deploy.following.switch_core import SwitchCore, Switched, SwitchOptions
 
 T = TypeVar("T")
 
 
-async def switch(
-    source: Side,
-    follower: Side,
-    *,
-    sample_keys: int = SAMPLE_KEYS,
-    timeout_s: float = TIMEOUT_S,
-    writers_stopped: bool = False,
-    accept: Collection[str] = (),
-) -> Switched:
-    """Makes `follower` take the writes, and leaves `source` fenced. See SwitchCore and SwitchOptions."""
-    options = SwitchOptions(sample_keys, timeout_s, writers_stopped, accept)
+async def switch(source: Side, follower: Side, options: SwitchOptions) -> Switched:
+    """Makes `follower` take the writes, and leaves `source` fenced. See SwitchCore."""
     return await run(SwitchCore(source, follower, options, Random()))
 
 

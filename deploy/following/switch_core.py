@@ -79,12 +79,14 @@ class SwitchOptions:
     timeout_s: how long writers may be paused before the switch is called off.
     writers_stopped: go on even if the source cannot be fenced.
     accept: the names of problems that must not stop the switch.
+    dry_run: make only the checks that precede the pause, and change nothing.
     """
 
     sample_keys: int = SAMPLE_KEYS
     timeout_s: float = TIMEOUT_S
     writers_stopped: bool = False
     accept: Collection[str] = ()
+    dry_run: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,6 +131,9 @@ class SwitchCore(Core[Switched]):
         self._fence = fence_of(self._old, self._rng)
         holders = yield from self._fence.holders()
         self._can_fence = holders is not None
+        if self._options.dry_run:
+            yield from self._rehearse(holders or set())
+            return Switched(self._old, self._new, 0, 0, tuple(self._warnings))
         if holders:
             yield from self._inherit(holders)
         try:
@@ -148,9 +153,17 @@ class SwitchCore(Core[Switched]):
 
     # -- before the pause
 
+    def _rehearse(self, holders: set[Holder]) -> Steps[None]:
+        if holders:
+            yield from self._inherit(holders)
+        if not self._sealed:  # a sealed server feeds no link
+            yield from self._check_ready()
+
     def _take_ticket(self) -> Steps[None]:
         ticket = self._rng.randint(1, TICKET_MAX)
-        if has_tickets(self._new):
+        if has_tickets(self._new) and self._options.dry_run:
+            self._tickets = [int((yield from read_progress(self._new)).newest.ticket or ticket)]
+        elif has_tickets(self._new):
             earlier = yield from send_follow(self._new, "TICKET", str(ticket))
             if not isinstance(earlier, list):
                 raise Failed(f"{self._follower} answers FOLLOW TICKET with {earlier!r}")
@@ -190,14 +203,17 @@ class SwitchCore(Core[Switched]):
             self.deadline_ms = self.now_ms + RESUME_MS
             yield from self._unseal()
             self.deadline_ms = None
-        yield from self._positions()
-        if not self._can_fence and not self._options.writers_stopped:
-            raise Failed(f"{self._source} refuses CONFIG, so it cannot be fenced: stop its writers first")
-        yield from self._inspect()
+        yield from self._check_ready()
         keys: Sequence[SampledKey] = yield Choose(self._old, self._options.sample_keys)
         if not self._tickets:
             yield from self._take_ticket()
         return keys
+
+    def _check_ready(self) -> Steps[None]:
+        yield from self._positions()
+        if not self._can_fence and not self._options.writers_stopped:
+            raise Failed(f"{self._source} refuses CONFIG, so it cannot be fenced: stop its writers first")
+        yield from self._inspect()
 
     def _inspect(self) -> Steps[None]:
         found: list[Finding] = [*(yield Inspect(self._old, self._new))]

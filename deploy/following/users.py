@@ -9,9 +9,12 @@ import trio
 
 from client.login import MEMBER_USER
 from deploy.following.findings import Finding, named
+from deploy.following.hazards import config_of
 from deploy.following.side import Layout
 from node.acl.foreign_rules import Translation, parse_acl_list, translate
 from node.acl.rules import Account, CommandCatalogue
+from node.commands import all_commands
+from node.replication.way_back import USER_PREFIX
 
 COPY_S: Final = 3.0  # the nodes copy users once a second
 POLL_S: Final = 0.2
@@ -19,9 +22,6 @@ POLL_S: Final = 0.2
 
 @cache
 def _catalogue() -> CommandCatalogue:
-    # This loads the whole engine, and would double the time of `grapevine status`.
-    from node.commands import all_commands  # noqa: PLC0415
-
     return CommandCatalogue(all_commands(), lambda _name: 0)
 
 
@@ -30,18 +30,25 @@ class _Unlisted(Exception):
 
 
 async def _listed(side: Layout) -> dict[str, str]:
+    """The rules of each user, without the users that each side has for itself."""
     (lines,) = await side.side.pipeline(side.primaries[0].address, [("ACL", "LIST")])
     if isinstance(lines, list):
-        return parse_acl_list([line for line in lines if isinstance(line, bytes)])
+        users = parse_acl_list([line for line in lines if isinstance(line, bytes)])
+        return {
+            name: rules
+            for name, rules in users.items()
+            if name not in ("default", MEMBER_USER) and not name.startswith(USER_PREFIX)
+        }
     if "unknown command" in str(lines):  # Redis 5 has no users
         return {}
     raise _Unlisted(f"{side.side} refuses ACL LIST, so its users may not be copied")
 
 
-async def user_findings(cluster: Layout, source: Layout, login: str, *, copied: bool) -> list[Finding]:
+async def user_findings(cluster: Layout | None, source: Layout, login: str, *, copied: bool) -> list[Finding]:
     """The problems with the source's users. Raises Failed if a side does not answer.
 
     Args:
+        cluster: None if there is none yet.
         login: the user that the nodes log in as at the source.
         copied: the cluster already follows, so each user must match the source's.
     """
@@ -59,7 +66,7 @@ async def user_findings(cluster: Layout, source: Layout, login: str, *, copied: 
 async def extra_users(cluster: Layout, source: Layout) -> list[Finding]:
     """A warning about the users that only the cluster has. A returning region may keep revoked ones."""
     try:
-        names = (await _listed(cluster)).keys() - (await _listed(source)).keys() - {"default"}
+        names = (await _listed(cluster)).keys() - (await _listed(source)).keys()
     except _Unlisted:  # `user_findings` reports that
         return []
     text = f"{cluster.side} keeps users that the source lacks: {', '.join(sorted(names))}"
@@ -67,26 +74,23 @@ async def extra_users(cluster: Layout, source: Layout) -> list[Finding]:
 
 
 async def _compare(
-    cluster: Layout, source: Layout, login: str, *, copied: bool
+    cluster: Layout | None, source: Layout, login: str, *, copied: bool
 ) -> tuple[list[Finding], list[Finding]]:
     """Returns the permanent findings, and those that the next round of copying may fix."""
     theirs = await _listed(source)
-    for own in ("default", MEMBER_USER):  # each cluster has its own
-        theirs.pop(own, None)
     if not theirs:
         return [], []
-    node, ours = cluster.primaries[0], await _listed(cluster) if copied else {}
-    (setting,) = await cluster.side.pipeline(node.address, [("CONFIG", "GET", "masteruser")])
-    masteruser = setting[-1] if isinstance(setting, list) and setting else b""
+    ours = await _listed(cluster) if cluster and copied else {}
+    masteruser = await config_of(cluster, "masteruser") if cluster else None
     version = source.primaries[0].info.get("redis_version", "")
     lasting, stale = [], []
     for name, rules in theirs.items():
         problem, copy = named("user", name), translate(rules, _catalogue(), version)
-        if name == login or name.encode() == masteruser:
+        if name in (login, masteruser):
             if name not in ours:
                 text = f"user {name!r} is a login for replication, and is not copied"
                 lasting.append(Finding(problem, text, blocks=False))
-        elif copied and copy.rules and ours.get(name) != _described(copy):
+        elif cluster and copied and copy.rules and ours.get(name) != _described(copy):
             text = f"user {name!r} {'has other rules' if name in ours else 'is missing'} at {cluster.side}"
             stale.append(Finding(problem, text, only_switch=True))
         elif copy.problem:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import secrets
 from dataclasses import replace
 from random import Random
 from typing import Final
@@ -10,28 +11,91 @@ import trio
 
 from client.call import POLL_INTERVAL_S
 from client.errors import Failed
+from client.inspection.node_view import NodeView
+from client.resp import ErrorReply
 from client.topology import Address
 from deploy.following.actions import Core, Steps
+from deploy.following.check import histories, translates
 from deploy.following.fence import ClusterFence, ServerFence, scripts_pass
 from deploy.following.follower import start
-from deploy.following.hazards import config_of, obstacle
+from deploy.following.hazards import config_of, is_fenced, obstacle
 from deploy.following.left_behind import require_loadable
-from deploy.following.side import Layout, survey
+from deploy.following.side import CHAIN_MAX, Layout, Side, primary_of, survey
 from deploy.following.switch import run
+from node.follow.wipe_guard import EMPTIED_FACTOR
+from node.replication.way_back import USER_PREFIX, user_for
 
 CONNECT_S: Final = 20.0
 LOGIN: Final = ("masteruser", "masterauth")
+RULES: Final = ("reset", "on", "+ping", "+replconf", "+psync")
+
+
+async def old_side(side: Side, cluster: Layout) -> Layout:
+    """Surveys the side that may follow `cluster`. A replica stands for its primary. Raises Failed."""
+    found = await survey(side, ascend=False)
+    ours = {await _stable_address(cluster), *(node.address for node in cluster.nodes)}
+    for _ in range(CHAIN_MAX):
+        node = found.primaries[0]
+        if node.cluster or node.role != "replica" or found.is_sealed or primary_of(node) in ours:
+            break
+        (above,) = (await side.observe([primary_of(node)])).values()
+        if not isinstance(above, NodeView) or above.cluster:
+            break
+        found = await survey(replace(side, seeds=(above.address,)), ascend=False)
+    return found
+
+
+def replicates(server: Layout, new: Layout) -> bool:
+    """Whether it is a single server that is a replica of `new`. No I/O."""
+    return server.is_single and server.primaries[0].role == "replica" and histories(server) == histories(new)
+
+
+async def is_cut_off(server: Layout) -> bool:
+    """Whether it is a single server whose way back has no link. Raises Failed."""
+    is_down = server.is_single and not server.primaries[0].link_up and not server.primaries[0].loading
+    return is_down and (await config_of(server, "masteruser") or "").startswith(USER_PREFIX)
+
+
+async def require_expendable(server: Layout, cluster: Layout) -> None:
+    """Raises Failed if the server may have data that is not just an older state of the cluster's."""
+    theirs, ours = server.primaries[0].keys, sum(node.keys for node in cluster.primaries)
+    if ours * EMPTIED_FACTOR < theirs:
+        why = f"this cluster has only {ours}, so it seems to have lost its data"
+    elif theirs and not await is_fenced(server):
+        why = "no switch has fenced it"
+    else:
+        return
+    raise Failed(f"nothing was changed: {server.side} has {theirs} keys, and {why}. --replace discards them")
+
+
+async def require_replicable(server: Layout, new: Layout) -> None:
+    """Raises Failed if the server, which is no Grapevine cluster, cannot be a replica of `new`."""
+    if why := obstacle(server, new):
+        raise Failed(why)
+    await require_loadable(server, new)
+
+
+async def await_sync(server: Side, stop: trio.Event) -> None:
+    """Waits until the server has loaded its copy. Raises Failed if it makes no progress, or at `stop`."""
+    busy_at = trio.current_time()
+    while not stop.is_set():
+        (node,) = (await survey(server, ascend=False)).primaries
+        if node.link_up:
+            return
+        busy_at = trio.current_time() if node.loading else busy_at
+        if trio.current_time() - busy_at > CONNECT_S:
+            raise Failed(f"{server} does not copy the data: see its log")
+        await trio.sleep(POLL_INTERVAL_S)
+    raise Failed("it was interrupted before the switch")
 
 
 async def open_way_back(old: Layout, new: Layout) -> list[str]:
     """Starts the replication, which replaces the data of `old`. Returns warnings. Raises Failed."""
-    if why := obstacle(old, new):
-        raise Failed(why)
     if old.is_grapevine:
         await start(old, new, replace=True)
         return []
     server = old.primaries[0].address
-    await require_loadable(old, new)
+    await require_replicable(old, new)
     warnings = await _log_in(old, new)
     await old.side.call(server, "REPLICAOF", *await _stable_address(new))
     with trio.move_on_after(CONNECT_S):
@@ -47,7 +111,11 @@ async def _log_in(old: Layout, new: Layout) -> list[str]:
     """Gives the server a login that `new` accepts. Its own password stays if possible."""
     server, login = old.primaries[0].address, new.side.login
     user, password = [await config_of(old, name) for name in LOGIN]
-    if login.password:
+    own = user_for(new.primaries[0].info["master_replid"]), password or USER_PREFIX + secrets.token_hex(32)
+    is_guarded = user is not None and translates(new) and await _admits(new, *own)
+    if is_guarded:
+        wanted = own
+    elif login.password:
         wanted = login.user, login.password
     elif password and user is not None:  # a user without a password accepts any, but only by name
         wanted = "default", password
@@ -58,19 +126,48 @@ async def _log_in(old: Layout, new: Layout) -> list[str]:
     for name, present, value in zip(LOGIN, (user, password), wanted, strict=True):
         if present not in (None, value):
             await old.side.call(server, "CONFIG", "SET", name, value)
-    if password and (password != wanted[1] or (user or "default") != (wanted[0] or "default")):
-        return [f"the way back has changed masteruser or masterauth of {server}; --back copies a replica's"]
-    return []
+    warnings = []
+    if not is_guarded:
+        warnings.append(
+            f"{server} loses its data too if {new.side} restarts empty: run --release before that"
+        )
+    had_user = user and user not in ("default", wanted[0]) and not user.startswith(USER_PREFIX)
+    if password and (password != wanted[1] or had_user):
+        warnings.append(
+            f"the way back has changed masteruser or masterauth of {server}; --back copies a replica's"
+        )
+    return warnings
 
 
-async def restore_login(server: Layout) -> None:
-    """Restores the server's login from a replica after a switch back, for its failovers. Raises Failed."""
-    if server.is_grapevine or not server.replicas:
+async def _admits(new: Layout, user: str, password: str) -> bool:
+    """Creates the user of node/replication/way_back.py. False if our login may not."""
+    await _delete_users(new)
+    create = ("ACL", "SETUSER", user, *RULES, f">{password}")
+    (reply,) = await new.side.pipeline(new.primaries[0].address, [create])
+    return not isinstance(reply, ErrorReply)
+
+
+async def _delete_users(cluster: Layout) -> None:
+    address = cluster.primaries[0].address
+    (names,) = await cluster.side.pipeline(address, [("ACL", "USERS")])
+    for name in names if isinstance(names, list) else ():
+        if isinstance(name, bytes) and name.startswith(USER_PREFIX.encode()):
+            await cluster.side.call(address, "ACL", "DELUSER", name.decode())
+
+
+async def restore_login(server: Layout, cluster: Layout) -> None:
+    """Ends the login of the way back. The server gets that of a replica, for its failovers. Raises Failed."""
+    if server.is_grapevine:
         return
     for name in LOGIN:
-        if (value := await config_of(server, name, at=1)) not in (None, await config_of(server, name)):
-            await server.side.call(server.primaries[0].address, "CONFIG", "SET", name, value or "")
+        present = await config_of(server, name) or ""
+        value = await config_of(server, name, at=1) if server.replicas else None
+        if value is None:
+            value = "" if present.startswith(USER_PREFIX) else present
+        if value != present:
+            await server.side.call(server.primaries[0].address, "CONFIG", "SET", name, value)
     await run(Core(ServerFence(server, Random()).save()))
+    await _delete_users(cluster)
 
 
 async def _stable_address(new: Layout) -> Address:
@@ -85,6 +182,7 @@ async def _stable_address(new: Layout) -> Address:
 async def close_way_back(old: Layout, new: Layout) -> None:
     """Ends the replication. `old` keeps its data and goes on refusing writes. Raises Failed."""
     await run(Core(_release(old, str(new.side))))
+    await restore_login(old, new)
 
 
 def _release(old: Layout, writes_to: str) -> Steps[None]:

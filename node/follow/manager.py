@@ -94,6 +94,9 @@ class FollowManager:
         copies = (
             setting.mode == "following" and role.election.leads and has_own_data and replication.copy.is_whole
         )
+        if copies and not role.engine.cluster:
+            # Otherwise the first replica, such as a Redis, breaks the stream and restarts the copy.
+            role.engine.effects.activate()
         term = (
             (setting.generation, shard.id, replication.history.id, role.engine.effects.breaks)
             if copies

@@ -18,6 +18,7 @@ STALL_S: Final = 3.0  # after a timeout, the failover that the same stall has ca
 # redis-py takes the code off the errors for which it has a class.
 _REFUSAL_CLASSES: Final = (exceptions.ClusterDownError, exceptions.TryAgainError, exceptions.OutOfMemoryError)
 _REFUSAL_CODES: Final = ("CLUSTERDOWN", "TRYAGAIN", "OOM", "NOREPLICAS", "MISCONF", "BUSY")
+_FENCE_CODES: Final = ("READONLY", "NOREPLICAS", "UNBLOCKED")
 
 
 def is_unanswered(error: redis.RedisError) -> bool:
@@ -35,6 +36,11 @@ def is_temporary(error: redis.RedisError) -> bool:
     """Whether a failure of the server explains the error."""
     is_refusal = isinstance(error, _REFUSAL_CLASSES) or any(code in str(error) for code in _REFUSAL_CODES)
     return is_refusal or may_have_run(error)
+
+
+def is_fenced(error: redis.RedisError) -> bool:
+    """Whether the server has handed its writes to another one."""
+    return isinstance(error, exceptions.ReadOnlyError) or any(code in str(error) for code in _FENCE_CODES)
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,6 +71,16 @@ class Client(redis.Redis):
         )
         self.doubts: list[Mishap] = []
 
+    def point_at(self, server: Server) -> None:
+        """Gives all connections another address and password. No thread may use the client meanwhile."""
+        pool: Any = self.connection_pool
+        access = {"host": server.host, "port": server.port, "password": server.password}
+        pool.disconnect()
+        pool.connection_kwargs.update(access)
+        for connection in (*pool._available_connections, *pool._in_use_connections):
+            for name, value in access.items():
+                setattr(connection, name, value)
+
     def parse_response(self, *arguments: Any, **options: Any) -> Any:
         try:
             return super().parse_response(*arguments, **options)  # type: ignore[no-untyped-call]
@@ -90,6 +106,12 @@ class Journal:
         """A new client, for one thread."""
         self._clients.append(Client(self.server, database))
         return self._clients[-1]
+
+    def point_at(self, server: Server) -> None:
+        """Moves all clients to a server with the same databases and TLS."""
+        self.server = server
+        for client in self._clients:
+            client.point_at(server)
 
     def close(self) -> None:
         """Ends all connections."""

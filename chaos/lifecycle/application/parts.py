@@ -50,6 +50,9 @@ class Part(ABC):
     def judge(self) -> None:  # noqa: B027
         """Compares the server with the records, after the threads have ended."""
 
+    def restart(self) -> None:  # noqa: B027
+        """Forgets what holds only at the server that the application leaves."""
+
     def fault(self, text: str) -> None:
         """Reports that the promise is broken."""
         self._journal.faults.setdefault(self.name, text)
@@ -379,6 +382,10 @@ class Scans(Part):
         for scan in self._scans:
             while scan.cursor:
                 self._advance(scan)
+
+    def restart(self) -> None:
+        for scan in self._scans:
+            scan.cursor, scan.seen = 0, set()
 
     def _advance_all(self) -> None:
         for scan in self._scans:

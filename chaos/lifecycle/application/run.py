@@ -13,7 +13,7 @@ from typing import Final, Self
 
 import redis
 
-from chaos.lifecycle.application.journal import Journal, Mishap, is_temporary, is_unanswered
+from chaos.lifecycle.application.journal import Journal, Mishap, is_fenced, is_temporary, is_unanswered
 from chaos.lifecycle.application.parts import PARTS, Part, Step, delete_pattern
 from chaos.lifecycle.application.terms import PREFIX, Harm, Server
 from chaos.lifecycle.model import Failure
@@ -57,6 +57,24 @@ class Application:
     def start(self) -> None:
         """Returns when every client is at work. Raises Failure if the server does not serve them."""
         self._insist([part.prepare for part in self._parts])
+        self._work()
+
+    def stop(self) -> None:
+        """Lets each client end its step, as before a deployment."""
+        self._ending.set()
+        for loop in self._loops:
+            loop.result()
+
+    def move(self, server: Server) -> None:
+        """Restarts the clients at a server that has taken over the data. Raises Failure as `start` does."""
+        self.stop()
+        self._journal.point_at(server)
+        for part in self._parts:
+            part.restart()
+        self._work()
+
+    def _work(self) -> None:
+        self._ending.clear()
         self._loops = [self._threads.submit(self._repeat, step, part) for step, part in self._steps.items()]
         self.progress()
 
@@ -82,9 +100,7 @@ class Application:
         """
         journal = self._journal
         self.progress()
-        self._ending.set()
-        for loop in self._loops:
-            loop.result()
+        self.stop()
         self._insist([part.judge for part in self._parts])
         for part, refusals in self._refusals.items():
             for refusal in set(refusals).difference(journal.excused(refusals, Harm.REFUSALS)):
@@ -108,7 +124,9 @@ class Application:
                 waiting_since_s = None
             except redis.RedisError as error:
                 self.counts["errors"] += 1
-                if not is_temporary(error):
+                if Harm.FENCE in self._journal.harm and is_fenced(error):
+                    self._journal.counts["fenced"] += 1
+                elif not is_temporary(error):
                     part.fault(f"no event explains the error {_text(error)}")
                 elif not is_unanswered(error):  # the only router may take longer to start than the retries
                     self._refusals[part].append(Mishap(time.monotonic(), error))

@@ -35,4 +35,5 @@ class Harm(Flag):
     REFUSALS = auto()  # requests get errors such as CLUSTERDOWN
     LOST_REPLIES = auto()  # a request in flight runs, and its client does not learn it
     LOST_CACHE = auto()  # any key of the cache's database disappears
+    FENCE = auto()  # the server refuses all writes, because another one has taken them over
     FAILURE = REFUSALS | LOST_REPLIES

@@ -168,14 +168,17 @@ def test_the_check_names_what_would_not_work(new, shared, follow, tmp_path):
     assert "itself" in follow(new, url(shared.port), "--check", status=1)
     assert "--replace" not in follow(new, url(shared.port), "--replace", status=1)
     assert "cannot use" in follow(new, url(free_port()), "--check", status=1)
-    with Peer(*foreign_module(tmp_path), name="redis-8") as old, shared.client() as client:
-        ask(old.port, "VADD v VALUES 1 1 a; FOREIGN.SET f; RENAME v w; DEBUG POPULATE 30 k 1000000", db=2)
+    with (
+        Peer(*foreign_module(tmp_path), "--databases", "30", name="redis-8") as old,
+        shared.client() as client,
+    ):
+        ask(old.port, "VADD v VALUES 1 1 a; FOREIGN.SET f; RENAME v w; DEBUG POPULATE 30 k 1000000", db=20)
         ask(old.port, "ACL SETUSER default -psync")
         client.set("own", 1)
         client.config_set("maxmemory", "10mb", target_nodes="all")
         said = follow(new, url(old.port), status=1)
         client.config_set("maxmemory", "1gb", target_nodes="all")
-        expected = ["lacks: FOREIGN.SET", "module foreign", "RENAME", "database 2", "PSYNC"]
+        expected = ["lacks: FOREIGN.SET", "module foreign", "RENAME", "database 20", "PSYNC"]
         assert "--replace discards" in said
         expected += ["has 1 keys", "is 10 MB"]
         assert "VADD" not in said

@@ -38,6 +38,7 @@ SHELLS = (
     "spool",
     "tcp_health",
     "throttling",
+    "way_back",
     "wire",
 )
 TRIO = {"manager", "wire"}  # all others can be driven under virtual time
