@@ -232,13 +232,7 @@ class Detector:
         """Our half of a state exchange: our own record first, then all listed members."""
         status = "left" if self.leaving else "alive"
         mine = MemberRecord(status, self.me, self.incarnation, self.meta, self.offset, self.serial)
-        others = [
-            MemberRecord(
-                member.status.value, member.id, member.incarnation, member.meta, member.offset, member.serial
-            )
-            for member in self.members
-        ]
-        return (mine, *others)
+        return (mine, *[member.record(self._now_ms) for member in self.members])
 
     def failure_reports(self, member: str) -> tuple[str, ...]:
         """The current accusers of `member`, in order of arrival; empty unless it is suspect."""
@@ -338,7 +332,7 @@ class Detector:
                 self._about_me(reported)
                 self._compare(record.serial, sender)
                 continue
-            for change in self.members.exchanged(record.status, alive, sender, now_ms):
+            for change in self.members.exchanged(record.status, alive, sender, now_ms, record.dead_ms):
                 self._changed(change)
             listed = self.members.get(record.member)
             if listed is None:
@@ -598,15 +592,7 @@ class Detector:
                 return  # its next datagram shows its address
             source = source[0], listed.meta.bus_port
         if listed is None:
-            if self._catch_up_left and self.me not in self.voters:
-                return  # one of many new members; the next exchange lists them all
-            last_ms = self._strangers_ms.get(envelope.sender)
-            if last_ms is None or self._now_ms - last_ms >= STRANGER_PAUSE_MS:
-                self._strangers_ms.pop(envelope.sender, None)
-                if len(self._strangers_ms) >= STRANGERS_MAX:
-                    self._strangers_ms.popitem(last=False)
-                self._strangers_ms[envelope.sender] = self._now_ms
-                self._out.append(ExchangeWith(source))
+            self._greet_stranger(envelope.sender, source)
             return
         if envelope.vitals.serial < listed.serial and not isinstance(envelope.message, Forgot):
             self._send(source, Forgot(listed.serial))  # the sender checks whether its disk was rolled back
@@ -640,6 +626,20 @@ class Detector:
             wait_ms = self._flood_pause_ms() if self._flooded else pause_ms(len(self.members))
             self._fetch_due_ms = self._now_ms + FETCH_PAUSE_MS + wait_ms
             self._out.append(FetchFrom(listed.meta.bus_address, vitals.registers_sum))
+
+    def _greet_stranger(self, sender: str, source: Address) -> None:
+        """Gets an unlisted sender listed. If we have buried it, it must first refute that."""
+        if self._catch_up_left and self.me not in self.voters:
+            return  # one of many new members; the next exchange lists them all
+        last_ms = self._strangers_ms.get(sender)
+        if last_ms is None or self._now_ms - last_ms >= STRANGER_PAUSE_MS:
+            self._strangers_ms.pop(sender, None)
+            if len(self._strangers_ms) >= STRANGERS_MAX:
+                self._strangers_ms.popitem(last=False)
+            self._strangers_ms[sender] = self._now_ms
+            if burial := self.members.burial_of(sender):
+                self._out.append(Send(source, self.envelope(News(), (burial,))))
+            self._out.append(ExchangeWith(source))
 
     def _note_vitals(self, member: Member, offset: int) -> None:
         if (offset < 0) != (member.offset < 0):

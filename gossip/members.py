@@ -14,7 +14,8 @@ Two events need explaining:
 
 A dead or departed member stays listed for a while, so that operators see it and it is probed again. It then
 becomes a tombstone, which holds only the id and incarnation and keeps late claims from reviving it. Both
-lists are bounded.
+lists are bounded. Exchanges and the state file say for how long a member has been dead. Otherwise its time
+would begin anew at each member that learns of it, and they would teach it to each other for ever.
 """
 
 from collections import OrderedDict
@@ -23,7 +24,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Final
 
-from gossip.messages import Alive, Dead, Left, MemberClaim, Meta, Suspect
+from gossip.messages import Alive, Dead, Left, MemberClaim, MemberRecord, Meta, Suspect
 from gossip.suspicion import LocalError, Suspicion
 
 
@@ -167,6 +168,7 @@ class Member:
         serial: the highest known serial of its state file.
         stored_epoch, stored_offset: as in Vitals.
         behind: it sent a message with a higher incarnation than we know, so we missed its alive claim.
+        earlier_ms: for how long it had been dead at `since_ms`, when we first heard of it.
     """
 
     id: str
@@ -183,6 +185,14 @@ class Member:
     stored_offset: int = -1
     suspicion: Suspicion | None = None
     behind: bool = False
+    earlier_ms: int = 0
+
+    def record(self, now_ms: int) -> MemberRecord:
+        """Its row in a state exchange or in the state file."""
+        dead_ms = max(0, now_ms - self.since_ms + self.earlier_ms) if self.status is MemberStatus.DEAD else 0
+        return MemberRecord(
+            self.status.value, self.id, self.incarnation, self.meta, self.offset, self.serial, dead_ms
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -271,6 +281,11 @@ class Members:
             return listed.status
         return MemberStatus.BURIED if member in self._tombstones else MemberStatus.UNKNOWN
 
+    def burial_of(self, member: str) -> Left | None:
+        """The claim that a buried member must refute to be listed again; None for any other."""
+        tombstone = self._tombstones.get(member)
+        return None if tombstone is None else Left(member, tombstone.incarnation)
+
     # -- events -----------------------------------------------------------------------------------------
 
     def claim(self, claim: MemberClaim, now_ms: int) -> Change | None:
@@ -301,16 +316,20 @@ class Members:
             return False
         return claim.meta != listed.meta and claim.meta.extends(listed.meta)
 
-    def exchanged(self, status: str, claim: Alive, accuser: str, now_ms: int) -> list[Change]:
+    def exchanged(
+        self, status: str, claim: Alive, accuser: str, now_ms: int, dead_ms: int = 0
+    ) -> list[Change]:
         """Merges one member's record and status from a state exchange with `accuser`."""
         changes: list[Change | None] = []
         member, incarnation = claim.member, claim.incarnation
         if status == "dead":
             if incarnation >= self._incarnation_of(member):
-                claimed = Suspect(member, incarnation, accuser)
+                claimed, is_new = Suspect(member, incarnation, accuser), member not in self._listed
                 changes.append(
                     self._happen(member, MemberEvent.EXCHANGED_DEAD, now_ms, claimed, meta=claim.meta)
                 )
+                if is_new and member in self._listed:
+                    self._listed[member].earlier_ms = dead_ms
         elif status == "left":
             changes.append(self.claim(Left(member, incarnation), now_ms))
         else:
@@ -347,7 +366,7 @@ class Members:
                 if tombstone.until_ms <= now_ms:
                     self._happen(member, MemberEvent.EXPIRE, now_ms, Left(member, 0))
             for listed in self.all_gone():
-                gone = now_ms - listed.since_ms >= self._dead_keep_ms
+                gone = now_ms - listed.since_ms + listed.earlier_ms >= self._dead_keep_ms
                 if gone and not keep(listed.id):
                     changes.append(
                         self._happen(listed.id, MemberEvent.REAP, now_ms, Left(listed.id, listed.incarnation))
@@ -411,7 +430,7 @@ class Members:
         self._present += (outcome.becomes in PRESENT) - (before in PRESENT)
         if listed is not None and listed.status is not outcome.becomes:
             listed.status = outcome.becomes
-            listed.since_ms = now_ms
+            listed.since_ms, listed.earlier_ms = now_ms, 0
         if spread is None and not visible:
             return None
         return Change(member, before, outcome.becomes, spread, visible)

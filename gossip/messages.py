@@ -150,6 +150,7 @@ class MemberRecord:
         status: 'alive', 'suspect', 'dead' or 'left'.
         offset: the member's last known replication offset; -1 if unknown.
         serial: the highest known serial of its state file.
+        dead_ms: for how long it has been dead; 0 if it is not, and from versions before 0.9.
     """
 
     status: str
@@ -158,6 +159,7 @@ class MemberRecord:
     meta: Meta
     offset: int
     serial: int = 0
+    dead_ms: int = 0
 
 
 # -- messages ------------------------------------------------------------------------------------------
@@ -489,6 +491,7 @@ def record_to_plain(record: MemberRecord) -> Plain:
         _meta_to_wire(record.meta),
         record.offset,
         record.serial,
+        *([record.dead_ms] if record.dead_ms else []),
     )
 
 
@@ -505,6 +508,7 @@ def record_from_plain(value: Any) -> MemberRecord:
         _hashable_meta(items[3]),
         _integer(items[4]),
         _integer(items[5]) if len(items) > 5 else 0,
+        _integer(items[6]) if len(items) > 6 else 0,
     )
 
 
