@@ -30,9 +30,11 @@ from client.connection import NoAnswer
 from client.tls import present_tls
 from client.topology import Address, BadView, parse_info
 from node.engine.proxy.departures import has_left_unread
+from node.engine.requests.reply import ROUTER_NAME
 from node.engine.sockets.connections import DENIED, NOT_ALLOWED
 from node.network.client_networks import ClientNetworks
 from node.network.listeners import listening
+from router.node_identity import is_stranger
 from router.relay_sockets import accept_clients, dial, keep_alive
 from router.single_shard import (
     PrimaryAddress,
@@ -46,6 +48,7 @@ from router.tcp_relay import TcpRelay
 from router.tunnels import ChannelEnd, NodeTunnels
 
 if TYPE_CHECKING:
+    from gossip.topology import Topology
     from node.acl.users import Users
     from node.cluster.member import ClusterMember
     from node.config.config import Config
@@ -101,7 +104,7 @@ class PrimaryWatch:
         self._set(serves=False)
 
     def doubt(self, primary: PrimaryAddress) -> None:
-        """Records that a connection to this primary failed."""
+        """Records that a connection to this primary failed, or that gossip holds it dead."""
         if primary == self.primary and self.serves:
             self._set(serves=False)
 
@@ -120,7 +123,7 @@ class PrimaryWatch:
             primary = self.primary
             if primary is None or self.serves:
                 await self.changed.wait()
-            elif await _serves(primary):
+            elif await _serves(primary, self._cluster.topology):
                 if primary == self.primary:
                     self._set(serves=True)
             else:
@@ -153,16 +156,25 @@ class PrimaryWatch:
                 await self.changed.wait()
 
 
-async def _serves(primary: PrimaryAddress) -> bool:
+def _is_dead(node: PrimaryAddress, topology: Topology) -> bool:
+    member = topology.members.get(node.member_id)
+    return member is None or not member.usable
+
+
+async def _serves(primary: PrimaryAddress, topology: Topology) -> bool:
     try:
         port = primary.port_for(secure=present_tls() is not None)
         async with connect(Address(primary.host, port), PROBE_TIMEOUT_MS) as connection:
             reply = await connection.request("CLUSTER", "INFO")
-            hello = await connection.request("HELLO")  # unlike INFO, every user may send it
+            hello = await connection.request("HELLO", 2, "SETNAME", ROUTER_NAME)  # every user may send it
             state = parse_info(reply, connection.address).get("cluster_state")
     except (NoAnswer, BadView):
         return False
-    return state == "ok" and isinstance(hello, list) and (b"role", b"master") in pairwise(hello)
+    fields = list(pairwise(hello)) if isinstance(hello, list) else []
+    named = next((value for name, value in fields if name == b"cluster_id"), None)
+    if is_stranger(named, topology.cluster_id, is_dead=_is_dead(primary, topology)):
+        return False
+    return state == "ok" and (b"role", b"master") in fields
 
 
 async def _ask(node: PrimaryAddress, *words: str | int) -> object:
@@ -267,6 +279,8 @@ class Endpoints:
                     log.info("forwarding clients to %s:%d", primary.host, primary.port)
             self.watch.touch()
             if primary is not None:
+                if _is_dead(primary, topology):  # another server may get its address
+                    self.watch.doubt(primary)
                 readers = self._readers()
                 self.carrier.cut(partial(_misplaced, primary, readers))
                 self._tunnels.close_unless(partial(_is_upstream, primary, readers))

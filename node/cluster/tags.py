@@ -125,7 +125,9 @@ class ClusterTags:
     async def _ask(self, shard_id: str, words: Sequence[bytes | int]) -> Reply:
         """Sends a command to the shard's primary and returns the reply; None if there is none."""
         primary = self._service.topology.primary_of(shard_id)
-        return None if primary is None else await self._peers.ask(primary, words)
+        if primary is None or not primary.usable:  # another cluster's node may have its address
+            return None
+        return await self._peers.ask(primary, words)
 
     def close(self) -> None:
         """Closes the connections to other members. They reopen on demand."""

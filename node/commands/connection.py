@@ -131,6 +131,8 @@ def greet(session: Session, args: list[bytes], *, unauthenticated: bool) -> dict
         greeting[b"availability_zone"] = zone.encode()
     if name == ROUTER_NAME:
         greeting[b"fences"] = 1  # it knows HELLO ROUTER
+        if node.cluster is not None:  # see router/node_identity.py
+            greeting[b"cluster_id"] = node.cluster.service.cluster_id.encode()
         if node.engine.keyspace.tier is not None:
             greeting[b"tiering"] = 1  # see router/proxy/tiering_connections.py
     return greeting

@@ -35,6 +35,7 @@ from node.engine.sockets.tls import TlsStream
 from node.network.endpoints import member_address
 from node.network.member_tls import present_context, shake_hands
 from node.version import is_at_least
+from router.node_identity import cluster_named_in, is_stranger
 from router.proxy.attempts import Attempts
 from router.proxy.pacer import Pacer
 from router.proxy.refusals import AT_ACCEPT, NO_DESCRIPTOR, NO_HANDSHAKE, Refusals
@@ -192,6 +193,7 @@ class SlotOwners:
         has_older_nodes: a node's FLUSHDB would not spare the whole databases.
         nodes: all that live, also replicas and those without slots.
         shares_subscriptions: they all know HELLO ROUTER SUBSCRIBERS.
+        cluster_id: '' before the first topology.
     """
 
     owners: tuple[Address, ...] = ()
@@ -202,6 +204,14 @@ class SlotOwners:
     has_older_nodes: bool = False
     nodes: frozenset[Address] = frozenset()
     shares_subscriptions: bool = True
+    cluster_id: str = ""
+
+    def has_stranger_at(self, address: Address, hello: bytes) -> bool:
+        """Whether the server that gave this reply to HELLO is not of our cluster."""
+        is_dead = address not in self.nodes and address in self.owners
+        return bool(self.cluster_id) and is_stranger(
+            cluster_named_in(hello), self.cluster_id, is_dead=is_dead
+        )
 
     def owner(self, slot: int) -> Address | None:
         """The address of the slot's owner."""
@@ -235,6 +245,7 @@ def routes_of(topology: Topology, zone: str, *, helped: bool = False) -> SlotOwn
         tuple(slots[each] for each in range(len(owners))),
         ranges,
         not all(is_at_least(each.version, SINCE) for each in topology.members.values() if each.shard_id),
+        cluster_id=topology.cluster_id,
         nodes=frozenset(map(member_address, nodes)),
         shares_subscriptions=all(
             is_at_least(each.version, SHARES_SINCE) for each in (*nodes, *owners.values())
@@ -650,6 +661,9 @@ class NodeConnections:
         if replies[0].startswith(AT_ACCEPT):
             self._pump.close(backend, "the node refused the connection")
             self._note_refusal(address, replies[0][1:-2].decode("latin-1"))
+            return None
+        if len(replies) == len(greeting) and self._routes.has_stranger_at(address, replies[-3]):
+            self._pump.close(backend, "another server has the node's address")
             return None
         # CLIENT NO-TOUCH may be from before a login as a user who lacks it.
         errors = (each for each in replies[:-3] if each.startswith(b"-") and b"'client|no-touch'" not in each)

@@ -27,7 +27,8 @@ class ScriptedCluster:
         self.service = self.health = self
         self.background_jobs, self._changed, self.received = BackgroundJobs(), trio.Event(), []
         self.replies = {
-            name: {"CLUSTER INFO": "cluster_state:ok", "HELLO": ["role", "master"]} for name in "abcx"
+            name: {"CLUSTER INFO": "cluster_state:ok", "HELLO 2 SETNAME grapevine-router": ["role", "master"]}
+            for name in "abcx"
         }
         self._view = {"shards": {"s": "abc"}, "ranges": ((0, 16383, "s"),), "voters": "abc", "version": 0}
 

@@ -96,7 +96,12 @@ async def test_maxclients_counts_both_endpoints_and_waiting_clients(router, monk
 
 @pytest.mark.parametrize(
     "reply",
-    [{"CLUSTER INFO": "cluster_state:fail"}, {"HELLO": ["role", "replica"]}, {"CLUSTER INFO": HANG_UP}],
+    [
+        {"CLUSTER INFO": "cluster_state:fail"},
+        {"HELLO 2 SETNAME grapevine-router": ["role", "replica"]},
+        {"HELLO 2 SETNAME grapevine-router": ["role", "master", "cluster_id", "another"]},
+        {"CLUSTER INFO": HANG_UP},
+    ],
 )
 async def test_after_a_failover_writers_are_cut_off_and_wait_until_the_new_primary_serves(
     router, monkeypatch, reply
