@@ -38,6 +38,7 @@ class MeetingSide:
         moving: its member is joining another cluster.
         replaced: a recovery has replaced it, so it takes no new members.
         removed: its only member was removed from another cluster.
+        misplaced: its member runs among those of another cluster, which a new member is looking for.
     """
 
     cluster: str
@@ -46,6 +47,7 @@ class MeetingSide:
     moving: bool = False
     replaced: bool = False
     removed: bool = False
+    misplaced: bool = False
 
     @property
     def free(self) -> bool:
@@ -63,6 +65,8 @@ def judge_meeting(asker: MeetingSide, answerer: MeetingSide, *, automatic: bool 
         return SAME, ""
     if answerer.replaced:  # not REFUSED: a joining member must try its other seeds
         return BUSY, f"that member {REPLACED}"
+    if answerer.misplaced and asker.free:
+        return BUSY, "that member has the directory of another cluster than its neighbours"
     if answerer.moving:
         return BUSY, ""
     if asker.free and answerer.free:

@@ -162,6 +162,8 @@ class Service(Membership):
         self.join = tuple(join)
         self.join_error: str | None = None
         """Why joining was refused, if it was; it is not tried again then."""
+        self.misplaced = False
+        """Set while the members around us belong to another cluster. No new member may join ours then."""
         self._me = me
         self._rng = rng
         self._state_writer = StateWriter(directory, encryption)
@@ -712,7 +714,7 @@ class Service(Membership):
         return any(each.status == "alive" and (each.host, each.bus_port) == bus for each in members)
 
     def _meeting_side(self) -> MeetingSide:
-        meeting_side = self.core.meeting_side()
+        meeting_side = replace(self.core.meeting_side(), misplaced=self.misplaced)
         return replace(meeting_side, alone=True) if self.forming() else meeting_side
 
     async def _wait_next_change(self) -> None:

@@ -157,6 +157,7 @@ class Router:
         self.member_tls = MemberTls(config)
         self.joined = trio.Event()  # set once `cluster` works
         self.searches = False  # it discovers its cluster by itself, as a pod does; set before `run`
+        self.after_drain: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint  # a pod's last step
         self._stop = trio.Event()
         self._draining = trio.CancelScope()
         self._stop_deadline_s: float | None = None
@@ -323,6 +324,7 @@ class Router:
         with trio.move_on_at(self._stop_deadline_s):
             while not self.service.may_stop:  # noqa: ASYNC110 - the core has no event for this
                 await trio.sleep(STEP_S)
+            await self.after_drain()
 
     def _bind_proxy_ports(self, stack: ExitStack) -> list[tuple[socket.socket, ProxyPort]]:
         """The proxy's listeners beside the main port. `stack` closes them. Raises StartError."""

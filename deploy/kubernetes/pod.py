@@ -3,7 +3,7 @@
 No launcher assigns roles, and addresses change with each start. So, beyond `grapevine node` and `grapevine
 router`, the process
 
-    discovers its peers   by resolving their pod names until it has met them
+    discovers its peers   by resolving their pod names until it has met them (peer_search.py)
     chooses its role      slots, or a primary to replicate (node/slots/first_role.py)
     sets maxmemory        to a share of the container's memory limit (memory_limit.py)
     protects its shard    if it is told to stop with the last copy (last_copy.py)
@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import argparse
 import logging
-import math
 import os
 import socket
 import sys
@@ -30,17 +29,17 @@ from deploy.kubernetes.events import Record, record_roles, recording_events
 from deploy.kubernetes.last_copy import GRACE_S, GRACE_VARIABLE, LastCopy
 from deploy.kubernetes.memory_limit import MemoryLimit
 from deploy.kubernetes.node_zone import zone_of_node
+from deploy.kubernetes.peer_search import PeerSearch
 from deploy.kubernetes.pod_shape import PodShape, usage_of
 from deploy.kubernetes.service_account import NoAccount, ServiceAccount
-from gossip.errors import PeerError
+from deploy.kubernetes.stateful_set import StatefulSet
 from gossip.machine import UNKNOWN_MACHINE
 from gossip.register import ChangeRefused, NoMajority
-from gossip.service import BUS_PORT_OFFSET, MeetRefused, Service
+from gossip.service import BUS_PORT_OFFSET, Service
 from gossip.shape import Shape, ShapeError
 from gossip.slots import SLOT_COUNT
 from gossip.state import StateError
 from gossip.topology import Topology
-from gossip.transport import resolve
 from node.cluster.gossip_keys import PARAMETER
 from node.config.argument_parser import Parser
 from node.config.config import Config, ConfigError, StartError
@@ -59,11 +58,8 @@ from router.server import build_parser as router_parser
 
 log = logging.getLogger("grapevine.pod")
 
-POLL_INTERVAL_MS: Final = 100  # while the cluster is being formed
-POLL_INTERVAL_MAX_MS: Final = 5_000  # while a member is missing
 MACHINE_VARIABLE: Final = "GRAPEVINE_MACHINE"  # not an argument, which an older image would refuse
 SETTLED_MS: Final = 500  # a node takes a role once the topology has been stable for this long
-REPORT_INTERVAL_S: Final = 30.0
 
 
 def parser() -> argparse.ArgumentParser:
@@ -269,6 +265,7 @@ async def _live(
         if isinstance(process, Node):
             await serve(process)
         else:
+            process.after_drain = partial(_leave_if_scaled_away, process.service, account)
             await process.run()
         nursery.cancel_scope.cancel("the process has ended")
 
@@ -284,7 +281,7 @@ async def _find_part(
     service = process.service
     assert service is not None
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(Search(service, nodes, shape, record).run)
+        nursery.start_soon(PeerSearch(service, nodes, shape.nodes, record).run)
         if isinstance(process, Node):
             nursery.start_soon(record_roles, service, record)
             pod_shape = PodShape(process, service, socket.gethostname(), shape, account, record)
@@ -311,86 +308,12 @@ async def _before_end(pod_shape: PodShape, last_copy: LastCopy) -> None:
         await last_copy.protect(terminated_s)
 
 
-class Search:
-    """Finds the nodes that are not members yet and meets them, for as long as the process runs.
-
-    It resolves the pods' names, such as `grapevine-0.grapevine`, not the Service's own name. That name would
-    also match the pods of another cluster with the same labels.
-
-    Args:
-        nodes: the name of the Service, which is also the StatefulSet's, and the client port.
-    """
-
-    def __init__(self, service: Service, nodes: tuple[str, int], shape: Shape, record: Record) -> None:
-        self._service, self._record = service, record
-        name, port = nodes
-        self._names = [f"{name.partition('.')[0]}-{number}.{name}" for number in range(shape.nodes)]
-        self._bus_port = port + BUS_PORT_OFFSET
-        self._shape = shape
-        self._refused_s = -math.inf  # when a refusal was last reported
-        # Pods meet in any order, so several groups may form at first. They all merge into one.
-        service.forming = lambda: not service.topology.ranges()
-
-    def _incomplete(self) -> bool:
-        topology = self._service.topology
-        present = sum(each.kind == "node" and each.usable for each in topology.members.values())
-        return not topology.ranges() and present < self._shape.nodes
-
-    async def run(self) -> None:
-        pause_ms = POLL_INTERVAL_MS
-        while True:
-            strangers = await self._strangers()
-            for host in strangers:
-                await self._meet(host)
-            if not strangers:  # any node that refused us has joined by now
-                self._service.join_error = None
-            pause_ms = (
-                POLL_INTERVAL_MS
-                if strangers or self._incomplete()
-                else min(POLL_INTERVAL_MAX_MS, 2 * pause_ms)
-            )
-            await trio.sleep(pause_ms / 1000)
-            topology = self._service.topology
-            while topology.ranges() and all(each.usable for each in topology.members.values()):
-                if len(topology.members) < self._shape.nodes:
-                    break
-                topology = await self._service.wait_changed(topology.version)
-
-    async def _strangers(self) -> list[str]:
-        """The addresses of nodes that are not members of our cluster."""
-        found: dict[str, None] = {}
-
-        async def look_up(name: str) -> None:
-            try:
-                found[await resolve(name)] = None
-            except OSError as error:  # the pod does not exist, or is not in DNS yet
-                log.debug("%s: %s", name, error)
-
-        async with trio.open_nursery() as nursery:
-            for name in self._names:
-                nursery.start_soon(look_up, name)
-        members = self._service.topology.members.values()
-        known = {each.host for each in members if each.usable and each.bus_port == self._bus_port}
-        return [host for host in sorted(found) if host not in known | {self._service.core.meta.host}]
-
-    async def _meet(self, host: str) -> None:
-        service = self._service
-        try:
-            await service.meet(host, self._bus_port)
-        except MeetRefused as error:
-            service.join_error = str(error)
-            if trio.current_time() - self._refused_s >= REPORT_INTERVAL_S:
-                self._refused_s = trio.current_time()
-                text = (
-                    f"{host} belongs to another cluster than this volume. To join, this pod needs an empty"
-                    f" volume: delete its PersistentVolumeClaim and the pod. ({error})"
-                )
-                log.error("%s", text)
-                self._record("JoinRefused", text)
-        except (OSError, trio.TooSlowError, trio.BrokenResourceError, PeerError) as error:
-            log.debug("cannot meet %s yet: %r", host, error)
-        else:
-            service.join_error = None
+async def _leave_if_scaled_away(service: Service, account: ServiceAccount | None) -> None:
+    """A router that will not come back says so. Else it would be reported as down for an hour."""
+    name, _, number = socket.gethostname().rpartition("-")
+    if number.isdecimal() and await StatefulSet(account, name).has_dropped(int(number)):
+        log.info("this pod is being removed: it leaves the cluster")
+        await service.leave()
 
 
 async def _take_part(node: Node, service: Service, shape: Shape, pod_shape: PodShape) -> None:

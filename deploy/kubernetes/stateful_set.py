@@ -76,6 +76,16 @@ class StatefulSet:
             return True if error.status == 404 else None
         return not found["spec"]["replicas"] or "deletionTimestamp" in found.get("metadata", {})
 
+    async def has_dropped(self, number: int) -> bool:
+        """Whether it goes on without the pod of this number; False if it cannot be read just now."""
+        if self._account is None or number == 0:
+            return False
+        try:
+            return 0 < int((await self._read(BRIEF_S))["spec"]["replicas"]) <= number
+        except ApiError as error:
+            log.info("cannot read the StatefulSet, so this pod stops as for a restart: %s", error)
+            return False
+
     async def _read(self, limit_s: float) -> dict[str, Any]:
         assert self._account is not None
         path = f"/apis/apps/v1/namespaces/{self._account.namespace}/statefulsets/{self._name}"

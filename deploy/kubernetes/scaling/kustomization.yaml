@@ -17,9 +17,9 @@ patches:
   - target: {kind: StatefulSet}
     patch: |
       - {op: add, path: /spec/template/spec/serviceAccountName, value: grapevine}
+      - {op: replace, path: /spec/template/spec/automountServiceAccountToken, value: true}
   - target: {kind: StatefulSet, name: grapevine}
     patch: |
-      - {op: replace, path: /spec/template/spec/automountServiceAccountToken, value: true}
       - op: add # turns on events
         path: /spec/template/spec/containers/0/env/-
         value: {name: POD_UID, valueFrom: {fieldRef: {fieldPath: metadata.uid}}}

@@ -10,7 +10,6 @@ storage and minReadySeconds. Users' kustomize patches address list items by inde
 {{- $router := eq .component "router" }}
 {{- $port := $router | ternary 6379 7000 }}
 {{- $tier := $router | ternary dict ($values.tiering | default dict) }}
-{{- $hasRole := and $layout.hasRole (not $router) }}
 {{- /* Members follow a new shard count without a restart, and any shape if they may read the ConfigMap. */}}
 {{- $readAtStart := list (omit (include "grapevine.settings" $root | fromYaml) "SHARDS" "SCALE_BY_POD_COUNT" ($layout.hasRole | ternary "REPLICAS" "")) $values.auth.password -}}
 apiVersion: apps/v1
@@ -30,7 +29,7 @@ spec:
         checksum/config: {{ toJson $readAtStart | sha256sum | trunc 8 | quote }}
         {{- merge (dict) $values.podAnnotations (dict "prometheus.io/scrape" "true" "prometheus.io/port" "9121") | toYaml | nindent 8 }}
     spec:
-      automountServiceAccountToken: {{ or $hasRole $values.zones.readFromNodes }}
+      automountServiceAccountToken: {{ or $layout.hasRole $values.zones.readFromNodes }}
       {{- if or $values.serviceAccount.create $values.serviceAccount.name }}
       serviceAccountName: {{ include "grapevine.account" $root }}
       {{- end }}
@@ -137,7 +136,7 @@ spec:
             - name: NODE
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
             {{- end }}
-            {{- if $hasRole }}
+            {{- if and $layout.hasRole (not $router) }}
             - name: POD_UID # turns on events
               valueFrom: {fieldRef: {fieldPath: metadata.uid}}
             {{- end }}
