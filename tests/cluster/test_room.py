@@ -1,0 +1,91 @@
+"""The chart's hook, the console and the autoscaler notice that data will not fit, before anything moves."""
+
+import pytest
+import redis
+import trio
+
+from client.inspection.discovery import discover
+from client.ports import free_ports
+from client.topology import Address
+from console import scaling
+from deploy.commands import fit_check
+from deploy.commands.scale_local import scale_until
+from deploy.commands.screen import Screen
+from tests.cluster.group import running_group
+from tests.cluster.local import running_cluster
+
+pytestmark = [pytest.mark.slow, pytest.mark.long]
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    """Two shards with about 7 of 10 MB each."""
+    directory = tmp_path_factory.mktemp("room")
+    with running_cluster(
+        directory, shards=2, replicas=0, settings=("maxmemory=10mb",), secured=False
+    ) as made:
+        with made.client() as client:
+            client.mset_nonatomic({f"key:{number}": "v" * 10_000 for number in range(1_300)})
+        yield made
+
+
+@pytest.fixture
+def hook(monkeypatch, tmp_path, capsys):
+    """Runs the hook with these ports in place of the pods' names."""
+
+    def run(ports, words):
+        places, (closed,) = dict(enumerate(ports)), free_ports(1)
+        monkeypatch.setattr(
+            fit_check, "Address", lambda at, _: Address("127.0.0.1", places.get(int(at), closed))
+        )
+        monkeypatch.setattr(fit_check, "PAUSE_S", 0)
+        return fit_check.main([*words.split(), "--pods={}", f"--keys={tmp_path}"]), capsys.readouterr().out
+
+    return run
+
+
+@pytest.mark.parametrize(
+    ("words", "fits"),
+    [
+        ("--shards=2 --maxmemory=9mb", True),
+        ("--shards=2 --maxmemory=0", True),
+        ("--shards=2 --maxmemory=5mb --tiering-bytes=100000000", True),
+        ("--shards=2 --maxmemory=5mb", False),
+        ("--shards=2 --maxmemory=10mb --limit-bytes=56000000", False),
+        ("--shards=1 --maxmemory=10mb", False),
+        ("--shards=1 --maxmemory=1gb", False),
+        ("--shards=4 --maxmemory=5mb", False),
+    ],
+)
+def test_the_hook_counts_only_room_that_is_there_throughout(cluster, hook, words, fits):
+    status, said = hook(cluster.ports, f"upgrade {words}")
+    assert (status, "do not fit" in said) == (int(not fits), not fits), said
+
+
+@pytest.mark.parametrize(("operation", "expected"), [("upgrade", 1), ("rollback", 0)])
+def test_only_a_rollback_goes_on_without_a_shards_answer(cluster, hook, operation, expected):
+    status, said = hook(cluster.ports[:1], f"{operation} --shards=2 --maxmemory=9mb")
+    assert (status, "tell whether" in said) == (expected, True)
+
+
+def test_the_hook_judges_a_replication_group(tmp_path, hook):
+    with running_group(tmp_path / "group", replicas=0) as group, redis.Redis(port=group.nodes[0]) as client:
+        client.set("key", "v" * 3_000_000)
+        assert hook(group.nodes, "rollback --shards=1 --maxmemory=9mb")[0] == 0
+        assert hook(group.nodes, "rollback --shards=1 --maxmemory=2mb")[0] == 1
+
+
+async def test_the_console_warns_also_without_a_launcher(cluster, monkeypatch):
+    monkeypatch.setattr(scaling, "_home", lambda _: None)
+    _, members = await discover(Address("127.0.0.1", cluster.port))
+    for shards, warns in (("1", True), ("3", False)):
+        action = await scaling.plan_scale({"shards": shards, "replicas": "0"}, members)
+        assert ("do not fit" in action.text) == warns
+
+
+async def test_the_autoscaler_keeps_the_shards_that_the_data_needs(cluster, capsys):
+    status = await scale_until(
+        cluster.directory, 1, None, Screen(), trio.Event(), dry_run=False, may_evict=False
+    )
+    assert (status, "the shards stay" in capsys.readouterr().err) == (1, True)
+    assert sum(cluster.node(each).dbsize() for each in cluster.ports) == 1_300
