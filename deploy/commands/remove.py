@@ -1,6 +1,6 @@
 """`grapevine remove`: takes a machine out of a cluster for good, whether it runs or is lost.
 
-    forget its dead members -> the others hand over data and votes -> forget those -> spread the primaries
+    forget dead members -> drain -> hand over data and votes -> forget the rest -> spread the primaries
 
 The members hand over by themselves, once the wanted shape names them as spare (node/slots/shape_planner.py).
 Each step starts from what the cluster reports, so the same command resumes after an interruption.
@@ -33,7 +33,8 @@ from deploy.commands.scale_remote import MORE, SHAPE_TIMEOUT_MS
 from deploy.commands.target import any_member
 from deploy.local.interrupts import until_interrupted
 from deploy.local.reshaping import foresee, shape_of
-from deploy.machines.failovers import spread_primaries
+from deploy.machines.failovers import fail_over, spread_primaries
+from deploy.machines.primaries import failovers_to_drain
 from deploy.machines.roles import planned_nodes
 from deploy.machines.survey import Survey, survey_when_ready
 from deploy.operations.rolling import HEALTHY_S, POLL_S, is_loading
@@ -146,10 +147,15 @@ class _Removal:
     async def carry_out(self) -> None:
         """Raises Failed, NoAnswer or Interrupted. The cluster then returns to its shape."""
         leaving = {await _id_of(each): each for each in self.found.here}
-        await self._want(self.after, list(leaving))
+        await self._want(self.before, ())  # a cluster of pods refuses this, before anything has changed
         try:
             for member_id, address in self.found.dead.items():
                 await self._forget(member_id, address)
+            # The members would fail over too, but while voters change and copies start: clients wait longer.
+            for machine in {each.place.machine for each in self.found.here}:
+                failovers = failovers_to_drain(self.found.views, machine)
+                await fail_over(failovers, self.screen, self.stop, dry_run=False)
+            await self._want(self.after, list(leaving))
             views = await self._wait_for_shape()
             await hand_over_backups(
                 [each for each in views if each.id in leaving],
@@ -200,7 +206,7 @@ class _Removal:
                 await self._check_progress(views, pending)
                 since_s = trio.current_time()
             self.screen.progress(f"removing {self.machine}: {pending or 'final check'}")
-            await trio.sleep(POLL_S)
+            await trio.sleep(CALM_S)  # each poll costs every node a TLS handshake
         raise Interrupted
 
     def _pending(self, views: Sequence[NodeView]) -> str:

@@ -17,7 +17,8 @@ def supervised(kind, config, directory):
 
     def supervise():
         while lock.acquire(blocking=False):
-            children.append(subprocess.Popen(words, cwd=HERE))
+            # As with a unit, Linux then gives it a share of the processor apart from the test's clients.
+            children.append(subprocess.Popen(words, cwd=HERE, start_new_session=True))
             lock.release()
             if children[-1].wait() or stopped.is_set():
                 return

@@ -69,7 +69,7 @@ class Cluster:
         for each in found:
             assert each["node"] == each["address"]
             hosts[each["shard"]].add(each["address"].rpartition(":")[0])
-        assert [len(hosts[shard + 1]) for shard in range(shards)] == [2] * shards
+        assert [len(each) for shard, each in hosts.items() if shard] == [2] * shards
         return found
 
     def fill(self):
