@@ -65,13 +65,13 @@ def lacks(workers: int) -> str:
 
 
 class Door(socketserver.ThreadingTCPServer):
-    """Leads from a port of 127.0.0.1 to an address that only a network namespace has."""
+    """Leads from a port of `host` to an address that only a network namespace has."""
 
     daemon_threads = True
     allow_reuse_address = True
 
-    def __init__(self, namespace: str, target: tuple[str, int]) -> None:
-        super().__init__(("127.0.0.1", 0), _Passage)
+    def __init__(self, namespace: str, target: tuple[str, int], host: str = "127.0.0.1") -> None:
+        super().__init__((host, 0), _Passage)
         self.target = target
         self.inside = ThreadPoolExecutor(4, initializer=enter, initargs=(namespace,))
         self.port = self.server_address[1]

@@ -160,6 +160,7 @@ class Namespace:
             {
                 "name": name, "image": image, "imagePullPolicy": "IfNotPresent",
                 "command": ["sleep", "infinity"], "securityContext": UNPRIVILEGED,
+                "resources": {"requests": {"cpu": "100m"}},  # or it stands still whenever another pod starts
             }
             for name, image in (("redis", "redis:8"), ("python", IMAGE))
         ]  # fmt: skip

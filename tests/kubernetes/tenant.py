@@ -20,6 +20,7 @@ from chaos.lifecycle.application.terms import Harm, Server
 from chaos.lifecycle.model import Failure
 
 VALUE_BYTES = 1_000
+PACE = 0.3  # one machine runs all of Kubernetes too
 BATCH = 200
 
 
@@ -64,7 +65,7 @@ def count_lost(server: Server, keys: int) -> int:
 
 def work(server: Server, keys: int, harm: Harm, without: list[str]) -> Experience:
     faults = ""
-    with Application(server, harm, without=without) as application:
+    with Application(server, harm, without=without, pace=PACE) as application:
         application.start()
         print("working", flush=True)
         sys.stdin.read()

@@ -86,17 +86,3 @@ def test_kubectl_scale_makes_shards_and_takes_them_away(cluster: Namespace) -> N
         wait_until(lambda shards=shards: has_shape(cluster, shards), within_s=180, describe=cluster.troubles)
         cluster.wait_ready()
         assert whole()
-
-
-def test_a_machine_that_is_gone_for_good(cluster: Namespace) -> None:
-    """As the documentation has it: another volume, a new member, and the old one is forgotten."""
-    lines = cluster.client(*CLIENT, "cluster", "nodes").splitlines()
-    address = cluster.kubectl("get", "pod", "grapevine-1", "-o", "jsonpath={.status.podIP}")
-    member = next(line.split()[0] for line in lines if f" {address}:" in line)
-    cluster.kubectl("delete", "pvc", "state-grapevine-1", "--wait=false")
-    cluster.kubectl("delete", "pod", "grapevine-1")
-    cluster.wait_ready()
-    assert member in cluster.client(*CLIENT, "cluster", "nodes")
-    node = ("redis-cli", "-h", "grapevine-0.grapevine", "-p", "7000")
-    assert cluster.client(*node, "cluster", "forget", member) == "OK\n"
-    wait_until(lambda: member not in cluster.client(*CLIENT, "cluster", "nodes"))

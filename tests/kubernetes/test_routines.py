@@ -60,9 +60,9 @@ def memory(release: FilledRelease) -> None:
 
 def too_small(release: FilledRelease) -> None:
     with release.operation("steps that do not fit"):
-        for values in ("shards=1", "memoryPercent=8", "maxmemory=16mb"):
-            release.space.upgrade(values, fails=True)
-            release.space.helm("rollback", "grapevine")
+        for values in ("shards=1", "memoryPercent=8") if release.layout.shards > 1 else ("maxmemory=16mb",):
+            assert "do not fit" in release.space.upgrade(values, fails=True)
+        release.space.upgrade(MEMORY)  # a refusal leaves nothing behind that stops the next upgrade
 
 
 def architecture(release: FilledRelease) -> None:
@@ -94,8 +94,8 @@ def wrong_image(release: FilledRelease) -> None:
 
 
 Routine = Callable[[FilledRelease], None]
-OF_GROUPS: list[Routine] = [wrong_image, replicas, routers, drains]
-OF_CLUSTERS: list[Routine] = [shards, same_pods, too_small, *OF_GROUPS, memory, architecture]
+OF_GROUPS: list[Routine] = [too_small, wrong_image, replicas, routers, drains]
+OF_CLUSTERS: list[Routine] = [shards, same_pods, *OF_GROUPS, memory, architecture]
 ROUTINES = {ONE_ZONE: OF_CLUSTERS, THREE_ZONES: OF_CLUSTERS, GROUP: OF_GROUPS}
 
 

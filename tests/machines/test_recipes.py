@@ -5,10 +5,8 @@ from pathlib import Path
 
 from tests.machines.recipes import PAGES, sections
 
-NEEDS_KUBERNETES = "it needs a Kubernetes; tests/kubernetes takes the same steps with its own names"
 ELSEWHERE = {
-    **{("kubernetes", heading): NEEDS_KUBERNETES for heading in sections("kubernetes")},
-    ("elasticache-api", "In Kubernetes"): NEEDS_KUBERNETES,
+    ("elasticache-api", "In Kubernetes"): "tests/kubernetes takes the same steps with its own names",
     ("monitoring", "Alarms"): "it needs a Kubernetes with the Prometheus Operator",
     ("one-machine", "systemd and containers"): "it compiles the engine; test_page.py starts the same units",
     ("chaos", "Fault injection"): "it takes over ten minutes; tests/chaos runs short rounds",
@@ -29,7 +27,9 @@ ELSEWHERE = {
 
 
 def test_each_section_with_commands_is_run():
-    code = "".join(path.read_text() for path in Path(__file__).parent.glob("test_*.py"))
+    here = Path(__file__).parent
+    files = [*here.glob("test_*.py"), here.parent / "kubernetes/test_guide.py"]
+    code = "".join(path.read_text() for path in files)
     run = set(re.findall(r'\b(?:blocks|commands)\(\s*"([\w-]+)",\s*"([^"]+)"', code))
     written = {(page.stem, heading) for page in PAGES.glob("*.md") for heading in sections(page.stem)}
     assert written - run == ELSEWHERE.keys()

@@ -29,15 +29,19 @@ class Application:
         harm: what the event may cost.
         seed: chooses keys and requests, but not their timing.
         without: the names of the parts to leave out.
+        pace: the share of the usual request rate, above 0.
 
     Attributes:
         counts: what happened within the promises. `errors` are those that outlasted redis-py's retries.
         longest_wait_s: the longest that a client needed to get one step done.
     """
 
-    def __init__(self, server: Server, harm: Harm, seed: int = 0, without: Collection[str] = ()) -> None:
+    def __init__(
+        self, server: Server, harm: Harm, seed: int = 0, without: Collection[str] = (), pace: float = 1
+    ) -> None:
         self._journal, self._rng = Journal(server, harm), Random(seed)
         self.counts, self.longest_wait_s = self._journal.counts, 0.0
+        self._pace = pace
         self._parts = [each(self._journal, self._rng) for each in PARTS if each.name not in without]
         self._steps = {step: part for part in self._parts for step in part.steps()}
         self._successes = Counter[Step]()
@@ -130,7 +134,7 @@ class Application:
                     part.fault(f"no event explains the error {_text(error)}")
                 elif not is_unanswered(error):  # the only router may take longer to start than the retries
                     self._refusals[part].append(Mishap(time.monotonic(), error))
-            self._ending.wait(part.rest_s * self._rng.uniform(0.5, 1.5))
+            self._ending.wait(part.rest_s * self._rng.uniform(0.5, 1.5) / self._pace)
 
     def _insist(self, steps: list[Step]) -> None:
         """Runs the steps side by side, each until it succeeds."""
