@@ -7,6 +7,7 @@ Each routine ends with the values that it began with, so the next one gets the s
 
 from __future__ import annotations
 
+import json
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
@@ -155,8 +156,18 @@ def test_the_application_is_served(
 
 
 def upgrade(release: FilledRelease) -> None:
+    """With fewer than five pods, docs/operate/upgrading.md lets the routers wait for the nodes."""
+
+    def hold_routers(count: int) -> None:
+        patch = {"spec": {"updateStrategy": {"rollingUpdate": {"partition": count}}}}
+        release.space.kubectl("patch", "statefulset", "grapevine-router", "-p", json.dumps(patch))
+
     with release.operation("upgrade from 0.8", Harm.FAILURE, BROKEN_IN_0_8):  # its routers do not drain
+        if len(release.pods()) < 5:
+            hold_routers(99)
         release.space.upgrade(f"image.tag={GRAPEVINE_VERSION}")
+        release.space.wait_ready(within_s=400)
+        hold_routers(0)
     assert len(release.space.kubectl("get", "poddisruptionbudgets", "-o", "name").split()) == 1
 
 
