@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from deploy.cli import main
-from deploy.packaging.site import INDEX, first_page, menu
+from deploy.packaging.site import INDEX, first_page, inner_page, menu
 from node.config.redis_conf import FIRST_WORDS
 from node.monitoring.metrics import BUDGET_GAUGES
 
@@ -180,6 +180,11 @@ def test_the_site_has_every_document() -> None:
     links = LINK.findall(first_page(readme))
     assert links
     assert [link for link in links if not (ROOT / "docs" / link).exists()] == []
+
+
+def test_no_link_leaves_the_site() -> None:
+    targets = [page.parent / link for page in PAGES for link in LINK.findall(inner_page(page.read_text()))]
+    assert [each for each in targets if not each.resolve().is_relative_to(INDEX.parent)] == []
 
 
 @pytest.mark.slow  # it imports every room

@@ -18,6 +18,7 @@ TABLE: Final = re.compile(r"^\| (to [a-z ]+) \| \|\n(.*?)\n\n", re.MULTILINE | r
 ROW: Final = re.compile(r"\[([^]]+)\]\(([^)#]+\.md)\)")
 LINK: Final = re.compile(r"\]\(docs/([^)]+)\)")
 ELSEWHERE: Final = re.compile(r"\[([^]]+)\]\((?!https?:|#)((?:\.\./)?(?!docs/)[^)]+)\)")
+ABOVE_DOCS: Final = re.compile(r"\[([^][]+)\]\(\.\./\.\./[^)]+\)")
 SETTINGS: Final = {
     "project": "Grapevine",
     "copyright": "",
@@ -41,6 +42,11 @@ def first_page(readme: str) -> str:
     return LINK.sub(r"](\1)", ELSEWHERE.sub(r"\1", readme))
 
 
+def inner_page(text: str) -> str:
+    """A page of a folder in docs/. Links to files outside docs/ become plain text."""
+    return ABOVE_DOCS.sub(r"\1", text)
+
+
 def main() -> int:
     """Builds the site. A broken link is an error."""
     from sphinx.cmd.build import main as sphinx  # noqa: PLC0415  only `make site` has it
@@ -48,6 +54,9 @@ def main() -> int:
     source, site = ROOT / "build" / "documents", ROOT / "build" / "site"
     shutil.rmtree(source, ignore_errors=True)
     shutil.copytree(ROOT / "docs", source, ignore=shutil.ignore_patterns("*.json"))
+    for page in source.glob("*/*.md"):
+        page.write_text(inner_page(page.read_text()))
+
     text = first_page((ROOT / "README.md").read_text())
     text += f"\n```{{toctree}}\n:hidden:\n\n{INDEX.name}\n```\n"
     for caption, entries in menu(INDEX.read_text()):
