@@ -23,6 +23,7 @@ CORES = (
     "source",
     "standalone_failover",
     "timeline",
+    "way_back",
     "write_throttle",
 )
 SHELLS = (
@@ -38,7 +39,6 @@ SHELLS = (
     "spool",
     "tcp_health",
     "throttling",
-    "way_back",
     "wire",
 )
 TRIO = {"manager", "wire"}  # all others can be driven under virtual time
