@@ -1,4 +1,4 @@
-"""`status` finds a shard with all copies in one zone, and `rebalance` and `scale` repair that."""
+"""`status` finds a shard with all copies in one zone, and `rebalance`, `scale` or the members repair that."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ pytestmark = [pytest.mark.slow, pytest.mark.long]
 
 
 def test_replicas_swap_their_shards_and_no_key_is_lost(tmp_path) -> None:
-    with running_cluster(tmp_path, shards=2) as cluster:
+    with running_cluster(tmp_path, shards=2, settings=("cluster-allow-replica-migration=no",)) as cluster:
         port = ("--port", str(cluster.port))
         with cluster.client() as client:
             client.mset_nonatomic({f"key:{number}": number for number in range(500)})
 
-        def crowd() -> None:
-            """Gives each shard a zone of its own."""
+        def crowd(domain: str = "zone") -> None:
+            """Gives each shard a zone or machine of its own."""
             lines = cluster.whole().lines()
             for line in lines:
-                cluster.node(line.address.port).config_set("zone", line.primary_id or line.id)
+                cluster.node(line.address.port).config_set(domain, line.primary_id or line.id)
 
         def together() -> list[int]:
             return [
@@ -56,4 +56,15 @@ def test_replicas_swap_their_shards_and_no_key_is_lost(tmp_path) -> None:
             done = grapevine(*words)
             assert (done.returncode, "warning" in done.stdout) == (0, False), done.stdout + done.stderr
             wait_until(lambda: together() == [0, 0])
+
+        node.execute_command("CLUSTER", "SHAPE", 2, 1)
+        for each in cluster.ports:
+            cluster.node(each).config_set("zone", "")
+        crowd("machine")
+        wait_until(lambda: together() == [1, 1])
+        node.execute_command("GRAPEVINE", "CONFIG", "SET", "cluster-allow-replica-migration", "yes")
+        wait_until(lambda: together() == [0, 0], within_s=45, describe=cluster.logs)
+        wait_until(lambda: len({line.primary_id for line in cluster.whole().lines()} - {""}) == 2)
+        wait_until(lambda: grapevine("status", *port).returncode == 0)
+        assert together() == [0, 0]
         assert sum(cluster.node(each).dbsize() for each in cluster.ports) == 2 * 500

@@ -240,7 +240,7 @@ def test_scaling_in_loses_no_key_while_the_api_fails(tmp_path: Path) -> None:
         first = next(each for each in made.machine.pods.values() if each.name == "grapevine-0")
         (first.directory / "upper/sys/fs/cgroup/memory.max").write_text("2000000000")
         info = ("redis-cli", "-h", first.address, "-p", "7000", "info", "memory")
-        wait_until(lambda: "maxmemory:1400000000" in made.client(*info), describe=made.logs)
+        wait_until(lambda: "maxmemory:1500000000" in made.client(*info), describe=made.logs)
 
         def reasons() -> set[str]:
             return {each["reason"] for each in made.store.all("Event")}
