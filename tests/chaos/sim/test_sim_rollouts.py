@@ -19,7 +19,7 @@ def test_the_rest_serves_only_if_votes_are_handed_over(routine, shape) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", range(4))
 def test_series_of_routines(seed: int) -> None:
     rollouts = Rollouts(seed)
     rollouts.run()

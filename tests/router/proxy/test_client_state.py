@@ -189,6 +189,7 @@ async def test_a_subscriber_of_key_events_learns_that_a_primary_refuses_it(nurse
             assert "WRONGPASS" in str(await client(b"SUBSCRIBE", b"__keyevent@0__:expired"))
             assert await client(b"PING") == b"PONG"
             node.users.set_user("app", ["on", ">pw", "&*", "+@all"])
+            await until(lambda: not any(each.refusal for each in router.proxy.states.all_links()))
             assert (await client(b"SUBSCRIBE", b"__keyevent@0__:expired"))[-1] == 1
             _, stranger = await start_node(nursery, tmp_path)
             members = {
