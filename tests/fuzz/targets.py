@@ -12,6 +12,8 @@ from node.engine.data.audit import audit
 from node.engine.data.digest import digest
 from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb import Decoder, SnapshotError, SnapshotWriter
+from node.engine.data.rdb_rewriter import Rewriter
+from node.engine.data.translation import Translation
 from node.engine.memory.crc64 import crc64
 from node.engine.memory.lzf import unpack
 from node.engine.requests import basics
@@ -240,7 +242,7 @@ class Rdb(Target):
             return foreign_formats.compressed(data, checksum=False) if chance.random() < 0.2 else data
         commands: list[list[bytes]] = []
         for _ in range(chance.randrange(5)):
-            key = chance.randbytes(1 + chance.randrange(6))
+            key = chance.choice((b"", b"", b"{db1}:", b"{db15}:")) + chance.randbytes(1 + chance.randrange(6))
             commands += [[b"SELECT", b"%d" % chance.choice((0, 0, 0, 1, 15))], *value_commands(chance, key)]
             if chance.random() < 0.3:
                 commands.append([b"PEXPIREAT", key, b"%d" % (NOW_MS + chance.choice((5, 5_000)))])
@@ -258,8 +260,13 @@ class Rdb(Target):
         seed = zlib.crc32(data)
         self._runs += 1
         decoder = Decoder(
-            keyspace, keep_expired=bool(seed & 1), skip_types=("array", "TSDB-TYPE") * (seed % 3 > 0)
+            keyspace,
+            keep_expired=bool(seed & 1),
+            skip_types=("array", "TSDB-TYPE") * (seed % 3 > 0),
+            translate=_translation if seed % 5 < 2 else None,
         )
+        if seed % 5 == 0:
+            _check_rewriting(data, seed)
         try:
             for piece in cut(data, seed >> 1):
                 with fed(piece) as block:
@@ -280,6 +287,27 @@ class Rdb(Target):
                 while each.free_some(1_000):
                     pass
                 must(each.memory()["used_bytes"] == 0, each.memory())
+
+
+def _translation(_aux: object) -> Translation:
+    return Translation(source_whole=[1, 2], target_whole=[2, 15])
+
+
+def _check_rewriting(data: bytes, seed: int) -> None:
+    """An export refuses the snapshot, or makes a readable one with as many keys."""
+    keyspace = Keyspace(hash_key=HASH_KEY, clock_ms=NOW_MS)
+    rewriter = Rewriter(keyspace, keep_expired=True, slots=(), translate=_translation)
+    rewriter.change_aux({b"added": b"1"}, [b"fuzz"])
+    try:
+        for piece in cut(data, seed):
+            with fed(piece) as block:
+                rewriter.feed(block)
+    except SnapshotError:
+        return
+    if rewriter.done:
+        reader = Decoder(keyspace, keep_expired=True, slots=(), translate=_translation)
+        reader.feed(rewriter.take())
+        must(reader.done and reader.other_count == rewriter.other_count, "the copy has other keys")
 
 
 def _written(keyspace: Keyspace) -> bytes:
