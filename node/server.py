@@ -583,6 +583,7 @@ class Node:
     async def _shut_down(self) -> bool:
         """Returns False if it is aborted, or the data cannot be saved. The process then keeps running."""
         self._waits_to_stop = True
+        self.backups.abandon_restore()
         departure = await self._depart()
         if not self._waits_to_stop:
             return False

@@ -30,8 +30,8 @@ FREED_PER_STEP: Final = 1 << 20
 
 def rehearse(
     source: BackupSource, order: RestoreOrder, primaries: Sequence[Primary], reporter: Reporter
-) -> int:
-    """Returns the number of keys that the restore would bring.
+) -> tuple[int, list[str]]:
+    """Returns the number of keys that the restore would bring, and a warning if they may not fit.
 
     Args:
         primaries: with the facts of BACKUP RESTORE CHECK.
@@ -59,9 +59,11 @@ def rehearse(
         check_key_count(part, decoder.key_count + decoder.expired_count + decoder.unwanted_count)
         keys += decoder.key_count
     scale.weigh()
-    for primary in primaries:
+    doubts = [
         _check_room(primary, sum(scale.slot_bytes[slot] for slot in slot_set(primary.ranges)))
-    return keys
+        for primary in primaries
+    ]
+    return keys, [each for each in doubts if each][:1]
 
 
 def _layout_of(primary: Primary) -> DatabaseLayout | None:
@@ -71,12 +73,20 @@ def _layout_of(primary: Primary) -> DatabaseLayout | None:
     return DatabaseLayout.parse(count, spread, isolated=bool(primary.number("spread-is-set")))
 
 
-def _check_room(primary: Primary, needed_bytes: int) -> None:
-    if 0 <= (room_bytes := primary.number("room-bytes")) < needed_bytes:
+def _check_room(primary: Primary, needed_bytes: int) -> str:
+    """Raises Failed if the keys cannot fit. Returns a warning if only loading them can tell."""
+    if 0 <= (room_bytes := primary.number("room-bytes-max")) < needed_bytes:
         raise Failed(
             f"the data does not fit: {primary.address} would get {size(needed_bytes)}, and has room for"
             f" {size(room_bytes)}. Raise maxmemory, or add shards for a spread database"
         )
+    if 0 <= (room_bytes := primary.number("room-bytes")) < needed_bytes:
+        return (
+            f"{primary.address} would get {size(needed_bytes)}, and has memory for {size(room_bytes)}. If"
+            " tiering or compression cannot take the rest, it evicts restored keys, or fails after it has"
+            " deleted the replaced ones"
+        )
+    return ""
 
 
 class _Scale:

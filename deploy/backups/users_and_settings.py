@@ -17,7 +17,7 @@ from client.settings import as_dict, set_in_cluster
 from deploy.advice.harms import harms_of
 from deploy.backups.decoding import read_aux
 from node.acl.foreign_rules import parse_acl_list
-from node.backups.cluster_state import ClusterState
+from node.backups.cluster_state import ClusterState, without_passwords
 
 if TYPE_CHECKING:
     from client.resp import Reply
@@ -41,11 +41,13 @@ async def missing_state(address: Address, source: BackupSource) -> ClusterState:
         raise Failed(f"cannot read {part.path}: {error.strerror}") from None
     except ValueError as error:
         raise Failed(f"{part.path}: its users or settings are damaged ({error})") from None
-    lines = await _listing(address, "ACL", "LIST") if saved.users else []
+    lines = await _listing(address, "ACL", "LIST") if saved.users or saved.default_rules else []
     users = parse_acl_list([each for each in lines if isinstance(each, bytes)])
     settings = as_dict(await _listing(address, "GRAPEVINE", "CONFIG", "GET")) if saved.settings else {}
     return ClusterState(
-        dict(saved.users.items() - users.items()), dict(saved.settings.items() - settings.items())
+        dict(saved.users.items() - users.items()),
+        dict(saved.settings.items() - settings.items()),
+        "" if saved.default_rules == without_passwords(users.get("default", "")) else saved.default_rules,
     )
 
 
@@ -65,6 +67,11 @@ def name_left_out(state: ClusterState, source: BackupSource, reporter: Reporter)
                 f"the backup's {kind} are not restored: {', '.join(sorted(names))}. To apply them, run"
                 f" grapevine restore --without-keys --with-{kind} --from {source.place}"
             )
+    if state.default_rules:
+        reporter.note(
+            "the backup's user default is not restored, because members and tools may log in with it. Its"
+            f" rules, for ACL SETUSER: {state.default_rules}"
+        )
 
 
 async def apply_state(address: Address, state: ClusterState, reporter: Reporter) -> None:

@@ -128,7 +128,11 @@ class RestoreWish:
         """What is applied, and what is left out."""
         return (
             ClusterState(state.users if self.users else {}, state.settings if self.settings else {}),
-            ClusterState({} if self.users else state.users, {} if self.settings else state.settings),
+            ClusterState(
+                {} if self.users else state.users,
+                {} if self.settings else state.settings,
+                state.default_rules,
+            ),
         )
 
 
@@ -271,12 +275,12 @@ def _rehearse(
         raise Failed(f"--replace and --db need version 0.9: upgrade {older[0].address}")
     primaries = trio.run(_ask_primaries, members, order, reporter)
     _check_databases(primaries, source, order)
-    keys = rehearse(source, order, primaries, reporter)
+    keys, doubts = rehearse(source, order, primaries, reporter)
     if not (order.replaces and present):
         return []
     numbers = ", ".join(map(str, sorted(order.databases or ())))
     what = f"all keys of database {numbers}" if numbers else f"all {present} keys of the cluster"
-    return [f"{keys} keys of the backup replace {what}"]
+    return [f"{keys} keys of the backup replace {what}", *doubts]
 
 
 async def _ask_primaries(members: Members, order: RestoreOrder, reporter: Reporter) -> list[Primary]:

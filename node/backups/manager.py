@@ -20,7 +20,7 @@ from node.backups.backup_commands import BackupCommands
 from node.backups.cluster_state import ClusterState
 from node.backups.dump import DumpStage, ShardDump
 from node.backups.manifest import Ranges, slot_set, write_slots
-from node.backups.present_keys import check_present, delete_databases, room_bytes
+from node.backups.present_keys import check_present, delete_databases, room_bytes, room_bytes_max
 from node.backups.restore import BadBackup, ShardRestore
 from node.backups.restore_order import INTO_EMPTY, RestoreOrder
 from node.backups.strays import stray_facts
@@ -274,6 +274,7 @@ class Backups:
             b"spread": engine.database_layout.text.encode(),
             b"spread-is-set": int(engine.database_layout.isolated),
             b"room-bytes": room_bytes(engine, order),
+            b"room-bytes-max": room_bytes_max(engine, order),
         }
 
     def _check_undisturbed(self) -> None:
@@ -295,16 +296,18 @@ class Backups:
         self._session, self._place = session, self._current_place()
         slots = slot_set(self._place.ranges)
         chosen = None if len(slots) == SLOT_COUNT else sorted(slots)
-        self._incoming = ShardRestore(self._engine, chosen, order, data.give_up_replaced)
         self._woken.set()
         log.info("a backup is being restored, from %s", session.address)
         if order.databases is None:
+            self._incoming = ShardRestore(self._engine, chosen, order, data.give_up_replaced)
             data.begin_restore()
         else:
+            self._incoming = ShardRestore(self._engine, chosen, order)
             data.begin_restore(undo=partial(delete_databases, self._engine, order.databases))
             if order.replaces:
-                data.give_up_replaced()
                 delete_databases(self._engine, order.databases)
+                keyspace = self._engine.keyspace
+                data.give_up_replaced(keeps_others=any(map(keyspace.size, range(keyspace.shown_count))))
         return status
 
     def begin_file(self, session: Session, name: str, chosen: Ranges | None, *, strays: bool) -> Reply:
@@ -401,6 +404,11 @@ class Backups:
         """Ends the backup or restore of a session that has closed."""
         self.local.on_close(session)
         self._end(session)
+
+    def abandon_restore(self) -> None:
+        """Call it before a shutdown, which can neither save nor hand over the old keys during a restore."""
+        if self._incoming is not None:
+            self._end(self._session)
 
     async def run(self) -> None:
         """Advances the current backup or restore, until cancelled."""

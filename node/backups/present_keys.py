@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import TYPE_CHECKING
 
+from node.config.compression_parameters import COMPRESSION_FACTOR_MAX
 from node.databases import bytes_by_database, used_places
 from node.engine.data.whole_databases import database_of, home_of
 from node.engine.memory.checkpoints import with_checkpoints
@@ -57,12 +58,23 @@ def limit_for_loading(engine: Engine) -> int:
 
 
 def room_bytes(engine: Engine, order: RestoreOrder) -> int:
-    """The memory that the restored keys may take; -1 if it has no limit, or only loading them can tell."""
-    keyspace, limit_bytes = engine.keyspace, limit_for_loading(engine)
-    if not limit_bytes or keyspace.tier is not None or keyspace.compressor is not None:
+    """The memory that the restored keys may take; -1 if it has no limit."""
+    limit_bytes = limit_for_loading(engine)
+    if not limit_bytes:
         return -1
     kept_bytes = sum(size for number, size in bytes_by_database(engine).items() if not order.covers(number))
     return max(0, limit_bytes - kept_bytes)
+
+
+def room_bytes_max(engine: Engine, order: RestoreOrder) -> int:
+    """Like `room_bytes`, but the plain size that fits at best, with the help of tiering or compression."""
+    keyspace, memory_bytes = engine.keyspace, room_bytes(engine, order)
+    if memory_bytes >= 0 and keyspace.tier is not None:
+        # A value's record on disk can be much smaller than its structure in memory.
+        return -1
+    if memory_bytes >= 0 and keyspace.compressor is not None:
+        return limit_for_loading(engine) * COMPRESSION_FACTOR_MAX
+    return memory_bytes
 
 
 def delete_databases(engine: Engine, numbers: Iterable[int]) -> None:

@@ -58,6 +58,7 @@ class DataSet:
         self._new_id, self._drop_replicas = new_id, drop_replicas
         self._take_back: Callable[[], None] = lambda: None  # undoes the beginning of a full sync or restore
         self._has_deleted = False  # the present restore cannot bring back the keys that it replaces
+        self._guards_old_keys = False  # during a restore: keys from before it may be served again
         self._has_source = False
         self._resting_offset = 0  # where the stream must stay while nobody may write
         config.after_change("replica-serve-stale-data", self._apply_modes)
@@ -86,6 +87,11 @@ class DataSet:
     def _apply_modes(self) -> None:
         engine, (_, reads, writer) = self._engine, MODES[self.copy.state]
         engine.loading = reads is Reads.LOADING
+        # Eviction would take the keys of other databases. And the DEL for a restored key that expires
+        # would delete the old key of that name in the AOF and on the replicas.
+        stands_still = self.copy.state is CopyState.RESTORING and self._guards_old_keys
+        if (import_mode := stands_still or self._config.flag("import-mode")) != engine.import_mode:
+            engine.set_import_mode(import_mode)
         replica_mode = writer is not Writer.NODE or self._has_source
         if engine.keyspace.replica_mode and not replica_mode:
             sweep_again(engine.keyspace)  # earlier sweeps have left invalidated keys to our primary
@@ -240,14 +246,21 @@ class DataSet:
         Args:
             undo: deletes what is restored beside our data. Without it, all our data is set aside.
         """
+        keyspace = self._engine.keyspace
+        self._guards_old_keys = any(map(keyspace.size, range(keyspace.shown_count)))
         self.happened(CopyEvent.RESTORE)
         self._take_back, self._has_deleted = undo or shard_state.set_aside(self._engine), False
         self._drop_replicas("this node's data is being restored from a backup")  # one may await a snapshot
 
-    def give_up_replaced(self) -> None:
-        """The keys that the restore replaces stay deleted, even if it fails."""
+    def give_up_replaced(self, *, keeps_others: bool = False) -> None:
+        """The keys that the restore replaces stay deleted, even if it fails.
+
+        Args:
+            keeps_others: other databases have keys, which the restore must leave alone.
+        """
         self._engine.keyspace.drop_aside()
-        self._has_deleted = True
+        self._has_deleted, self._guards_old_keys = True, keeps_others
+        self._apply_modes()
 
     def end_restore(self, *, whole: bool) -> None:
         """Finishes a restore; if it is not `whole`, its keys are deleted. Does nothing if the restore has

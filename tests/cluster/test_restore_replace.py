@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import threading
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 
+from tests.cluster.access import open_socket
 from tests.cluster.asking import ask, last, until
 from tests.cluster.local import grapevine, running_cluster
+from tests.support.oracle import Wire
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.long]
@@ -104,6 +106,39 @@ def test_a_waiting_worker_gets_a_restored_job(cluster, tmp_path):
         wait_until(lambda: any(cluster.node(port).info()["blocked_clients"] for port in cluster.ports))
         run(cluster, "restore", "--replace", "--from", tmp_path / "saved")
         assert worker.result() == ["jobs", "a"]
+
+
+def insist(wires, line):
+    """A primary refuses while its lease has lapsed."""
+    for wire in wires:
+        wait_until(lambda wire=wire: not wire.call(*line.encode().split()).startswith(b"-"))
+
+
+def test_workers_watchers_and_client_caches_at_the_proxy_see_a_long_restore(cluster):
+    primaries = [port for port in cluster.ports if cluster.node(port).info()["role"] == "master"]
+    with ExitStack() as links:
+
+        def connect(port, *lines):
+            wire = links.enter_context(closing(Wire(links.enter_context(open_socket(port, 30)))))
+            for line in lines:
+                assert not wire.call(*line.encode().split()).startswith(b"-")
+            return wire
+
+        watcher = connect(cluster.proxy_port, "SELECT 1", "SET a 1", "WATCH a", "MULTI", "SET a 2")
+        cacher = connect(cluster.proxy_port, "HELLO 3", "SELECT 1", "CLIENT TRACKING ON", "GET a")
+        pool = links.enter_context(ThreadPoolExecutor())
+        worker = pool.submit(last, cluster.proxy_port, "BRPOP jobs 25")
+        wait_until(lambda: any(cluster.node(port).info()["blocked_clients"] for port in primaries))
+        ask(cluster.proxy_port, "SET kept 1")
+        restorers = [connect(port) for port in primaries]
+        insist(restorers, "BACKUP RESTORE REPLACE DB 1")
+        producer = pool.submit(last, cluster.proxy_port, "MULTI|RPUSH jobs a|EXEC")
+        assert not wait([worker, producer], timeout=1).done
+        insist(restorers, "BACKUP COMMIT")
+        assert (producer.result(), worker.result()) == ([1], ["jobs", "a"])
+        assert watcher.call(b"EXEC") == b"*-1\r\n"
+        wait_until(lambda: b"invalidate" in cacher.call(b"PING"))
+    assert_replicas_agree(cluster)
 
 
 def test_a_new_cluster_in_use_gets_the_layout_and_on_request_the_users_and_settings(cluster, tmp_path):

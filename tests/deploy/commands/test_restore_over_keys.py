@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+from contextlib import AsyncExitStack, suppress
 from functools import partial
+from random import Random
 from unittest.mock import Mock
 
 import pytest
 import trio
 
 from client.call import call_ok, connect
+from client.connection import NoAnswer
 from deploy.commands.backup import save
 from deploy.commands.restore import RestoreWish, restore
+from node.backups.cluster_state import ClusterState
 from node.backups.restore_order import RestoreOrder
+from node.engine.data.active_expiry import expire_keys
 from tests.node.follow.clusters import LIBRARY
 from tests.support.in_process import call, pipeline, start_node
 from tests.support.layouts import UNSET, contents, start_layout
@@ -114,3 +119,82 @@ async def test_the_index_of_a_database_that_becomes_whole_is_named(nursery, tmp_
     assert await trio.to_thread.run_sync(restore, ours.address, [tmp_path / "saved"], None, reporter) == 0
     reporter.note.assert_any_call("left out the search indexes of database 1, which is whole here")
     assert await call(ours.address, "FT._LIST") == [b"kept"]
+
+
+async def test_a_database_that_may_not_fit_is_announced_and_evicts_no_other(nursery, tmp_path):
+    _, old = await start_node(nursery, tmp_path)
+    async with connect(old) as link:
+        for number in range(120):
+            await link.request("SET", number, Random(number).randbytes(100_000))
+    await save(old, tmp_path / "saved", Mock())
+    _, new = await start_node(
+        nursery, tmp_path, "maxmemory=8mb", "maxmemory-policy=allkeys-random", "value-compression=yes"
+    )
+    await pipeline(new, "SELECT 1", *(f"SET job{number} 1" for number in range(50)))
+    order, accepts = RestoreOrder(replaces=True, databases=frozenset({0})), Mock()
+    status = await trio.to_thread.run_sync(
+        partial(restore, new, [tmp_path / "saved"], None, Mock(), wish=RestoreWish(order), accepts=accepts)
+    )
+    assert (status, await pipeline(new, "SELECT 1", "DBSIZE")) == (1, [b"OK", 50])
+    assert "compression cannot take the rest" in accepts.call_args.args[0][-1]
+    await call(new, "CONFIG SET maxmemory 2mb")
+    assert "Nothing was changed" in await failure_of(new, tmp_path / "saved", REPLACE)
+
+
+async def test_a_restored_key_that_expires_deletes_no_old_one_in_the_stream(nursery, tmp_path):
+    node, address = await start_node(nursery, tmp_path)
+    node.engine.effects.activate()
+    await call(address, "SET session old")
+    async with connect(address) as link:
+        await link.request("BACKUP", "RESTORE", "REPLACE")
+        await link.request("BACKUP", "FILE", "short-lived")
+        offset, expiry_ms = node.replication.offset, node.engine.now_ms + 100
+        entry = b"\xfc" + expiry_ms.to_bytes(8, "little") + b"\0\7session\3new"
+        assert await link.request("BACKUP", "WRITE", b"REDIS0009" + entry) == b"OK"
+        await until(lambda: node.engine.now_ms > expiry_ms)
+        expire_keys(node.engine.keyspace, 100_000)
+        assert node.replication.offset == offset
+
+
+@pytest.mark.parametrize("options", [(), ("DB", 1)])
+async def test_a_shutdown_during_a_restore_saves_the_old_keys(tmp_path, options):
+    async with AsyncExitStack() as links, trio.open_nursery() as until_it_ends:
+        _, address = await start_node(until_it_ends, tmp_path, "save=3600 1")
+        link = await links.enter_async_context(connect(address))
+        await link.request("SET", "unsaved", 1)
+        await link.request("BACKUP", "RESTORE", "REPLACE", *options)
+        with suppress(NoAnswer):
+            await call(address, "SHUTDOWN")
+    assert b"unsaved" in (tmp_path / str(address.port) / "dump.rdb").read_bytes()
+
+
+async def test_a_restore_names_the_default_user_that_it_leaves_open(nursery, tmp_path):
+    (_, old), (_, new) = [await start_node(nursery, tmp_path) for _ in range(2)]
+    await call(old, "ACL SETUSER default -keys")
+    await save(old, tmp_path / "saved", Mock())
+    for address in (old, new):
+        reporter = Mock()
+        assert await trio.to_thread.run_sync(restore, address, [tmp_path / "saved"], None, reporter) == 0
+        assert ("+@all -keys" in str(reporter.note.call_args_list)) == (address == new)
+
+
+async def test_a_backup_has_no_password_of_the_default_user(nursery, tmp_path):
+    node, address = await start_node(nursery, tmp_path)
+    await call(address, "ACL SETUSER default >one >two")
+    state = ClusterState.from_aux(ClusterState.of(node.users, None).to_aux())
+    assert (state.users, state.default_rules.count(">PASSWORD"), "#" in state.default_rules) == ({}, 1, False)
+
+
+@pytest.mark.long
+async def test_a_full_compressed_cache_takes_its_own_backup_beside_a_queue(nursery, tmp_path):
+    settings = ("maxmemory=8mb", "maxmemory-policy=volatile-lru", "value-compression=yes")
+    (_, address), rng = await start_node(nursery, tmp_path, *settings), Random(1)
+    await pipeline(address, "SELECT 1", "RPUSH jobs a")
+    for at in range(0, 20_000, 200):
+        await pipeline(address, *(f"SET {at + n} {rng.randbytes(500).hex()} EX 9000" for n in range(200)))
+    count = await call(address, "DBSIZE")
+    assert 9_000 < count < 20_000
+    await save(address, tmp_path / "saved", Mock())
+    for order in (RestoreOrder(replaces=True, databases=frozenset({0})), REPLACE):
+        assert not await failure_of(address, tmp_path / "saved", order)
+        assert await call(address, "DBSIZE") == pytest.approx(count, rel=0.2)
