@@ -30,6 +30,7 @@ class ScriptedCluster:
             name: {"CLUSTER INFO": "cluster_state:ok", "HELLO 2 SETNAME grapevine-router": ["role", "master"]}
             for name in "abcx"
         }
+        self._identity = {}
         self._view = {"shards": {"s": "abc"}, "ranges": ((0, 16383, "s"),), "voters": "abc", "version": 0}
 
     async def start(self, nursery):
@@ -44,14 +45,15 @@ class ScriptedCluster:
         self.received.append((name, command))
         return self.replies[name].get(command, name)
 
-    def change(self, **changes):
-        """Arguments as for `topology_of`."""
+    def change(self, cluster_id="", **changes):
+        """Arguments as for `topology_of`. `cluster_id`: that of a real node that stands in for one."""
+        self._identity = {"cluster_id": cluster_id} if cluster_id else self._identity
         self._view |= {**changes, "version": self._view["version"] + 1}
         members = {
             name: {"host": "127.0.0.1", "port": port} | self._view.get(name, {})
             for name, port in self.ports.items()
         }
-        self.topology = topology_of(**self._view | members)
+        self.topology = replace(topology_of(**self._view | members), **self._identity)
         self._changed.set()
         self._changed = trio.Event()
 

@@ -42,7 +42,9 @@ class NodeBehindRouter(AsyncExitStack):
         self.context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self.context.check_hostname, self.context.verify_mode = False, ssl.CERT_NONE
         self.cluster = await ScriptedCluster().start(nursery)
-        self.cluster.change(a={"port": self.address.port, "tls_port": self.tls_port})
+        self.cluster.change(
+            self.node.cluster.service.cluster_id, a={"port": self.address.port, "tls_port": self.tls_port}
+        )
         self.router = Ours(f"router-primary-port={self.port}")
         self.pump = ProxyPump(self.router.engine)
         self.endpoints = endpoints.Endpoints(self.cluster, self.router.config, self.pump, self.router.users)
