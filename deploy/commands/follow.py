@@ -24,7 +24,7 @@ from deploy.commands.consent import is_accepted
 from deploy.commands.follow_progress import await_copy, show_progress
 from deploy.commands.target import named_member
 from deploy.following.advice import HEADINGS, Advice, carried_settings
-from deploy.following.bridge import bridge_in, is_halfway, require_usable, switch_through
+from deploy.following.bridge import bridge_in, is_halfway, require_intact, require_usable, switch_through
 from deploy.following.check import REFUSED_BY_NODES, check, check_source, follows, product
 from deploy.following.entrances import entrances
 from deploy.following.findings import Finding, accepting, refusal, unaccepted
@@ -45,6 +45,7 @@ from deploy.following.way_back import (
     open_way_back,
     replicates,
     require_expendable,
+    require_latest,
     require_replicable,
     restore_login,
 )
@@ -217,6 +218,7 @@ class _Follow:
         self._bridge = bridge
         self._options = options
         self._screen = screen
+        self._warned: set[str] = set()
 
     async def run(self, stop: trio.Event) -> int:
         """Runs the action. A switch is short, so the first Ctrl-C lets it finish; the second aborts it."""
@@ -367,11 +369,13 @@ class _Follow:
         )
 
     async def _agrees(self, old: Layout, new: Layout, stop: trio.Event, accepted: Sequence[str] = ()) -> bool:
-        """Warns of what the switch makes worse, and asks. Raises Failed if requests are known to fail."""
+        """Warns once of what the switch makes worse, and asks. Raises Failed if requests would fail."""
         found = await setbacks(old, new, await self._traffic(old))
         if problems := unaccepted(found, {*accepted, *self._options.accept}):
             raise Failed(f"nothing was changed: {refusal(problems)}")
-        return await is_accepted(self._screen, [each.text for each in found], stop) and not stop.is_set()
+        harms = [each.text for each in found if each.name not in self._warned]
+        self._warned.update(each.name for each in found)
+        return await is_accepted(self._screen, harms, stop) and not stop.is_set()
 
     async def _switch(self, old: Layout, new: Layout, stop: trio.Event, copy: FollowStatus) -> int:
         """`copy`: has the options with which `new` began to follow."""
@@ -391,7 +395,10 @@ class _Follow:
         if needs_bridge(server, cluster) and not replicates(server, cluster):
             raise Failed(f"{obstacle(server, cluster)}: use {BRIDGE_HINT}")
         if self._options.replace:
+            await require_latest(cluster, server)
             await require_replicable(server, cluster)
+            if not await self._agrees(cluster, server, stop):
+                return 1
             if self._stops_at_dry_run():
                 return 0
             server = await self._copy_to(server, cluster, stop)
@@ -404,20 +411,24 @@ class _Follow:
 
     async def _back_through(self, cluster: Layout, bridge: Layout, server: Layout, stop: trio.Event) -> int:
         has_begun = await is_halfway(cluster, bridge)
-        if not has_begun:
+        if has_begun:
+            await require_intact(cluster, bridge, self._switch_options().sample_keys)
+        else:
             await require_usable(cluster, bridge)
         if not self._options.replace and not replicates(server, bridge):
             await require_expendable(server, cluster)
         await require_replicable(server, bridge)
         await require_loadable(server, cluster)
+        if not await self._agrees(cluster, server, stop):
+            return 1
         if self._stops_at_dry_run():
-            return int(not await self._agrees(cluster, server, stop))
+            return 0
         if not has_begun:
             await start(bridge, cluster, replace=False)
             if not await await_copy(bridge.side, self._screen, stop):
                 return 130
         server = await self._copy_to(server, await survey(bridge.side), stop)
-        if not await self._agrees(cluster, server, stop):
+        if not await self._agrees(cluster, server, stop):  # only the copy shows how full the server is
             return 1
         await self._conclude(await switch_through(cluster, bridge, server.side, self._switch_options()))
         return 0

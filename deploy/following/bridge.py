@@ -19,9 +19,11 @@ from deploy.following.actions import Core
 from deploy.following.check import check, translates
 from deploy.following.fence import ClusterFence
 from deploy.following.follower import read_progress
+from deploy.following.sample import choose, differences
 from deploy.following.side import Layout, Side
 from deploy.following.switch import run, switch
 from deploy.following.switch_core import Switched, SwitchOptions, Undecided
+from deploy.following.way_back import require_latest
 from deploy.local.member_to_ask import running_member
 from deploy.local.password import read_password
 from deploy.local.record import RecordError
@@ -45,15 +47,22 @@ async def is_halfway(cluster: Layout, bridge: Layout) -> bool:
     return ours.mode == "fenced" and ours.writes_to == str(bridge.side) and theirs.mode != "following"
 
 
+async def require_intact(cluster: Layout, bridge: Layout, sample_keys: int) -> None:
+    """Raises Failed if the bridge has lost data since the first switch, as it does in a restart."""
+    if found := await differences(cluster, bridge, await choose(cluster, sample_keys)):
+        raise Failed(
+            f"the bridge has lost this cluster's data ({found[0]}). Reopen this cluster with grapevine follow"
+            " --promote --force, and begin again with an empty bridge"
+        )
+
+
 async def require_usable(cluster: Layout, bridge: Layout) -> None:
     """Raises Failed unless the bridge can copy the cluster, and take its writes."""
     if bridge.has_slots or not translates(bridge):
         raise Failed(
             f"the bridge {bridge.side} must be of version 0.9 or later, with --cluster-mode disabled"
         )
-    ours = (await read_progress(cluster)).newest
-    if ours.mode != "none" and ours.writes_to != str(bridge.side):
-        raise Failed(f"{cluster.side} has no writes to hand over: it sends writers to {ours.writes_to}")
+    await require_latest(cluster, bridge)
     findings = await check(bridge, cluster, replace=False, way_back=False, users=False)
     # No client sends its commands to the bridge.
     if problems := [each.text for each in findings if each.blocks and not each.name.startswith("command:")]:

@@ -202,13 +202,14 @@ def _capacity(cluster: Layout, source: Layout, footprints: Mapping[int, Footprin
         need_bytes = spread_bytes * part + sum(wholes[number] for number in here)
         if 0 < (room_bytes := node.room_for(source.primaries[0])) < need_bytes:
             limit = "maxmemory plus its disk" if "tiering_state" in node.info else "maxmemory"
-            # An estimate that is slightly too large must not stop a cache.
+            # An estimate that is slightly too large must not stop the copy. The switch has the real figure.
             is_certain = their_bytes * part > room_bytes or need_bytes > COPY_FACTOR_MAX * room_bytes
             yield Finding(
                 "memory",
                 f"{node.address} would get about {size(need_bytes)}, and its {limit} is"
                 f" {node.data_bytes_max / 1e6:.0f} MB: raise it, or add shards",
                 blocks=is_certain or evicts_more(source, node),
+                only_switch=not is_certain,
             )
 
 

@@ -9,6 +9,7 @@ from typing import Final
 from client.errors import Failed
 from client.inspection.databases import held_by
 from client.inspection.node_view import NodeView
+from deploy.following.sample import READS
 from deploy.following.side import Layout, Side, Words, databases
 from node.engine.data.whole_databases import prefix_of
 
@@ -26,9 +27,10 @@ async def list_left_behind(source: Layout, types: Collection[str], say: Callable
         try:
             for node in source.primaries:
                 for database, select in _selections(node):
-                    async for name in _scan(source.side, node, select, type_name):
-                        say(left_behind_line(database, name, type_name))
-                        count += 1
+                    async for names in _pages(source.side, node, select, "TYPE", type_name):
+                        for name in names:
+                            say(left_behind_line(database, name, type_name))
+                        count += len(names)
         except Failed as error:
             say(f"warning: the keys of type {type_name} cannot be listed: {error}")
         else:
@@ -45,9 +47,25 @@ async def require_loadable(old: Layout, new: Layout) -> None:
         return
     for node in new.primaries:
         for _, select in _selections(node):
-            async with aclosing(_scan(new.side, node, select, "bloomfltr")) as names:
-                async for _ in names:
+            async with aclosing(_pages(new.side, node, select, "TYPE", "bloomfltr")) as pages:
+                async for _ in pages:
                     raise Failed(f"{old.side} cannot load the Bloom filters of {new.side}")
+
+
+async def foreign_type(server: Layout) -> str:
+    """The type of some key of this single server that Grapevine cannot hold, or ''. Raises Failed."""
+    side, node = server.side, server.primaries[0]
+    (modules,) = await side.pipeline(node.address, [("MODULE", "LIST")])
+    if node.version or not modules:  # each Redis that has arrays lists a module too
+        return ""
+    for _, select in _selections(node):
+        async with aclosing(_pages(side, node, select)) as pages:
+            async for names in pages:
+                kinds = await side.pipeline(node.address, [*select, *(("TYPE", name) for name in names)])
+                for kind in kinds[len(select) :]:
+                    if isinstance(kind, bytes) and kind not in READS and kind != b"none":
+                        return kind.decode(errors="replace")
+    return ""
 
 
 def _selections(node: NodeView) -> Iterator[tuple[int, list[Words]]]:
@@ -59,17 +77,17 @@ def _selections(node: NodeView) -> Iterator[tuple[int, list[Words]]]:
             yield each.number, [("CLIENT", "PREFIX", prefix_of(each.number))]
 
 
-async def _scan(
-    side: Side, node: NodeView, select: list[Words], type_name: str
-) -> AsyncGenerator[bytes, None]:
+async def _pages(
+    side: Side, node: NodeView, select: list[Words], *options: str
+) -> AsyncGenerator[list[bytes], None]:
+    """The replies to SCAN that have keys."""
     cursor = b"0"
     while True:
-        scan = ("SCAN", cursor, "COUNT", SCAN_KEYS, "TYPE", type_name)
+        scan = ("SCAN", cursor, "COUNT", SCAN_KEYS, *options)
         match (await side.pipeline(node.address, [*select, scan]))[-1]:
             case [bytes(cursor), list(names)]:
-                for name in names:
-                    if isinstance(name, bytes):
-                        yield name
+                if names:
+                    yield [name for name in names if isinstance(name, bytes)]
             case refused:
                 raise Failed(f"{node.address} answers SCAN with {refused!r}")
         if cursor == b"0":

@@ -15,11 +15,11 @@ from client.inspection.node_view import NodeView
 from client.resp import ErrorReply
 from client.topology import Address
 from deploy.following.actions import Core, Steps
-from deploy.following.check import histories, translates
+from deploy.following.check import follows, histories, translates
 from deploy.following.fence import ClusterFence, ServerFence, scripts_pass
-from deploy.following.follower import start
+from deploy.following.follower import read_progress, start
 from deploy.following.hazards import config_of, is_fenced, obstacle
-from deploy.following.left_behind import require_loadable
+from deploy.following.left_behind import foreign_type, require_loadable
 from deploy.following.side import CHAIN_MAX, Layout, Side, primary_of, survey
 from deploy.following.switch import run
 from node.follow.wipe_guard import EMPTIED_FACTOR
@@ -56,6 +56,15 @@ async def is_cut_off(server: Layout) -> bool:
     return is_down and (await config_of(server, "masteruser") or "").startswith(USER_PREFIX)
 
 
+async def require_latest(cluster: Layout, taker: Layout) -> None:
+    """Raises Failed if another side, even `taker`, may have later writes than the cluster."""
+    ours = (await read_progress(cluster)).newest
+    is_copy = replicates(taker, cluster) or await follows(taker, cluster)
+    was_interrupted = ours.mode == "fenced" and ours.writes_to == str(taker.side) and is_copy
+    if ours.mode != "none" and not was_interrupted:
+        raise Failed(f"{cluster.side} has no writes to hand over: it sends writers to {ours.writes_to}")
+
+
 async def require_expendable(server: Layout, cluster: Layout) -> None:
     """Raises Failed if the server may have data that is not just an older state of the cluster's."""
     theirs, ours = server.primaries[0].keys, sum(node.keys for node in cluster.primaries)
@@ -63,6 +72,8 @@ async def require_expendable(server: Layout, cluster: Layout) -> None:
         why = f"this cluster has only {ours}, so it seems to have lost its data"
     elif theirs and not await is_fenced(server):
         why = "no switch has fenced it"
+    elif type_name := await foreign_type(server):
+        why = f"those of type {type_name} are not in this cluster"
     else:
         return
     raise Failed(f"nothing was changed: {server.side} has {theirs} keys, and {why}. --replace discards them")

@@ -13,7 +13,8 @@ from node.context import node_of
 from node.engine.requests.basics import refusal_at_replica
 from node.engine.requests.reply import NO_REPLY, NOTED, OK, CommandError, Failure, Reply, Status
 from node.namespaces.manager import resend_namespaces
-from node.replication.history import Full
+from node.replication import way_back
+from node.replication.history import Full, StreamPosition
 from node.replication.manager import ReplicationManager
 from node.replication.report import role as role_reply
 from node.search_hooks import search_service
@@ -57,9 +58,13 @@ def psync(session: Session, args: list[bytes]) -> Reply:
     if len(args) > 3:
         _take_over(session, args)
     _check_serving(session)
+    manager, asked = node_of(session).replication, StreamPosition(shown(args[1]), offset - 1)
+    user, data = session.user.name.decode("latin-1"), manager.data
+    if not way_back.may_copy(user, asked, data.history, data.offset, data.loaded):
+        raise CommandError(way_back.REFUSAL)
     resend_indexes(session.engine)
     resend_namespaces(session.engine)
-    return node_of(session).replication.feeder.ask(session, shown(args[1]), offset - 1)
+    return manager.feeder.ask(session, asked.id, asked.offset)
 
 
 def _take_over(session: Session, args: list[bytes]) -> None:

@@ -40,6 +40,7 @@ class DataSet:
     Attributes:
         copy: the state of the data, and what it holds of its shard.
         history: the replication id of our stream.
+        loaded: the position of the files that this node has started from, if they have one.
         on_history: called when our replication id, or the shard or epoch of our data, has changed.
         on_replaced: called when our data was restored or discarded, which the stream does not show.
     """
@@ -48,6 +49,7 @@ class DataSet:
         self, engine: Engine, config: Config, new_id: Callable[[], str], drop_replicas: Callable[[str], None]
     ) -> None:
         self.history = History(new_id())
+        self.loaded: StreamPosition | None = None
         self.on_history: Callable[[], None] = lambda: None
         self.on_replaced: Callable[[], None] = lambda: None
         self.copy = LocalCopy(
@@ -153,7 +155,7 @@ class DataSet:
             self._engine.effects.activate()
             if self.offset != position.offset:
                 self._move_stream(position.offset)
-            self.history = History(position.id)
+            self.history, self.loaded = History(position.id), position
         self.happened(CopyEvent.LOADED)
         self.copy.advance(self.offset)
 
@@ -285,6 +287,7 @@ class DataSet:
         """Deletes the copy of a shard that this former replica has left, in memory and on disk."""
         shard_state.discard(self._engine)
         self._engine.touch_database(-1)
+        self.history = History(self.history.id)  # it does not continue the shard's (way_back.py)
         self._break_stream("this node has left its shard")
         self.copy.discard()
 

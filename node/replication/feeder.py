@@ -44,7 +44,6 @@ from node.engine.requests.reply import (
 )
 from node.engine.requests.session import Session
 from node.engine.scripts.functions import functions_snapshot
-from node.replication import way_back
 from node.replication.capabilities import FIELD_EXPIRY, IDEMPOTENCY, Capabilities, Feature, capabilities_of
 from node.replication.events import ReplicationListener
 from node.replication.history import Continue, Full, History, Ring
@@ -204,8 +203,6 @@ class Feeder:
         replica = self.greet(session)
         plain_from = self._check_capabilities(replica)
         history = self._history()
-        if not way_back.may_copy(session.user.name.decode("latin-1"), asked_id, history):
-            raise CommandError(way_back.REFUSAL)
         decision = history.decide(asked_id, asked_offset, self.ring())
         if isinstance(decision, Continue) and decision.offset < plain_from:
             decision = Full(f"the stream after offset {decision.offset} has commands that the replica lacks")

@@ -9,12 +9,12 @@ from __future__ import annotations
 
 from typing import Final
 
-from node.replication.history import History
+from node.replication.history import History, StreamPosition
 
 USER_PREFIX: Final = "grapevine-way-back-"
 # After any code but NOMASTERLINK and LOADING, Redis forgets its position and tries SYNC.
 REFUSAL: Final = (
-    "NOMASTERLINK this node has restarted without the data that you copied, so a sync could erase the last"
+    "NOMASTERLINK this node has lost data that you copied, so a sync could erase the last"
     " copy (docs/start/migration.md)"
 )
 
@@ -24,7 +24,22 @@ def user_for(replication_id: str) -> str:
     return USER_PREFIX + replication_id[:12]
 
 
-def may_copy(user: str, asked_id: str, history: History) -> bool:
-    """Whether PSYNC is allowed for this user, whose data is of the history `asked_id`."""
-    known = filter(None, (history.id, history.second_id))
-    return not user.startswith(USER_PREFIX) or any(asked_id == id or user == user_for(id) for id in known)
+def may_copy(
+    user: str, asked: StreamPosition, history: History, offset: int, loaded: StreamPosition | None
+) -> bool:
+    """Whether PSYNC is allowed for this user, whose data is at `asked`.
+
+    Args:
+        history, offset: of this node's data.
+        loaded: the position of the files that this node has started from.
+    """
+
+    def continues(known_id: str, end: int) -> bool:
+        # A failover or an AOF loses only the last writes, but a snapshot may be older than the migration.
+        if loaded and not loaded.logged and (loaded.id, loaded.offset) == (known_id, end):
+            return asked.id == known_id and asked.offset <= end
+        return bool(known_id) and (asked.id == known_id or user == user_for(known_id))
+
+    if not user.startswith(USER_PREFIX):
+        return True
+    return continues(history.id, offset) or continues(history.second_id, history.second_end)

@@ -1,5 +1,8 @@
 """A switch makes nothing worse without a word, and the way back never costs the old server its data."""
 
+import os
+import signal
+
 import pytest
 import redis
 
@@ -9,6 +12,7 @@ from deploy.following import bridge as bridging
 from tests.cluster.group import running_group
 from tests.cluster.local import grapevine, running_cluster, up
 from tests.deploy.commands.following import Peer, ask, url
+from tests.support.foreign_module import foreign_module
 from tests.support.oracle import NodeServer
 from tests.support.peers import needs
 from tests.support.waiting import wait_until
@@ -59,6 +63,39 @@ def test_the_old_server_does_not_copy_a_cluster_that_has_restarted_empty(cluster
         assert "way-back" not in str([ask(old.port, "CONFIG GET master*"), ask(new, "ACL USERS")])
         follow(new, url(old.port), "--back", "--replace")
         assert ask(old.port, "KEYS *") == [b"fresh"]
+
+
+@pytest.mark.long
+def test_the_old_server_does_not_copy_an_older_snapshot(tmp_path, follow):
+    files = ("appendonly=no", "save=900 1")
+    with (
+        Peer() as old,
+        running_cluster(tmp_path, shards=1, replicas=0, restart=False, secured=False, settings=files) as new,
+    ):
+        ask(old.port, "SET a 1")
+        ask(new.port, "SAVE")
+        move_in(follow, old, new.port)
+        ask(new.port, "SET b 1")
+        wait_until(lambda: ask(old.port, "GET b"))
+        os.kill(new.pid(new.port), signal.SIGKILL)
+        restart(new)
+        ask(new.port, "SET fresh 1; CONFIG RESETSTAT")
+        wait_until(lambda: "errorstat_NOMASTERLINK" in ask(new.port, "INFO errorstats"))
+        assert sorted(ask(old.port, "KEYS *")) == [b"a", b"b"]
+
+
+@pytest.mark.parametrize("more", [[], ["--no-way-back"]], ids=["following", "fenced"])
+def test_going_back_replaces_no_data_unasked_or_twice(more, new, follow, monkeypatch):
+    with Peer("--maxmemory", "90mb", "--maxmemory-policy", "allkeys-lru") as old:
+        back = (url(old.port), "--back", "--replace", *more)
+        with monkeypatch.context() as patch:
+            patch.setattr(Screen, "goes_on", lambda _screen: False)
+            follow(new, *back, status=1)
+        assert ask(old.port, "SET early 1")
+        assert follow(new, *back).count("evicts any key") == 1
+        ask(old.port, "SET late 1")
+        assert "no writes to hand over" in follow(new, *back, status=1)
+        assert ask(old.port, "INCR late") == 2
 
 
 @pytest.mark.long
@@ -149,7 +186,26 @@ def test_a_bridge_spares_other_data_and_goes_on_after_a_failure(cluster, new, fo
         with monkeypatch.context() as patch:
             patch.setattr(bridging, "switch", first_only)
             assert "Repeat the command" in follow(new, url(old.port), *back, status=1)
+            assert grapevine("down", "--dir", str(tmp_path)).returncode == 0
+            bridge.up()
+            assert "the bridge has lost" in follow(new, url(old.port), *back, status=1)
+            follow(new, "--promote", "--force")
+            assert "Repeat the command" in follow(new, url(old.port), *back, status=1)
         follow(new, url(old.port), *back, "--no-way-back")
         assert (ask(old.port, "KEYS *"), ask(old.port, "RPOP jobs", db=1)) == ([], b"a")
         with pytest.raises(redis.ReadOnlyError, match=str(old.port)):
             ask(new, "SET late 1")
+
+
+@pytest.mark.long
+@needs("redis-8")
+def test_a_bridge_spares_the_keys_that_were_left_behind(new, follow, tmp_path):
+    with (
+        Peer(*foreign_module(tmp_path), name="redis-8") as old,
+        running_group(tmp_path / "bridge", replicas=0) as bridge,
+    ):
+        kind = ask(old.port, "SET a 1; FOREIGN.SET f; TYPE f", db=1).decode()
+        follow(new, url(old.port), "--skip-types", kind, "--force")
+        follow(new, "--finish")
+        assert kind in follow(new, url(old.port), "--back", "--through", url(bridge.primary), status=1)
+        assert ask(old.port, "EXISTS f", db=1)
