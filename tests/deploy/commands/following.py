@@ -1,5 +1,8 @@
 """A source to follow, and queries to both sides."""
 
+import socket
+from contextlib import contextmanager
+
 import redis
 
 from client.topology import Address
@@ -14,6 +17,14 @@ class Peer(RedisServer):
 
     def command(self, directory):
         return [program(self.name), *super().command(directory)[1:]]
+
+
+@contextmanager
+def vacant_port():
+    """A port that refuses connections, and that no other test can take meanwhile."""
+    with socket.socket() as held:
+        held.bind(("127.0.0.1", 0))
+        yield held.getsockname()[1]
 
 
 def url(port):

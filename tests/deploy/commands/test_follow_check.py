@@ -9,14 +9,13 @@ import pytest
 import redis
 import trio
 
-from client.ports import free_port
 from deploy.cli import main
 from deploy.commands import access
 from deploy.following.footprint import measure
 from deploy.following.side import Side, survey
 from deploy.following.traffic import Traffic
 from tests.cluster.local import running_cluster
-from tests.deploy.commands.following import Peer, ask, at, url
+from tests.deploy.commands.following import Peer, ask, at, url, vacant_port
 from tests.support.peers import needs, peers
 from tests.support.waiting import wait_until
 
@@ -73,13 +72,14 @@ def new(shared):
 @pytest.fixture
 def check(monkeypatch, capsys):
     """Runs the check while no cluster has the default port."""
-    monkeypatch.setattr(access, "PORT", free_port())
 
     def run(*words):
         assert main(["follow", "--check", *words]) == 0
         return [" ".join(line.split()) for line in capsys.readouterr().out.splitlines()]
 
-    return run
+    with vacant_port() as port:
+        monkeypatch.setattr(access, "PORT", port)
+        yield run
 
 
 def works(port, text, db=0):

@@ -15,10 +15,9 @@ import redis
 
 from chaos.lifecycle.application.run import Application
 from chaos.lifecycle.application.terms import PREFIX, Harm, Server
-from client.ports import free_ports
 from deploy.local.password import read_password
 from tests.cluster.local import HERE, grapevine, kill_leftovers
-from tests.deploy.commands.following import Peer, ask
+from tests.deploy.commands.following import Peer, ask, vacant_port
 from tests.support.peers import needs
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended]
@@ -115,7 +114,8 @@ def move_in(operator, source, application, old):
     """Returns the port for the clients."""
     check, up, copy, finish = recipe("Move in")
     # The default port may be another test's. Naming a vacant one changes only the exit status.
-    said = operator.run(f"{check} --port {free_ports(1).start}", status=1)
+    with vacant_port() as port:
+        said = operator.run(f"{check} --port {port}", status=1)
     advised = re.search(r"grapevine up --detach.*", said)[0]
     assert f"--set spread-databases={old.cache_database} " in advised
     assert advised == up or source != Source()
