@@ -179,7 +179,6 @@ def _member(topology: Topology, member: MemberView, preferred: str) -> Mapping[b
         b"replication-offset": max(0, member.offset),
         b"health": health,
         **({b"availability-zone": member.zone.encode()} if member.zone else {}),
-        **({b"machine": member.machine_name.encode()} if member.machine_name else {}),
     }
 
 

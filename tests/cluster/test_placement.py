@@ -68,3 +68,5 @@ def test_replicas_swap_their_shards_and_no_key_is_lost(tmp_path) -> None:
         wait_until(lambda: grapevine("status", *port).returncode == 0)
         assert together() == [0, 0]
         assert sum(cluster.node(each).dbsize() for each in cluster.ports) == 2 * 500
+        # go-redis fails on a field that Redis lacks, and every pod has a machine.
+        assert "machine" not in str(node.execute_command("CLUSTER", "SHARDS"))
