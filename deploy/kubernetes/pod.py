@@ -32,7 +32,7 @@ from deploy.kubernetes.node_zone import zone_of_node
 from deploy.kubernetes.peer_search import PeerSearch
 from deploy.kubernetes.pod_shape import PodShape, usage_of
 from deploy.kubernetes.service_account import NoAccount, ServiceAccount
-from deploy.kubernetes.stateful_set import StatefulSet
+from deploy.kubernetes.stateful_set import MACHINE_VARIABLE, StatefulSet
 from gossip.machine import UNKNOWN_MACHINE
 from gossip.register import ChangeRefused, NoMajority
 from gossip.service import BUS_PORT_OFFSET, Service
@@ -58,7 +58,6 @@ from router.server import build_parser as router_parser
 
 log = logging.getLogger("grapevine.pod")
 
-MACHINE_VARIABLE: Final = "GRAPEVINE_MACHINE"  # not an argument, which an older image would refuse
 SETTLED_MS: Final = 500  # a node takes a role once the topology has been stable for this long
 
 

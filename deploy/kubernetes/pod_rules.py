@@ -25,7 +25,7 @@ class Stated:
     Attributes:
         pods: `replicas` of the StatefulSet.
         shape: SHARDS and REPLICAS of its ConfigMap.
-        scales_by_pod_count: the ConfigMap asks for as many shards as the pods can form.
+        scales_by_pod_count: the manifests ask for as many shards as the pods can form.
     """
 
     pods: int | None = None

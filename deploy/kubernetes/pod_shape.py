@@ -106,7 +106,7 @@ class PodShape:
     async def _watch_objects(self, stated: Stated) -> None:
         if stated.shape is None:  # the API may have been out
             stated = await self.stateful_set.stated(math.inf)
-            if stated.shape is not None and not self.ending:
+            if (stated.shape is not None or stated.scales_by_pod_count) and not self.ending:
                 await self._propose(self._rules.on_start(stated, self._service.topology))
         adopted = stated.shape
         while self._rules.ordinal < WATCHERS:

@@ -15,6 +15,7 @@ from gossip.shape import Shape
 log = logging.getLogger("grapevine.pod")
 
 BRIEF_S: Final = 2.0
+MACHINE_VARIABLE: Final = "GRAPEVINE_MACHINE"  # not an argument, which an older image would refuse
 
 
 class StatefulSet:
@@ -27,6 +28,7 @@ class StatefulSet:
     def __init__(self, account: ServiceAccount | None, name: str) -> None:
         self._account, self._name = account, name
         self.grace_s = 0
+        self._first_template: dict[str, Any] | None = None
         self._last_problem = ""
 
     async def stated(self, limit_s: float | None = None) -> Stated:
@@ -39,11 +41,14 @@ class StatefulSet:
         if self._account is None:
             return Stated()
         limit_s = limit_s or self.grace_s / 2 or LIMIT_S
-        deadline_s, pods = trio.current_time() + limit_s, None
+        deadline_s, pods, counts_pods = trio.current_time() + limit_s, None, False
         try:
             spec = (await self._read(limit_s))["spec"]
             pods, pod = int(spec["replicas"]), spec["template"]["spec"]
             self.grace_s = pod.get("terminationGracePeriodSeconds") or self.grace_s
+            self._first_template = self._first_template or spec["template"]
+            # Under manifests of 0.8, a new REPLICAS changes the template. Then the count says nothing.
+            counts_pods = _is_of_0_8(pod) and spec["template"] == self._first_template
             data = await self._settings(pod, max(BRIEF_S, deadline_s - trio.current_time()))
             shape = Shape(int(data["SHARDS"]), int(data["REPLICAS"]))
         except (ApiError, KeyError, ValueError) as error:
@@ -52,7 +57,7 @@ class StatefulSet:
                 is_denied = isinstance(error, ApiError) and error.final  # the permission is optional
                 log.log(logging.INFO if is_denied else logging.WARNING, "%s", problem)
             self._last_problem = problem
-            return Stated(pods)
+            return Stated(pods, scales_by_pod_count=counts_pods)
         self._last_problem = ""
         return Stated(pods, shape, data.get("SCALE_BY_POD_COUNT") == "yes")
 
@@ -90,3 +95,9 @@ class StatefulSet:
         assert self._account is not None
         path = f"/apis/apps/v1/namespaces/{self._account.namespace}/statefulsets/{self._name}"
         return await self._account.get(path, limit_s)
+
+
+def _is_of_0_8(pod: dict[str, Any]) -> bool:
+    """Whether this pod spec comes from manifests that scale by pod count, and hide the ConfigMap."""
+    variables = (each for container in pod["containers"] for each in container.get("env", ()))
+    return all(each["name"] != MACHINE_VARIABLE for each in variables)
