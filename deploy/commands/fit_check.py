@@ -43,8 +43,11 @@ def _parser() -> argparse.ArgumentParser:
     return made
 
 
-async def _nodes(pods: str, port: int) -> list[NodeView] | str:
-    """The nodes that answer, by ordinal; or why some shard's data is unknown."""
+async def _nodes(pods: str, port: int, shards: int) -> list[NodeView] | str:
+    """The nodes that answer, by ordinal; or why they are too few to judge a step to `shards`.
+
+    If no shard is removed, those that answer stand for all: the step may be the repair of the others.
+    """
     views: list[NodeView] = []
     reasons: list[str] = []
     for first in count(0, PODS_AT_ONCE):
@@ -55,13 +58,14 @@ async def _nodes(pods: str, port: int) -> list[NodeView] | str:
             break
         views += answered
     owners = {line.id for view in views for line in view.lines if line.slots}
-    return views if views and owners <= {view.id for view in views} else reasons[0]
+    is_enough = shards >= len(owners) or owners <= {view.id for view in views}
+    return views if views and is_enough else reasons[0]
 
 
 async def _check(options: argparse.Namespace) -> int:
     for attempt in range(ATTEMPTS):
         await trio.sleep(PAUSE_S if attempt else 0)
-        if not isinstance(views := await _nodes(options.pods, options.port), str):
+        if not isinstance(views := await _nodes(options.pods, options.port, options.shards), str):
             break
     override = f"add {OVERRIDES[options.operation]}"
     if isinstance(views, str):

@@ -62,10 +62,21 @@ def test_the_hook_counts_only_room_that_is_there_throughout(cluster, hook, words
     assert (status, "do not fit" in said) == (int(not fits), not fits), said
 
 
-@pytest.mark.parametrize(("operation", "expected"), [("upgrade", 1), ("rollback", 0)])
-def test_only_a_rollback_goes_on_without_a_shards_answer(cluster, hook, operation, expected):
-    status, said = hook(cluster.ports[:1], f"{operation} --shards=2 --maxmemory=9mb")
-    assert (status, "tell whether" in said) == (expected, True)
+@pytest.mark.parametrize(
+    ("answering", "words", "expected", "text"),
+    [
+        (1, "upgrade --shards=2 --maxmemory=9mb", 0, "fits"),
+        (1, "upgrade --shards=2 --maxmemory=5mb", 1, "do not fit"),
+        (1, "rollback --shards=2 --maxmemory=5mb", 1, "do not fit"),
+        (1, "upgrade --shards=1 --maxmemory=9mb", 1, "tell whether"),
+        (1, "rollback --shards=1 --maxmemory=9mb", 0, "tell whether"),
+        (0, "upgrade --shards=2 --maxmemory=9mb", 1, "tell whether"),
+        (0, "rollback --shards=2 --maxmemory=9mb", 0, "tell whether"),
+    ],
+)
+def test_a_shard_that_is_down_does_not_stop_its_repair(cluster, hook, answering, words, expected, text):
+    status, said = hook(cluster.ports[:answering], words)
+    assert (status, text in said) == (expected, True), said
 
 
 def test_the_hook_judges_a_replication_group(tmp_path, hook):

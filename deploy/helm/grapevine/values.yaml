@@ -9,7 +9,7 @@
 architecture: cluster
 shards: null # cluster and proxy: 3. For memcached, the number of nodes: 3
 replicasPerShard: null # cluster and proxy: 1. replication: 2
-scaleByPodCount: false # lets `kubectl scale` or an autoscaler change the number of shards
+scaleByPodCount: null # lets `kubectl scale` or an autoscaler change the number of shards. Default: as installed; false for a new release
 allowEviction: false # lets an upgrade take away shards or memory although the data then does not fit
 
 image:

@@ -94,6 +94,24 @@ architecture={{ .Values.architecture | replace "proxy" "cluster" }} auth.enabled
 {{- and (not (hasKey .Values.config "spread-databases-limit")) (or (not $installed) (contains "spread-databases-limit" (toJson $installed.spec))) }}
 {{- end }}
 
+{{/* "true" if `kubectl scale` changes the shards. A release keeps its way, and before 0.9 there was no other. */}}
+{{- define "grapevine.scalesByPodCount" -}}
+{{- $name := include "grapevine.fullname" . }}
+{{- if kindIs "bool" .Values.scaleByPodCount }}
+{{- .Values.scaleByPodCount }}
+{{- else }}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- $installed := lookup "v1" "ConfigMap" $.Release.Namespace $name | dig "data" "SCALE_BY_POD_COUNT" "" }}
+{{- or (eq $installed "yes") (not (contains "GRAPEVINE_MACHINE" (toJson .spec))) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Not empty if this image's tag is a version before 0.9. */}}
+{{- define "grapevine.isOldImage" -}}
+{{- regexFind `:v?0\.[0-8]\.[^/]*$` . }}
+{{- end }}
+
 {{/* The parameters from config, backups and namespaces as JSON: for each name, the values of its lines. */}}
 {{- define "grapevine.parameters" -}}
 {{- $given := deepCopy .Values.config }}
@@ -125,7 +143,7 @@ architecture={{ .Values.architecture | replace "proxy" "cluster" }} auth.enabled
 {{- $name := include "grapevine.fullname" . -}}
 SHARDS: {{ quote $layout.shards }}
 REPLICAS: {{ quote $layout.replicas }}
-{{- if .Values.scaleByPodCount }}
+{{- if and $layout.hasRole (eq $layout.clusterMode "enabled") (eq (include "grapevine.scalesByPodCount" .) "true") }}
 SCALE_BY_POD_COUNT: "yes"
 {{- end }}
 CLUSTER_MODE: {{ $layout.clusterMode }}

@@ -111,8 +111,14 @@
 {{- end }}
 {{- /* Pods before 0.9 divide the new number of pods by their old number of copies. */}}
 {{- $copies := lookup "v1" "ConfigMap" $.Release.Namespace $name | dig "data" "REPLICAS" "0" | add1 }}
-{{- if and (not (contains "GRAPEVINE_MACHINE" (toJson .spec))) (lt (int $layout.nodes) (int .spec.replicas)) (lt (max 1 (div $layout.nodes $copies)) (int64 $layout.shards)) }}
-{{- fail "the running pods would dissolve a shard: first upgrade to this chart with the same replicasPerShard" }}
+{{- if and (lt (int $layout.nodes) (int .spec.replicas)) (lt (max 1 (div $layout.nodes $copies)) (int64 $layout.shards)) }}
+{{- /* Of the pods that go, a rollout reaches this one last. */}}
+{{- $pod := (lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $name (int $layout.nodes))).spec | default .spec.template.spec }}
+{{- range $pod.containers }}
+{{- if and (eq .name "node") (or (not (contains "GRAPEVINE_MACHINE" (toJson .env))) (include "grapevine.isOldImage" .image)) }}
+{{- fail "the running pods would dissolve a shard: first roll out this chart and its image with the same replicasPerShard" }}
+{{- end }}
+{{- end }}
 {{- end }}
 {{- $informed := and $layout.hasRole .spec.template.spec.automountServiceAccountToken }}
 {{- if and (lt (int $layout.nodes) (int .spec.replicas)) (not $informed) (not $layout.memcached) }}

@@ -4,13 +4,14 @@ hook of the revision that it returns to, which cannot know what comes later.
 */}}
 {{- $layout := include "grapevine.layout" . | fromYaml }}
 {{- $name := include "grapevine.fullname" . }}
-{{- if and $layout.nodes (not $layout.memcached) (not .Values.allowEviction) }}
+{{- if and $layout.nodes (not $layout.memcached) (not .Values.allowEviction) (not (include "grapevine.image" . | include "grapevine.isOldImage")) }}
 {{- $limit := include "grapevine.limitBytes" . | int64 }}
 {{- $maxmemory := .Values.maxmemory | default (div (mul $limit .Values.memoryPercent) 100) | toString }}
 {{- $tier := (.Values.tiering | default dict).size | default "0" | include "grapevine.tieringBytes" | int64 }}
-{{- $operations := list "rollback" }}
 {{- $settings := (lookup "v1" "ConfigMap" .Release.Namespace $name).data }}
 {{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- /* Only `helm template` gets not even an empty list. kubectl would run the hook as a pod, and fail to change it later. */}}
+{{- $operations := or $installed (lookup "apps/v1" "StatefulSet" .Release.Namespace "") | empty | ternary list (list "rollback") }}
 {{- if and $settings $installed }}
 {{- $container := first $installed.spec.template.spec.containers }}
 {{- $oldLimit := dig "resources" "limits" "memory" "0" $container | include "grapevine.bytes" | int64 }}

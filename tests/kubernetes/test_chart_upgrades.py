@@ -1,0 +1,89 @@
+"""What the chart makes of the release that it finds: real Helm against the stand-in for the API."""
+
+import json
+import shutil
+
+import pytest
+import yaml
+
+from deploy.helm.export import HelmError, render
+from tests.kubernetes.api import Server
+from tests.kubernetes.objects import Store
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.long,
+    pytest.mark.skipif(shutil.which("helm") is None, reason="helm is not on PATH (make peers)"),
+]
+
+
+class Release:
+    def __init__(self, store, kubeconfig):
+        self._store, self._kubeconfig = store, kubeconfig
+
+    def render(self, values):
+        options = "--dry-run=server", "--is-upgrade", "--disable-openapi-validation"
+        return render(*options, f"--kubeconfig={self._kubeconfig}", f"--set={values}")
+
+    def apply(self, values, *, old_chart=False, rolls_out=True):
+        text = self.render(values)
+        text = text.replace("GRAPEVINE_MACHINE", "OTHER") if old_chart else text
+        objects = self._store.objects
+        for each in filter(None, yaml.safe_load_all(text)):
+            objects[each["kind"], "default", each["metadata"]["name"]] = each
+            if "-fit-" in each["metadata"]["name"]:
+                self._store.check(each)
+        nodes = objects["StatefulSet", "default", "grapevine"]
+        nodes["status"] = {"readyReplicas": nodes["spec"]["replicas"]}
+        for ordinal in range(nodes["spec"]["replicas"] if rolls_out else 0):
+            pod = {"apiVersion": "v1", "kind": "Pod", **nodes["spec"]["template"]}
+            objects["Pod", "default", f"grapevine-{ordinal}"] = pod
+        return text
+
+
+@pytest.fixture
+def release(tmp_path, monkeypatch):
+    server = Server(Store("1.31"))
+    config = {
+        "current-context": "c",
+        "contexts": [{"name": "c", "context": {"cluster": "c"}}],
+        "clusters": [{"name": "c", "cluster": {"server": server.url}}],
+    }
+    (tmp_path / "kubeconfig").write_text(json.dumps(config))
+    monkeypatch.setenv("KUBECACHEDIR", str(tmp_path))
+    yield Release(server.store, tmp_path / "kubeconfig")
+    server.shutdown()
+    server.server_close()
+
+
+def test_only_a_release_from_0_8_keeps_scaling_by_its_pod_count(release):
+    assert "SCALE_BY_POD_COUNT" not in release.apply("shards=3", old_chart=True)
+    assert "SCALE_BY_POD_COUNT" not in release.render("rbac.create=false")
+    steps = ("shards=3", "shards=4", "scaleByPodCount=false", "shards=3")
+    assert ["SCALE_BY_POD_COUNT" in release.apply(each) for each in steps] == [True, True, False, False]
+
+
+@pytest.mark.parametrize("old", ["chart", "image", "pods"])
+def test_pods_of_0_8_are_not_asked_for_fewer_replicas(release, old):
+    tag = "0.8.0" if old == "image" else "mine"
+    release.apply(f"replicasPerShard=2,image.tag={tag}", old_chart=old != "image")
+    if old == "pods":
+        release.apply("replicasPerShard=2", rolls_out=False)
+    with pytest.raises(HelmError, match="would dissolve a shard"):
+        release.render("replicasPerShard=1")
+    release.apply("replicasPerShard=2")
+    assert 'REPLICAS: "1"' in release.render("replicasPerShard=1")
+
+
+def test_only_an_upgrade_that_takes_room_away_is_checked(release):
+    assert "pre-rollback" in release.apply("shards=3")
+    steps = ("shards=2", "maxmemory=9mb", "shards=4", "shards=2,allowEviction=true")
+    assert ["pre-upgrade" in release.render(each) for each in steps] == [True, True, False, False]
+
+
+def test_an_image_without_the_check_gets_no_hook(release):
+    assert "fit_check" not in release.render("image.tag=0.8.0")
+
+
+def test_plain_manifests_have_no_pod_that_a_second_apply_could_not_change():
+    assert "\nkind: Pod\n" not in render("--skip-tests")
