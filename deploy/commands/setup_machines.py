@@ -57,6 +57,7 @@ if TYPE_CHECKING:
 DEPLOY: Final = Path(__file__).parents[1]
 UNITS: Final = ("grapevine@.service", "grapevine-router@.service")
 LAYOUT_FILE: Final = "setup.json"
+LAYOUT_FORMAT: Final = 2  # adds `tls_names`; a file of format 1 has no number
 SHARED_FILE: Final = "shared.conf"
 ENVIRONMENT_FILE: Final = "environment"
 WHEELS: Final = "grapevine_cache-*.whl"
@@ -191,7 +192,10 @@ def _for_new_cluster(shared: Config, members: Sequence[Member]) -> list[str]:
 def _read_layout(directory: Path) -> Layout | None:
     file = directory / LAYOUT_FILE
     try:
-        layout = Layout(**json.loads(read_typed(file)))
+        stored = json.loads(read_typed(file))
+        if (number := stored.pop("format", 1)) > LAYOUT_FORMAT:
+            raise ValueError(f"format {number} needs a newer grapevine")
+        layout = Layout(**stored)
         parse_hosts([f"{host}={zone}" for host, zone in layout.zones.items()])
         parse_tls_names(layout.tls_names)
     except FileNotFoundError:
@@ -210,7 +214,7 @@ def _read_layout(directory: Path) -> Layout | None:
             ) from None
         return None
     except (ValueError, TypeError, AttributeError) as error:
-        raise PlanError(f"{file} is damaged: {error}") from None
+        raise PlanError(f"{file} is damaged or too new: {error}") from None
     return layout
 
 
@@ -289,7 +293,9 @@ def _check_secrets(directory: Path) -> None:
 def _keep_layout(directory: Path, layout: Layout, before: Layout | None) -> None:
     """Stores the options, and deletes the files of the machines that are dropped."""
     stored = asdict(layout)
-    if not layout.tls_names:  # version 0.8 refuses a file with this field
+    if layout.tls_names:  # version 0.8 must refuse this file: it would make certificates without the names
+        stored["format"] = LAYOUT_FORMAT
+    else:
         del stored["tls_names"]
     replace_file(directory / LAYOUT_FILE, json.dumps(stored, indent=1).encode() + b"\n")
     for host in set(before.zones if before else ()) - set(layout.zones):

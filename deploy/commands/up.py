@@ -66,7 +66,7 @@ from deploy.local.shared_settings import (
     for_existing_cluster,
     settings_of,
 )
-from deploy.local.tls_files import ca_file
+from deploy.local.tls_files import ca_file, tls_directory
 from deploy.local.wanted_cluster import (
     ANY_PORT,
     NO_ROUTER,
@@ -447,7 +447,7 @@ class _Start:
             self._reporter.note(notice)
 
         self._has_made_password = options.auth and not read_password(self._directory)
-        _make_secrets(options, config, plan)
+        _make_secrets(options, config, plan, self._reporter)
         enter_own(self._directory, plan.settings)
         if self._running:
             return None
@@ -564,12 +564,15 @@ def _is_large(options: UpOptions) -> bool:
     return shards * (1 + replicas) > FORK_ABOVE_NODES
 
 
-def _make_secrets(options: UpOptions, config: Config, plan: ClusterPlan) -> None:
+def _make_secrets(options: UpOptions, config: Config, plan: ClusterPlan, reporter: Reporter) -> None:
     """Creates the certificates, password and key. Every later start uses them, so all checks come first."""
     if options.tls or ca_file(options.directory).exists():
         from deploy.local.certificates import certify_cluster  # noqa: PLC0415  slow, and only for TLS
+        from deploy.machines.certificates import foreign_notes  # noqa: PLC0415
 
         certify_cluster(plan, config)
+        for note in foreign_notes(tls_directory(options.directory), ()):
+            reporter.note(note)
     if options.auth:
         make_password(options.directory)
     if options.encrypts:

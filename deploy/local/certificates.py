@@ -35,7 +35,7 @@ _OWN_EXTENSIONS: Final = (
 
 def certify_cluster(plan: ClusterPlan, config: Config) -> None:
     """As `make_certificates`, for all names and addresses of a local cluster. The user's own one stays."""
-    if not all(map(is_generated, read_certificates(tls_directory(plan.directory) / "node.crt")[:1])):
+    if is_foreign(tls_directory(plan.directory) / "node.crt"):
         make_authority(plan.directory)
         return
     names = [*plan.certified_hosts, announced(config, "node").host, *addresses_to_bind(config)]
@@ -106,6 +106,13 @@ def read_certificates(file: Path) -> list[x509.Certificate]:
         return x509.load_pem_x509_certificates(file.read_bytes())
     except (FileNotFoundError, ValueError):
         return []
+
+
+def is_foreign(file: Path) -> bool:
+    """Whether the user has put a certificate there, even one that we cannot read. Raises OSError."""
+    if chain := read_certificates(file):
+        return not is_generated(chain[0])
+    return file.exists() and file.stat().st_size > 0
 
 
 def is_generated(certificate: x509.Certificate) -> bool:

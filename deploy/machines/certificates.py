@@ -11,7 +11,13 @@ from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 
 from client.inspection.problems import WARN_AHEAD_S
-from deploy.local.certificates import is_generated, read_certificates, renew_authority, write_certificate
+from deploy.local.certificates import (
+    is_foreign,
+    is_generated,
+    read_certificates,
+    renew_authority,
+    write_certificate,
+)
 from deploy.local.tls_files import ca_file
 from node.config.config_file import replace_file
 
@@ -46,14 +52,22 @@ def certify_machine(directory: Path, target: Path, names: Sequence[str], *, rene
         OSError: the CA cannot be used, or a file cannot be read or written.
     """
     notes = _copy_authority(directory, target)
-    file = target / "node.crt"
-    chain = read_certificates(file)
-    if chain and not is_generated(chain[0]):
-        notes.append(f"kept your own certificate {file}. Delete it to get a generated one")
-        notes += [f"warning: {file} {flaw}" for flaw in _flaws(chain, target, names)]
-    elif renew or not chain or not _is_current(chain[0], directory, target, names):
+    if is_foreign(target / "node.crt"):
+        return [*notes, *foreign_notes(target, names)]
+    chain = read_certificates(target / "node.crt")
+    if renew or not chain or not _is_current(chain[0], directory, target, names):
         write_certificate(directory, target, names)
     return notes
+
+
+def foreign_notes(target: Path, names: Sequence[str]) -> list[str]:
+    """Says that the user's node.crt in `target` stays, and what is wrong with it; nothing for ours."""
+    if not is_foreign(file := target / "node.crt"):
+        return []
+    chain = read_certificates(file)
+    flaws = _flaws(chain, target, names) if chain else ["is no certificate in PEM format"]
+    kept = f"kept your own certificate {file}. Delete it to get a generated one"
+    return [kept, *(f"warning: {file} {flaw}" for flaw in flaws)]
 
 
 def _expiry_notice(certificate: x509.Certificate) -> str:

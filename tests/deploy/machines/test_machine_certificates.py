@@ -9,6 +9,9 @@ import pytest
 
 from deploy.cli import main
 from deploy.local import certificates
+from deploy.local.plan import ClusterPlan
+from deploy.machines.certificates import foreign_notes
+from node.config.config import Config
 
 ETC, CA = Path("cluster/10.0.0.1/etc"), Path("cluster/tls/ca.crt")
 CERTIFICATE, KEY = ETC / "node.crt", ETC / "node.key"
@@ -99,3 +102,35 @@ def test_the_users_authorities_stay(setup):
     assert "your own CA" in setup("--renew")
     assert CA.read_bytes() == copy.read_bytes() == own
     assert openssl("verify", "-CAfile", CA, CERTIFICATE)
+
+
+def test_a_certificate_in_another_encoding_stays_with_its_key(setup):
+    setup()
+    assert openssl("req", "-x509", *NEW_KEY, KEY, "-out", CERTIFICATE, "-outform", "DER", "-subj", "/CN=own")
+    before = contents()
+    output = setup()
+    assert contents() == before
+    assert "no certificate in PEM format" in output
+
+
+def test_only_shared_names_need_the_second_format(setup):
+    file = Path("cluster/setup.json")
+    setup()
+    first = json.loads(file.read_text())
+    assert first.keys() == {"zones", "subnet", "nodes", "port", "router_port"}
+    setup("--tls-name", "cache.example")
+    assert json.loads(file.read_text()) == first | {"format": 2, "tls_names": ["cache.example"]}
+    setup("--tls-name", "")
+    assert json.loads(file.read_text()) == first
+    file.write_text(json.dumps(first | {"format": 3}))
+    assert "format 3 needs a newer" in setup(status=1)
+
+
+def test_up_keeps_the_users_certificate_and_names_its_flaws(tmp_path):
+    file, key = tmp_path / "tls/node.crt", tmp_path / "tls/node.key"
+    file.parent.mkdir()
+    assert openssl("req", "-x509", *NEW_KEY, key, "-out", file, "-subj", "/CN=own")
+    before = file.read_bytes()
+    certificates.certify_cluster(ClusterPlan(1, 0, 7000, 6379, tmp_path), Config.load(None))
+    assert file.read_bytes() == before
+    assert "do not trust" in foreign_notes(file.parent, ())[-1]
