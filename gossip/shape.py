@@ -115,13 +115,16 @@ NO_WISH: Final[Plain] = {"primary": "", "in_sync": (), "epoch": 0, "shards": 0}
 
 
 def wanting(shape: Shape | None) -> Callable[[Plain], Plain]:
-    """A change that sets the wanted shape, with even shares. None stops automatic scaling."""
+    """A change that sets the wanted shape, with even shares. None stops automatic scaling.
+
+    It takes back a removal that nobody has finished. The marks of pods stay: each looks after its own.
+    """
 
     def change(data: Plain) -> Plain:
         wish = Wish.from_data(data)
         if shape is None:
             return NO_WISH
-        if wish is None:
+        if wish is None or wish.asked is None:
             return Wish(shape).to_data()
         return replace(wish, shape=shape, settled=False).to_data()
 

@@ -113,6 +113,11 @@ class NodeView:
         return Place(machine, self.info.get("availability_zone", ""))
 
     @property
+    def leaving(self) -> frozenset[str]:
+        """The ids of the members that a removal has told to hand over their data and votes."""
+        return frozenset(self.info.get("grapevine_leaving", "").split(",")) - {""}
+
+    @property
     def removed(self) -> bool:
         """Whether CLUSTER FORGET has taken it out of its cluster, and it has joined none since."""
         return bool(self.number("grapevine_removed"))

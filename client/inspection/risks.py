@@ -67,6 +67,7 @@ def find_risks(members: Views) -> list[Risk]:
         *_logins(clustered),
         *crowded_shards(clustered),
         *_idle_nodes(clustered),
+        *_unfinished_removal(clustered),
         *_settings(clustered),
         *_differences([each for each in clustered if has_settings(each)]),
         *_dead_routers(clustered),
@@ -116,6 +117,16 @@ def _idle_nodes(views: Sequence[NodeView]) -> Iterator[Risk]:
             " scale, or remove them (docs/operate/scaling.md)."
             if shapes
             else "To use them, or to finish an interrupted scaling, run grapevine scale --shards N.",
+        )
+
+
+def _unfinished_removal(views: Sequence[NodeView]) -> Iterator[Risk]:
+    ids = {member_id for each in views for member_id in each.leaving}
+    if leaving := [each for each in views if each.id in ids]:
+        yield Risk(
+            f"the removal of {_named(leaving)} is not finished",
+            "If grapevine remove has ended, run it again. To keep these nodes, run grapevine scale"
+            " --shards N.",
         )
 
 

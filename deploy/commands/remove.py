@@ -151,7 +151,7 @@ class _Removal:
         try:
             for member_id, address in self.found.dead.items():
                 await self._forget(member_id, address)
-            # The members would fail over too, but while voters change and copies start: clients wait longer.
+            # The members would fail over too, but while the voters change: clients may then wait a lease.
             for machine in {each.place.machine for each in self.found.here}:
                 failovers = failovers_to_drain(self.found.views, machine)
                 await fail_over(failovers, self.screen, self.stop, dry_run=False)
@@ -170,6 +170,11 @@ class _Removal:
                 await self._forget(member_id, view.address)
                 if view.role == "router":
                     await self._drain_router(view.address)
+                    if not is_at_least(view.version, (0, 9)):
+                        self.screen.warn(
+                            f"stop the router {view.address} for good now: if version {view.version} starts"
+                            " again, it accepts clients that it cannot serve"
+                        )
         finally:
             await self._end_with(self.after)
         self.screen.note(f"{self.machine} is removed{': you can shut it down' if leaving else ''}")
@@ -215,8 +220,9 @@ class _Removal:
         for each in self.found.elsewhere:
             if each.role != "router" and each.id not in answered:
                 return f"waits for {each.address} to answer"
-        shape = answered[self.asked.id].shape
-        if shape is None or Shape(shape.shards, shape.replicas) != self.after:
+        shape, leaving = answered[self.asked.id].shape, answered[self.asked.id].leaving
+        are_marked = all(each.id in leaving for each in self.found.here if each.role != "router")
+        if shape is None or Shape(shape.shards, shape.replicas) != self.after or not are_marked:
             return "another client has changed the wanted shape"
         if shape.to_do and not (shape.to_do.endswith(MORE) and self._nodes_left < self.after.nodes):
             return shape.to_do

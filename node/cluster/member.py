@@ -83,6 +83,8 @@ class ClusterMember:
         yield from self._about_routers
         if self.health.is_removed:
             yield "grapevine_removed", 1
+        if (wish := topology.wish) is not None and wish.spare and wish.asked is None:
+            yield "grapevine_leaving", ",".join(wish.spare)
         yield "grapevine_reaches_majority", int(self.health.reaches_majority)
         yield from self._about_nodes
         dropped = sorted(statistics.dropped.items())

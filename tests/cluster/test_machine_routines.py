@@ -4,7 +4,10 @@ A machine is a loopback address that runs the files of `grapevine setup`.
 """
 
 import json
+import signal
 import socket
+import subprocess
+import sys
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
@@ -15,7 +18,7 @@ import redis
 from chaos.lifecycle.application.run import Application
 from chaos.lifecycle.application.terms import Harm, Server
 from client.ports import free_ports
-from tests.cluster.local import grapevine
+from tests.cluster.local import HERE, grapevine
 from tests.cluster.units import listens, supervised
 from tests.support.waiting import wait_until
 
@@ -74,9 +77,11 @@ class Site:
             return listens(host, port) and client.ping()
         return False
 
+    def access(self, host):
+        return "-u", f"rediss://:{self.password}@{host}:{self.router}", "--cacert", self.ca
+
     def run(self, line, *, at=B, status=0):
-        access = ("-u", f"rediss://:{self.password}@{at}:{self.router}", "--cacert", self.ca)
-        done = grapevine(*line.split(), *access, timeout_s=300)
+        done = grapevine(*line.split(), *self.access(at), timeout_s=300)
         output = done.stdout + done.stderr
         assert done.returncode == status, output
         if "--json" not in line:
@@ -180,3 +185,26 @@ def test_a_machine_with_the_only_copy_gives_its_slots_away(site):
         site.run(f"remove {A}")
     assert site.hosts("primary") == {B: 1, C: 1, D: 1}
     assert json.loads(site.run("status --json"))["shape"] is None
+
+
+def test_a_removal_that_was_cut_short_can_be_taken_back(site):
+    # No replica may take over, so the removal waits until the signal comes.
+    site.setup(A, B, C, "--nodes", "1", "--set", "replica-priority=0")
+    site.form("--shards 1 --replicas 2")
+    (leaving,) = site.hosts("primary")
+    words = [sys.executable, "-m", "deploy.cli", "remove", leaving, "--replicas", "1", *site.access(B)]
+
+    def is_unfinished():
+        return "is not finished" in grapevine("status", "--json", *site.access(B)).stdout
+
+    def cut_short(ending):
+        with subprocess.Popen(words, cwd=HERE, stdin=subprocess.DEVNULL) as command:
+            wait_until(is_unfinished, within_s=60)
+            command.send_signal(ending)
+        return command.returncode
+
+    assert cut_short(signal.SIGINT) == 130
+    wait_until(lambda: not is_unfinished(), within_s=60)
+    assert cut_short(signal.SIGKILL) == -signal.SIGKILL
+    site.run("scale --shards 1 --replicas 2")
+    wait_until(lambda: not is_unfinished(), within_s=60)

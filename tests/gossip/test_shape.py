@@ -45,6 +45,10 @@ def test_another_shape_has_to_be_reached_first() -> None:
     assert settling(THREE, True)(other.to_data()) == other.to_data(), "it says so of what is wanted no more"
 
 
+def test_a_wanted_shape_takes_back_a_removal() -> None:
+    assert wish(wanting(THREE)(Wish(THREE, spare=("a",)).to_data())) == Wish(THREE)
+
+
 def test_a_configuration_is_followed_when_it_changes() -> None:
     assert configured(THREE, 4)(None) is None, "somebody has other shards, and never wanted a shape"
     first = configured(THREE, 3)(None)
