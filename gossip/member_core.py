@@ -80,7 +80,7 @@ from gossip.saved_state import SavedState
 from gossip.timer_alignment import on_beat
 from gossip.topology import SHARD_PREFIX, ShardView, Topology, is_shard_register
 from gossip.views import Views, check_content
-from gossip.vote_handover import RollCall, StoppingMembers
+from gossip.vote_handover import RollCall, StoppingMembers, spare_votes
 from gossip.voters import VoterPolicy
 from gossip.votes import VOTERS, Message, MessageError, Value, VoterSet
 from gossip.voting import Voting, void
@@ -169,6 +169,7 @@ class MemberCore:
         self.voting.registers.reserve()
         self.detector.resume(saved_state.members, now_ms)
         self.detector.actions()  # discarded: there are no observers yet
+        self._from_state_file = frozenset(each.member for each in saved_state.members)
         self._policy = VoterPolicy(wanted=config.voters_wanted)
         self._lease_wanted = True
         self._out: list[Action] = []
@@ -846,9 +847,17 @@ class MemberCore:
         wanted = self.voting.voters_due(self.topology.members, gone_since_ms, self._policy, spare)
         if wanted is None:
             self._voters_sound_in = self.topology.version
-        else:
+        elif self.voting.voter_set.joining or self._has_running_majority(wanted):
             version = self.voting.voter_set.version
             self._voters_asked = (self.voting.change_voters(wanted, version), wanted)
+
+    def _has_running_majority(self, voters: tuple[str, ...]) -> bool:
+        """A change to voters that do not answer blocks every decision, and cannot be taken back.
+
+        Our state file lists members as alive that stopped just before us, so those must speak first.
+        """
+        unheard = self._from_state_file - {each.id for each in self.detector.members if each.heard_ms}
+        return spare_votes(voters, set(voters) - unheard) >= 0
 
     def _call_roll(self) -> bool:
         """Advances the roll call, if we stop. Returns whether it has begun a change of the voters."""

@@ -40,9 +40,16 @@ def spare_votes(voters: Collection[str], staying: Collection[str]) -> int:
 
 
 def voters_after_stop(
-    members: Mapping[str, MemberView], voters: tuple[str, ...], staying: Collection[str]
+    members: Mapping[str, MemberView],
+    voters: tuple[str, ...],
+    staying: Collection[str],
+    returning: Collection[str] = (),
 ) -> tuple[str, ...]:
-    """The voters for a cluster in which only `staying` go on; `voters` if no change is needed or helps."""
+    """The voters for a cluster in which only `staying` go on; `voters` if no change is needed or helps.
+
+    Args:
+        returning: stopped members that may get the seats that are left over, as stopped voters do.
+    """
     if spare_votes(voters, staying) > 0 or not staying:
         return voters
     size = min(len(voters), 2 * len(staying) - 1)
@@ -50,7 +57,7 @@ def voters_after_stop(
     chosen = choose_voters(kept, [members[each] for each in staying if each not in voters], members, size)
     # The other seats remain with those most likely to return. Routers are also scaled away without notice.
     absent = sorted(
-        (voter for voter in voters if voter not in staying),
+        {*voters, *returning}.difference(staying),
         key=lambda voter: (voter not in members or members[voter].kind == "router", voter),
     )
     wanted = tuple(sorted([*chosen, *absent][:size]))
@@ -162,8 +169,15 @@ class RollCall:
 
 
 def _target(topology: Topology, staying: set[str], leaving: set[str]) -> tuple[str, ...]:
-    """Nodes keep their votes when all of them stop: nothing is served until they are back."""
+    """The voters to hand over to. When all nodes stop, they count as returning: nothing is served before.
+
+    Otherwise the votes would gather at the last router, which nobody expects the cluster to need.
+    """
     members, voters = topology.members, topology.voter_set.voters
-    keeps_node = any(members[each].kind == "node" for each in staying)
-    loses_router = any(members[each].kind == "router" for each in leaving.intersection(voters))
-    return voters_after_stop(members, voters, staying) if keeps_node or loses_router else voters
+    nodes = {each.id for each in members.values() if each.kind == "node" and each.status != "left"}
+    if nodes & staying:
+        return voters_after_stop(members, voters, staying)
+    if leaving.intersection(voters) <= nodes or spare_votes(voters, staying | nodes) >= 0:
+        return voters
+    primaries = nodes.intersection(shard.primary for shard in topology.shards.values())
+    return voters_after_stop(members, voters, staying, primaries)

@@ -50,6 +50,7 @@ class Rollouts:
         shards, replicas, routers = shape or rng.choice(SHAPES)
         nodes = shards * (1 + replicas)
         network = Network(self.events, Weather(rng.choice(((1, 3), (1, 10))), loss=rng.choice((0, 0.02))))
+        self._network = network
         self.cluster = Cluster(self.events, network, nodes=nodes, shards=shards, voters=1, routers=routers)
         self._nodes, self._routers = self.cluster.machines[:nodes], self.cluster.machines[nodes:]
         self._copies = [self._nodes[number::shards] for number in range(shards)]
@@ -81,6 +82,35 @@ class Rollouts:
         self._start_all()
         if self.cluster.voters() != voters:
             raise Violation("routine: a stop of the whole cluster has changed its voters")
+
+    def return_last_node(self) -> None:
+        """The node that stopped last has a majority alone, while the other machines are switched off."""
+        last = self._rng.choice(self._nodes)
+        self._stop([each for each in self.cluster.machines if each is not last], 5)
+        self._stop([last], 0)
+        self._return_only([last])
+
+    def return_without_last_router(self) -> None:
+        """The nodes stop, and then each router. The cluster does not depend on the last of several."""
+        self._stop(self._nodes, 5)
+        for router in self._routers:
+            self._stop([router], 0)
+        self._return_only([*self._nodes, *self._routers[:-1]])
+
+    def _return_only(self, machines: list[Machine]) -> None:
+        """These must have a majority after a stop of all. Then the others return too."""
+        cluster = self.cluster
+        cluster.terms.excused |= set(cluster.shards)  # no node saves its data
+        away = [each.number for each in cluster.machines if each not in machines]
+        self._network.part([each.number for each in machines], away)  # no kernel refuses for them
+        for machine in machines:
+            cluster.restart(machine, lose_disk=False)
+        self.events.run_until(self.events.now_ms + AWAY_MS)
+        running = {each.id for each in cluster.processes()}
+        if not all(each.topology.voter_set.has_quorum(running) for each in cluster.processes()):
+            raise Violation("liveness: the members that have returned are no majority")
+        self._network.part([each.number for each in machines], away, mend=True)
+        self._start_all()
 
     def _steps(self, routine: str) -> list[list[Machine]]:
         """The groups of members that stop together. Each is back before the next one stops."""
@@ -147,6 +177,8 @@ def main() -> int:
             rollouts = Rollouts(seed, keeps_votes=options.keep_votes)
             rollouts.run()
             rollouts.stop_and_start_all()
+            rollouts.return_last_node()
+            rollouts.return_without_last_router()
         except Violation as violation:
             failed += 1
             print(f"seed {seed}: {violation}")
