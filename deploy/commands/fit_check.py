@@ -25,7 +25,9 @@ from node.slots.shape_planner import some
 
 PODS_AT_ONCE: Final = 8
 TIMEOUT_MS: Final = 5_000
-ATTEMPTS: Final = 3  # a network policy admits a new pod only after a moment
+# A network policy admits a new pod only after a moment, and CoreDNS denies a new node's name for up to 30 s.
+# A rollback goes on without an answer, so it does not wait that long.
+ATTEMPTS: Final = {"upgrade": 18, "rollback": 3}
 PAUSE_S: Final = 2.0
 OVERRIDES: Final = {"upgrade": "--set allowEviction=true", "rollback": "--no-hooks"}
 
@@ -63,7 +65,7 @@ async def _nodes(pods: str, port: int, shards: int) -> list[NodeView] | str:
 
 
 async def _check(options: argparse.Namespace) -> int:
-    for attempt in range(ATTEMPTS):
+    for attempt in range(ATTEMPTS[options.operation]):
         await trio.sleep(PAUSE_S if attempt else 0)
         if not isinstance(views := await _nodes(options.pods, options.port, options.shards), str):
             break
