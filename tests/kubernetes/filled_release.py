@@ -108,7 +108,8 @@ class FilledRelease:
     def status(self) -> Any:
         """What `grapevine status --json` says in a pod, healthy or not."""
         login = " ".join(LOGIN) if self.layout.is_secured else ""
-        line = f"grapevine status --json {login} || true"
+        # It has no report while the pod's own node loads a full sync.
+        line = f"until grapevine status --json {login} | grep .; do sleep 1; done"
         return json.loads(self.space.kubectl("exec", "grapevine-0", "--", "sh", "-c", line))
 
     def pods(self) -> list[Any]:
