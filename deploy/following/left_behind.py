@@ -83,7 +83,7 @@ async def _pages(
     """The replies to SCAN that have keys."""
     cursor = b"0"
     while True:
-        scan = ("SCAN", cursor, "COUNT", SCAN_KEYS, *options)
+        scan: Words = ("SCAN", cursor, "COUNT", SCAN_KEYS, *options)
         match (await side.pipeline(node.address, [*select, scan]))[-1]:
             case [bytes(cursor), list(names)]:
                 if names:

@@ -1,5 +1,7 @@
 from collections.abc import Iterable
+from typing import final
 
+@final
 class Translation:
     """From a layout with some whole databases to one with others. Decoder and StreamFilter apply it."""
 
