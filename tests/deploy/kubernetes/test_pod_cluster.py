@@ -52,6 +52,7 @@ def test_replicas_sync_with_a_password_tls_and_an_aof(tmp_path):
         wait_until(
             lambda: links().count("up") == 2,
             "both replicas have synced",
+            within_s=120,  # it includes the start of four interpreters
             describe=(tmp_path / "log").read_text,
         )
         assert {client.config_get("masterauth")["masterauth"] for client in clients} == {"of-the-members"}
