@@ -24,7 +24,7 @@ from statistics import median
 from typing import Final, Literal
 
 from bench.harness.load import LoadFailed
-from bench.harness.servers import Kind, grapevine_kind, redis_kind, running, with_tls
+from bench.harness.servers import Kind, newest_kinds, running, with_tls
 from bench.proxies import carrying
 from chaos.launching import ServerFailed
 from client.ports import BUS_OFFSET, free_port
@@ -277,7 +277,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     parser.add_argument("--rounds", type=int, default=3, metavar="N", help="for each row (%(default)s)")
     parser.add_argument("--only", default="", metavar="TEXT", help="rows whose name contains this")
     options = parser.parse_args(argv)
-    kinds = [grapevine_kind(), *filter(None, [redis_kind()])]
+    kinds = [kind for kind in newest_kinds() if kind.name != "valkey"]
     try:
         with tempfile.TemporaryDirectory(prefix="grapevine-bench-") as name, ExitStack() as stack:
             servers = [stack.enter_context(targets(kind, Path(name, kind.name))) for kind in kinds]
