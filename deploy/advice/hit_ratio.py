@@ -244,14 +244,22 @@ def _caution(point: Point, shards: Sequence[NodeView]) -> str:
     """A hit ratio says nothing about writes, which fail where the data neither fits nor may be evicted."""
 
     def could_refuse(view: NodeView) -> bool:
-        protects = not view.info.get("maxmemory_policy", "").startswith("allkeys") or any(
-            not usage.evict for _, usage in node_usage(view.info)
-        )
         room_bytes = view.number("hit_ratio_base_bytes") * point.percent / 100
-        return protects and view.number("hit_ratio_data_bytes") > room_bytes
+        return _protected_bytes(view) > NEARLY_FULL * room_bytes or any(
+            not usage.evict and usage.fullness > point.percent / 100  # quotas shrink with the memory
+            for _, usage in node_usage(view.info)
+        )
 
     is_risky = point.percent < 100 and any(map(could_refuse, shards))
     return " But writes could fail, because not all keys may be evicted." if is_risky else ""
+
+
+def _protected_bytes(view: NodeView) -> int:
+    """The data that a node may not evict. Where it cannot tell, all of its data."""
+    kept = [usage for _, usage in node_usage(view.info) if not usage.evict]
+    if not view.info.get("maxmemory_policy", "").startswith("allkeys") or any(each.counting for each in kept):
+        return view.number("hit_ratio_data_bytes")
+    return sum(each.bytes for each in kept)
 
 
 def _on_replicas(members: Views) -> Iterator[str]:
