@@ -26,22 +26,23 @@ cdef enum:
     ENCODING_LARGE = 5  # a string of VALUE_BYTES_MIN or more: a pointer to its own block (value.pyx)
     ENCODING_ITEM = 6  # bytes inline, with memcached metadata in an ItemWord
     ENCODING_COLD = 7  # a value of any type that is on disk (tiering/tier.pyx): a ColdWord
-    ENCODING_COMPRESSED = 8  # a string as a zstd frame inline (compression/compressor.pyx): a CompressedWord up to its `cas`
-    ENCODING_COMPRESSED_ITEM = 9  # the same with memcached metadata: a whole CompressedWord
+    ENCODING_COMPRESSED = 8  # a string or a run as a zstd frame inline (compression/packer.pyx): a CompressedWord up to its `dictionary`
+    ENCODING_COMPRESSED_ITEM = 9  # a string with memcached metadata: a CompressedWord with `cas` and `client_flags`
+    ENCODING_COMPRESSED_OBJECT = 10  # a large hash or JSON document: a CompressedWord with `object_bytes`
 
 cdef extern from *:
-    const uint64_t WORD_UNITS "0x5244200221ULL"  # the size of the value word in units of four bytes, one nibble per encoding
+    const uint64_t WORD_UNITS "0x35244200221ULL"  # the size of the value word in units of four bytes, one nibble per encoding
 
 cdef enum:
-    INLINE_ENCODINGS = 0x351  # one bit for each of RAW, FIELD, ITEM and the two compressed encodings
+    INLINE_ENCODINGS = 0x751  # one bit for each of RAW, FIELD, ITEM and the three compressed encodings
     FIELD_BYTES_MAX = 0xFFFFFF  # a longer value is ENCODING_RAW
 
 cdef enum:
     ENTRY_HAS_EXPIRY = 1
     ENTRY_LONG_KEY = 2  # key_len is 0xFFFF, and the real length is in a separate u32
     ENTRY_EDITED = 4  # a string that was changed in place: OBJECT ENCODING reports raw, however short
-    ENTRY_SORTED = 8  # a set's run that holds integers only, in ascending order
-    ENTRY_INCOMPRESSIBLE = 8  # a string that compression has not shrunk
+    ENTRY_SORTED = 4  # a set's run that holds integers only, in ascending order
+    ENTRY_INCOMPRESSIBLE = 8  # compression has not shrunk this value. A change clears it
     # String flags for memcached clients. Replacing the value clears them.
     ENTRY_FETCHED = 16  # a client has read it
     ENTRY_STALE = 32  # marked as outdated, and still served
@@ -76,13 +77,24 @@ cdef struct ColdWord:
     uint32_t record_bytes
     uint32_t len_bytes  # the length of a string; 0 for other types
 
-# The value word of the compressed encodings.
-cdef struct CompressedWord:
-    uint32_t frame_bytes
-    uint16_t len_bytes  # of the plain string
-    uint16_t dictionary  # its number; 0: none
-    uint64_t cas
-    uint32_t client_flags
+# The value word of the compressed encodings. It is written in C, because Cython has no bit fields.
+cdef extern from *:
+    """
+    #include <stdint.h>
+    typedef struct {
+        uint32_t frame_bytes;
+        uint32_t len_bytes : 22, dictionary : 10;
+        union { uint64_t cas; uint32_t object_bytes; };
+        uint32_t client_flags;
+    } CompressedWord;
+    """
+    ctypedef struct CompressedWord:
+        uint32_t frame_bytes  # all of the inline bytes
+        uint32_t len_bytes  # of the plain text
+        uint32_t dictionary  # its number; 0: none
+        uint64_t cas
+        uint32_t object_bytes  # the memory of the plain structure
+        uint32_t client_flags
 
 
 cdef inline int entry_type(const Entry *entry) noexcept nogil:

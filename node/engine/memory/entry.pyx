@@ -9,7 +9,8 @@
          | raw: u32 length     |  or  integer: int64, object or large string: pointer (8 bytes), or nothing,
          +---------------------+  or, for a memcached item: u32 length, u32 flags, u64 cas,
          |                     |  or, for a value on disk: u64 position, u32 record size, u32 length,
-         |                     |  or, compressed: u32 frame size, u16 length, u16 dictionary (and an item's u64 cas, u32 flags)
+         |                     |  or, compressed: u32 frame size, 22 bits length, 10 bits dictionary
+         |                     |  (and an item's u64 cas and u32 flags, or a structure's u32 size)
          +---------------------+
          | u32 key length      |   only with ENTRY_LONG_KEY
          +---------------------+- - - -

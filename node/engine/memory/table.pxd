@@ -2,9 +2,7 @@
 from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t
 
 from node.engine.memory.alloc cimport Heap
-from node.engine.memory.entry cimport (
-    ENCODING_COLD, ENCODING_COMPRESSED, ENCODING_COMPRESSED_ITEM, ENCODING_LARGE, ENCODING_OBJECT, Entry, entry_key,
-)
+from node.engine.memory.entry cimport ENCODING_COLD, ENCODING_LARGE, ENCODING_OBJECT, Entry, entry_key
 from node.engine.memory.hashing cimport HashKey
 from node.engine.memory.moves cimport Mover, Progress
 from node.engine.memory.span cimport Span, span_equal
@@ -72,7 +70,7 @@ cdef inline bint word_is_compressed(uint64_t word) noexcept nogil:
 # The lower 48 bits of an entry's word.
 cdef inline uint64_t entry_bits(const Entry *entry) noexcept nogil:
     cdef uint64_t has_pointer = ((2 << ENCODING_OBJECT | 2 << ENCODING_LARGE) >> (entry.kind >> 4)) & 2
-    cdef uint64_t cold = ((4 << ENCODING_COLD | 4 << ENCODING_COMPRESSED | 4 << ENCODING_COMPRESSED_ITEM) >> (entry.kind >> 4)) & 4
+    cdef uint64_t cold = ((0x3C << ENCODING_COLD) >> (entry.kind >> 4)) & 4  # that encoding, and the three compressed ones after it
     return <uint64_t> entry | cold | has_pointer | (entry.flags & 1)
 
 
