@@ -105,6 +105,8 @@ cdef enum:
 
 # Compresses strings when memory is full. compression/compressor.pyx has the implementation.
 cdef class BaseCompressor:
+    cdef bint follows_writes  # `written` is called. Call `choose_reported` after a change
+
     # These two take a compressed entry. Without `copy`, `read` replaces it by a plain one. Otherwise it may instead return a copy,
     # which is in copy[0] too. A copy is in no table, and the caller passes it to `free_copy`.
     cdef Entry *read(self, int database, Key *key, Entry *entry, Entry **copy) except NULL
@@ -113,6 +115,7 @@ cdef class BaseCompressor:
     cdef int make_room(self, int64_t target_bytes, Urgency urgency) except -1
     cdef int keep_up(self, Urgency urgency) except -1  # `make_room` for the limit, where nothing may be evicted
     cdef int loaded(self, int database, Key *key) except -1  # a key has come from a snapshot
+    cdef void written(self, int database, const Key *key, Entry *entry) noexcept  # after each step of a change. NULL: removed
     # Its keys are about to be flushed, swapped or replaced. `whole` is as from `named_database`, or EVERY_WHOLE_DATABASE.
     cdef void database_changes(self, int number, int whole) noexcept
 
@@ -129,6 +132,7 @@ cdef enum:
 cdef class BaseNamespaces:
     cdef void *writer  # the Session whose write command runs; borrowed. NULL: none
     cdef bint owes_ttls  # `end_write` must follow that command, and its transaction or script
+    cdef bint is_behind  # the last `make_room` has not made up for all that writes have added
 
     cdef int number_of(self, int database, const Key *key) noexcept  # 0: the default namespace; else 1 + its index in `limits`
     cdef void read(self, int database, const Key *key, bint hit) noexcept
@@ -139,6 +143,7 @@ cdef class BaseNamespaces:
     cdef int slot_shifted(self, int source, int target, uint32_t slot) except -1
 
     cdef int policy_changed(self) except -1
+    cdef int make_room(self) except -1  # a step for the quotas, and for the keys that cannot be evicted
     cdef bint evict_one(self) except -1  # for the node's limit. 1: it has evicted a key, or has looked for one and will find it
     # These three return the error for the session's command, or None. `admit` first evicts for the quotas.
     cdef bytes admit(self, object session, object command)
@@ -315,7 +320,7 @@ cdef inline void prefetch_step(Database *opened, const Key *key, int step) noexc
             __builtin_prefetch(<char *> word_entry(word[0]) + 64)
 
 
-# Whether the namespaces or the forecast must hear of this key. It is all that they cost the other keys.
+# Whether the namespaces, the forecast or the compressor must hear of this key. It is all that they cost the other keys.
 cdef inline bint is_reported(Entries entries, const Key *key) noexcept:
     return <uint32_t> key.hash < entries.reported_below
 

@@ -220,6 +220,9 @@ cdef class BaseCompressor:
     cdef int loaded(self, int database, Key *key) except -1:
         return 0
 
+    cdef void written(self, int database, const Key *key, Entry *entry) noexcept:
+        pass
+
     cdef void database_changes(self, int number, int whole) noexcept:
         pass
 
@@ -249,6 +252,9 @@ cdef class BaseNamespaces:
         return 0
 
     cdef int policy_changed(self) except -1:
+        return 0
+
+    cdef int make_room(self) except -1:
         return 0
 
     cdef bint evict_one(self) except -1:
@@ -297,6 +303,10 @@ cdef class BaseForecast:
 
 cdef inline bint _is_sampled(Entries entries, const Key *key) noexcept:
     return entries.forecast is not None and <uint32_t> key.hash < entries.forecast.sampled_below
+
+
+cdef inline bint _compressor_follows(Entries entries) noexcept:
+    return entries.compressor is not None and entries.compressor.follows_writes
 
 
 cdef inline Entry *_live_entry(Entries entries, int database, Key *key) except? NULL:
@@ -920,7 +930,7 @@ cdef class Entries:
 
     cdef void choose_reported(self) noexcept:
         self.reported_below = 0 if self.forecast is None else self.forecast.sampled_below
-        if self.namespaces is not None:
+        if self.namespaces is not None or _compressor_follows(self):
             self.reported_below = 1ULL << 32
 
     cdef void report_read(self, int database, const Key *key, Entry *entry) noexcept:
@@ -936,6 +946,8 @@ cdef class Entries:
             self.forecast.used(database, key, entry, use, counts)
 
     cdef void report_replaced(self, Database *database, const Key *key, Entry *old, Entry *fresh, int why) noexcept:
+        if _compressor_follows(self):
+            self.compressor.written(database.number, key, fresh)
         if not is_shown(self, database):
             return
         if self.namespaces is not None:
@@ -949,6 +961,8 @@ cdef class Entries:
                 self.forecast.written(database.number, key, fresh)
 
     cdef void report_edited(self, Database *database, const Key *key, Entry *entry, int64_t grown_bytes) noexcept:
+        if _compressor_follows(self):
+            self.compressor.written(database.number, key, entry)
         if not is_shown(self, database):
             return
         if _is_sampled(self, key):

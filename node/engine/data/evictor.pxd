@@ -33,6 +33,9 @@ cdef class Evictor(WriteGuard):
     cdef object victims  # the Victims for the policy
     cdef bint is_exhausted  # the last `make_room` has found nothing more to free
     cdef uint64_t _left_bytes  # what it has left in use
+    cdef bint is_behind  # it has not made up for all that commands have added, and can go on
+    cdef uint64_t behind_bytes  # in use when it fell behind
+    cdef int64_t _backlog_bytes  # the part of the excess that no command has added
     cdef bint guards  # there is a limit or a quota
     cdef bint _must_finish  # see `guard`
 
