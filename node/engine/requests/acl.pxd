@@ -1,4 +1,6 @@
 # A user's permissions, in the form that the check before each command reads.
+from libc.stdint cimport int64_t, uint64_t
+
 from node.engine.memory.span cimport Span
 from node.engine.requests.registry cimport Command
 
@@ -12,6 +14,17 @@ cdef enum:
 cdef struct KeyPattern:
     Span glob  # borrowed from Selector.keys
     int access  # KEY_READ, KEY_WRITE
+
+# What a user's clients have done in this process (metering.pxd).
+cdef struct UserCounters:
+    int64_t requests
+    int64_t errors
+    int64_t input_bytes
+    int64_t output_bytes
+    int64_t hits
+    int64_t misses
+    uint64_t ticks
+    int64_t waits
 
 
 cdef class Selector:
@@ -44,6 +57,8 @@ cdef class User:
     cdef readonly bint limited  # the user has at least one restriction
     cdef readonly tuple selectors
     cdef public bint open  # enabled and accepts any password, like `default` until a password is set
+    cdef UserCounters counters
+    cdef object rate_limit  # its RateLimit (rate_limits.pyx); None: it has none
 
     # Returns PERMITTED or a DENIED_* reason, and sets `where` to the offending argument. `database` is the selected database.
     cdef int denies(self, Command command, Span *argv, int argc, int database, int *where) except -1

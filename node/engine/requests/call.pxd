@@ -38,6 +38,7 @@ cdef class Call(HeldReplies):
     cdef public object proxy_layout  # on a proxy's connection: the DatabaseLayout that its clients see; otherwise None
     cdef public User user
     cdef public bint authenticated  # the client has logged in, or needs no password
+    cdef public bint is_metered  # a client's own connection: its traffic counts for its user, whose rate limit applies
     cdef int argc
     cdef Span *argv  # argv[0] is the command's name; valid until the command returns
     cdef Key first_key  # located once by the router in dispatch; valid while first_key_index > 0

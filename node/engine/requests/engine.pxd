@@ -118,6 +118,8 @@ cdef class Engine:
     cdef int pause_mode  # the strictest of `pauses`, as of the last `review_pauses`
     cdef Pause pauses[PAUSE_OWNERS]  # one per owner, so that no owner ends or shortens another's pause
     cdef bint pause_eased  # a pause has ended since `take_eased`: recheck the paused clients
+    cdef list limit_queues  # those in which clients wait for their user's rate limit (rate_limits.pyx)
+    cdef int64_t limits_due_ms  # when the pump next serves them; 0: there are none
     cdef int64_t python_calls  # counts calls of Python handlers and callbacks, which may change any state
     cdef public object on_python_error  # callable(exception), for a handler that raised
     cdef readonly object context  # the running node, for Python handlers
@@ -159,6 +161,9 @@ cdef class Engine:
     cdef void *timed_together[TIMED_TOGETHER_MAX]  # borrowed Commands that ran since ticks_mark
     cdef int timed_count
     cdef int together_max  # 1 while the threshold is so low that single brief commands matter
+    cdef uint64_t charged_ticks  # up to here, time and the keyspace's hits and misses have been counted for users
+    cdef int64_t charged_hits
+    cdef int64_t charged_misses
     cdef public bint latency_tracking
     cdef public object on_slow  # callable(session, command, duration_us, shortened words), or None
     cdef readonly int64_t cycle_us  # evictions at least this long are reported to on_cycle; -1: they are not timed

@@ -108,7 +108,7 @@ cdef class HeldReplies(Replies):
             self.remove_pins(pin_at, hold.end_bytes)
             rest_bytes += hold.begin_bytes - at + len(text)
             at = hold.end_bytes
-            self.engine.count_error(text[1:].split(b" ", 1)[0])
+            self.count_error(text[1:])
             mark += sizeof(Hold)
             ended += 1
         pieces.append(bytes(self.out.data[at:self.out.used_bytes]))

@@ -50,6 +50,7 @@ cdef class Replies:
     cdef int gather(self, Py_ssize_t limit_bytes, Py_ssize_t budget_bytes, Span *into, int max_count) noexcept
     cdef int advance(self, Py_ssize_t sent_bytes) noexcept  # marks this many gathered bytes as sent
     cdef int mute(self, Py_ssize_t mark) except -1  # drops the reply from `mark` on if CLIENT REPLY is OFF or SKIP
+    cdef int count_error(self, bytes text) except -1  # for an error reply, without its dash
 
     # Each command writes exactly one reply (an array counts as one with its elements).
     cdef int reply_ok(self) except -1

@@ -191,8 +191,11 @@ cdef class Replies:
     cdef int reply_error(self, const char *text) except -1:
         return self.reply_error_bytes(text)
 
+    cdef int count_error(self, bytes text) except -1:
+        return self.engine.count_error(text.split(b" ", 1)[0])
+
     cdef int reply_error_bytes(self, bytes text) except -1:
-        self.engine.count_error(text.split(b" ", 1)[0])
+        self.count_error(text)
         if self.command is not None:
             self.command.failed += 1
         return resp_line(&self.out, 45, span_of(PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text)))

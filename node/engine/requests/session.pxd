@@ -63,6 +63,13 @@ cdef class Session(Blocking):
     cdef readonly int64_t command_count
     cdef public dict notes  # per-client state of command families; None until first used
 
+    # --- its user's rate limit (rate_limits.pyx) -----------------------------------------------------------
+    cdef readonly bint waits_for_limit  # it is stalled, and in `limit_queue`
+    cdef bint waits_unheard  # the request that waits wants no reply
+    cdef bint has_token  # the limit has admitted its next request
+    cdef object limit_queue  # where it waits, or has waited last; or None
+    cdef int64_t limit_share  # how many more requests it may run ahead of those that wait there
+
     # --- pushed messages (listeners.pyx) -------------------------------------------------------------------
     cdef public object subscriptions  # Subscriptions, or None
     cdef public object tracking  # the Tracker of CLIENT TRACKING; None: off
@@ -79,7 +86,8 @@ cdef class Session(Blocking):
     cdef bint in_ready
     cdef bint slow  # its last input took long to execute, so its next input waits behind quick clients
     cdef bint read_due  # it is `in_ready` because such a read was postponed
-    cdef bint input_paused  # its socket is not read, because its next command waits for the disk or for a halt
+    cdef bint input_paused  # its socket is not read, because its next command waits for the disk, a halt or a rate limit
+    cdef int64_t read_ms  # when input was last read, on the monotonic clock
     cdef bint in_unsent
     cdef bint in_census  # see sockets/census.pyx
     cdef Py_ssize_t counted_bytes  # this session's share of the census totals
@@ -124,4 +132,4 @@ cdef class Session(Blocking):
 
 # Whether its next command will run without anybody's order, unlike one that a pause holds.
 cdef inline bint waits_briefly(Session session) noexcept:
-    return session.stalled and (session.disk_wait is not None or session.waits_for_halt)
+    return session.stalled and (session.disk_wait is not None or session.waits_for_halt or session.waits_for_limit)

@@ -45,6 +45,8 @@ class Session:
     library_version: bytes
     user: User
     authenticated: bool
+    is_metered: bool
+    waits_for_limit: bool
     no_evict: bool
     no_touch: bool
     import_source: bool
