@@ -126,6 +126,7 @@ cdef class Engine:
     cdef public object search  # the service of search indexes (node/search); None until one is needed
     cdef readonly Waiters waiters
     cdef list behind_halt  # the sessions that wait for the end of the halted request, in order of arrival
+    cdef list waiting_for_room  # the sessions whose next write waits for eviction or compression, in order; None: there is none
     cdef bytes busy_error  # the halted script has passed busy-reply-threshold, and other clients get this; otherwise None
     cdef int64_t commands_in_halt  # counted afterwards, because `counters.commands` identifies the running command
     cdef readonly int64_t halted_ms  # the total duration of the requests that have halted

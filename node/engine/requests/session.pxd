@@ -37,6 +37,7 @@ cdef class Session(Blocking):
     cdef readonly bint stalled  # CLIENT PAUSE: the command stays in inbuf until the pause ends
     cdef object disk_wait  # what the next command waits or has waited for (tiering/tier.pyx); None: nothing
     cdef bint waits_for_halt  # its next command came during another client's halt and has not run; its socket is left alone
+    cdef bint waits_for_room  # it is in Engine.waiting_for_room
     cdef bint in_halt  # its input or output is in use by the halted request, so the pump leaves both alone
     cdef bint more  # stopped because a budget was spent, not because input ran out
     cdef public str close_reason
