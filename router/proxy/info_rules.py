@@ -67,6 +67,7 @@ INFO: Final[dict[Rule, str]] = {
         *_version os arch_bits monotonic_clock multiplexing_api process_id process_supervised run_id tcp_port
         server_time_usec uptime_in_* hz configured_hz lru_clock executable io_thread* config_file listener*
         zone availability_zone machine shutdown_in_milliseconds tls_* module loading
+        connected_priority_clients rejected_priority_connections
         maxclients client_recent_max_* clients_in_timeout_table total_blocking_keys_on_nokey
         total_system_memory* allocator_rss_ratio mem_clients_normal mem_allocator maxmemory_clients
         mem_account_* memory_limit*

@@ -49,6 +49,7 @@ from node.engine.proxy.transactions cimport end_watch, queue, try_exec, try_watc
 from node.engine.requests.authorization cimport must_log_in, unauthenticated_limits
 from node.engine.requests.engine cimport PAUSE_ALL, PAUSE_NONE, PAUSE_WRITE
 from node.engine.requests.leases cimport with_lease
+from node.engine.requests.overflow cimport is_on_trial, overflow_refusal
 from node.engine.requests.registry cimport (
     FLAG_MAY_REPLICATE,
     FLAG_NO_AUTH,
@@ -104,6 +105,11 @@ cdef inline int _take(Client client, Span raw) except -1:
     cdef int routing
     if command is None:
         return OWN if client.first == client.next else client._wait_for_replies(0)  # the Session writes the error
+    if is_on_trial(client):
+        if client.first != client.next:
+            return client._wait_for_replies(0)
+        if _refuses_on_trial(client, command):
+            return TAKEN
     if client.engine.pause_mode != PAUSE_NONE and _meets_pause(client, command):
         return WAITS
     if client.transaction is not None and is_queued(command):
@@ -118,6 +124,14 @@ cdef inline int _take(Client client, Span raw) except -1:
     if routing in (ROUTING_IN_PYTHON, ROUTING_EXEC, ROUTING_WATCH, ROUTING_BLOCKING, ROUTING_SELECT):
         return _run_alone(client, command, routing)
     return _forward(client, command, routing, raw)
+
+
+# Permissions come first, because a request that passes may earn the connection its place.
+cdef bint _refuses_on_trial(Client client, Command command) except -1:
+    refusal = refusal_of(client, command, False) or overflow_refusal(client, command)
+    if refusal is not None:
+        client._reject(command, refusal)
+    return refusal is not None
 
 
 cdef bint _meets_pause(Client client, Command command) except -1:

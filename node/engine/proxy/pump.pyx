@@ -75,13 +75,8 @@ cdef class ProxyPump(Pump):
         self._node_count -= _leads_to_node(session)
         return Pump._release(self, session)
 
-    cdef bint _makes_room(self) except -1:
-        if not self._has_room():
-            Pump._makes_room(self)
-        return self._has_room()
-
-    cdef bint _has_room(self) except -1:
-        return self.client_count < self.max_clients and self.spare_descriptors > 0
+    cdef Py_ssize_t _free_places(self) except? -1:
+        return min(Pump._free_places(self) + self._node_count, self.descriptors_max - len(self.sessions) + len(self.overflow_sessions))
 
     # -------------------------------------------------------------------------------------------- draining
 

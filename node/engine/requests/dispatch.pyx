@@ -16,6 +16,7 @@ from node.engine.requests.admission cimport FROM_CLIENT, cannot_serve
 from node.engine.requests.authorization cimport forbids
 from node.engine.requests.engine cimport PAUSE_ALL, PAUSE_WRITE, PAUSED_BY_FAILOVER, Engine
 from node.engine.requests.leases cimport with_lease
+from node.engine.requests.overflow cimport is_on_trial, overflow_refusal
 from node.engine.requests.registry cimport (
     DATABASES_SELECT,
     FLAG_ALLOW_BUSY,
@@ -175,7 +176,7 @@ cdef inline uint32_t _request_flags(Session session, Command command) except? 0:
 
 # Why this session may not run a command that the node could serve.
 cdef inline bytes _session_refusal(Session session, Command command, uint32_t flags):
-    cdef bytes refusal = fence_refusal(session)
+    cdef bytes refusal = overflow_refusal(session, command) if is_on_trial(session) else fence_refusal(session)
     if refusal is not None:
         return refusal
 

@@ -55,6 +55,7 @@ cdef struct Counters:
     int64_t commands
     int64_t connections
     int64_t rejected_connections
+    int64_t rejected_priority_connections
     int64_t net_input_bytes
     int64_t net_output_bytes
     int64_t net_repl_output_bytes

@@ -17,6 +17,11 @@ cdef class Connections:
     cdef Lingering _lingering
     cdef public object on_close  # callable(session)
     cdef public int max_clients
+    cdef public int reserved_clients  # the part of max_clients that only clients with priority get
+    cdef public object has_priority  # callable(address) -> whether it is in priority-subnets; None: nobody is
+    cdef readonly set priority_clients  # the sessions within max_clients that have priority
+    cdef public object overflow  # decides about connections beyond max_clients (network/overflow.py); None: all are refused
+    cdef readonly dict overflow_sessions  # those connections: session -> what `overflow` knows of it
     cdef public bint protected_mode  # only clients of this machine are served
     cdef public object admits  # callable(address) -> whether to accept the connection; None: accept all
     cdef public int keepalive_s  # 0: leave the kernel's default off
@@ -43,9 +48,9 @@ cdef class Connections:
     cdef int _queue_replies(self, Session session) except -1
     cdef int _want(self, Session session, uint32_t events) except -1
     cdef int _accept(self, int listener) except -1
-    cdef bint _makes_room(self) except -1
-    cdef int _refuse(self, int fd, bytes text, bint secure) except -1
-    cdef int _begin(self, int fd, str address, TlsContext context) except -1
+    cdef Py_ssize_t _free_places(self) except? -1
+    cdef int _refuse(self, int fd, str address, bytes text, bint secure) except -1
+    cdef Session _begin(self, int fd, str address, TlsContext context)
     cdef int _let_in(self, Session session) except -1
     cdef int _shed_one(self, int listener) except -1
     cdef int _rest(self, int listener) except -1

@@ -84,6 +84,7 @@ DENIED = (
     b" reached its cluster yet to learn the users. To leave protected mode, set a password (requirepass) or protected-mode no.\r\n"
 )
 NOT_ALLOWED = b"-DENIED Your address is in none of the networks of client-allow\r\n"
+FULL = b"-ERR max number of clients reached\r\n"
 
 
 cdef inline uint64_t _tag_of(Session session) noexcept:
@@ -119,6 +120,8 @@ cdef class Connections:
         self.census = Census()
         self._lingering = Lingering(self.poller)
         self.max_clients = max_clients
+        self.priority_clients = set()
+        self.overflow_sessions = {}
         self.keepalive_s = 300
         self._listeners = {}
         self._inherited_keepalive_s = {}
@@ -221,6 +224,8 @@ cdef class Connections:
                 tls_end(session.tls)
             socket_close(session.fd)  # this also removes it from epoll
         self._newcomers.discard(session)
+        self.priority_clients.discard(session)
+        self.overflow_sessions.pop(session, None)
         self.census.sessions.discard(session)
         self.census.unweigh(session)
         session.in_census = True  # so that it is never noted again
@@ -357,14 +362,17 @@ cdef class Connections:
                 socket_close(fd)
                 return 0
             refusal = _refusal(self, address)
-            if refusal is not None:
-                self._refuse(fd, refusal, context is not None)
+            if refusal is not None and not (refusal is FULL and _may_overflow(self)):
+                self._refuse(fd, address, refusal, context is not None)
                 continue
             if not inherits:
                 _set_tcp_options(fd, self.keepalive_s)
-            self.engine.counters.connections += 1
             try:
-                self._begin(fd, address, context)
+                session = self._begin(fd, address, context)
+                if refusal is None:
+                    _count_client(self, session)
+                else:
+                    self.overflow.add(session)
             except (OSError, MemoryError):  # epoll or this process is out of memory
                 self.engine.counters.rejected_connections += 1
                 return 0
@@ -384,32 +392,30 @@ cdef class Connections:
             address = _address(fd, True)
             if _refusal(self, address) is not None:
                 return False
-            self._begin(fd, address, self._secure.get(listener))
+            _count_client(self, self._begin(fd, address, self._secure.get(listener)))
         except (OSError, MemoryError):
             return False
-        self.engine.counters.connections += 1
         return True
 
-    cdef bint _makes_room(self) except -1:
-        """At maxclients, closes the clients that have not authenticated in time, so that they cannot lock others out.
+    def has_room(self, str address not None):
+        """Whether maxclients allows one more client from this address."""
+        return _has_room(self, address)
 
-        Returns whether there is room now."""
-        cdef Session session
-        cdef int64_t now_ms = self.engine.monotonic_ms
-        if self.engine.default_user.open or now_ms - self._unauthenticated_check_ms < UNAUTHENTICATED_CHECK_MS:
-            return False
-        self._unauthenticated_check_ms = now_ms
-        for session in list(self.sessions.values()):
-            if (
-                not session.authenticated
-                and now_ms - session.created_ms >= UNAUTHENTICATED_TIMEOUT_MS
-                and is_client(session)
-            ):
-                self.close(session, "it did not authenticate, and new connections need its place")
-        return len(self.sessions) < self.max_clients
+    def admit(self, Session session not None):
+        """Makes a connection beyond maxclients an ordinary one."""
+        del self.overflow_sessions[session]
+        _count_client(self, session)
 
-    cdef int _refuse(self, int fd, bytes text, bint secure) except -1:
+    def count_rejection(self, str address not None):
+        """Counts a refused connection for INFO."""
         self.engine.counters.rejected_connections += 1
+        self.engine.counters.rejected_priority_connections += _has_priority(self, address)
+
+    cdef Py_ssize_t _free_places(self) except? -1:
+        return self.max_clients - (len(self.sessions) - len(self.overflow_sessions))
+
+    cdef int _refuse(self, int fd, str address, bytes text, bint secure) except -1:
+        self.count_rejection(address)
         if self._protocol is not None:
             text = self._protocol.refusal(text)
         if not secure:  # a TLS client could not read plain text
@@ -417,7 +423,7 @@ cdef class Connections:
         socket_close(fd)
         return 0
 
-    cdef int _begin(self, int fd, str address, TlsContext context) except -1:
+    cdef Session _begin(self, int fd, str address, TlsContext context):
         """Creates the session for an accepted socket. Closes the socket if that fails."""
         cdef Session session
         try:
@@ -430,7 +436,7 @@ cdef class Connections:
             socket_close(fd)
             raise
         self.adopt(fd, session)
-        return 0
+        return session
 
     cdef int _let_in(self, Session session) except -1:
         """Moves a client whose handshake is complete to the main epoll set."""
@@ -476,13 +482,49 @@ cdef class Connections:
 
 cdef bytes _refusal(Connections connections, str address):
     """The error for a new client that must not be served, or None."""
-    if len(connections.sessions) >= connections.max_clients and not connections._makes_room():
-        return b"-ERR max number of clients reached\r\n"
     if connections.protected_mode and not address.startswith(LOCAL):
         return DENIED
     if connections.admits is not None and not connections.admits(address):
         return NOT_ALLOWED
-    return None
+    if _has_room(connections, address):
+        return None
+    _close_unauthenticated(connections)
+    return None if _has_room(connections, address) else FULL
+
+
+cdef bint _has_priority(Connections connections, str address) except -1:
+    return connections.has_priority is not None and connections.has_priority(address)
+
+
+cdef bint _has_room(Connections connections, str address) except -1:
+    cdef Py_ssize_t free = connections._free_places()
+    if free <= 0 or connections.has_priority is None:
+        return free > 0
+    return free > connections.reserved_clients - len(connections.priority_clients) or connections.has_priority(address)
+
+
+cdef bint _may_overflow(Connections connections) except -1:
+    return connections.overflow is not None and connections.overflow.makes_room(connections._protocol)
+
+
+cdef int _count_client(Connections connections, Session session) except -1:
+    connections.engine.counters.connections += 1
+    if _has_priority(connections, session.address):
+        connections.priority_clients.add(session)
+    return 0
+
+
+cdef int _close_unauthenticated(Connections connections) except -1:
+    """Closes the clients that have not authenticated in time, so that they cannot lock others out."""
+    cdef Session session
+    cdef int64_t now_ms = connections.engine.monotonic_ms
+    if connections.engine.default_user.open or now_ms - connections._unauthenticated_check_ms < UNAUTHENTICATED_CHECK_MS:
+        return 0
+    connections._unauthenticated_check_ms = now_ms
+    for session in list(connections.sessions.values()):
+        if not session.authenticated and now_ms - session.created_ms >= UNAUTHENTICATED_TIMEOUT_MS and is_client(session):
+            connections.close(session, "it did not authenticate, and new connections need its place")
+    return 0
 
 
 cdef str _channel_address(const Channel *channel, bint of_peer):

@@ -27,6 +27,7 @@ def clients_lines(node):
     cdef Engine engine = <Engine?> node.engine
     counts = node.pump.census.count()
     lines.number("connected_clients", len(node.pump.sessions) - counts.replication_links)
+    lines.number("connected_priority_clients", len(node.pump.priority_clients))
     lines.number("maxclients", node.pump.max_clients)  # below the parameter if the system lacks descriptors
     lines.number("client_recent_max_input_buffer", counts.largest_input_bytes)
     lines.number("client_recent_max_output_buffer", counts.largest_output_bytes)
@@ -117,6 +118,7 @@ def stats_lines(node, scripts):
     lines.decimal("instantaneous_input_repl_kbps", rates.received_from_primary_bytes / 1024)
     lines.decimal("instantaneous_output_repl_kbps", rates.sent_to_replicas_bytes / 1024)
     lines.number("rejected_connections", counters.rejected_connections)
+    lines.number("rejected_priority_connections", counters.rejected_priority_connections)
     lines.add(node.info_sections.get("syncs", tuple)())
     lines.number("expired_keys", keyspace.expired)
     lines.number("expired_subkeys", keyspace.expired_fields)

@@ -593,6 +593,8 @@ cdef class Pump(Inflow):
         self._measure_ticks()
         self._resume_listening()
         self._lingering.expire(self.engine.monotonic_ms)
+        if self.overflow_sessions:
+            self.overflow.review()
         eased = self.engine.take_eased()
         if self.engine.waiters.count:
             if eased:
