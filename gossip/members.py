@@ -218,6 +218,23 @@ class Change:
     visible: bool
 
 
+@dataclass(slots=True)
+class _Transition:
+    """One outcome of TABLE while it is applied. Its effects fill in `spread` and `visible`, as in Change.
+
+    Attributes:
+        meta: what LEARN takes over.
+    """
+
+    member: str
+    claim: MemberClaim
+    meta: Meta | None
+    now_ms: int
+    before: MemberStatus
+    visible: bool
+    spread: MemberClaim | None = None
+
+
 class Members:
     """All other members, by id, in order of arrival.
 
@@ -404,72 +421,89 @@ class Members:
         if learns and before not in LISTED and len(self._listed) >= self._members_max:
             return None
 
-        listed = self._listed.get(member)
-        spread: MemberClaim | None = None
-        visible = before is not outcome.becomes
+        claimed = claim.meta if isinstance(claim, Alive) else meta
+        transition = _Transition(member, claim, claimed, now_ms, before, before is not outcome.becomes)
         for effect in outcome.effects:
-            if effect is Effect.LEARN:
-                claimed = claim.meta if isinstance(claim, Alive) else meta
-                if claimed is None:
-                    raise LocalError(f"event {event.name} about {member} needs a meta")
-                if listed is None:
-                    listed = Member(member, before, claim.incarnation, claimed, now_ms)
-                    self._listed[member] = listed
-                visible = visible or listed.meta != claimed
-                listed.incarnation, listed.meta, listed.behind = claim.incarnation, claimed, False
-            elif effect in (Effect.SPREAD, Effect.VERDICT):
-                spread = claim
-            elif effect is Effect.BURY:
-                self._bury(member, claim.incarnation, now_ms)
-                listed = None
-            elif effect is Effect.RELEASE:
-                del self._tombstones[member]
-            elif self._change_suspicion(listed, effect, claim, now_ms):
-                spread = claim
+            self._EFFECTS[effect](self, transition)
+        self._enter(outcome.becomes, transition)
 
-        self._present += (outcome.becomes in PRESENT) - (before in PRESENT)
-        if listed is not None and listed.status is not outcome.becomes:
-            listed.status = outcome.becomes
-            listed.since_ms, listed.earlier_ms = now_ms, 0
-        if spread is None and not visible:
+        if transition.spread is None and not transition.visible:
             return None
-        return Change(member, before, outcome.becomes, spread, visible)
+        return Change(member, before, outcome.becomes, transition.spread, transition.visible)
 
-    def _change_suspicion(
-        self, listed: Member | None, effect: Effect, claim: MemberClaim, now_ms: int
-    ) -> bool:
-        """Applies CLEAR, MARK, ACCUSE or CONFIRM. Returns whether the claim is a new confirmation."""
-        if effect is Effect.CLEAR:
-            if listed is not None:
-                self._clear(listed)
-            return False
+    def _enter(self, status: MemberStatus, transition: _Transition) -> None:
+        self._present += (status in PRESENT) - (transition.before in PRESENT)
+        listed = self._listed.get(transition.member)
+        if listed is not None and listed.status is not status:
+            listed.status = status
+            listed.since_ms = transition.now_ms
+            listed.earlier_ms = 0
 
-        assert listed is not None
-        if effect is Effect.MARK:
-            if claim.incarnation > listed.incarnation and listed.suspicion is not None:
-                self._clear(listed)  # a suspicion belongs to one incarnation
-                self._accuse(listed, now_ms)
-            listed.incarnation = claim.incarnation
-            return False
+    def _start_suspicion(self, transition: _Transition) -> Suspicion:
+        suspicion = self._suspicion_of(transition.now_ms)
+        self._listed[transition.member].suspicion = suspicion
+        self._suspects[transition.member] = suspicion
+        return suspicion
 
-        assert effect in (Effect.ACCUSE, Effect.CONFIRM)
-        if effect is Effect.ACCUSE:
-            self._accuse(listed, now_ms)
-        assert listed.suspicion is not None
-        is_new_accuser = isinstance(claim, Suspect) and listed.suspicion.confirm(claim.accuser)
-        return is_new_accuser and effect is Effect.CONFIRM
+    # -- effects ----------------------------------------------------------------------------------------
 
-    def _accuse(self, listed: Member, now_ms: int) -> None:
-        listed.suspicion = self._suspicion_of(now_ms)
-        self._suspects[listed.id] = listed.suspicion
+    def _learn(self, transition: _Transition) -> None:
+        member, meta = transition.member, transition.meta
+        if meta is None:
+            raise LocalError(f"the claim {transition.claim} needs a meta")
+        incarnation = transition.claim.incarnation
+        if member not in self._listed:
+            self._listed[member] = Member(member, transition.before, incarnation, meta, transition.now_ms)
 
-    def _clear(self, listed: Member) -> None:
-        listed.suspicion = None
-        self._suspects.pop(listed.id, None)
+        listed = self._listed[member]
+        transition.visible = transition.visible or listed.meta != meta
+        listed.incarnation = incarnation
+        listed.meta = meta
+        listed.behind = False
 
-    def _bury(self, member: str, incarnation: int, now_ms: int) -> None:
-        self._listed.pop(member, None)
-        self._tombstones.pop(member, None)
+    def _clear(self, transition: _Transition) -> None:
+        self._listed[transition.member].suspicion = None
+        self._suspects.pop(transition.member, None)
+
+    def _accuse(self, transition: _Transition) -> None:
+        assert isinstance(transition.claim, Suspect)
+        self._start_suspicion(transition).confirm(transition.claim.accuser)
+
+    def _confirm(self, transition: _Transition) -> None:
+        assert isinstance(transition.claim, Suspect)
+        is_new_accuser = self._suspects[transition.member].confirm(transition.claim.accuser)
+        if is_new_accuser:
+            self._spread(transition)
+
+    def _mark(self, transition: _Transition) -> None:
+        listed = self._listed[transition.member]
+        if transition.claim.incarnation > listed.incarnation and listed.suspicion is not None:
+            self._clear(transition)  # a suspicion belongs to one incarnation
+            self._start_suspicion(transition)
+        listed.incarnation = transition.claim.incarnation
+
+    def _spread(self, transition: _Transition) -> None:
+        transition.spread = transition.claim
+
+    def _bury(self, transition: _Transition) -> None:
+        self._listed.pop(transition.member, None)
+        self._tombstones.pop(transition.member, None)
         if len(self._tombstones) >= self._tombstones_max:
             self._tombstones.popitem(last=False)
-        self._tombstones[member] = Tombstone(incarnation, now_ms + self._dead_keep_ms)
+        until_ms = transition.now_ms + self._dead_keep_ms
+        self._tombstones[transition.member] = Tombstone(transition.claim.incarnation, until_ms)
+
+    def _release(self, transition: _Transition) -> None:
+        del self._tombstones[transition.member]
+
+    _EFFECTS: Final[dict[Effect, Callable[["Members", _Transition], None]]] = {
+        Effect.LEARN: _learn,
+        Effect.CLEAR: _clear,
+        Effect.ACCUSE: _accuse,
+        Effect.CONFIRM: _confirm,
+        Effect.MARK: _mark,
+        Effect.SPREAD: _spread,
+        Effect.VERDICT: _spread,  # the event's claim is our own
+        Effect.BURY: _bury,
+        Effect.RELEASE: _release,
+    }
