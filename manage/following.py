@@ -81,9 +81,7 @@ def on_link_observed(group: Group, before: ObservedGroup | None, observed: Obser
 def on_follow_done(
     state: ManagerState, group: Group, step: FollowStep, outcome: StepOutcome
 ) -> Iterator[str]:
-    """Records the outcome of a step. Yields events. A request may have changed the state during the step."""
-    if outcome.error and not outcome.final:
-        return
+    """Records a step that is not tried again. Yields events. A request may have changed the state since."""
     yield from outcome.notes
     match step:
         case Rebalance():

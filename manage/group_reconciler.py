@@ -12,8 +12,10 @@ from __future__ import annotations
 
 import logging
 import math
+from collections.abc import Callable
 from dataclasses import replace
-from typing import Final
+from types import UnionType
+from typing import Any, Final, TypeAlias
 
 from client.topology import Address
 from deploy.local.plan import ClusterPlan
@@ -44,9 +46,9 @@ from manage.steps import (
     Relaunch,
     Save,
     Scale,
-    Scaled,
     Start,
     Step,
+    StepFate,
     StepOutcome,
     Stop,
 )
@@ -61,6 +63,8 @@ SUBJECT: Final = "ElastiCache Notification Message"  # of what goes to a group's
 TROUBLE_S: Final = 10.0  # a group that is unhealthy for so long gets an event
 REASONS_MAX: Final = 10  # events about failed steps, until the group is available again
 _DOING: Final = {Scale: "Scaling", ApplyConfig: "The change of parameters or users"}
+
+Recorder: TypeAlias = Callable[["GroupReconciler", Group, Any, StepOutcome, float], None]  # Any: its step
 
 
 class GroupReconciler:
@@ -182,34 +186,14 @@ class GroupReconciler:
 
     def done(self, group: Group, *, step: Step, outcome: StepOutcome, now_s: float) -> None:
         """Records the outcome of a step."""
+        fate = _fate_of(group, step, outcome)
         self.failed.pop(group.id, None)
-        if outcome.error and not outcome.final:
+        if fate is StepFate.RETRIED:
             self._will_retry(group, step, outcome, now_s)
 
-        match step:
-            case Start() if outcome.error and not group.formed and outcome.final:
-                group.failure = outcome.error
-                text = f"{_kind(group)} {group.id} could not be created: {outcome.error}"
-                self.note(group, now_s, text, "CacheClusterProvisioningFailed")
-            case Start() if outcome.error and outcome.final:
-                self.done(group, step=step, outcome=replace(outcome, final=False), now_s=now_s)
-            case Start() if not outcome.error:
-                self._started(group, step, outcome, now_s)
-            case ApplyConfig():
-                self._applied(group, step, outcome, now_s)
-            case Encrypt() if not outcome.error:
-                group.tls, group.offers_tls = step.mode == "required", step.mode == "preferred"
-                group.tls_target = None
-                self.note(group, now_s, f"TransitEncryptionMode is {step.mode or 'none'} now")
-            case Scale() if outcome.scaled is not None:
-                self._scaled(group, outcome.scaled, now_s)
-            case Save():
-                self._saved(group, self.state.snapshots[step.name], outcome, now_s)
-            case Erase() if not outcome.error:
-                self._forget(group, now_s)
-            case _ if isinstance(step, FollowStep):
-                for text in on_follow_done(self.state, group, step, outcome):
-                    self.note(group, now_s, text)
+        for kind, fates, record in self._RECORDERS:
+            if isinstance(step, kind) and fate in fates:
+                record(self, group, step, outcome, now_s)
         self.settle(group)
 
     def _will_retry(self, group: Group, step: Step, outcome: StepOutcome, now_s: float) -> None:
@@ -232,6 +216,21 @@ class GroupReconciler:
         if group.formed and step.is_first:
             self.note(group, now_s, f"Warning: the nodes of {group.id} were gone, and start anew")
         group.launcher_version = GRAPEVINE_VERSION
+
+    def _not_created(self, group: Group, _step: Start, outcome: StepOutcome, now_s: float) -> None:
+        group.failure = outcome.error
+        text = f"{_kind(group)} {group.id} could not be created: {outcome.error}"
+        self.note(group, now_s, text, "CacheClusterProvisioningFailed")
+
+    def _encrypted(self, group: Group, step: Encrypt, _outcome: StepOutcome, now_s: float) -> None:
+        group.tls = step.mode == "required"
+        group.offers_tls = step.mode == "preferred"
+        group.tls_target = None
+        self.note(group, now_s, f"TransitEncryptionMode is {step.mode or 'none'} now")
+
+    def _followed(self, group: Group, step: FollowStep, outcome: StepOutcome, now_s: float) -> None:
+        for text in on_follow_done(self.state, group, step, outcome):
+            self.note(group, now_s, text)
 
     def _applied(self, group: Group, step: ApplyConfig, outcome: StepOutcome, now_s: float) -> None:
         self.begin(group, step=step, now_s=now_s)  # a full disk may have refused it before
@@ -261,7 +260,10 @@ class GroupReconciler:
         log.warning("%s", text)
         self.note(group, now_s, text)
 
-    def _scaled(self, group: Group, scaled: Scaled, now_s: float) -> None:
+    def _scaled(self, group: Group, _step: Scale, outcome: StepOutcome, now_s: float) -> None:
+        scaled = outcome.scaled
+        if scaled is None:
+            return
         members = members_of(group, plan_of(group, self.settings))
         event = "ReplicationGroupScalingComplete"
         shape = f"{scaled.shards} node groups with {scaled.replicas} replicas"
@@ -300,7 +302,7 @@ class GroupReconciler:
         """A copy of a snapshot was made, or cannot be."""
         snapshot = self.state.snapshots.get(name)
         if snapshot is not None:
-            self._saved(snapshot.group, snapshot, outcome, now_s)
+            self._end_snapshot(snapshot.group, snapshot, outcome, now_s)
 
     def exported(self, name: str, error: str, now_s: float) -> None:
         """The export of a snapshot has ended; `error`: '' if it succeeded."""
@@ -312,7 +314,10 @@ class GroupReconciler:
         else:
             self.note(snapshot.group, now_s, f"{what} succeeded", "SnapshotComplete")
 
-    def _saved(self, group: Group, snapshot: Snapshot, outcome: StepOutcome, now_s: float) -> None:
+    def _saved(self, group: Group, step: Save, outcome: StepOutcome, now_s: float) -> None:
+        self._end_snapshot(group, self.state.snapshots[step.name], outcome, now_s)
+
+    def _end_snapshot(self, group: Group, snapshot: Snapshot, outcome: StepOutcome, now_s: float) -> None:
         if outcome.saved is not None:
             snapshot.status = "available"
             snapshot.taken_s = outcome.saved.taken_s
@@ -331,7 +336,7 @@ class GroupReconciler:
                 text = f"{_kind(group)} {group.id} is not deleted, because its final snapshot failed"
                 self.note(group, now_s, text)
 
-    def _forget(self, group: Group, now_s: float) -> None:
+    def _erased(self, group: Group, _step: Erase, _outcome: StepOutcome, now_s: float) -> None:
         text = f"{_kind(group)} {group.id} deleted"
         self.note(group, now_s, text, "DeleteCacheClusterComplete")
         del self.state.groups[group.id]
@@ -344,6 +349,18 @@ class GroupReconciler:
             self.state.tags.pop(f"cluster:{member.id}", None)
         for kind in ("replicationgroup", "serverlesscache"):
             self.state.tags.pop(f"{kind}:{group.id}", None)
+
+    # What a step leaves in the state, by its fate. The effects of all other steps are observed.
+    _RECORDERS: Final[tuple[tuple[type | UnionType, set[StepFate], Recorder], ...]] = (
+        (Start, {StepFate.SUCCEEDED}, _started),
+        (Start, {StepFate.GIVEN_UP}, _not_created),
+        (ApplyConfig, set(StepFate), _applied),  # a part of it may have succeeded
+        (Encrypt, {StepFate.SUCCEEDED}, _encrypted),
+        (Scale, {StepFate.SUCCEEDED}, _scaled),
+        (Save, {StepFate.SUCCEEDED, StepFate.GIVEN_UP}, _saved),
+        (Erase, {StepFate.SUCCEEDED}, _erased),
+        (FollowStep, {StepFate.SUCCEEDED, StepFate.GIVEN_UP}, _followed),
+    )
 
     def _forget_primaries(self, group: Group) -> None:
         self._primaries = {key: host for key, host in self._primaries.items() if key[0] != group.id}
@@ -456,6 +473,13 @@ class GroupReconciler:
         self.state.note(now_s, cluster_id or group.id, CLUSTER if cluster_id else source_type(group), message)
         if event and group.topic:
             publish(self.state, now_s, group.topic, SUBJECT, {f"ElastiCache:{event}": cluster_id or group.id})
+
+
+def _fate_of(group: Group, step: Step, outcome: StepOutcome) -> StepFate:
+    if not outcome.error:
+        return StepFate.SUCCEEDED
+    is_restart = isinstance(step, Start) and group.formed  # a group that has served is never given up
+    return StepFate.GIVEN_UP if outcome.final and not is_restart else StepFate.RETRIED
 
 
 def _track_outdated(group: Group, observed: ObservedGroup) -> None:

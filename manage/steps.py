@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from enum import Enum
 from typing import TypeAlias
 
 from client.topology import Address
@@ -179,6 +180,12 @@ class Scaled:
     replicas: int
     ports: tuple[int, ...]
     first_shards: int
+
+
+class StepFate(Enum):
+    SUCCEEDED = "it is complete"
+    RETRIED = "it has failed, and is tried again"
+    GIVEN_UP = "it has failed for good"
 
 
 @dataclass(frozen=True, slots=True)
