@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from gossip.recovery_register import generation
 from node.command_table import command
@@ -14,6 +15,7 @@ from node.engine.requests.basics import refusal_at_replica
 from node.engine.requests.reply import NO_REPLY, NOTED, OK, CommandError, Failure, Reply, Status
 from node.namespaces.manager import resend_namespaces
 from node.replication import way_back
+from node.replication.feeder import Feeder
 from node.replication.history import Full, StreamPosition
 from node.replication.manager import ReplicationManager
 from node.replication.report import role as role_reply
@@ -137,93 +139,155 @@ def _check_serving(session: Session) -> None:
 
 def replconf(session: Session, args: list[bytes]) -> Reply:
     """REPLCONF: a replica's settings and acknowledgements, or a primary's messages in its stream."""
-    manager = node_of(session).replication
     if session.apply_stream:
-        _on_primary_message(session, args)
+        if (message := _stream_message(args)) and message.applies(session, args):
+            message.apply(session, args)
         return NO_REPLY
+
+    manager = node_of(session).replication
     if len(args) == 5 and args[1].lower() == b"grapevine":
         return _grapevine(manager, session, args)
     if len(args) % 2 == 0 or len(args) > 2 * _OPTIONS_MAX:
         raise CommandError(SYNTAX_ERROR)
 
     for option, value in zip(args[1::2], args[2::2], strict=True):
-        match option.lower():
-            case b"ack":
-                synced = integer(args[4], low=-1) if len(args) == 5 and args[3].lower() == b"fack" else -1
-                manager.feeder.acknowledged(session, integer(value, low=0), synced)
-                return NOTED
-            case b"getack":
-                return NO_REPLY  # only a primary sends this, and only in its stream
-            case b"fack":
-                continue  # sent with ACK: the offset that is on the replica's disk
-            case _:
-                _note_replica_option(session, option, value)
+        note = _REPLICA_OPTIONS.get(option.lower())
+        if note is None:
+            raise CommandError(f"ERR Unrecognized REPLCONF option: {shown(option)}")
+        if (reply := note(ReplicaOption(manager.feeder, session, value, args))) is not None:
+            return reply
     return OK
 
 
-def _on_primary_message(session: Session, args: list[bytes]) -> None:
-    """Unknown messages are skipped."""
-    manager = node_of(session).replication
-    match [word.lower() for word in args[1:3]]:
-        case [b"getack", b"always" | b"seldom" as how]:
-            manager.replicator.acknowledge_always(how == b"always")
-        case [b"capa", b"follow-1"] if len(args) >= 5 and (replicate := node_of(session).follow):
-            replicate.note_checkpoint(args)
-        case [b"capa", b"search-1"] if len(args) == 5:
-            search_service(session.engine).apply(args[4])
-        case [b"capa", b"namespaces-1"] if len(args) == 5 and not session.engine.loading:
-            node_of(session).namespaces.receive(args[4])
-        case [b"capa", b"slots-1"] if len(args) == 5 and not session.engine.loading:
-            _on_own_slots(session, args[4])
-        case [b"getack", *_]:
-            manager.replicator.acknowledge()
-        case [b"slots", kind] if len(args) == 5 and node_of(session).cluster is not None:
-            _on_slot_mark(session, kind, integer(args[3]), shown(args[4]))
+class ReplicaOption:
+    """One option of a replica's REPLCONF. A method that returns a reply ends the command with it."""
+
+    def __init__(self, feeder: Feeder, session: Session, value: bytes, args: list[bytes]) -> None:
+        self._feeder = feeder
+        self._session = session
+        self._value = value
+        self._args = args
+
+    def ack(self) -> Reply:
+        """ACK offset [FACK offset]: what the replica has applied, and what is on its disk."""
+        args = self._args
+        synced = integer(args[4], low=-1) if len(args) == 5 and args[3].lower() == b"fack" else -1
+        self._feeder.acknowledged(self._session, integer(self._value, low=0), synced)
+        return NOTED
+
+    def port(self) -> None:
+        self._feeder.greet(self._session).port = integer(self._value, low=0, high=65535)
+
+    def address(self) -> None:
+        if len(self._value) > 255:
+            raise CommandError("ERR REPLCONF ip-address provided by replica instance is too long")
+        self._feeder.greet(self._session).address = shown(self._value)
+
+    def capability(self) -> None:
+        replica = self._feeder.greet(self._session)
+        if len(replica.capabilities) < _OPTIONS_MAX:
+            replica.capabilities |= {shown(self._value).lower()}
+
+    def version(self) -> None:
+        self._feeder.note_version(self._session, shown(self._value))
+
+    def databases(self) -> None:
+        self._feeder.databases.announce(self._session.id, integer(self._value, low=1))
+
+    def rdb_only(self) -> None:
+        wrong = "ERR value is out of range, value must between 0 and 1"
+        is_wanted = integer(self._value, low=0, high=1, range_error=wrong) == 1
+        self._feeder.greet(self._session).rdb_only = is_wanted
+
+    def rdb_filter(self) -> None:
+        if self._value.lower() not in (b"functions", b""):
+            raise CommandError(f"ERR Unsupported rdb-filter-only option: {shown(self._value)}")
+        self._feeder.greet(self._session).functions_only = bool(self._value)
 
 
-def _note_replica_option(session: Session, option: bytes, value: bytes) -> None:
-    """What a replica says about itself before it asks for data."""
-    feeder = node_of(session).replication.feeder
-    match option.lower():
-        case b"listening-port":
-            port = integer(value, low=0, high=65535)
-            feeder.greet(session).port = port
-        case b"ip-address":
-            if len(value) > 255:
-                raise CommandError("ERR REPLCONF ip-address provided by replica instance is too long")
-            feeder.greet(session).address = shown(value)
-        case b"capa":
-            replica = feeder.greet(session)
-            if len(replica.capabilities) < _OPTIONS_MAX:
-                replica.capabilities |= {shown(value).lower()}
-        case b"version":
-            feeder.note_version(session, shown(value))
-        case b"cluster-databases":
-            feeder.databases.announce(session.id, integer(value, low=1))
-        case b"rdb-only":
-            wrong = "ERR value is out of range, value must between 0 and 1"
-            feeder.greet(session).rdb_only = integer(value, low=0, high=1, range_error=wrong) == 1
-        case b"rdb-filter-only":
-            if value.lower() not in (b"functions", b""):
-                raise CommandError(f"ERR Unsupported rdb-filter-only option: {shown(value)}")
-            feeder.greet(session).functions_only = bool(value)
-        case _:
-            raise CommandError(f"ERR Unrecognized REPLCONF option: {shown(option)}")
+_REPLICA_OPTIONS: Final[dict[bytes, Callable[[ReplicaOption], Reply]]] = {
+    b"ack": ReplicaOption.ack,
+    b"fack": lambda _: None,  # ACK reads it
+    b"getack": lambda _: NO_REPLY,  # only a primary sends this, and only in its stream
+    b"listening-port": ReplicaOption.port,
+    b"ip-address": ReplicaOption.address,
+    b"capa": ReplicaOption.capability,
+    b"version": ReplicaOption.version,
+    b"cluster-databases": ReplicaOption.databases,
+    b"rdb-only": ReplicaOption.rdb_only,
+    b"rdb-filter-only": ReplicaOption.rdb_filter,
+}
 
 
-def _on_slot_mark(session: Session, kind: bytes, slot: int, member_id: str) -> None:
-    """REPLCONF SLOTS kind slot member: a mark from our primary or our AOF (node/snapshots/slot_marks.py)."""
-    role = getattr(node_of(session).cluster, "shard_role", None)
-    if role is not None and session.engine.cluster:
-        role.manual_moves.on_mark(kind, slot, member_id)
+class StreamMessage(NamedTuple):
+    """A kind of REPLCONF in a primary's stream, or in the AOF.
+
+    Attributes:
+        arity: as that of a command.
+        while_loading: whether it also counts when the AOF is replayed.
+    """
+
+    apply: Callable[[Session, list[bytes]], None]
+    arity: int
+    while_loading: bool = True
+
+    def applies(self, session: Session, args: list[bytes]) -> bool:
+        fits = len(args) == self.arity if self.arity > 0 else len(args) >= -self.arity
+        return fits and (self.while_loading or not session.engine.loading)
 
 
-def _on_own_slots(session: Session, ranges: bytes) -> None:
+def _on_getack(session: Session, _args: list[bytes]) -> None:
+    node_of(session).replication.replicator.acknowledge()
+
+
+def _on_ack_rate(session: Session, args: list[bytes]) -> None:
+    node_of(session).replication.replicator.acknowledge_always(args[2].lower() == b"always")
+
+
+def _on_follow_checkpoint(session: Session, args: list[bytes]) -> None:
+    if follow := node_of(session).follow:
+        follow.note_checkpoint(args)
+
+
+def _on_indexes(session: Session, args: list[bytes]) -> None:
+    search_service(session.engine).apply(args[4])
+
+
+def _on_namespaces(session: Session, args: list[bytes]) -> None:
+    node_of(session).namespaces.receive(args[4])
+
+
+def _on_own_slots(session: Session, args: list[bytes]) -> None:
     """Our primary names the slots that its stream has reached (node/slots/replicated_slots.py)."""
     role = getattr(node_of(session).cluster, "shard_role", None)
     if role is not None and session.engine.cluster:
-        role.routes.replicated.hear(ranges)
+        role.routes.replicated.hear(args[4])
         role.route()
+
+
+def _on_slot_mark(session: Session, args: list[bytes]) -> None:
+    """REPLCONF SLOTS kind slot member: a mark from our primary or our AOF (node/snapshots/slot_marks.py)."""
+    role = getattr(node_of(session).cluster, "shard_role", None)
+    if role is not None and session.engine.cluster:
+        role.manual_moves.on_mark(args[2].lower(), integer(args[3]), shown(args[4]))
+
+
+_STREAM_MESSAGES: Final[dict[tuple[bytes, ...], StreamMessage]] = {
+    (b"getack",): StreamMessage(_on_getack, -2),
+    (b"getack", b"always"): StreamMessage(_on_ack_rate, -3),
+    (b"getack", b"seldom"): StreamMessage(_on_ack_rate, -3),
+    (b"capa", b"follow-1"): StreamMessage(_on_follow_checkpoint, -5),
+    (b"capa", b"search-1"): StreamMessage(_on_indexes, 5),
+    (b"capa", b"namespaces-1"): StreamMessage(_on_namespaces, 5, while_loading=False),
+    (b"capa", b"slots-1"): StreamMessage(_on_own_slots, 5, while_loading=False),
+    (b"slots",): StreamMessage(_on_slot_mark, 5),
+}
+
+
+def _stream_message(args: list[bytes]) -> StreamMessage | None:
+    """None for an unknown message, which a newer primary may send."""
+    name = tuple(word.lower() for word in args[1:3])
+    return _STREAM_MESSAGES.get(name) or _STREAM_MESSAGES.get(name[:1])
 
 
 def _grapevine(manager: ReplicationManager, session: Session, args: list[bytes]) -> Reply:
