@@ -10,7 +10,7 @@ import pytest
 from deploy.cli import main
 from deploy.packaging.site import INDEX, first_page, inner_page, menu
 from node.config.redis_conf import FIRST_WORDS
-from node.monitoring.metrics import BUDGET_GAUGES
+from node.monitoring.info_metrics import BUDGET_GAUGES
 
 ROOT = Path(__file__).resolve().parents[1]
 DOCUMENTS = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
@@ -126,7 +126,8 @@ def test_an_operator_can_look_up_every_alert_and_grapevine_metric() -> None:
     page += (ROOT / "docs/reference/metrics.md").read_text()
     rules = (ROOT / "deploy" / "monitoring" / "alarms.yaml").read_text()
     code = "".join(path.read_text() for path in (ROOT / "node" / "monitoring").glob("*metrics.py"))
-    names = re.findall(r"alert: (\w+)", rules) + re.findall(r'out\.\w+\(\s*"(grapevine_\w+)"', code)
+    names = re.findall(r"alert: (\w+)", rules)
+    names += re.findall(r'(?:out\.\w+|FieldMetric)\(\s*"(grapevine_\w+)"', code)
     names += [f"grapevine_{name}_bytes" for name in BUDGET_GAUGES]
     assert set(re.findall(r"`(Grapevine\w+|grapevine_\w+)`", page)) == set(names)
 

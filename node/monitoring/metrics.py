@@ -10,16 +10,17 @@ Histograms have fixed bounds, so they can be summed across nodes.
 from __future__ import annotations
 
 import zlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
 import trio
 
-from client.inspection.problems import CERTIFICATE_FIELDS, disk_failure, is_left_out, write_refusal
+from client.inspection.problems import disk_failure, is_left_out, write_refusal
 from client.topology import parse_fields
 from node.cluster.member_node import ClusterNode
 from node.monitoring.http import HttpRequest, HttpResponse, Page
 from node.monitoring.info import render
+from node.monitoring.info_metrics import add_field
 from node.monitoring.prometheus_format import Exposition, Tally
 from node.monitoring.readiness import healthz, readyz
 from node.monitoring.slot_metrics import SlotMetrics
@@ -30,177 +31,6 @@ if TYPE_CHECKING:
 
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
-# INFO fields that redis_exporter renames. Each name gets the prefix `redis_`.
-GAUGES: Final[Mapping[str, str]] = {
-    "maxclients": "max_clients",
-    "client_recent_max_output_buffer": "client_recent_max_output_buffer_bytes",
-    "client_recent_max_input_buffer": "client_recent_max_input_buffer_bytes",
-    "allocator_active": "allocator_active_bytes",
-    "allocator_allocated": "allocator_allocated_bytes",
-    "allocator_resident": "allocator_resident_bytes",
-    "used_memory": "memory_used_bytes",
-    "used_memory_rss": "memory_used_rss_bytes",
-    "used_memory_peak": "memory_used_peak_bytes",
-    "used_memory_lua": "memory_used_lua_bytes",
-    "used_memory_vm_eval": "memory_used_vm_eval_bytes",
-    "used_memory_scripts_eval": "memory_used_scripts_eval_bytes",
-    "used_memory_overhead": "memory_used_overhead_bytes",
-    "used_memory_startup": "memory_used_startup_bytes",
-    "used_memory_dataset": "memory_used_dataset_bytes",
-    "used_memory_vm_functions": "memory_used_vm_functions_bytes",
-    "used_memory_scripts": "memory_used_scripts_bytes",
-    "used_memory_functions": "memory_used_functions_bytes",
-    "used_memory_vm_total": "memory_used_vm_total",
-    "maxmemory": "memory_max_bytes",
-    "mem_aof_buffer": "mem_aof_buffer_bytes",
-    "mem_replication_backlog": "mem_replication_backlog_bytes",
-    "mem_not_counted_for_evict": "mem_not_counted_for_eviction_bytes",
-    "mem_total_replication_buffers": "mem_total_replication_buffers_bytes",
-    "total_system_memory": "total_system_memory_bytes",
-    "active_defrag_hits": "defrag_hits",
-    "active_defrag_misses": "defrag_misses",
-    "active_defrag_key_hits": "defrag_key_hits",
-    "active_defrag_key_misses": "defrag_key_misses",
-    "loading": "loading_dump_file",
-    "rdb_last_save_time": "rdb_last_save_timestamp_seconds",
-    "rdb_last_bgsave_time_sec": "rdb_last_bgsave_duration_sec",
-    "rdb_current_bgsave_time_sec": "rdb_current_bgsave_duration_sec",
-    "rdb_last_cow_size": "rdb_last_cow_size_bytes",
-    "aof_last_rewrite_time_sec": "aof_last_rewrite_duration_sec",
-    "aof_current_rewrite_time_sec": "aof_current_rewrite_duration_sec",
-    "aof_last_cow_size": "aof_last_cow_size_bytes",
-    "aof_current_size": "aof_current_size_bytes",
-    "aof_base_size": "aof_base_size_bytes",
-    "current_eviction_exceeded_time": "current_eviction_exceeded_time_ms",
-    "repl_backlog_size": "replication_backlog_bytes",
-    "repl_backlog_active": "repl_backlog_is_active",
-    "repl_backlog_histlen": "repl_backlog_history_bytes",
-    "sync_full": "replica_resyncs_full",
-    "sync_partial_ok": "replica_partial_resync_accepted",
-    "sync_partial_err": "replica_partial_resync_denied",
-}
-SAME_GAUGES: Final = frozenset(
-    [
-        *CERTIFICATE_FIELDS.values(),
-        "uptime_in_seconds",
-        "process_id",
-        "io_threads_active",
-        "hz",
-        "configured_hz",
-        "connected_clients",
-        "blocked_clients",
-        "tracking_clients",
-        "clients_in_timeout_table",
-        "pubsub_clients",
-        "watching_clients",
-        "total_watched_keys",
-        "total_blocking_keys",
-        "allocator_frag_ratio",
-        "allocator_frag_bytes",
-        "allocator_rss_ratio",
-        "allocator_rss_bytes",
-        "number_of_cached_scripts",
-        "number_of_functions",
-        "number_of_libraries",
-        "mem_fragmentation_ratio",
-        "mem_fragmentation_bytes",
-        "mem_clients_slaves",
-        "mem_clients_normal",
-        "lazyfree_pending_objects",
-        "lazyfreed_objects",
-        "active_defrag_running",
-        "async_loading",
-        "rdb_changes_since_last_save",
-        "rdb_bgsave_in_progress",
-        "rdb_last_bgsave_status",
-        "aof_enabled",
-        "aof_rewrite_in_progress",
-        "aof_rewrite_scheduled",
-        "aof_last_bgrewrite_status",
-        "aof_last_write_status",
-        "module_fork_in_progress",
-        "pubsub_channels",
-        "pubsub_patterns",
-        "pubsubshard_channels",
-        "latest_fork_usec",
-        "tracking_total_keys",
-        "tracking_total_items",
-        "tracking_total_prefixes",
-        "instantaneous_ops_per_sec",
-        "instantaneous_input_kbps",
-        "instantaneous_output_kbps",
-        "connected_slaves",
-        "repl_backlog_first_byte_offset",
-        "master_repl_offset",
-        "second_repl_offset",
-        "slave_expires_tracked_keys",
-        "slave_priority",
-        "cluster_enabled",
-        "instantaneous_eventloop_cycles_per_sec",
-        "instantaneous_eventloop_duration_usec",
-    ]
-)
-COUNTERS: Final[Mapping[str, str]] = {
-    "total_connections_received": "connections_received_total",
-    "total_commands_processed": "commands_processed_total",
-    "rejected_connections": "rejected_connections_total",
-    "total_net_input_bytes": "net_input_bytes_total",
-    "total_net_output_bytes": "net_output_bytes_total",
-    "total_net_repl_input_bytes": "net_repl_input_bytes_total",
-    "total_net_repl_output_bytes": "net_repl_output_bytes_total",
-    "expired_subkeys": "expired_subkeys_total",
-    "expired_keys": "expired_keys_total",
-    "evicted_keys": "evicted_keys_total",
-    "evicted_clients": "evicted_clients_total",
-    "total_eviction_exceeded_time": "eviction_exceeded_time_ms_total",
-    "keyspace_hits": "keyspace_hits_total",
-    "keyspace_misses": "keyspace_misses_total",
-    "eventloop_cycles": "eventloop_cycles_total",
-    "eventloop_duration_sum": "eventloop_duration_sum_usec_total",
-    "used_cpu_sys": "cpu_sys_seconds_total",
-    "used_cpu_user": "cpu_user_seconds_total",
-    "used_cpu_sys_children": "cpu_sys_children_seconds_total",
-    "used_cpu_user_children": "cpu_user_children_seconds_total",
-    "used_cpu_sys_main_thread": "cpu_sys_main_thread_seconds_total",
-    "used_cpu_user_main_thread": "cpu_user_main_thread_seconds_total",
-    "unexpected_error_replies": "unexpected_error_replies",
-    "total_error_replies": "total_error_replies",
-    "rdb_saves": "rdb_saves_total",
-    "migrate_cached_sockets": "migrate_cached_sockets_total",
-    "client_query_buffer_limit_disconnections": "client_query_buffer_limit_disconnections_total",
-    "client_output_buffer_limit_disconnections": "client_output_buffer_limit_disconnections_total",
-}
-OF_COMMANDS: Final[Mapping[str, str]] = {
-    "calls": "commands_total",
-    "usec": "commands_duration_seconds_total",
-    "rejected_calls": "commands_rejected_calls_total",
-    "failed_calls": "commands_failed_calls_total",
-}
-OF_DATABASES: Final[Mapping[str, tuple[str, float]]] = {
-    "keys": ("db_keys", 1),
-    "expires": ("db_keys_expiring", 1),
-    "subexpiry": ("db_keys_with_expiring_fields", 1),
-    "avg_ttl": ("db_avg_ttl_seconds", 0.001),
-}
-SEARCH_GAUGES: Final[Mapping[str, str]] = {
-    "search_number_of_indexes": "Search indexes on this node.",
-    "search_number_of_attributes": "Fields of all search indexes.",
-    "search_total_indexed_documents": "Keys of this node in search indexes, once for each index.",
-    "search_used_memory_bytes": "Memory of the search indexes.",
-    "search_backfilling_indexes": "Search indexes that are still reading existing keys.",
-    "search_indexing_failures": "Values that the present search indexes could not index.",
-}
-SEARCH_COUNTERS: Final[Mapping[str, str]] = {
-    "search_fanout_requests": "Search commands that this node sent to all shards.",
-    "search_fanout_retries": "Repetitions of those, after a moved slot or a missing answer.",
-    "search_fanout_failures": "Search commands across shards that ended with an error.",
-    "search_partial_results": "Replies with SOMESHARDS that may lack some slots.",
-}
-BUDGET_GAUGES: Final[Mapping[str, str]] = {
-    "memory_limit": "The memory limit of the whole process; 0: none.",
-    "memory_limit_for_data": "What memory-limit leaves for keys and indexes now; 0: no limit.",
-    "maxmemory_clients": "The memory limit of all clients together; 0: none.",
-}
 TIERING_GAUGES: Final[Mapping[str, str]] = {
     "tiering_stored_bytes": "Size of the values on disk.",
     "tiering_stored_values": "Values on disk.",
@@ -221,21 +51,6 @@ TIERING_COUNTERS: Final[Mapping[str, str]] = {
     "tiering_read_errors": "Failed reads of the file in tiering-dir.",
     "tiering_write_errors": "Failed writes to the file in tiering-dir.",
 }
-COMPRESSION_GAUGES: Final[Mapping[str, str]] = {
-    "compression_enabled": "Whether value-compression is on.",
-    "compression_ratio": "The plain size of the data, divided by its real size.",
-    "compression_plain_bytes": "The memory that the data would use without compression.",
-    "compression_capacity_bytes": "An estimate of the plain size that fills maxmemory; 0: no limit.",
-    "compression_values": "Values that are compressed.",
-    "compression_saved_bytes": "The memory that compression saves.",
-    "compression_dictionaries": "Dictionaries in use.",
-    "compression_dictionary_bytes": "The memory of the dictionaries, outside maxmemory.",
-}
-COMPRESSION_COUNTERS: Final[Mapping[str, str]] = {
-    "compression_compressions": "How often a value was compressed.",
-    "compression_decompressions": "How often a value was decompressed.",
-    "compression_failures": "Values that did not shrink.",
-}
 INSTANCE: Final = (
     *("role", "redis_version", "grapevine_version", "redis_mode", "os", "maxmemory_policy", "tcp_port"),
     *("run_id", "process_id", "master_replid"),
@@ -253,7 +68,7 @@ async def metrics(process: ProcessContext, slots: SlotMetrics | None = None) -> 
     out.add("redis_up", 1, text="Always 1 while the process is running.")
     info = parse_fields(render(process, ("everything",)))
     for name, value in info.items():
-        _add_field(out, name, value)
+        add_field(out, name, value)
     out.add(
         "redis_start_time_seconds", process.meter.started_s, text="Unix time at which the process started."
     )
@@ -274,76 +89,6 @@ async def metrics(process: ProcessContext, slots: SlotMetrics | None = None) -> 
     if slots is not None:
         await slots.add_to(out, leads=not process.is_replica)
     return str(out)
-
-
-def _add_field(out: Exposition, name: str, value: str) -> None:
-    """Adds the metrics that redis_exporter derives from one INFO field."""
-    if name in COUNTERS:
-        wanted = f"redis_{COUNTERS[name]}"
-        # Two of the exporter's counters lack the suffix _total, which the type `counter` requires.
-        out.add(wanted, value, "counter" if wanted.endswith("_total") else "untyped")
-    elif name in GAUGES or name in SAME_GAUGES:
-        out.add(f"redis_{GAUGES.get(name, name)}", {"ok": 1, "err": 0}.get(value, value))
-    elif name in SEARCH_GAUGES:
-        out.add(f"grapevine_{name}", value, text=SEARCH_GAUGES[name])
-    elif name in SEARCH_COUNTERS:
-        out.add(f"grapevine_{name}_total", value, "counter", text=SEARCH_COUNTERS[name])
-    elif name.startswith("compression_"):
-        _add_compression(out, name, value)
-    elif name in BUDGET_GAUGES:
-        out.add(f"grapevine_{name}_bytes", value, text=BUDGET_GAUGES[name])
-    elif name == "grapevine_crossslot_errors":
-        text = "Requests that the proxy refused for keys in several slots."
-        out.add("grapevine_crossslot_errors_total", value, "counter", text=text)
-    elif name == "repl_throttle_active":
-        text = "Whether writers have waited for a replica or a slot move within the last second."
-        out.add("grapevine_repl_throttle_active", value, text=text)
-    elif name == "repl_throttle_waited_ms":
-        text = "Time for which writers have waited for replicas and slot moves."
-        out.add("grapevine_repl_throttle_seconds_total", int(value) / 1000, "counter", text=text)
-    elif name.startswith("mem_account_"):
-        text = "Memory of this process, by account."
-        out.add("grapevine_memory_account_bytes", value, text=text, account=name.removeprefix("mem_account_"))
-    elif name.startswith("memory_limit_") and value.isdecimal():
-        text = "How often the process gave way near memory-limit, by step."
-        out.add(
-            "grapevine_memory_limit_steps_total",
-            value,
-            "counter",
-            text=text,
-            step=name.removeprefix("memory_limit_"),
-        )
-    else:
-        _add_record(out, name, value)
-
-
-def _add_record(out: Exposition, name: str, value: str) -> None:
-    """Adds a field of the form `a=1,b=2`: that of a command, an error, a database or a replica."""
-    if name.startswith("cmdstat_"):
-        command = name.removeprefix("cmdstat_")
-        for key, number in _pairs(value):
-            if key in OF_COMMANDS:
-                amount = float(number) / 1e6 if key == "usec" else number
-                out.add(f"redis_{OF_COMMANDS[key]}", amount, "counter", cmd=command)
-    elif name.startswith("errorstat_"):
-        (_, count), *_ = _pairs(value)
-        out.add("redis_errors_total", count, "counter", err=name.removeprefix("errorstat_"))
-    elif name.startswith("db") and name[2:].isdecimal():
-        for key, number in _pairs(value):
-            if key in OF_DATABASES:
-                wanted, unit = OF_DATABASES[key]
-                out.add(f"redis_{wanted}", float(number) * unit, db=name)
-    elif name.startswith("slave") and name[5:].isdecimal():
-        replica = dict(_pairs(value))
-        labels = {f"slave_{key}": replica[key] for key in ("ip", "port", "state")}
-        out.add("redis_connected_slave_offset_bytes", replica["offset"], **labels)
-        out.add("redis_connected_slave_lag_seconds", replica["lag"], **labels)
-
-
-def _pairs(value: str) -> Iterator[tuple[str, str]]:
-    for part in value.split(","):
-        key, _, number = part.partition("=")
-        yield key, number
 
 
 def _add_link(out: Exposition, info: Mapping[str, str]) -> None:
@@ -474,16 +219,6 @@ def _add_risks(out: Exposition, process: ProcessContext, info: Mapping[str, str]
         text="Checksum of the parameters that members of one kind should agree in.",
         member_kind=info.get("grapevine_kind", "node"),
     )  # fmt: skip
-
-
-def _add_compression(out: Exposition, name: str, value: str) -> None:
-    if name in COMPRESSION_GAUGES:
-        out.add(f"grapevine_{name}", value, text=COMPRESSION_GAUGES[name])
-    elif name in COMPRESSION_COUNTERS:
-        out.add(f"grapevine_{name}_total", value, "counter", text=COMPRESSION_COUNTERS[name])
-    elif name == "compression_time_us":
-        text = "Time spent on compressing and decompressing."
-        out.add("grapevine_compression_seconds_total", int(value) / 1e6, "counter", text=text)
 
 
 def _add_tiering(out: Exposition, info: Mapping[str, str]) -> None:

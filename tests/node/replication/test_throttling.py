@@ -16,7 +16,7 @@ from client.resp import encode_command
 from node.engine.requests.reply import ROUTER_NAME
 from node.engine.requests.routers import THROTTLE_NOTICE
 from node.engine.requests.session import Session
-from node.monitoring.metrics import _add_field
+from node.monitoring.info_metrics import add_field
 from node.monitoring.prometheus_format import Exposition
 from node.replication.failover_command import FOREVER_MS
 from node.replication.manager import ReplicationManager
@@ -124,7 +124,7 @@ def test_reads_go_on_and_info_shows_it(primary: Primary) -> None:
     assert info["repl_throttle_waits_for"] == "replica 127.0.0.1:0"
     metrics = Exposition()
     for name, value in info.items():
-        _add_field(metrics, name, str(value))
+        add_field(metrics, name, str(value))
     assert "\ngrapevine_repl_throttle_active 1\n" in str(metrics)
     assert "\ngrapevine_repl_throttle_seconds_total 0.003\n" in str(metrics)
 
