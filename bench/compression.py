@@ -1,36 +1,41 @@
 """What value-compression gains and costs, on three full shards with replicas: `grapevine bench compression`.
 
-    keys      the keys held with each file of records, and with random values, with and without compression
+    keys      the keys held with each source and with random values, and the CPU time of writing them
+    mix       CPU time of the session mix on a full shard, beside Redis and Valkey
     traces    misses and CPU time of a cache-aside client without a pipeline, beside Redis and Valkey
-    drift     one node's resident memory while one kind of records replaces another
-    pauses    the longest SET and background step meanwhile, on one node
+    pauses    the longest write, read and background step of one node, while one source replaces another
+    drift     one node's resident memory meanwhile
 
 `grapevine bench instructions` counts the cost of a node that does not compress.
 """
 
 import argparse
 import gc
+import math
 import random
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack
 from functools import partial
-from itertools import count
+from itertools import cycle
 from pathlib import Path
-from statistics import mean
+from statistics import fmean
 from typing import Final, NamedTuple
 
 import trio
 
+from bench.compression_mix import own_sessions, session_mix
 from bench.eviction import DEFAULT_POLICY, PEER_POLICIES, TRACE_HELP, our_cache, peer_cache, traces_of
 from bench.harness.cache_aside import CacheAside, fresh_keys
 from bench.harness.client import Client, CommandRefused
+from bench.harness.load import LoadFailed
 from bench.harness.measure import peak_resident_bytes, reset_peak_resident, resident_bytes, resting_cpu_ns
 from bench.harness.result_files import write_figures
 from bench.harness.servers import Kind, newest_kinds
 from bench.harness.traces import BadTrace, Trace
+from bench.harness.values import SOURCE_HELP, Value, read_values, string
 from chaos.launching import ServerFailed
 from client.inspection.cluster_view import ClusterView
 from client.inspection.discovery import members_at
@@ -45,15 +50,28 @@ from node.server import Node
 REQUESTS: Final = 100_000
 MEGABYTES: Final = 30  # of all primaries
 BATCH: Final = 200
+BATCH_BYTES_MAX: Final = 1 << 19
+FLOOD_TURNS: Final = 30
 TURN_REQUESTS: Final = 2_000
 TRACE_PARTS: Final = 10  # the cache holds this part of a trace's objects, without compression
 ENTRY_OVERHEAD_BYTES: Final = 100
-TURNOVERS: Final = 5  # the plain size of the writes, in limits: more than any node holds
+TURNOVERS: Final = 6  # the plain size of the writes, in limits: more than any node holds
 DRIFT_TURNOVERS: Final = 3
 DRIFT_ROOMS: Final = 4  # its node is larger than the cluster, so that fixed buffers hardly count
 RANDOM: Final = "random"
+READS: Final = {b"SET": "GET", b"HSET": "HGETALL", b"JSON.SET": "JSON.GET"}
 
 Figures = dict[str, float]
+Rows = Iterator[tuple[str, Figures]]
+
+
+class Plan(NamedTuple):
+    """What the parts measure. `kinds` has ours first, and `room_bytes` is that of the loaded primaries."""
+
+    sources: dict[str, list[Value]]
+    traces: Sequence[Trace]
+    kinds: Sequence[Kind]
+    room_bytes: int
 
 
 class Entrant(NamedTuple):
@@ -65,16 +83,13 @@ class Entrant(NamedTuple):
     compression: str | None
 
 
-def read_records(path: Path) -> list[bytes]:
-    """Each line of the file, in a fixed random order. Raises BadTrace."""
-    try:
-        records = list(filter(None, path.read_bytes().splitlines()))
-    except OSError as error:
-        raise BadTrace(f"cannot read {path}: {error}") from None
-    if not records:
-        raise BadTrace(f"{path} has no records")
-    random.Random(1).shuffle(records)
-    return records
+def _noise() -> list[bytes]:
+    chance = random.Random(1)
+    return [chance.randbytes(1_000) for _ in range(20_000)]
+
+
+def _mean_bytes(values: Sequence[Value]) -> float:
+    return fmean(each.size_bytes for each in values)
 
 
 def _pids(nodes: Sequence[Client]) -> list[int]:
@@ -89,17 +104,20 @@ def _begin(cache: CacheAside, policy: str, room_bytes: int, compression: str | N
     cache.ask_primaries("CONFIG", "RESETSTAT")
 
 
-def _flood(cache: CacheAside, records: Sequence[bytes], total_bytes: int) -> int:
-    """Writes the records in turn, to new keys. Returns the number of writes."""
-    keys = fresh_keys(int(total_bytes / mean(map(len, records))))
-    for start in range(0, len(keys), BATCH):
+def _with_keys(values: Sequence[Value], total_bytes: int) -> list[tuple[bytes, Value]]:
+    """The values in turn, each with a new key."""
+    keys = fresh_keys(math.ceil(total_bytes / _mean_bytes(values)))
+    return [(value.padded(key), value) for key, value in zip(keys, cycle(values))]
+
+
+def _flood(cache: CacheAside, pairs: Sequence[tuple[bytes, Value]]) -> None:
+    batch = min(BATCH, math.ceil(BATCH_BYTES_MAX / _mean_bytes([value for _, value in pairs])))
+    for start in range(0, len(pairs), batch):
         batches: dict[Client, list[bytes]] = {}
-        for at, key in enumerate(keys[start : start + BATCH], start):
-            command = encode_command("SET", key, records[at % len(records)])
-            batches.setdefault(cache.primary_of(key), []).append(command)
+        for key, value in pairs[start : start + batch]:
+            batches.setdefault(cache.primary_of(key), []).extend(value.writes(key))
         for client, commands in batches.items():
             client.ask(commands)
-    return len(keys)
 
 
 def _advice(cache: CacheAside) -> Figures:
@@ -110,18 +128,24 @@ def _advice(cache: CacheAside) -> Figures:
     return {name: value for name, value in foreseen.items() if value is not None}
 
 
-def keys_held(cache: CacheAside, records: Sequence[bytes], room_bytes: int) -> Figures:
+def keys_held(off: CacheAside, on: CacheAside, values: Sequence[Value], room_bytes: int) -> Figures:
     """The keys and the primaries' CPU time with compression, each divided by that without."""
-    found: Figures = {"record bytes": mean(map(len, records))}
-    runs = []
-    for compression in ("no", "yes"):
-        _begin(cache, DEFAULT_POLICY, room_bytes, compression)
-        pids = _pids(cache.primaries)
-        began_ns = resting_cpu_ns(pids)
-        _flood(cache, records, TURNOVERS * room_bytes)
-        runs.append((cache.key_count(), resting_cpu_ns(pids) - began_ns))
-        found |= _advice(cache) if compression == "no" else {}
-    return found | {"keys": runs[1][0] / runs[0][0], "pipelined CPU": runs[1][1] / runs[0][1]}
+    _begin(off, DEFAULT_POLICY, room_bytes, "no")
+    _begin(on, DEFAULT_POLICY, room_bytes, "yes")
+    pairs = _with_keys(values, TURNOVERS * room_bytes)
+    pids, spent_ns = {cache: _pids(cache.primaries) for cache in (off, on)}, {off: 0, on: 0}
+    turn = math.ceil(len(pairs) / FLOOD_TURNS)
+    for start in range(0, len(pairs), turn):
+        for cache in (off, on):
+            began_ns = resting_cpu_ns(pids[cache])
+            _flood(cache, pairs[start : start + turn])
+            spent_ns[cache] += resting_cpu_ns(pids[cache]) - began_ns
+    return {
+        "record bytes": _mean_bytes(values),
+        "keys": on.key_count() / off.key_count(),
+        **_advice(off),
+        "pipelined CPU": spent_ns[on] / spent_ns[off],
+    }
 
 
 def _hits(cache: CacheAside, pairs: Iterable[tuple[bytes, bytes]]) -> int:
@@ -145,7 +169,7 @@ def replay(entrants: Sequence[Entrant], trace: Trace, records: Sequence[bytes]) 
     Raises:
         ServerFailed: a read returns another value than was written.
     """
-    room_bytes = int(trace.object_count / TRACE_PARTS * (mean(map(len, records)) + ENTRY_OVERHEAD_BYTES))
+    room_bytes = int(trace.object_count / TRACE_PARTS * (fmean(map(len, records)) + ENTRY_OVERHEAD_BYTES))
     for each in entrants:
         _begin(each.cache, each.policy, room_bytes, each.compression)
     keys, request_count = fresh_keys(trace.object_count), len(trace.requests)
@@ -163,91 +187,117 @@ def replay(entrants: Sequence[Entrant], trace: Trace, records: Sequence[bytes]) 
     return found
 
 
-def drift(directory: Path, sources: Sequence[Sequence[bytes]], limit_bytes: int, compression: str) -> Figures:
+def drift(directory: Path, sources: Sequence[Sequence[Value]], limit_bytes: int, compression: str) -> Figures:
     """The peak of a stand-alone node's resident memory beyond the empty process, in limits."""
     with our_cache(directory, 0) as cache:
         _begin(cache, DEFAULT_POLICY, limit_bytes, compression)
         (pid,) = _pids(cache.primaries)
         empty_bytes = resident_bytes(pid)
         reset_peak_resident(pid)
-        for records in sources:
-            _flood(cache, records, DRIFT_TURNOVERS * limit_bytes)
+        for values in sources:
+            _flood(cache, _with_keys(values, DRIFT_TURNOVERS * limit_bytes))
         return {"resident": (peak_resident_bytes(pid) - empty_bytes) / limit_bytes}
 
 
-def pauses(sources: Sequence[Sequence[bytes]], limit_bytes: int) -> Figures:
-    """The longest SET and the longest background step of an engine in this process, in ms.
+def pauses(plan: Plan) -> Rows:
+    """For each source, the longest write, read and background step of an engine in this process, in ms.
 
     They are processor times, so other work on the machine does not count.
     """
+    limit_bytes, chance = plan.room_bytes // 3, random.Random(1)
     engine = Node(Config.load(None, [f"maxmemory={limit_bytes}", "value-compression=yes"])).engine
     session, compressor = Session(engine), engine.keyspace.compressor
     assert compressor is not None
-    longest = {"SET ms": 0.0, "step ms": 0.0}
-    numbers = count()
-    gc.freeze()  # or a collection would walk through the records
 
     def timed(name: str, work: Callable[[], object]) -> None:
         began_s = time.thread_time()
         work()
-        longest[name] = max(longest[name], 1000 * (time.thread_time() - began_s))
+        longest[name] = max(longest.get(name, 0), 1000 * (time.thread_time() - began_s))
 
-    for records in sources:
-        for at in range(int(TURNOVERS * limit_bytes / mean(map(len, records)))):
-            key = b"key:%012d" % next(numbers)
-            timed("SET ms", partial(session.feed, encode_command("SET", key, records[at % len(records)])))
-            if at % BATCH == 0:
-                engine.set_clock_ms(time.time_ns() // 1_000_000)
-                timed("step ms", compressor.work_some)
-    gc.unfreeze()
-    return longest
+    for name, values in plan.sources.items():
+        longest: Figures = {}
+        pairs = _with_keys(values, TURNOVERS * limit_bytes)
+        gc.freeze()  # or a collection would walk through the values
+        for at, (key, value) in enumerate(pairs):
+            for command in value.writes(key):
+                timed("write ms", partial(session.feed, command))
+            old_key, old = pairs[chance.randint(0, at)]
+            timed("read ms", partial(session.feed, encode_command(READS.get(old.words[0], "DUMP"), old_key)))
+            engine.set_clock_ms(time.time_ns() // 1_000_000)
+            timed("step ms", engine.evictor.evict_some)
+            timed("step ms", compressor.work_some)
+        gc.unfreeze()
+        yield f"pauses: {name}", longest
 
 
-def _say(title: str, figures: Figures) -> Figures:
-    print(title.ljust(44), ", ".join(f"{name} {value:.3f}" for name, value in figures.items()), flush=True)
-    return figures
+def _ours(directory: Path, stack: ExitStack) -> list[Entrant]:
+    return [
+        Entrant(title, stack.enter_context(our_cache(directory / title, 3, 1)), DEFAULT_POLICY, setting)
+        for title, setting in (("off", "no"), ("on", "yes"))
+    ]
 
 
-def measure(
-    directory: Path,
-    sources: dict[str, list[bytes]],
-    traces: Sequence[Trace],
-    peers: Sequence[Kind],
-    room_bytes: int,
-) -> dict[str, object]:
-    """Prints and returns all figures. The traces use the first source, and the first trace random values too.
+def _key_rows(directory: Path, plan: Plan) -> Rows:
+    with ExitStack() as stack:
+        off, on = _ours(directory, stack)
+        for name, values in {**plan.sources, RANDOM: list(map(string, _noise()))}.items():
+            yield f"keys: {name}", keys_held(off.cache, on.cache, values, plan.room_bytes)
 
-    Raises:
-        ServerFailed, CommandRefused: a server did not do its work.
-    """
-    chance, records = random.Random(1), next(iter(sources.values()))
-    noise = [chance.randbytes(1_000) for _ in range(20_000)]
-    rows: dict[str, object] = {}
 
-    def note(title: str, figures: Figures) -> None:
-        rows[title] = _say(title, figures)
+def _mix_rows(directory: Path, plan: Plan) -> Rows:
+    """With the mix's own hashes, and with the first source of hashes."""
+    given = [(name, values) for name, values in plan.sources.items() if values[0].words[0] == b"HSET"]
+    sources = dict([("ten fields", own_sessions()), *given[:1]])
+    for title, figures in session_mix(directory, plan.kinds, sources, plan.room_bytes):
+        yield f"mix: {title}", figures
 
-    def compare(name: str, entrants: Sequence[Entrant], trace: Trace, values: Sequence[bytes]) -> None:
+
+def _trace_rows(directory: Path, plan: Plan) -> Rows:
+    """With the first source as strings, and the first trace with random values too."""
+    records = [b"".join(each.words[1:]) for each in next(iter(plan.sources.values()))]
+
+    def compare(name: str, entrants: Sequence[Entrant], trace: Trace, values: Sequence[bytes]) -> Rows:
         for title, figures in replay(entrants, trace, values).items():
-            note(f"{name}: {title}", figures)
+            yield f"{name}: {title}", figures
 
     with ExitStack() as stack:
-        ours = [
-            Entrant(title, stack.enter_context(our_cache(directory / title, 3, 1)), DEFAULT_POLICY, setting)
-            for title, setting in (("off", "no"), ("on", "yes"))
-        ]
+        ours, peers = _ours(directory, stack), plan.kinds[1:]
         theirs = {kind.name: stack.enter_context(peer_cache(kind, directory / kind.name)) for kind in peers}
-        for trace in traces:
+        for trace in plan.traces:
             for policy, beside in zip(PEER_POLICIES, (ours, []), strict=True):
                 others = [Entrant(f"{name} {policy}", cache, policy, None) for name, cache in theirs.items()]
-                compare(trace.name, [*beside, *others], trace, records)
-        compare(f"{traces[0].name}, {RANDOM}", ours, traces[0], noise)
-        for name, values in {**sources, RANDOM: noise}.items():
-            note(f"keys: {name}", keys_held(ours[0].cache, values, room_bytes))
-    note("pauses", pauses(list(sources.values()), room_bytes // 3))
+                yield from compare(trace.name, [*beside, *others], trace, records)
+        yield from compare(f"{plan.traces[0].name}, {RANDOM}", ours, plan.traces[0], _noise())
+
+
+def _drift_rows(directory: Path, plan: Plan) -> Rows:
+    sources, limit_bytes = list(plan.sources.values()), DRIFT_ROOMS * plan.room_bytes
     for compression in ("no", "yes"):
-        found = drift(directory / compression, list(sources.values()), DRIFT_ROOMS * room_bytes, compression)
-        note(f"drift: {compression}", found)
+        yield f"drift: {compression}", drift(directory / compression, sources, limit_bytes, compression)
+
+
+PARTS: Final[dict[str, Callable[[Path, Plan], Rows]]] = {
+    "keys": _key_rows,
+    "mix": _mix_rows,
+    "traces": _trace_rows,
+    "pauses": lambda _directory, plan: pauses(plan),
+    "drift": _drift_rows,
+}
+
+
+def measure(plan: Plan, parts: Iterable[str]) -> dict[str, object]:
+    """Prints and returns the figures of some of PARTS.
+
+    Raises:
+        ServerFailed, CommandRefused, LoadFailed: a server did not do its work.
+    """
+    rows: dict[str, object] = {}
+    for part in parts:
+        with tempfile.TemporaryDirectory(prefix="grapevine-compression-") as directory:
+            for title, figures in PARTS[part](Path(directory), plan):
+                cells = ", ".join(f"{name} {value:.3f}" for name, value in figures.items())
+                print(title.ljust(44), cells, flush=True)
+                rows[title] = figures
     return rows
 
 
@@ -256,21 +306,20 @@ def main(words: Sequence[str] | None = None) -> int:
         prog="grapevine bench compression", description=__doc__.partition("\n")[0]
     )
     add = parser.add_argument
-    add("records", nargs="+", type=Path, metavar="RECORDS", help="a file with a value on each line")
+    add("sources", nargs="+", metavar="SOURCE", help=SOURCE_HELP)
+    add("--part", action="append", choices=PARTS, help="what to measure; may be repeated (default: all)")
     add("--trace", action="append", default=[], help=f"{TRACE_HELP}; may be repeated (default: Zipf)")
     add("--requests", type=int, default=REQUESTS, help=f"the most of each trace; default {REQUESTS:,}")
-    add("--megabytes", type=int, default=MEGABYTES, help=f"of the three primaries; default {MEGABYTES}")
+    add("--megabytes", type=int, default=MEGABYTES, help=f"of the loaded primaries; default {MEGABYTES}")
     add("--json", type=Path, help="where to write the figures")
     options = parser.parse_args(words)
     if options.requests < 1 or options.megabytes < 1:
         parser.error("--requests and --megabytes must be at least 1")
     kinds = newest_kinds()
     try:
-        sources = {path.name: read_records(path) for path in options.records}
-        traces = traces_of(options.trace, options.requests)
-        with tempfile.TemporaryDirectory(prefix="grapevine-compression-") as name:
-            figures = measure(Path(name), sources, traces, kinds[1:], options.megabytes << 20)
-    except (BadTrace, ServerFailed, CommandRefused) as failure:
+        sources, traces = dict(map(read_values, options.sources)), traces_of(options.trace, options.requests)
+        figures = measure(Plan(sources, traces, kinds, options.megabytes << 20), options.part or PARTS)
+    except (BadTrace, ServerFailed, CommandRefused, LoadFailed) as failure:
         print(f"grapevine bench compression: {failure}", file=sys.stderr)
         return 1
     if options.json is not None:

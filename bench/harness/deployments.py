@@ -151,6 +151,9 @@ class Deployment:
         """
         self._set_limit(0)
         _ask(self.primary, "FLUSHALL", "SYNC")
+        self._await(
+            "the flush has not ended", lambda: self._info("memory")["lazyfree_pending_objects"] == "0"
+        )
         self.finished_cpu_ns()
         fill()
         self.finished_cpu_ns()
@@ -161,6 +164,11 @@ class Deployment:
     def _set_limit(self, limit_bytes: int) -> None:
         self._limit_bytes = limit_bytes
         _ask(self.primary, "CONFIG", "SET", "maxmemory", limit_bytes)
+
+    def compress(self) -> None:
+        """Turns value-compression on. The replica gets the primary's limit, so that it compresses too."""
+        for client in (self.primary, self._replica):
+            _ask(client, "CONFIG", "SET", "maxmemory", self._limit_bytes, "value-compression", "yes")
 
     def tighten(self) -> None:
         """Lowers the limit until a write evicts: after a fill, servers free buffers and old tables."""

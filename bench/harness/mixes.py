@@ -196,19 +196,31 @@ def write_mix(mix: Mix, key_count: int, slots: range | None, fill: Path, load: P
         key_count: how many keys the load asks for, at least `mix.held`.
         slots: all keys are in these; None: the keys are numbered without gaps, as redis-benchmark's are.
     """
-    chance, name = random.Random(0), mix.prefix.encode() + b"%012d"
-    numbers = list(islice((at for at in count() if slots is None or slot_of(name % at) in slots), key_count))
+    chance, numbers = random.Random(0), key_numbers(mix, key_count, slots)
     # In random order, so that what a server evicts first is neither the popular nor the unpopular end.
-    _write(fill, [mix.words(mix.create, chance)], chance.sample(numbers[: mix.held], mix.held))
-    if mix.skew:
-        weights = list(accumulate(rank**-mix.skew for rank in range(1, key_count + 1)))
-        numbers = chance.choices(numbers, cum_weights=weights, k=DRAWS)
+    write_requests(fill, [mix.words(mix.create, chance)], chance.sample(numbers[: mix.held], mix.held))
+    numbers = drawn_numbers(mix, numbers, chance)
     variants = VARIANTS if len(mix.shares) > 1 else 1
     requests = (request for share, request in mix.shares for _ in range(share * variants // 100))
-    _write(load, (mix.words(request, chance) for request in requests), numbers)
+    write_requests(load, (mix.words(request, chance) for request in requests), numbers)
 
 
-def _write(path: Path, requests: Iterable[Sequence[str]], numbers: Sequence[int]) -> None:
+def key_numbers(mix: Mix, key_count: int, slots: range | None) -> list[int]:
+    """The first numbers whose keys are in `slots`."""
+    name = mix.prefix.encode() + b"%012d"
+    return list(islice((at for at in count() if slots is None or slot_of(name % at) in slots), key_count))
+
+
+def drawn_numbers(mix: Mix, numbers: list[int], chance: random.Random) -> list[int]:
+    """The numbers, each as often as the mix asks for it. The first is the most popular."""
+    if not mix.skew:
+        return numbers
+    weights = list(accumulate(rank**-mix.skew for rank in range(1, len(numbers) + 1)))
+    return chance.choices(numbers, cum_weights=weights, k=DRAWS)
+
+
+def write_requests(path: Path, requests: Iterable[Sequence[str | bytes]], numbers: Sequence[int]) -> None:
+    """Writes a file for the probe's `--mix`."""
     encoded = [encode_command(*words) for words in requests]
     with path.open("wb") as file:
         file.write(struct.pack("II", len(numbers), len(encoded)) + array("I", numbers).tobytes())
