@@ -50,6 +50,13 @@ Refusing the duplicate request matters only for speed. The primary would ignore 
 would have to wait for it to expire. A voter remembers a release for one lease. A duplicate that arrives even
 later may delay a vote by one lease, like any request.
 
+A primary that has released its lease asks for none, so new voters would wait for nothing. But a release alone
+must not end their wait: it may be delayed, and the former voters may have granted another lease since. So a
+release names the voter set in the primary's state file, and ends the wait only if that set is not a former
+one. That is safe however late it arrives. The primary had no lease when it sent the release, and counts every
+later one with that set or a newer one, also after a restart. So the two majorities share a voter again. The
+primary repeats its release with each request to accept its successor, which also makes up for a lost one.
+
 Voters keep grants in memory only. That is safe because a restarted voter waits as long as the longest lease
 that it may have granted. Leases bound stale reads. Durability never depends on them: see
 node/cluster/election.py.
@@ -122,6 +129,8 @@ class LeaseVoter:
         self._forgot_until_ms = forgot_until_ms
         self._others_until_ms = 0
         self._asked: dict[str, int] = {}  # by shard: the last epoch granted since the voter set changed
+        self._voters_version = 0  # from this version on, the voters have been the present ones
+        self._released: dict[str, tuple[int, int]] = {}  # by shard: the newest (epoch, voter set's version)
         self._grants: dict[str, _Grant] = {}
         self._given_back: dict[str, tuple[Asked, int]] = {}  # member -> (last released request, expiry)
         self._last_requests: dict[
@@ -175,16 +184,26 @@ class LeaseVoter:
         self._last_requests[shard.id] = (primary, now_ms)
         return granted_ms
 
-    def voters_changed(self, now_ms: int) -> None:
+    def voters_changed(self, version: int, now_ms: int) -> None:
         """Notes a new voter set. Grants of the former voters may run for one more lease."""
         self._others_until_ms = now_ms + self._lease_ms
+        self._voters_version = version
         self._asked.clear()
 
-    def release(self, shard_id: str, primary: str, epoch: int, asked: Asked, now_ms: int) -> None:
+    def release(
+        self, shard_id: str, primary: str, epoch: int, asked: Asked, now_ms: int, voters_version: int = -1
+    ) -> None:
         """Ends the primary's grant early, if it was for the request `asked` or an earlier one.
 
         A grant for a newer request stays, because the primary may be serving under it.
+
+        Args:
+            voters_version: as in LeaseRelease.
         """
+        released = self._released.pop(shard_id, (epoch, voters_version))
+        if len(self._released) >= GIVEN_BACK_MAX:
+            del self._released[next(iter(self._released))]
+        self._released[shard_id] = max(released, (epoch, voters_version))
         given_back, _forget_ms = self._given_back.pop(primary, (asked, 0))
         if len(self._given_back) >= GIVEN_BACK_MAX:
             del self._given_back[next(iter(self._given_back))]
@@ -193,6 +212,8 @@ class LeaseVoter:
         if grant is not None and grant.primary == primary and grant.epoch <= epoch and grant.asked <= asked:
             del self._grants[shard_id]
             self._last_requests.pop(shard_id, None)
+            if voters_version >= 0:  # the request may have been late too, so the version decides
+                self._asked.pop(shard_id, None)
 
     def next_silence_ms(self) -> int | None:
         """When the longest-silent primary is due for a probe. Takes constant time."""
@@ -233,8 +254,14 @@ class LeaseVoter:
         grant = self._grants.get(shard_id)
         # The successor's own grant may be of an old epoch, so it says nothing about grants unknown to us.
         granted_ms = 0 if grant is None or grant.primary == successor else grant.until_ms - now_ms
-        others_ms = 0 if self._asked.get(shard_id, -1) >= epoch else self._others_until_ms - now_ms
+        others_ms = self._others_until_ms - now_ms if self._former_voters_matter(shard_id, epoch) else 0
         return max(0, granted_ms, others_ms, self._forgot_until_ms - now_ms)
+
+    def _former_voters_matter(self, shard_id: str, epoch: int) -> bool:
+        released_epoch, voters_version = self._released.get(shard_id, (-1, -1))
+        if released_epoch >= epoch and voters_version >= self._voters_version:
+            return False
+        return self._asked.get(shard_id, -1) < epoch
 
 
 class LeaseHolder:

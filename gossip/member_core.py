@@ -706,6 +706,8 @@ class MemberCore:
     def _deliver_to(self, member: str, message: Message) -> None:
         listed = self.detector.members.get(member)
         if listed is not None:
+            if (release := self.voting.release_before(message)) is not None:
+                self._send_to(member, self.detector.envelope(release))
             envelope = self.detector.envelope(RegisterRound(message.to_wire()))
             self._out.append(Deliver(listed.meta.bus_address, envelope))
 
@@ -732,6 +734,8 @@ class MemberCore:
     def _learned(self, learned: Learned) -> None:
         """Gossips a newer decided value, whether we learned it or decided it ourselves."""
         value = learned.value
+        if learned.register == VOTERS:  # this action has waited for the disk
+            self.voting.saved_voters_version = value.version
         self._registers_moved = True
         self._note_change(ours=learned.ours or self._concerns_us(learned.register, value))
         self.detector.spread_register(RegisterNews(learned.register, value.version, value.data), self._now_ms)

@@ -262,11 +262,14 @@ class LeaseRelease:
 
     The voter may forget its grants for the request sent at `sent_ms` and for earlier ones. The message may
     arrive after a newer request. Older versions send no time (-1), and their grants simply expire.
+
+    `voters_version` promises that no older voter set will give the sender a lease again; -1 from 0.8.
     """
 
     shard_id: str
     epoch: int
     sent_ms: int = -1
+    voters_version: int = -1
 
 
 @dataclass(frozen=True, slots=True)
@@ -557,7 +560,7 @@ WIRE: Final[dict[int, tuple[type[Any], tuple[_Field, ...]]]] = {
     7: (LeaseRequest, (_TEXT, _INTEGER, _INTEGER, _INTEGER, _INTEGER)),
     8: (LeaseGrant, (_TEXT, _INTEGER, _INTEGER, _INTEGER, _INTEGER)),
     9: (RegisterRound, (_PLAIN,)),
-    10: (LeaseRelease, (_TEXT, _INTEGER, _INTEGER)),
+    10: (LeaseRelease, (_TEXT, _INTEGER, _INTEGER, _INTEGER)),
     11: (Exchange, (_RECORDS, _REGISTERS, _FLAG)),
     12: (Fetch, (_NAMES,)),
     13: (Meet, (_RECORD, _FLAG, _FLAG, _FLAG)),

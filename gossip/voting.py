@@ -12,6 +12,7 @@ accepted.
 """
 
 from collections.abc import Callable, Collection, Mapping
+from dataclasses import replace
 from random import Random
 from typing import Final
 
@@ -37,7 +38,7 @@ from gossip.repair import Repair
 from gossip.topology import SHARD_PREFIX, MemberView, ShardView, is_shard_register, shard_register
 from gossip.views import check_content
 from gossip.voters import VoterPolicy, next_voters
-from gossip.votes import VOTERS, MessageError, Plain, Value, VoterSet, decode
+from gossip.votes import VOTERS, Accept, Message, MessageError, Plain, Value, VoterSet, decode
 
 ACTIONS_MAX: Final = 16_384
 OURS: Final = 0
@@ -99,6 +100,9 @@ class Voting:
         self.held = LeaseHolder(me, config.lease_ms, config.lease_margin_ms, config.beat_ms)
         self.repair = Repair(config.lease_ms, Random(rng.getrandbits(64)))
         self.pre_vote: PreVote | None = None
+        self.saved_voters_version = 0
+        """The version of a voter set that is in our state file. No restart takes us back behind it."""
+        self._release: LeaseRelease | None = None  # our last one, until we want a lease again
         self._lease_reported_ms = 0
         self._parsed: dict[str, tuple[Value, ShardView]] = {}  # a cache: every lease renewal needs its shard
         self._actions: list[Action] = []
@@ -142,7 +146,7 @@ class Voting:
         if self.held.shard_id != shard_id:
             self.repair.settle(shard_register(self.held.shard_id), ("leaseless",))
         if shard_id:
-            self.pre_vote = None
+            self.pre_vote = self._release = None
         self.held.serve(shard_id, epoch, self.voter_set, now_ms)
         self._notify_lease()
 
@@ -205,6 +209,7 @@ class Voting:
         """Switches to a cluster that we join, and discards our earlier votes and grants."""
         self._actions = void(self._actions)
         self.granted = LeaseVoter(self._config.lease_ms, 0)
+        self._release, self.saved_voters_version = None, 0
         self.repair.clear()
         actions = self.registers.move_to(voters, decided, self._now_ms())
         self._electorate = voters.voters
@@ -213,6 +218,7 @@ class Voting:
     def restore(self, state: Mapping[str, Plain]) -> None:
         """Take over the registers of our previous run. Raises MessageError: the state is damaged."""
         self.registers.restore(state)
+        self.saved_voters_version = self.voter_set.version
         self._electorate = self.registers.voter_set.voters
         for register in self.registers.acceptor.ledgers:
             self._review(register, self._now_ms())
@@ -289,7 +295,8 @@ class Voting:
         voters = self.registers.voter_set.voters
         if voters != self._electorate:
             self._electorate = voters
-            self.granted.voters_changed(now_ms)
+            self.granted.voters_changed(self.voter_set.version, now_ms)
+            self._release_own_grant(now_ms)
 
     def newest_shard(self, shard_id: str) -> ShardView:
         """The shard as decided or as our voter accepted it, whichever is newer."""
@@ -381,8 +388,24 @@ class Voting:
         self.track_lease("", 0, now_ms)
         if not shard_id:
             return None
-        self.granted.release(shard_id, self._me, epoch, (OURS, sent_ms), now_ms)
-        return LeaseRelease(shard_id, epoch, sent_ms)
+        self._release = LeaseRelease(shard_id, epoch, sent_ms, self.saved_voters_version)
+        self._release_own_grant(now_ms)
+        return self._release
+
+    def _release_own_grant(self, now_ms: int) -> None:
+        """Our own voter needs no saved voter set, because it forgets the release in a restart."""
+        if self._release is not None:
+            release = replace(self._release, voters_version=self.voter_set.version)
+            self.on_release(release, self._me, OURS, now_ms)
+
+    def release_before(self, message: Message) -> LeaseRelease | None:
+        """The release to repeat before `message`, whose receiver may be a new voter or have missed it."""
+        release = self._release
+        if release is None or not isinstance(message, Accept):
+            return None
+        if message.register != shard_register(release.shard_id):
+            return None
+        return replace(release, voters_version=self.saved_voters_version)
 
     def on_release(self, release: LeaseRelease, sender: str, incarnation: int, now_ms: int) -> None:
         """Handles a primary's release of its lease.
@@ -392,7 +415,9 @@ class Voting:
         """
         if release.sent_ms >= 0:
             asked = (incarnation, release.sent_ms)
-            self.granted.release(release.shard_id, sender, release.epoch, asked, now_ms)
+            self.granted.release(
+                release.shard_id, sender, release.epoch, asked, now_ms, release.voters_version
+            )
 
     def may_change(self, register: str, new: Plain) -> bool | str:
         """Returns True if our voter may accept the change, otherwise the reason.

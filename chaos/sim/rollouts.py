@@ -19,6 +19,7 @@ from chaos.sim.cluster import Cluster, Machine
 from chaos.sim.events import Events
 from chaos.sim.network import Network, Weather
 from chaos.sim.process import Process
+from chaos.sim.run import DRAIN_MS
 from chaos.sim.scenario import draw_from
 from node.lifecycle.graceful_shutdown import Departure
 
@@ -70,6 +71,7 @@ class Rollouts:
                     self._wait(f"service after {routine}", cluster.all_lead, AWAY_MS)
                 self._start_all()
         cluster.stop_clients()
+        self.events.run_until(self.events.now_ms + DRAIN_MS)  # a read may have seen a write that is under way
         cluster.check_histories()
         if cluster.terms.lost:
             raise Violation(f"routine: {cluster.terms.lost} acknowledged writes are lost")

@@ -84,7 +84,7 @@ def test_a_voter_grants_one_primary_at_a_time():
 def test_after_a_change_of_voters_a_successor_waits_for_the_old_sets_grants():
     voter = LeaseVoter(LEASE_MS, 0)
     voter.ask("a", 2, SHARD, 0, LEASE_MS, (1, 0))
-    voter.voters_changed(NOW_MS)
+    voter.voters_changed(3, NOW_MS)
     assert voter.wait_ms("s", "b", NOW_MS + 1) == LEASE_MS - 1
     voter.ask("a", 2, SHARD, NOW_MS, 10, (1, NOW_MS))
     assert voter.wait_ms("s", "b", NOW_MS) == 10
@@ -93,7 +93,7 @@ def test_after_a_change_of_voters_a_successor_waits_for_the_old_sets_grants():
 def test_a_former_primary_waits_for_the_old_sets_grants_too():
     voter = LeaseVoter(LEASE_MS, 0)
     voter.ask("a", 2, SHARD, 0, LEASE_MS, (1, 0))
-    voter.voters_changed(LEASE_MS)
+    voter.voters_changed(3, LEASE_MS)
     assert voter.wait_ms("s", "a", LEASE_MS) == LEASE_MS
 
 
@@ -101,13 +101,13 @@ def test_a_running_grant_does_not_spare_its_holder_the_wait_for_unknown_grants()
     voter = LeaseVoter(LEASE_MS, LEASE_MS // 2)
     assert voter.ask("a", 2, SHARD, 0, LEASE_MS, (1, 0))
     assert voter.wait_ms("s", "a", 0) == LEASE_MS // 2
-    voter.voters_changed(1)
+    voter.voters_changed(3, 1)
     assert voter.wait_ms("s", "a", 1) == LEASE_MS
 
 
 def test_a_grant_of_an_old_epoch_does_not_end_the_wait_for_former_voters():
     voter = LeaseVoter(LEASE_MS, 0)
-    voter.voters_changed(0)
+    voter.voters_changed(3, 0)
     assert voter.ask("a", 2, SHARD, 0, LEASE_MS, (1, 0))
     voter.release("s", "a", 2, (1, 0), 0)
     assert [voter.wait_ms("s", "c", 0, epoch) for epoch in (2, 3)] == [0, LEASE_MS]

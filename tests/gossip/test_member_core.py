@@ -532,7 +532,7 @@ def test_a_lease_given_back_is_told_to_every_other_voter() -> None:
     house.now_ms += 50
     house.core.release_lease(house.now_ms)
     house.act()
-    release = LeaseRelease("s", 1, asked_ms)
+    release = LeaseRelease("s", 1, asked_ms, house.core.voting.saved_voters_version)
     assert [
         action.address
         for action in house.of(Send)

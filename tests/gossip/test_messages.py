@@ -79,7 +79,7 @@ messages: Any = st.one_of(
     st.builds(PortRefused, ids, numbers),
     st.builds(LeaseRequest, texts, numbers, numbers, numbers),
     st.builds(LeaseGrant, texts, numbers, numbers, numbers),
-    st.builds(LeaseRelease, texts, numbers, numbers),
+    st.builds(LeaseRelease, texts, numbers, numbers, numbers),
     st.builds(RegisterRound, plains),
     st.builds(
         Exchange,

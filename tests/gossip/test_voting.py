@@ -110,6 +110,47 @@ def test_new_voters_wait_no_longer_for_a_primary_that_asked_them_and_gave_its_le
     assert may(house, Q) is True
 
 
+@pytest.mark.parametrize("is_early", [False, True])
+@pytest.mark.parametrize(
+    ("epoch", "version", "ends_wait"), [(1, 3, True), (1, 1, False), (1, -1, False), (0, 3, False)]
+)
+def test_only_a_release_that_knows_the_new_voters_ends_their_wait(
+    epoch, version, ends_wait, is_early
+) -> None:
+    house = House()
+    led_by(house, P)
+    if not is_early:
+        joined(house, (ME, P, Q))
+    house.voting.on_release(LeaseRelease("s", epoch, 1, version), P, 1, house.now_ms)
+    if is_early:
+        joined(house, (ME, P, Q))
+    assert (may(house, Q) is True) == ends_wait
+    joined(house, (ME, P))
+    assert may(house, Q) is not True
+
+
+def test_a_request_and_its_release_that_are_both_late_leave_new_voters_waiting() -> None:
+    house = House()
+    led_by(house, P)
+    joined(house, (ME, P, Q))
+    house.voting.answer(LeaseRequest("s", 1, 5, 1000), P, 1, house.now_ms)
+    house.voting.on_release(LeaseRelease("s", 1, 5, 1), P, 1, house.now_ms)
+    assert may(house, Q) is not True
+
+
+def test_a_release_is_repeated_with_the_saved_voters_until_a_lease_is_wanted() -> None:
+    house = House()
+    voting = house.voting
+    voting.track_lease("s", 1, house.now_ms)
+    voting.release(house.now_ms)
+    joined(house, (ME, P, Q))
+    voting.saved_voters_version = 2
+    accept = Accept("shard/s", Ballot(9, ME), voting.voter_set, Value(2, shard(Q, 2)))
+    assert voting.release_before(accept) == LeaseRelease("s", 1, 0, 2)
+    voting.track_lease("s", 1, house.now_ms)
+    assert voting.release_before(accept) is None
+
+
 def test_a_lease_given_back_does_not_block() -> None:
     house = House()
     led_by(house, ME)
