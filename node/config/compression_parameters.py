@@ -14,12 +14,12 @@ COMPRESSION_FACTOR_MAX: Final = 4  # EXPANSION_MAX of the engine: files hold thi
 COMPRESSION_PARAMETERS: Final = (
     Parameter(
         "value-compression", YesNo(), False, grapevine_only=True,
-        doc="At `maxmemory`, compress strings before keys are evicted or writes refused"
-        " (docs/operate/compression.md). It needs libzstd, and excludes `tiering-dir`.",
+        doc="At `maxmemory`, compress strings, hashes and JSON documents before keys are evicted or writes"
+        " refused (docs/operate/compression.md). It needs libzstd, and excludes `tiering-dir`.",
     ),
     Parameter(
         "debug-compression", YesNo(), False, grapevine_only=True, compared=False,
-        doc="For tests. Compresses every string before each command.",
+        doc="For tests. Compresses every string, hash and JSON document before each command.",
     ),
 )  # fmt: skip
 COMPRESSION_NAMES: Final = tuple(each.name for each in COMPRESSION_PARAMETERS)

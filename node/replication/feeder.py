@@ -48,6 +48,7 @@ from node.replication.capabilities import FIELD_EXPIRY, IDEMPOTENCY, Capabilitie
 from node.replication.events import ReplicationListener
 from node.replication.history import Continue, Full, History, Ring
 from node.replication.link import END_CAPABILITY, RANKING_CAPABILITY
+from node.replication.older_compression import OlderCompression
 from node.replication.replica_databases import ReplicaDatabases
 from node.replication.replicator import STREAM_DATABASE
 from node.replication.sessions import Sessions
@@ -163,6 +164,7 @@ class Feeder:
         self._round: _Round | None = None
         self._waiters: list[Waiter] = []
         self._pinged_ms: int | None = None
+        self._older_compression = OlderCompression(engine)
         self._refusals_noted: set[str] = set()
         # The offset since which the stream has not used each feature. An entry is deleted when the feature is
         # used, and added again when a replica that lacks the feature is admitted.
@@ -226,6 +228,8 @@ class Feeder:
         if replica.functions_only:
             return self._send_functions(session, replica)
         self._check_capabilities(replica)
+        if (refusal := self._older_compression.refusal(replica)) is not None:
+            self._refuse(replica, refusal)
         if "eof" not in replica.capabilities and self.spool is None:
             raise CommandError(
                 "ERR this node sends its data without a length: announce REPLCONF capa eof first"
@@ -359,6 +363,7 @@ class Feeder:
             text = f"the replica was silent for more than {settings.timeout_ms} ms (repl-timeout)"
             self._drop(session_id, ReplicaEvent.SILENT, text)
         self.check_ring()
+        self._older_compression.note(self.source.attached(), now_ms)
         is_due = self._pinged_ms is None or now_ms >= self._pinged_ms + settings.ping_period_ms
         if pings and is_due and any(True for _ in self.source.attached()):
             self._pinged_ms = now_ms
@@ -452,6 +457,7 @@ class Feeder:
             if feature not in self._unused_from:
                 self._watch(feature, self._engine.effects.offset)
             plain_from = max(plain_from, self._unused_from[feature])
+        self._older_compression.note([replica], self._clock_ms())
         return plain_from
 
     def _refuse(self, replica: Replica, text: str) -> NoReturn:

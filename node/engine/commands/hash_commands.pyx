@@ -6,7 +6,7 @@ rounding does not matter. And a command is rewritten if one of its fields may ha
 
 from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint8_t
 
-from node.engine.commands.common cimport find_typed, read_typed
+from node.engine.commands.common cimport check_type, find_typed, read_typed
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.decimals cimport DECIMAL_BYTES_MAX, is_finite, parse_decimal, write_decimal
 from node.engine.memory.entry cimport (
@@ -17,6 +17,7 @@ from node.engine.memory.entry cimport (
     entry_key,
     entry_object,
     entry_run,
+    is_compressed,
 )
 from node.engine.data.hashes cimport (
     FIELD_KEEP_EXPIRY,
@@ -45,6 +46,8 @@ from node.engine.memory.span cimport Span, int64_to_bytes, span_is, span_of, spa
 cdef enum:
     WANT_NAMES = 1
     WANT_VALUES = 2
+
+ctypedef int (*reply_fn)(Session s, Entry *entry) except -1  # the entry is NULL for a missing key
 
 
 # --- helpers -------------------------------------------------------------------------------------------
@@ -203,26 +206,37 @@ cdef int _hincrbyfloat(Session s) except -1:
 
 # --- reading -------------------------------------------------------------------------------------------
 
-cdef int _hget(Session s) except -1:
+# Replies from the hash at argv[1]. A compressed one usually stays so, and `reply` gets a copy.
+cdef inline int _read(Session s, reply_fn reply) except -1:
     cdef Key key = s.key_at(1)
-    cdef Entry *entry = NULL
+    cdef Entry *entry = s.keyspace.read_stored(s.database, &key, not s.no_touch)
+    if not check_type(s, entry, TYPE_HASH):
+        return 0
+    return _read_compressed(s, &key, entry, reply) if entry != NULL and is_compressed(entry) else reply(s, entry)
+
+
+cdef int _read_compressed(Session s, Key *key, Entry *entry, reply_fn reply) except -1:
+    cdef Entry *copy = NULL
+    entry = s.keyspace.compressor.read(s.database, key, entry, &copy)
+    try:
+        return reply(s, entry)
+    finally:
+        if copy != NULL:
+            s.keyspace.free_copy(copy)
+
+
+cdef inline int _reply_field(Session s, Entry *entry) except -1:
     cdef Span value
     cdef uint8_t digits[24]
-    if not read_typed(s, &key, TYPE_HASH, &entry):
-        return 0
     if entry == NULL or not hash_get(s.keyspace, entry, s.argv[2], &value, digits):
         return s.reply_null()
     return s.reply_bulk(value)
 
 
-cdef int _hmget(Session s) except -1:
-    cdef Key key = s.key_at(1)
-    cdef Entry *entry = NULL
+cdef inline int _reply_fields(Session s, Entry *entry) except -1:
     cdef Span value
     cdef uint8_t digits[24]
     cdef int index
-    if not read_typed(s, &key, TYPE_HASH, &entry):
-        return 0
     s.reply_array(s.argc - 2)
     for index in range(2, s.argc):
         if entry != NULL and hash_get(s.keyspace, entry, s.argv[index], &value, digits):
@@ -232,14 +246,10 @@ cdef int _hmget(Session s) except -1:
     return 0
 
 
-cdef int _reply_all(Session s, int wanted) except -1:
-    cdef Key key = s.key_at(1)
-    cdef Entry *entry = NULL
+cdef int _reply_all(Session s, Entry *entry, int wanted) except -1:
     cdef Fields fields
     cdef Span name, value
     cdef int64_t count
-    if not read_typed(s, &key, TYPE_HASH, &entry):
-        return 0
     if entry == NULL:
         return _reply_empty(s, wanted)
     count = hash_count(s.keyspace, entry)
@@ -256,46 +266,66 @@ cdef int _reply_all(Session s, int wanted) except -1:
     return 0
 
 
-cdef int _hgetall(Session s) except -1:
-    return _reply_all(s, WANT_NAMES | WANT_VALUES)
+cdef inline int _reply_pairs(Session s, Entry *entry) except -1:
+    return _reply_all(s, entry, WANT_NAMES | WANT_VALUES)
 
 
-cdef int _hkeys(Session s) except -1:
-    return _reply_all(s, WANT_NAMES)
+cdef inline int _reply_names(Session s, Entry *entry) except -1:
+    return _reply_all(s, entry, WANT_NAMES)
 
 
-cdef int _hvals(Session s) except -1:
-    return _reply_all(s, WANT_VALUES)
+cdef inline int _reply_values(Session s, Entry *entry) except -1:
+    return _reply_all(s, entry, WANT_VALUES)
 
 
-cdef int _hlen(Session s) except -1:
-    cdef Key key = s.key_at(1)
-    cdef Entry *entry = NULL
-    if not read_typed(s, &key, TYPE_HASH, &entry):
-        return 0
+cdef inline int _reply_count(Session s, Entry *entry) except -1:
     return s.reply_int64(0 if entry == NULL else hash_count(s.keyspace, entry))
 
 
-cdef int _hexists(Session s) except -1:
-    cdef Key key = s.key_at(1)
-    cdef Entry *entry = NULL
+cdef inline int _reply_presence(Session s, Entry *entry) except -1:
     cdef Span value
     cdef uint8_t digits[24]
-    if not read_typed(s, &key, TYPE_HASH, &entry):
-        return 0
     return s.reply_int64(entry != NULL and hash_get(s.keyspace, entry, s.argv[2], &value, digits))
 
 
-cdef int _hstrlen(Session s) except -1:
-    cdef Key key = s.key_at(1)
-    cdef Entry *entry = NULL
+cdef inline int _reply_length(Session s, Entry *entry) except -1:
     cdef Span value
     cdef uint8_t digits[24]
-    if not read_typed(s, &key, TYPE_HASH, &entry):
-        return 0
     if entry == NULL or not hash_get(s.keyspace, entry, s.argv[2], &value, digits):
         return s.reply_int64(0)
     return s.reply_int64(value.len_bytes)
+
+
+cdef int _hget(Session s) except -1:
+    return _read(s, _reply_field)
+
+
+cdef int _hmget(Session s) except -1:
+    return _read(s, _reply_fields)
+
+
+cdef int _hgetall(Session s) except -1:
+    return _read(s, _reply_pairs)
+
+
+cdef int _hkeys(Session s) except -1:
+    return _read(s, _reply_names)
+
+
+cdef int _hvals(Session s) except -1:
+    return _read(s, _reply_values)
+
+
+cdef int _hlen(Session s) except -1:
+    return _read(s, _reply_count)
+
+
+cdef int _hexists(Session s) except -1:
+    return _read(s, _reply_presence)
+
+
+cdef int _hstrlen(Session s) except -1:
+    return _read(s, _reply_length)
 
 
 # --- at random -----------------------------------------------------------------------------------------

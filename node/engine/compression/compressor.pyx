@@ -1,8 +1,7 @@
 """Compresses strings in place of evicting them, or of refusing writes.
 
-A compressed string is an ordinary entry with another encoding, so accounting, expiry, eviction and compaction treat it like any other.
-Commands never see it: `Entries.find` makes it plain again, and the commands that only read get a brief copy. Snapshots get copies too,
-so files and replicas never see it either. Compressing a value is no change: it notifies nobody, and keeps the snapshot epoch.
+Commands never see a compressed value (packer.pyx): `Entries.find` makes it plain again, and the commands that only read get a brief
+copy. Snapshots get copies too, so files and replicas never see it either.
 
 Above the limit, the compressor takes the plain strings that a sampler meets, until they are down to an eighth of the limit. Then keys
 are evicted. One in eight reads of a compressed value leaves it plain, so the hot values gather in that eighth. A read never costs a
@@ -14,29 +13,20 @@ coldest values, which saves less than a sixth of the work.
 
 cimport cython
 from libc.stdint cimport int64_t, uint32_t, uint64_t
-from libc.string cimport memcpy
-from posix.time cimport CLOCK_MONOTONIC, clock_gettime, timespec
 
-from node.engine.compression.dictionaries cimport (
-    AWAITS_DICTIONARY, EXPANSION_MAX, INCOMPRESSIBLE, PLAIN_PARTS, SHRINKS, TEXT_BYTES_MIN, Attempt, Dictionaries, is_candidate,
-)
+from node.engine.compression.dictionaries cimport EXPANSION_MAX, INCOMPRESSIBLE, PLAIN_PARTS, SHRINKS, Dictionaries
+from node.engine.compression.packer cimport Packer, is_short_string, now_ns
+from node.engine.compression.texts cimport TEXT_BYTES_MIN, text_bytes
 from node.engine.data.entries cimport (
     BEFORE_EVICTING, FOR_A_COPY, SPILL_DONE, SPILL_IMPOSSIBLE, SPILL_LATER, BaseCompressor, Urgency,
 )
-from node.engine.data.items cimport cas_of, client_flags_of, has_notes
 from node.engine.data.key_sampler cimport KeySampler, Sampled
 from node.engine.data.keyspace cimport Database, Key, Keyspace
 from node.engine.memory.alloc cimport Heap
 from node.engine.memory.checkpoints cimport progress, require_open
-from node.engine.memory.entry cimport (
-    ENCODING_COMPRESSED, ENCODING_COMPRESSED_ITEM, ENCODING_ITEM, ENCODING_LARGE, ENCODING_RAW, ENTRY_INCOMPRESSIBLE, CompressedWord,
-    Entry, entry_compressed, entry_encoding, entry_item, entry_key, entry_mutable_bytes, entry_set_object, entry_string_bytes,
-    is_compressed,
-)
+from node.engine.memory.entry cimport Entry, entry_compressed, entry_key, is_compressed
 from node.engine.memory.table cimport GATHER_MAX, table_find, word_entry, word_is_compressed
-from node.engine.memory.value cimport VALUE_BYTES_MIN, Value, value_store, value_unpin
-from node.engine.structures.compressed cimport CompressedCounts, compressed_saved_bytes, count_compressed, entry_saved_bytes
-from node.engine.structures.reclaim cimport reclaim_entry
+from node.engine.structures.compressed cimport CompressedCounts, compressed_saved_bytes, entry_saved_bytes
 
 from node.engine.compression.trial import Trial
 from node.engine.compression.zstd import load_zstd
@@ -70,12 +60,6 @@ cdef enum:
     TIDY_MS = 100
 
 
-cdef inline int64_t _now_ns() noexcept:
-    cdef timespec now
-    clock_gettime(CLOCK_MONOTONIC, &now)
-    return <int64_t> now.tv_sec * 1_000_000_000 + now.tv_nsec
-
-
 @cython.final
 cdef class Compressor(BaseCompressor):
     cdef readonly bint is_on
@@ -83,11 +67,11 @@ cdef class Compressor(BaseCompressor):
     cdef int64_t full_ms  # when compression last gave way to eviction or refusal; 0: never at this limit
     cdef Keyspace keyspace
     cdef CompressedCounts *counts  # the keyspace's
-    cdef Dictionaries dictionaries
+    cdef Packer packer
+    cdef Dictionaries dictionaries  # the packer's
     cdef KeySampler sampler
     cdef int64_t limit_bytes
     cdef bint evicts
-    cdef Py_ssize_t len_bytes_min
     cdef int64_t work  # of the running call
     cdef int64_t left_bytes  # in use after the last call
     cdef int64_t owed_bytes  # what values that became plain have added above the limit
@@ -110,15 +94,12 @@ cdef class Compressor(BaseCompressor):
     cdef int64_t trial_key_count
     cdef uint64_t trial_changes
     cdef int64_t tidied_ms
-    cdef int64_t compression_count
-    cdef int64_t decompression_count
-    cdef int64_t failure_count
-    cdef int64_t spent_ns
 
     def __init__(self, Keyspace keyspace not None):
         load_zstd()
         self.keyspace, self.counts = keyspace, &keyspace.reclaim.compressed
-        self.dictionaries = Dictionaries(keyspace, False)
+        self.packer = Packer(keyspace)
+        self.dictionaries = self.packer.dictionaries
         self.sampler = KeySampler(keyspace, 0, keyspace.database_count, False, HANDS)
         self.random_state, self.trial_factor = keyspace.random_state, 1
 
@@ -131,57 +112,13 @@ cdef class Compressor(BaseCompressor):
         self.limit_bytes = self.dictionaries.limit_bytes = limit_bytes
         self.evicts = evicts
 
+    def set_short_strings_only(self, bint is_on):
+        self.packer.short_strings_only = is_on
+
     # --- back to plain -----------------------------------------------------------------------------------
 
     cdef Entry *plain_copy(self, const Entry *entry) except NULL:
-        return self._plain_twin(entry, entry_compressed(entry).len_bytes >= VALUE_BYTES_MIN)
-
-    cdef Entry *_plain_twin(self, const Entry *entry, bint is_large) except NULL:
-        cdef CompressedWord *word = entry_compressed(entry)
-        cdef bint is_item = entry_encoding(entry) == ENCODING_COMPRESSED_ITEM
-        cdef int64_t began_ns = _now_ns()
-        cdef Entry *twin
-        if is_large:
-            twin = self._large_twin(entry)
-        else:
-            twin = self.keyspace.new_twin(entry, ENCODING_ITEM if is_item else ENCODING_RAW, word.len_bytes)
-            if is_item:
-                entry_item(twin).client_flags, entry_item(twin).cas = word.client_flags, word.cas
-        try:
-            self.dictionaries.decompress(entry, entry_mutable_bytes(twin))
-        except BaseException:
-            reclaim_entry(&self.keyspace.reclaim, twin)
-            raise
-        progress.work_left -= 2 * word.len_bytes + 1024  # the caller's next checkpoint counts it
-        self.decompression_count += 1
-        self.spent_ns += _now_ns() - began_ns
-        return twin
-
-    cdef Entry *_large_twin(self, const Entry *entry) except NULL:
-        cdef Keyspace keyspace = self.keyspace
-        cdef Heap *heap = keyspace.store.heap
-        cdef uint64_t used_bytes_max = heap.used_bytes_max
-        cdef Value *value = NULL
-        cdef Entry *twin
-        heap.used_bytes_max = 0  # as in `new_twin`
-        try:
-            value = keyspace.new_value(entry_compressed(entry).len_bytes)
-            if entry_encoding(entry) == ENCODING_COMPRESSED_ITEM:
-                value.client_flags, value.cas = entry_compressed(entry).client_flags, entry_compressed(entry).cas
-            twin = keyspace.new_twin(entry, ENCODING_LARGE, 0)
-            entry_set_object(twin, value)
-            value_store(&keyspace.store.values, value)
-        finally:
-            heap.used_bytes_max = used_bytes_max
-            if value != NULL:
-                value_unpin(&keyspace.store.values, value)
-        return twin
-
-    cdef int _swap(self, int place, const Key *key, Entry *twin) except -1:
-        cdef Database *database = self.keyspace.databases[place]
-        cdef uint64_t *word = table_find(&database.table[key.slot], key.hash, key.name)
-        reclaim_entry(&self.keyspace.reclaim, self.keyspace.swap_twin(database, key, word, twin))
-        return 0
+        return self.packer.plain_copy(entry)
 
     cdef inline bint _has_room(self) noexcept:
         return self.limit_bytes == 0 or <int64_t> self.keyspace.wanted_bytes() < self.limit_bytes - self.limit_bytes // ROOM_PARTS
@@ -200,39 +137,42 @@ cdef class Compressor(BaseCompressor):
         return self.surveyed_keys == 0 or not self._is_hardly_any_plain()
 
     cdef Entry *read(self, int database, Key *key, Entry *entry, Entry **copy) except NULL:
-        cdef bint stays_plain = copy == NULL or self._keeps_plain()
-        # A brief copy is inline at any length. A reply would pin a large one, and its limit assumes that pins cost no memory.
-        cdef Entry *twin = self.plain_copy(entry) if stays_plain else self._plain_twin(entry, False)
         cdef Heap *heap = self.keyspace.store.heap
         cdef int64_t grown_bytes
-        if not stays_plain:
-            copy[0] = twin
-            return twin
+        cdef Entry *twin
+        if copy != NULL and not self._keeps_plain():
+            copy[0] = self.packer.brief_copy(entry)
+            return copy[0]
         grown_bytes = max(compressed_saved_bytes(entry), <int64_t> 0)
-        self._swap(database, key, twin)
+        twin = self.packer.unpack(database, key, entry)
         if heap.used_bytes_max != 0:  # the running write has not added this
             heap.used_bytes_max += <uint64_t> grown_bytes
         self.owed_bytes = min(self.owed_bytes + grown_bytes, <int64_t> self.keyspace.wanted_bytes() - self.limit_bytes)
         self.owed_bytes, self.fruitless_keys = max(self.owed_bytes, <int64_t> 0), 0
         return twin
 
-    # Returns whether there is more to do. It stops where a value would cost other keys their place.
+    # Turned off, it stops where a value would cost other keys their place. For an older replica, they must give way.
+    cdef bint _fits_plain(self, const Entry *entry) noexcept:
+        cdef int64_t room_bytes = self.limit_bytes - <int64_t> self.keyspace.wanted_bytes()
+        return self.limit_bytes == 0 or room_bytes >= (-self.limit_bytes // SEARCH_PARTS if self.is_on else compressed_saved_bytes(entry))
+
+    # Makes the values plain that must not stay compressed. Returns whether there is more to do.
     cdef bint _decompress_some(self) except -1:
         cdef Entry *found[GATHER_MAX]
         cdef uint32_t index
-        cdef int64_t work = 0
+        cdef int64_t work = 0, value_count = self.counts.value_count
         cdef Key key
         while work < BACKGROUND_WORK:
             work += KEY_WORK
             for index in range(self.keyspace.walk(self.walked_place, &self.walked_cursor, found)):
                 work += KEY_WORK
-                if not is_compressed(found[index]):
+                if not is_compressed(found[index]) or (self.is_on and is_short_string(found[index])):
                     continue
-                if 0 < self.limit_bytes < <int64_t> self.keyspace.wanted_bytes() + compressed_saved_bytes(found[index]):
-                    return False
-                work += entry_string_bytes(found[index])
+                if not self._fits_plain(found[index]):
+                    return self.counts.value_count < value_count
+                work += entry_compressed(found[index]).len_bytes
                 key = self.keyspace.locate(entry_key(found[index]))
-                self._swap(self.walked_place, &key, self.plain_copy(found[index]))
+                self.packer.unpack(self.walked_place, &key, found[index])
             if self.walked_cursor == 0:
                 self.walked_place = (self.walked_place + 1) % self.keyspace.database_count
                 if self.walked_place == 0:
@@ -243,31 +183,12 @@ cdef class Compressor(BaseCompressor):
 
     # Returns whether it has compressed the entry, or has come nearer to a dictionary for it.
     cdef bint _compress(self, int place, Entry *entry) except -1:
-        cdef Key key = self.keyspace.locate(entry_key(entry))
-        cdef int64_t began_ns = _now_ns()
-        cdef int encoding = ENCODING_COMPRESSED_ITEM if has_notes(entry) else ENCODING_COMPRESSED
-        cdef CompressedWord *word
-        cdef Attempt attempt
-        cdef Entry *twin
-        self.dictionaries.attempt(place, &key, entry, &attempt)
-        self.work += attempt.work
-        if attempt.verdict == SHRINKS:
-            twin = self.keyspace.new_twin(entry, encoding, attempt.frame.len_bytes)
-            word = entry_compressed(twin)
-            word.frame_bytes, word.len_bytes, word.dictionary = attempt.frame.len_bytes, entry_string_bytes(entry), attempt.dictionary
-            if has_notes(entry):
-                word.client_flags, word.cas = client_flags_of(entry), cas_of(entry)
-            memcpy(entry_mutable_bytes(twin), attempt.frame.at, <size_t> attempt.frame.len_bytes)
-            count_compressed(self.counts, twin, 1)
-            self._swap(place, &key, twin)
-            self.owed_bytes = max(self.owed_bytes - compressed_saved_bytes(twin), <int64_t> 0)
-            self.compression_count += 1
+        cdef int verdict = self.packer.pack(place, entry)
+        self.work += self.packer.work
+        if verdict == SHRINKS:
+            self.owed_bytes = max(self.owed_bytes - self.packer.saved_bytes, <int64_t> 0)
             self.futile_bytes = 0
-        elif attempt.verdict == INCOMPRESSIBLE:
-            entry.flags |= ENTRY_INCOMPRESSIBLE
-            self.failure_count += 1
-        self.spent_ns += _now_ns() - began_ns
-        return attempt.verdict == SHRINKS or attempt.verdict == AWAITS_DICTIONARY
+        return verdict != INCOMPRESSIBLE
 
     # The estimated size of the strings that could be compressed.
     cdef inline double _plain_bytes(self) noexcept:
@@ -296,8 +217,8 @@ cdef class Compressor(BaseCompressor):
             self.surveyed_keys = window
         self.surveyed_keys += count
         for index in range(count):
-            if not word_is_compressed(found[index].word) and is_candidate(word_entry(found[index].word), self.len_bytes_min):
-                self.surveyed_bytes += entry_string_bytes(word_entry(found[index].word))
+            if not word_is_compressed(found[index].word) and self.packer.is_candidate(found[index].place, word_entry(found[index].word)):
+                self.surveyed_bytes += text_bytes(word_entry(found[index].word))
                 self.surveyed_strings += 1
                 candidates |= 1U << index
         if not compresses:
@@ -403,7 +324,7 @@ cdef class Compressor(BaseCompressor):
         if not self.is_on or opened == NULL or not 0 < self.limit_bytes < <int64_t> self.keyspace.wanted_bytes():
             return 0
         word = table_find(&opened.table[key.slot], key.hash, key.name)
-        if word != NULL and is_candidate(word_entry(word[0]), self.len_bytes_min):
+        if word != NULL and self.packer.is_candidate(database, word_entry(word[0])):
             self._compress(database, word_entry(word[0]))
         self.keep_up(FOR_A_COPY)
         return 0
@@ -422,7 +343,7 @@ cdef class Compressor(BaseCompressor):
         for place in range(self.keyspace.database_count):
             while True:
                 for index in range(self.keyspace.walk(place, &cursor, found)):
-                    if is_candidate(found[index], self.len_bytes_min):
+                    if self.packer.is_candidate(place, found[index]):
                         self._compress(place, found[index])
                 if cursor == 0:
                     break
@@ -445,13 +366,15 @@ cdef class Compressor(BaseCompressor):
             self.detach()
             return False
         try:
-            return self._try_some() if self.is_on else self._decompress_some()
+            if not self.is_on or (self.packer.short_strings_only and self.counts.saved_bytes > self.counts.short_saved_bytes):
+                return self._decompress_some()
+            return self._try_some()
         except MemoryError:  # both are tried again later
             self.trial = None
             return False
 
     cdef bint _try_some(self) except -1:
-        cdef int64_t began_ns = _now_ns()
+        cdef int64_t began_ns = now_ns()
         if self.trial is None:
             if not self._is_trial_due():
                 return False
@@ -460,7 +383,7 @@ cdef class Compressor(BaseCompressor):
             self.trial = Trial(self.keyspace, self.limit_bytes, self.evicts)
         if not self.trial.step():
             self.trial_factor, self.trial = self.trial.factor(), None
-        self.spent_ns += _now_ns() - began_ns
+        self.packer.spent_ns += now_ns() - began_ns
         return self.trial is not None
 
     # --- figures -----------------------------------------------------------------------------------------
@@ -472,6 +395,10 @@ cdef class Compressor(BaseCompressor):
     @property
     def plain_bytes(self):
         return max(<int64_t> self.keyspace.wanted_bytes() + self.counts.saved_bytes, <int64_t> 0)
+
+    @property
+    def short_saved_bytes(self):
+        return self.counts.short_saved_bytes
 
     @property
     def factor(self):
@@ -503,14 +430,14 @@ cdef class Compressor(BaseCompressor):
             "saved_bytes": self.counts.saved_bytes,
             "dictionaries": self.dictionaries.count,
             "dictionary_bytes": self.dictionaries.held_bytes,
-            "compressions": self.compression_count,
-            "decompressions": self.decompression_count,
-            "failures": self.failure_count,
-            "time_us": self.spent_ns // 1000,
+            "compressions": self.packer.compression_count,
+            "decompressions": self.packer.decompression_count,
+            "failures": self.packer.failure_count,
+            "time_us": self.packer.spent_ns // 1000,
         }
 
     def reset_statistics(self):
-        self.compression_count = self.decompression_count = self.failure_count = self.spent_ns = 0
+        self.packer.compression_count = self.packer.decompression_count = self.packer.failure_count = self.packer.spent_ns = 0
 
 
 def set_compression(Keyspace keyspace not None, bint is_on, int64_t limit_bytes, bint evicts, bint is_debug=False):
@@ -522,6 +449,7 @@ def set_compression(Keyspace keyspace not None, bint is_on, int64_t limit_bytes,
         if not is_on:
             return
         keyspace.compressor = compressor = Compressor(keyspace)
-    compressor.is_on, compressor.dictionaries.is_debug, compressor.len_bytes_min = is_on, is_debug, 1 if is_debug else TEXT_BYTES_MIN
+    compressor.is_on, compressor.dictionaries.is_debug = is_on, is_debug
+    compressor.packer.len_bytes_min = 1 if is_debug else TEXT_BYTES_MIN
     compressor.trial = compressor.debugged_state = None
     compressor.set_limit(limit_bytes, evicts)

@@ -2,18 +2,12 @@
 cimport cython
 from libc.stdint cimport int64_t, uint8_t, uint32_t
 
-from node.engine.compression.zstd cimport TEXT_BYTES_MAX
 from node.engine.data.keyspace cimport Key, Keyspace
-from node.engine.memory.entry cimport (
-    ENCODING_INT, ENCODING_LARGE, ENTRY_INCOMPRESSIBLE, TYPE_STRING, Entry, entry_encoding, entry_string_bytes, entry_type, entry_value,
-    is_ready,
-)
+from node.engine.memory.entry cimport Entry
 from node.engine.memory.span cimport Span
-from node.engine.memory.value cimport VALUE_BYTES_MIN
 
 cdef enum:
-    TEXT_BYTES_MIN = 128
-    PLAIN_PARTS = 8  # a node that evicts leaves this part of its limit to plain strings
+    PLAIN_PARTS = 8  # a node that evicts leaves this part of its limit to plain values
     EXPANSION_MAX = 4  # the plain size of the data is at most this many times the limit, which bounds the files
     TRY_WORK = 256  # work is counted in bytes of compressed text. This is what a try costs besides
     DICTIONARY_WORK = 262144
@@ -26,6 +20,9 @@ cdef enum Verdict:
 cdef struct Attempt:
     Verdict verdict
     Span frame  # valid until the next call of zstd.pyx
+    Span layout  # as from `text_of`
+    Py_ssize_t text_bytes
+    int64_t entry_bytes  # the memory of the compressed entry, if it shrinks
     int dictionary
     int64_t work
 
@@ -49,14 +46,3 @@ cdef class Dictionaries:
     cdef int decompress(self, const Entry *entry, uint8_t *into) except -1
     cdef void database_changes(self, int number, int whole) noexcept  # as in BaseCompressor
     cdef int tidy(self) except -1  # frees the dictionaries that no value needs, and idle scopes
-
-
-# Whether an attempt on this entry could save memory. A reply that is under way may share a large string.
-cdef inline bint is_candidate(const Entry *entry, Py_ssize_t len_bytes_min) noexcept:
-    if entry_type(entry) != TYPE_STRING or not is_ready(entry) or entry.flags & ENTRY_INCOMPRESSIBLE:
-        return False
-    if entry_encoding(entry) == ENCODING_INT:
-        return False
-    if entry_encoding(entry) == ENCODING_LARGE and (entry_value(entry).pins > 0 or entry_value(entry).len_bytes < VALUE_BYTES_MIN):
-        return False
-    return len_bytes_min <= entry_string_bytes(entry) <= TEXT_BYTES_MAX

@@ -12,15 +12,16 @@ cimport cython
 from cpython.list cimport PyList_GET_ITEM, PyList_GET_SIZE
 from libc.string cimport memset
 
+from node.engine.compression.texts cimport compressed_encoding, frame_of, text_of
 from node.engine.compression.zstd cimport (
     Digested, zstd_compress, zstd_decompress, zstd_digest, zstd_free, zstd_free_compressing, zstd_held_bytes,
 )
 from node.engine.data.entries cimport EVERY_WHOLE_DATABASE
 from node.engine.data.whole_databases cimport NO_DATABASE, named_database
 from node.engine.memory.buf cimport Buf, buf_append, buf_free, buf_reserve
-from node.engine.memory.entry cimport entry_compressed, entry_run, entry_string
+from node.engine.memory.entry cimport ENTRY_HAS_EXPIRY, entry_compressed, entry_need
 from node.engine.memory.span cimport span_of
-from node.engine.structures.compressed cimport DICTIONARIES_MAX
+from node.engine.structures.compressed cimport DICTIONARIES_MAX, rounded_bytes
 
 cdef enum:
     CONTENT_BYTES = 65536
@@ -36,6 +37,7 @@ cdef enum:
     WINDOW_VALUES = 512  # a ratio is measured over at least this many values and bytes
     WINDOW_BYTES = 524288
     SAVED_PARTS = 8  # a value must shrink by this part
+    LAYOUT_BYTE_WORK = 8  # for visiting the fields of a hash table
     PROBED_RUNS = 4
     PROBED_RUN_BYTES = 32
     RANDOM_DISTINCT_MIN = 78  # different bytes in those runs. Text has under 70, arrays of floats 84, random data 101
@@ -92,6 +94,11 @@ cdef bint _looks_random(Span text) noexcept:
             distinct += 1 - seen[at[index]]
             seen[at[index]] = 1
     return distinct >= RANDOM_DISTINCT_MIN
+
+
+cdef int64_t _entry_bytes(const Entry *entry, const Key *key, const Attempt *attempt) noexcept:
+    cdef Py_ssize_t inline_bytes = attempt.layout.len_bytes + attempt.frame.len_bytes
+    return rounded_bytes(entry_need(compressed_encoding(entry), entry.flags & ENTRY_HAS_EXPIRY != 0, key.name.len_bytes, inline_bytes))
 
 
 cdef inline bint _is_needed(Dictionaries self, _Dictionary dictionary) noexcept:
@@ -243,11 +250,11 @@ cdef class Dictionaries:
         self._shared = _new_scope(self, 0, NO_DATABASE, 0)
 
     cdef int attempt(self, int place, const Key *key, const Entry *entry, Attempt *attempt) except -1:
-        cdef uint8_t scratch[24]
-        cdef Span text = entry_string(entry, scratch)
+        cdef Span text = text_of(entry, &attempt.layout)
         cdef _Scope scope = _scope_of(self, place, key)
         cdef bint looks_random = not self.is_debug and _looks_random(text)
-        attempt.verdict, attempt.work = INCOMPRESSIBLE, TRY_WORK
+        attempt.verdict, attempt.text_bytes = INCOMPRESSIBLE, text.len_bytes
+        attempt.work = TRY_WORK + LAYOUT_BYTE_WORK * attempt.layout.len_bytes
         scope.used_ms = self._keyspace.now_ms
         if looks_random:
             scope.random_failures += 1
@@ -258,7 +265,7 @@ cdef class Dictionaries:
         attempt.frame, attempt.dictionary = zstd_compress(&scope.dictionary.digested, text), scope.dictionary.number
         attempt.work += text.len_bytes
         if self.is_debug or attempt.frame.len_bytes <= text.len_bytes - text.len_bytes // SAVED_PARTS:
-            attempt.verdict = SHRINKS
+            attempt.verdict, attempt.entry_bytes = SHRINKS, _entry_bytes(entry, key, attempt)
             scope.dictionary.was_used = self._users != NULL
             if looks_random:
                 scope.random_failures = 0
@@ -270,7 +277,7 @@ cdef class Dictionaries:
 
     cdef int decompress(self, const Entry *entry, uint8_t *into) except -1:
         cdef _Dictionary dictionary = self._numbered[entry_compressed(entry).dictionary]
-        return zstd_decompress(&dictionary.digested, entry_run(entry), into, entry_compressed(entry).len_bytes)
+        return zstd_decompress(&dictionary.digested, frame_of(entry), into, entry_compressed(entry).len_bytes)
 
     cdef void database_changes(self, int number, int whole) noexcept:
         cdef _Scope scope

@@ -6,18 +6,14 @@ real ones are, so only the later half of them counts.
 
 from libc.stdint cimport int64_t
 
-from node.engine.compression.dictionaries cimport (
-    EXPANSION_MAX, PLAIN_PARTS, SHRINKS, TEXT_BYTES_MIN, Attempt, Dictionaries, is_candidate,
-)
-from node.engine.data.items cimport has_notes
+from node.engine.compression.dictionaries cimport EXPANSION_MAX, PLAIN_PARTS, SHRINKS, Attempt, Dictionaries
+from node.engine.compression.texts cimport TEXT_BYTES_MIN, is_candidate
 from node.engine.data.key_sampler cimport KeySampler
 from node.engine.data.keyspace cimport Key, Keyspace
 from node.engine.memory.checkpoints cimport require_open
-from node.engine.memory.entry cimport (
-    ENCODING_COMPRESSED, ENCODING_COMPRESSED_ITEM, ENTRY_HAS_EXPIRY, Entry, entry_key, entry_need, is_compressed,
-)
+from node.engine.memory.entry cimport Entry, entry_key, is_compressed
 from node.engine.memory.table cimport word_entry
-from node.engine.structures.compressed cimport compressed_plain_bytes, rounded_bytes
+from node.engine.structures.compressed cimport compressed_plain_bytes
 
 from node.engine.compression.zstd import load_zstd
 
@@ -62,7 +58,6 @@ cdef class Trial:
         return True
 
     cdef int _add(self, int place, Entry *entry, int64_t end_work) except -1:
-        cdef int encoding = ENCODING_COMPRESSED_ITEM if has_notes(entry) else ENCODING_COMPRESSED
         cdef int64_t before_bytes, after_bytes
         cdef Attempt attempt
         cdef Key key
@@ -70,7 +65,7 @@ cdef class Trial:
         self.work += KEY_WORK
         if is_compressed(entry):
             self.compressed_bytes += compressed_plain_bytes(entry)
-        if not is_candidate(entry, TEXT_BYTES_MIN):
+        if not is_candidate(self.keyspace, place, entry, TEXT_BYTES_MIN):
             return 0
         before_bytes = after_bytes = <int64_t> self.keyspace.entry_held_bytes(entry)
         self.candidate_bytes += before_bytes
@@ -79,9 +74,7 @@ cdef class Trial:
             self.dictionaries.attempt(place, &key, entry, &attempt)
             self.work += attempt.work
             if attempt.verdict == SHRINKS:
-                after_bytes = rounded_bytes(
-                    entry_need(encoding, entry.flags & ENTRY_HAS_EXPIRY != 0, key.name.len_bytes, attempt.frame.len_bytes)
-                )
+                after_bytes = attempt.entry_bytes
             before_sum, after_sum = self.tries[len(self.tries) - 1]
             self.tries.append((before_sum + before_bytes, after_sum + after_bytes))
         return 0

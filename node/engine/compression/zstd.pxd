@@ -4,7 +4,7 @@ from libc.stdint cimport uint8_t
 from node.engine.memory.span cimport Span
 
 cdef enum:
-    TEXT_BYTES_MAX = 65535
+    TEXT_BYTES_MAX = 1048576
 
 # A dictionary in the two forms that the library works with.
 cdef struct Digested:

@@ -21,7 +21,7 @@ LIBRARY = "libzstd.so.1"
 cdef enum:
     LEVEL = 1
     MAGIC_BYTES = 4
-    FRAME_BYTES_MAX = TEXT_BYTES_MAX + 1024  # above ZSTD_COMPRESSBOUND
+    FRAME_BYTES_MAX = TEXT_BYTES_MAX + 8192  # above ZSTD_COMPRESSBOUND
     HEADER_BYTES_MAX = 4096  # of a dictionary
 
 cdef struct DictionaryParameters:  # ZDICT_params_t

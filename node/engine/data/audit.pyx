@@ -25,6 +25,7 @@ from node.engine.memory.entry cimport (
     ENCODING_COLD,
     ENCODING_COMPRESSED,
     ENCODING_COMPRESSED_ITEM,
+    ENCODING_COMPRESSED_OBJECT,
     ENCODING_INT,
     ENCODING_ITEM,
     ENCODING_LARGE,
@@ -33,6 +34,7 @@ from node.engine.memory.entry cimport (
     ENTRY_HAS_EXPIRY,
     ENTRY_TAGGED,
     TYPE_HASH,
+    TYPE_JSON,
     TYPE_LIST,
     TYPE_SET,
     TYPE_STREAM,
@@ -87,6 +89,8 @@ cdef bint _is_known(int type, int encoding) noexcept:
         return True
     if type == TYPE_STRING:
         return encoding in (ENCODING_RAW, ENCODING_INT, ENCODING_LARGE, ENCODING_ITEM, ENCODING_COMPRESSED, ENCODING_COMPRESSED_ITEM)
+    if encoding in (ENCODING_COMPRESSED, ENCODING_COMPRESSED_OBJECT):
+        return type in (TYPE_HASH, TYPE_JSON)
     if type == TYPE_STREAM:
         return encoding == ENCODING_OBJECT
     if is_module_type(type):

@@ -20,6 +20,7 @@ from node.engine.memory.entry cimport (
     ENCODING_OBJECT,
     ENCODING_RAW,
     ENTRY_EDITED,
+    ENTRY_INCOMPRESSIBLE,
     ENTRY_SORTED,
     ENTRY_TAGGED,
     TYPE_HASH,
@@ -152,6 +153,7 @@ cdef class Collections(Entries):
         cdef uint64_t before
         require_fit(self, database, key, <uint64_t> new_len_bytes, 0)
         self.before_change(opened, key.slot, entry)
+        entry.flags &= <uint8_t> ~ENTRY_INCOMPRESSIBLE
         note_use(self, database, key, entry, USE_WRITE)
         if old_len_bytes == new_len_bytes:
             count_edit(self, opened, key, entry, 0)
@@ -184,6 +186,7 @@ cdef class Collections(Entries):
         cdef Entry *moved = entry
         cdef Entry *shorter
         self.before_change(opened, key.slot, entry)
+        entry.flags &= <uint8_t> ~ENTRY_INCOMPRESSIBLE
         note_use(self, database, key, entry, USE_WRITE)
         if gone_bytes == 0:
             return entry
@@ -235,6 +238,7 @@ cdef class Collections(Entries):
     cdef int begin_edit(self, int database, Key *key, Entry *entry, Edit *edit) except -1:
         cdef Database *opened = self.open_database(database)
         self.before_change(opened, key.slot, entry)
+        entry.flags &= <uint8_t> ~ENTRY_INCOMPRESSIBLE
         note_use(self, database, key, entry, USE_WRITE)
         lift_guard(self)  # an edit cannot be undone
         edit.database, edit.key, edit.entry = opened, key[0], entry

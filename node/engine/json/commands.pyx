@@ -12,7 +12,8 @@ from libc.string cimport memcpy, strlen
 
 from node.engine.data.entries cimport lift_guard, require_fit
 from node.engine.data.keyspace cimport EXPIRY_KEEP, EXPIRY_NONE
-from node.engine.json.documents cimport apply_edits, block_of, document_of, put_block, put_document
+from node.engine.json.documents cimport apply_edits, put_block, put_document
+from node.engine.json.stored cimport block_of, document_of
 from node.engine.json.edits cimport Editor, Piece
 from node.engine.json.layout cimport (
     ARRAY, BOOLEAN, DOCUMENT_BYTES_MAX, HEAD_BYTES_MAX, NULL_KIND, NUMBER, OBJECT, STRING, TAG_FALSE, TAG_NULL, TAG_TRUE,
@@ -27,7 +28,7 @@ from node.engine.json.text cimport double_of, put_scalar, refuse_depth, refuse_s
 from node.engine.memory.alloc cimport Heap, heap_admits
 from node.engine.memory.buf cimport Buf, buf_append, buf_reserve
 from node.engine.memory.checkpoints cimport CHECK_WORK, ITEM_WORK, LOOKUP_WORK, checkpoint, checkpoint_quietly
-from node.engine.memory.entry cimport TYPE_JSON, Entry, entry_type
+from node.engine.memory.entry cimport TYPE_JSON, Entry, entry_type, is_compressed
 from node.engine.memory.span cimport Span, int64_to_bytes, span_bytes, span_is, span_of, span_to_int64
 from node.engine.memory.table cimport __builtin_prefetch
 from node.engine.requests.registry cimport Registry
@@ -241,7 +242,21 @@ cdef bint _is_integer(const uint8_t *number) noexcept:
 # --- JSON.GET and JSON.MGET ------------------------------------------------------------------------------
 
 cdef int _get(Session s, Request r) except -1:
-    cdef bint present = _find(s, r, 1, READ)
+    cdef Entry *copy = NULL
+    r.key = s.key_at(1)
+    r.entry = s.keyspace.read_stored(s.database, &r.key, not s.no_touch)
+    if r.entry == NULL or not is_compressed(r.entry):
+        return _reply_paths(s, r)
+    r.entry = s.keyspace.compressor.read(s.database, &r.key, r.entry, &copy)
+    try:
+        return _reply_paths(s, r)
+    finally:
+        if copy != NULL:
+            s.keyspace.free_copy(copy)
+
+
+cdef int _reply_paths(Session s, Request r) except -1:
+    cdef bint present = _open_document(r)
     begin_get(r, s.argv + 2, s.argc - 2)
     if not present:
         return s.reply_null()

@@ -3,27 +3,12 @@ from libc.stdint cimport int64_t
 
 from node.engine.data.keyspace cimport Key, Keyspace
 from node.engine.json.edits cimport Editor
-from node.engine.memory.entry cimport ENCODING_OBJECT, Entry, entry_encoding, entry_object, entry_run
+from node.engine.memory.entry cimport Entry
 from node.engine.memory.span cimport Span
-from node.engine.memory.value cimport Value, Values, value_span
-from node.engine.structures.object cimport Object
+from node.engine.memory.value cimport Value
 
 cdef enum:
     INLINE_BYTES_MAX = 8000
-
-cdef struct LargeDocument:
-    Object head
-    Value *block  # owned; it does not change while it is pinned
-    Values *values
-
-
-# NULL if the document is inline.
-cdef inline Value *block_of(const Entry *entry) noexcept nogil:
-    return (<LargeDocument *> entry_object(entry)).block if entry_encoding(entry) == ENCODING_OBJECT else NULL
-
-
-cdef inline Span document_of(const Entry *entry) noexcept nogil:
-    return entry_run(entry) if block_of(entry) == NULL else value_span(block_of(entry))
 
 
 cdef int put_document(Keyspace keyspace, int database, Key *key, Span document, int64_t expire_ms) except -1

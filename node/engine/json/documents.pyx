@@ -6,14 +6,15 @@ a write to a pinned block copies it. In RDB files a document is one string of JS
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
 from libc.stdint cimport uint8_t, uint64_t
-from libc.string cimport memcpy, memset
+from libc.string cimport memcpy
 
 from node.engine.data.entries cimport require_fit
 from node.engine.data.keyspace cimport EXPIRY_KEEP
 from node.engine.json.layout cimport ARRAY, BOOLEAN, NUMBER, STRING, TAG_TRUE, after, content_of, count_of, kind_of
 from node.engine.json.paths cimport READ, Path, match_at
+from node.engine.json.stored cimport LargeDocument, block_of, document_around, document_held_bytes, document_of
 from node.engine.json.text cimport Parser, Printer, double_of
-from node.engine.memory.alloc cimport heap_admits, heap_block_bytes, heap_give, heap_take
+from node.engine.memory.alloc cimport heap_admits, heap_give
 from node.engine.memory.buf cimport Buf, buf_append, buf_append_span, buf_free
 from node.engine.memory.checkpoints cimport checkpoint
 from node.engine.memory.long_copy cimport copy_long
@@ -23,9 +24,9 @@ from node.engine.memory.hashing cimport HashKey, hash_span
 from node.engine.memory.span cimport span_bytes, span_of
 from node.engine.memory.table cimport Store, table_find, word_entry
 from node.engine.memory.moves cimport Mover, Progress
-from node.engine.structures.object cimport object_move
+from node.engine.structures.object cimport Object, object_move
 from node.engine.memory.value cimport (
-    value_bytes, value_held_bytes, value_leave, value_move, value_new, value_pin, value_resize, value_store, value_unpin,
+    value_bytes, value_leave, value_move, value_new, value_pin, value_resize, value_span, value_store, value_unpin,
 )
 from node.engine.structures.module_type cimport (
     FIELD_STRING, ModuleField, ModuleLoader, ModuleSaver, ModuleType, register_module_type, save_string, save_string_head,
@@ -40,24 +41,6 @@ cdef enum:
     PARSED_BYTES_PER_STEP = 65536
 
 
-cdef inline uint64_t _held_bytes(LargeDocument *large) noexcept nogil:
-    return heap_block_bytes(large, sizeof(LargeDocument)) + value_held_bytes(large.block)
-
-
-# Wraps a block in a LargeDocument. NULL: no memory.
-cdef Object *_around(Store *store, Value *block) noexcept nogil:
-    cdef LargeDocument *large = <LargeDocument *> heap_take(store.heap, sizeof(LargeDocument))
-    if large == NULL:
-        return NULL
-    memset(large, 0, sizeof(LargeDocument))
-    value_store(&store.values, block)
-    large.block = block
-    large.values = &store.values
-    large.head.type = TYPE_JSON
-    large.head.used_bytes = _held_bytes(large)
-    return &large.head
-
-
 # Copies a document into a new block. Set `may_halt` only if the source is not in a buffer that other commands use.
 cdef Object *_large_copy(Store *store, Span document, bint may_halt) noexcept nogil:
     cdef Value *block = value_new(&store.values, <size_t> document.len_bytes, <size_t> document.len_bytes)
@@ -68,7 +51,7 @@ cdef Object *_large_copy(Store *store, Span document, bint may_halt) noexcept no
         copy_long(value_bytes(block), document.at, block.len_bytes)
     else:
         memcpy(value_bytes(block), document.at, block.len_bytes)
-    cdef Object *large = _around(store, block)
+    cdef Object *large = document_around(store, block)
     value_unpin(&store.values, block)
     return large
 
@@ -90,7 +73,7 @@ cdef int put_document(Keyspace keyspace, int database, Key *key, Span document, 
 cdef int put_block(Keyspace keyspace, int database, Key *key, Value *block, int64_t expire_ms) except -1:
     if block.len_bytes <= INLINE_BYTES_MAX:
         return put_document(keyspace, database, key, value_span(block), expire_ms)
-    keyspace.put_object(database, key, _allocated(_around(&keyspace.store, block)), expire_ms)
+    keyspace.put_object(database, key, _allocated(document_around(&keyspace.store, block)), expire_ms)
     return 0
 
 
@@ -114,7 +97,7 @@ cdef bint _edit_large(LargeDocument *large, Editor editor) noexcept:
         editor.apply(value_bytes(block), value_bytes(block))
     block.len_bytes = len_bytes
     large.block = block
-    large.head.used_bytes = _held_bytes(large)
+    large.head.used_bytes = document_held_bytes(large)
     return True
 
 
@@ -174,7 +157,7 @@ cdef bint _compact(Store *store, Mover *mover, Object **value, Progress *progres
 
 cdef uint64_t _audit(Store *store, Object *value) noexcept nogil:
     cdef Span document = value_span((<LargeDocument *> value).block)
-    return _held_bytes(<LargeDocument *> value) if after(document.at) - document.at == document.len_bytes else 0
+    return document_held_bytes(<LargeDocument *> value) if after(document.at) - document.at == document.len_bytes else 0
 
 
 cdef uint64_t _digest_run(Span document) noexcept nogil:

@@ -6,7 +6,7 @@ cimport cython
 from libc.stdlib cimport realloc
 from libc.string cimport memcpy
 
-from node.engine.json.documents cimport block_of, document_of
+from node.engine.json.stored cimport block_of, document_of
 from node.engine.json.layout cimport DEPTH_MAX, DOCUMENT_BYTES_MAX, STRING, content_of, kind_of
 from node.engine.json.paths cimport READ, Match, match_at
 from node.engine.memory.buf cimport Buf, buf_reserve

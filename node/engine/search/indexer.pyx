@@ -8,7 +8,7 @@ The backfill walks the slots and marks the keys that have no document. It runs f
 replaced, and again from the slot of a key that could not be indexed for lack of memory.
 
 With tiering, a value that has a document stays in RAM. The backfill stops before such values fill it (tiering/pin_budget.pyx), and
-until it can go on, searches report that the index is incomplete.
+until it can go on, searches report that the index is incomplete. With compression, such a value stays plain.
 
 In cluster mode an index also covers the hidden stages of its database (data/hidden_databases.py). Arriving slots are therefore indexed
 before they are served, and shifting a slot between stages costs nothing. A name has one document: that of the served key, else of
@@ -36,7 +36,10 @@ from node.engine.search.documents cimport (
 )
 from node.engine.search.number_types cimport NUMBER_FLOAT32, as_float32
 from node.engine.data.entries cimport SPILL_DONE, Key, KeyIndexer
-from node.engine.memory.entry cimport ENTRY_TAGGED, TYPE_HASH, TYPE_JSON, entry_cold, entry_expiry_ms, entry_key, entry_type, is_cold
+from node.engine.memory.entry cimport (
+    ENTRY_TAGGED, TYPE_HASH, TYPE_JSON, entry_cold, entry_compressed, entry_expiry_ms, entry_key, entry_type, is_cold, is_compressed,
+    is_ready,
+)
 from node.engine.data.evictor cimport EVICT_NOTHING
 from node.engine.data.hashes cimport hash_count, hash_get, hash_members
 from node.engine.memory.hashing cimport SLOT_COUNT
@@ -71,6 +74,7 @@ cdef enum:
     FETCH_NS = 100000
     JSON_FIELD_NS = 1500
     TEXT_BYTE_NS = 8
+    COMPRESSED_BYTE_NS = 2
 
 
 cdef inline Span _span(bytes text) except *:
@@ -238,6 +242,11 @@ cdef int _fetch(Index index, int database, Span name) except -1:
     return 0
 
 
+cdef Entry *_made_plain(Index index, int database, const Document *document, Entry *entry) except NULL:
+    cdef Key key = index.keyspace.locate(entry_key(document.name))
+    return index.keyspace.compressor.read(database, &key, entry, NULL)
+
+
 # Returns the entry of the document's key, and sets its stage. NULL: the key does not exist.
 cdef Entry *_key_of(Index index, const Document *document, int *stage) noexcept:
     cdef Entry *entry = NULL
@@ -284,6 +293,9 @@ cdef bint _read_changed(Index index, int64_t *budget_ns) except -1:
             _backfill_from(index, document.slot)
             entry = NULL
         try:
+            if entry != NULL and is_compressed(entry):
+                budget_ns[0] -= DOCUMENT_NS + COMPRESSED_BYTE_NS * entry_compressed(entry).len_bytes
+                entry = _made_plain(index, _stage_number(index, stage), document, entry)
             is_read = entry != NULL and _read_key(index, document, _stage_number(index, stage), entry, budget_ns)
         except BaseException:
             _backfill_from(index, document.slot)
@@ -437,11 +449,15 @@ cdef bint _backfill(Index index, int64_t *budget_ns) except -1:
     return False
 
 
-# Returns the bytes by which maxmemory is exceeded. A replica ignores the limit, as it does for keys.
+# Returns the bytes by which maxmemory is exceeded. A replica ignores the limit, as it does for keys. But if the backfill may make
+# compressed values plain, they could take several times the limit, so it goes only a little further than its primary.
 cdef int64_t _excess_bytes(Engine engine) noexcept:
-    if engine.evictor.limit_bytes == 0 or engine.keyspace.replica_mode:
-        return 0
-    return <int64_t> engine.keyspace.wanted_bytes() - engine.evictor.limit_bytes
+    cdef int64_t limit_bytes = engine.evictor.limit_bytes
+    if engine.keyspace.replica_mode:
+        if engine.keyspace.reclaim.compressed.saved_bytes <= engine.keyspace.reclaim.compressed.short_saved_bytes:
+            return 0
+        limit_bytes += 2 * limit_bytes // OVERDRAFT_PARTS
+    return 0 if limit_bytes == 0 else <int64_t> engine.keyspace.wanted_bytes() - limit_bytes
 
 
 cdef bint _may_backfill_for_client(Engine engine) noexcept:
@@ -587,7 +603,7 @@ cdef class _Indexer(KeyIndexer):
         while index is not None:
             if _indexes_database(index, database.number) and _covers(index, entry) and borrows_vectors(index.documents):
                 document = index.documents.find(entry_key(entry))
-                if document != NULL and _key_of(index, document, &stage) == entry:
+                if document != NULL and is_ready(entry) and _key_of(index, document, &stage) == entry:
                     repoint_vectors(index.documents, document, entry)
             index = index.next
 
@@ -810,7 +826,7 @@ cdef class Index:
 
     cdef Entry *stored(self, int database, Span name) noexcept:
         cdef Entry *entry = _stored(self, database, name)
-        return NULL if entry == NULL or is_cold(entry) else entry  # a cold value is not indexed yet
+        return NULL if entry == NULL or not is_ready(entry) else entry  # a cold or compressed value is not indexed yet
 
     cdef bint hides_keys(self) noexcept:
         cdef int stage

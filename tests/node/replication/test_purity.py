@@ -32,6 +32,7 @@ SHELLS = (
     "feeder",
     "replicator",
     "manager",
+    "older_compression",
     "replica_databases",
     "replica_of",
     "report",

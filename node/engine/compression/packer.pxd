@@ -1,0 +1,43 @@
+# Turns one value into its compressed form, and back. See packer.pyx.
+cimport cython
+from libc.stdint cimport int64_t
+from posix.time cimport CLOCK_MONOTONIC, clock_gettime, timespec
+
+from node.engine.compression.dictionaries cimport Dictionaries
+from node.engine.data.keyspace cimport Key, Keyspace
+from node.engine.memory.entry cimport TYPE_STRING, Entry, entry_string_bytes, entry_type
+from node.engine.structures.compressed cimport SHORT_STRING_BYTES_MAX
+
+
+@cython.final
+cdef class Packer:
+    cdef Keyspace keyspace
+    cdef Dictionaries dictionaries
+    cdef Py_ssize_t len_bytes_min
+    cdef bint short_strings_only  # a replica cannot compress other values
+    # Of the last `pack`.
+    cdef int64_t work
+    cdef int64_t saved_bytes
+    # For INFO.
+    cdef int64_t compression_count
+    cdef int64_t decompression_count
+    cdef int64_t failure_count
+    cdef int64_t spent_ns
+
+    cdef bint is_candidate(self, int place, Entry *entry) noexcept
+    cdef int pack(self, int place, Entry *entry) except -1  # takes a candidate, and returns the Verdict. SHRINKS: the entry is freed
+    # These take a compressed entry. A copy is in no table, and the caller passes it to `free_copy`.
+    cdef Entry *unpack(self, int place, const Key *key, Entry *entry) except NULL  # returns the entry that has replaced it
+    cdef Entry *plain_copy(self, const Entry *entry) except NULL
+    # A string or document is inline at any length. A reply would pin a large one, and its limit assumes that pins cost no memory.
+    cdef Entry *brief_copy(self, const Entry *entry) except NULL
+
+
+cdef inline bint is_short_string(const Entry *entry) noexcept:
+    return entry_type(entry) == TYPE_STRING and entry_string_bytes(entry) <= SHORT_STRING_BYTES_MAX
+
+
+cdef inline int64_t now_ns() noexcept:
+    cdef timespec now
+    clock_gettime(CLOCK_MONOTONIC, &now)
+    return <int64_t> now.tv_sec * 1_000_000_000 + now.tv_nsec
