@@ -157,6 +157,7 @@ class Router:
         self.member_tls = MemberTls(config)
         self.joined = trio.Event()  # set once `cluster` works
         self.searches = False  # it discovers its cluster by itself, as a pod does; set before `run`
+        self.before_drain: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint  # a pod may wait
         self.after_drain: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint  # a pod's last step
         self._stop = trio.Event()
         self._draining = trio.CancelScope()
@@ -308,6 +309,7 @@ class Router:
                 await self._stop.wait()
                 report_stopping(self.config)
                 with self._draining:
+                    await self.before_drain()
                     await self._depart()
                 self.ports.close()
                 memcached.close()

@@ -8,28 +8,25 @@ from __future__ import annotations
 import argparse
 import sys
 from collections.abc import Sequence
-from itertools import count
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 import trio
 
-from client.inspection.node_view import NodeView, observe_all
-from client.topology import Address
-from deploy.advice.room import NodeSize, resize_shortages
-from deploy.commands.rebalance import slot_sizes
 from deploy.helm.release_probe import use_keys
-from deploy.kubernetes.memory_limit import OWN_BYTES
-from node.config.config import Config
-from node.slots.shape_planner import some
+from deploy.kubernetes.fit import TooFewAnswers, find_shortage
+from deploy.kubernetes.pod_size import node_size
+from deploy.kubernetes.stateful_set import ALLOW_EVICTION
 
-PODS_AT_ONCE: Final = 8
-TIMEOUT_MS: Final = 5_000
 # A network policy admits a new pod only after a moment, and CoreDNS denies a new node's name for up to 30 s.
 # A rollback goes on without an answer, so it does not wait that long.
 ATTEMPTS: Final = {"upgrade": 18, "rollback": 3}
 PAUSE_S: Final = 2.0
-OVERRIDES: Final = {"upgrade": "--set allowEviction=true", "rollback": "--no-hooks"}
+OVERRIDES: Final = {
+    "upgrade": "--set allowEviction=true",
+    "rollback": f"--no-hooks, and annotate the nodes' StatefulSet with {ALLOW_EVICTION}=true",
+}
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -45,47 +42,32 @@ def _parser() -> argparse.ArgumentParser:
     return made
 
 
-async def _nodes(pods: str, port: int, shards: int) -> list[NodeView] | str:
-    """The nodes that answer, by ordinal; or why they are too few to judge a step to `shards`.
-
-    If no shard is removed, those that answer stand for all: the step may be the repair of the others.
-    """
-    views: list[NodeView] = []
-    reasons: list[str] = []
-    for first in count(0, PODS_AT_ONCE):
-        addresses = [Address(pods.format(first + each), port) for each in range(PODS_AT_ONCE)]
-        seen = (await observe_all(addresses, TIMEOUT_MS)).values()
-        reasons += [each for each in seen if isinstance(each, str)]
-        if not (answered := [each for each in seen if isinstance(each, NodeView)]):
-            break
-        views += answered
-    owners = {line.id for view in views for line in view.lines if line.slots}
-    is_enough = shards >= len(owners) or owners <= {view.id for view in views}
-    return views if views and is_enough else reasons[0]
+async def _ask(options: argparse.Namespace) -> str:
+    size = node_size(options.maxmemory, options.limit_bytes, options.tiering_bytes)
+    ask = partial(find_shortage, options.pods, options.port, options.shards, size)
+    for _ in range(ATTEMPTS[options.operation] - 1):
+        try:
+            return await ask()
+        except TooFewAnswers:
+            await trio.sleep(PAUSE_S)
+    return await ask()
 
 
 async def _check(options: argparse.Namespace) -> int:
-    for attempt in range(ATTEMPTS[options.operation]):
-        await trio.sleep(PAUSE_S if attempt else 0)
-        if not isinstance(views := await _nodes(options.pods, options.port, options.shards), str):
-            break
     override = f"add {OVERRIDES[options.operation]}"
-    if isinstance(views, str):
+    try:
+        shortage = await _ask(options)
+    except TooFewAnswers as error:
         if options.operation == "rollback":  # it may be the repair
-            print(f"Cannot tell whether the data fits: {views}")
+            print(f"Cannot tell whether the data fits: {error}")
             return 0
-        print(f"Nothing was changed: cannot tell whether the data fits ({views}). To go on, {override}")
+        print(f"Nothing was changed: cannot tell whether the data fits ({error}). To go on, {override}")
         return 1
-    maxmemory = Config.load(None, [f"maxmemory={options.maxmemory}"]).integer("maxmemory")
-    limits = [each for each in (maxmemory, options.limit_bytes - OWN_BYTES) if each > 0]
-    size = NodeSize(min(limits, default=0), options.tiering_bytes)
-    primaries = [view.address for view in views if view.owned]
-    slot_bytes = await slot_sizes(primaries) if options.shards < len(primaries) else []
-    if not (found := resize_shortages(views, options.shards, size, slot_bytes)):
+    if not shortage:
         print("The data fits")
         return 0
     print(
-        f"Nothing was changed: {some(found)}. To keep all keys, first add memory or shards in an upgrade of"
+        f"Nothing was changed: {shortage}. To keep all keys, first add memory or shards in an upgrade of"
         f" its own. To accept the loss, {override}"
     )
     return 1

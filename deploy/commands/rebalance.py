@@ -8,14 +8,13 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from client.call import call
-from client.connection import NoAnswer
 from client.errors import Failed
 from client.inspection.cluster_view import slot_text
 from client.inspection.discovery import discover, explain_no_answer
 from client.inspection.health import SPARES_ALLOWED, STATUS, find_troubles
 from client.inspection.namespace_usage import node_usage
 from client.inspection.node_view import NodeView
+from client.inspection.slot_weights import MEASURES, slot_sizes, slot_weights
 from client.slot_moves import Interrupted, move_slots
 from client.topology import Address
 from deploy.commands.access import add_access
@@ -25,7 +24,7 @@ from deploy.commands.target import any_member
 from deploy.local.interrupts import until_interrupted
 from deploy.local.reshaping import dead_nodes, missed_replicas, nodes_of, shortages
 from deploy.machines.failovers import spread_primaries
-from gossip.slots import SLOT_COUNT, slot_ranges
+from gossip.slots import slot_ranges
 from node.slots.shape_planner import PlannedNode, some
 from node.slots.slot_balance import Move, plan_moves
 from node.version import takes_moving_slots
@@ -34,11 +33,6 @@ if TYPE_CHECKING:
     from deploy.commands.screen import Screen
 
 RANGES_SHOWN: Final = 6
-
-
-MEASURES: Final = {"slots": "", "keys": "key-count", "memory": "memory-bytes", "ops": "cpu-usec"}
-"""The quantities that can be balanced, with their names in CLUSTER SLOT-STATS."""
-SLOT_STATS_TIMEOUT_MS: Final = 10_000  # the reply has a row for each slot
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -125,48 +119,6 @@ class _Rebalance:
         if not self._dry_run:
             await move_slots(moves, {view.id: at for at, view in views.items()}, self._screen, stop)
             self._screen.note(f"all {len(wanted)} shards are balanced")
-
-
-async def slot_weights(primaries: Sequence[Address], measure: str) -> list[float]:
-    """One of MEASURES' values for each slot, as its owner reports it; 0 for the slots of other primaries.
-
-    Raises:
-        Failed: a primary does not report it.
-    """
-    weights = [0.0] * SLOT_COUNT
-    for address in primaries:
-        try:
-            reply = await call(
-                address,
-                "CLUSTER",
-                "SLOT-STATS",
-                "SLOTSRANGE",
-                0,
-                SLOT_COUNT - 1,
-                timeout_ms=SLOT_STATS_TIMEOUT_MS,
-            )
-        except NoAnswer as error:
-            raise Failed(str(error)) from None
-        if not isinstance(reply, list):
-            raise Failed(f"{address} did not return slot statistics: {reply!r:.200}")
-        for row in reply:
-            match row:
-                case [int(slot), [*facts]] if measure.encode() in facts:
-                    weights[slot] = float(str(facts[facts.index(measure.encode()) + 1]))
-                case _:
-                    raise Failed(
-                        f"{address} does not measure CPU time per slot: run CONFIG SET"
-                        " cluster-slot-stats-enabled yes on each node, and retry after some traffic"
-                    )
-    return weights
-
-
-async def slot_sizes(primaries: Sequence[Address]) -> list[float]:
-    """The memory of each slot. Without the right to CLUSTER SLOT-STATS, equal slots are the best estimate."""
-    try:
-        return await slot_weights(primaries, MEASURES["memory"])
-    except Failed:
-        return [1.0] * SLOT_COUNT
 
 
 async def room_warning(

@@ -7,6 +7,8 @@ router`, the process
     chooses its role      slots, or a primary to replicate (node/slots/first_role.py)
     sets maxmemory        to a share of the container's memory limit (memory_limit.py)
     protects its shard    if it is told to stop with the last copy (last_copy.py)
+    holds back a step     that would evict data (fit.py)
+    waits for its turn    as a router, while the nodes restart (router_turn.py)
     reports events        to Kubernetes (events.py)
 """
 
@@ -24,13 +26,16 @@ from typing import Final
 
 import trio
 
-from client.login import MEMBER_PASSWORD_FILE, MEMBER_USER
+from client.login import MEMBER_PASSWORD_FILE, MEMBER_USER, Login, log_in_as
+from deploy.advice.room import NodeSize
 from deploy.kubernetes.events import Record, record_roles, recording_events
+from deploy.kubernetes.fit import find_shortage
 from deploy.kubernetes.last_copy import GRACE_S, GRACE_VARIABLE, LastCopy
 from deploy.kubernetes.memory_limit import MemoryLimit
 from deploy.kubernetes.node_zone import zone_of_node
 from deploy.kubernetes.peer_search import PeerSearch
 from deploy.kubernetes.pod_shape import PodShape, usage_of
+from deploy.kubernetes.router_turn import CALM_S, TLS_CALM_S, RouterTurn
 from deploy.kubernetes.service_account import NoAccount, ServiceAccount
 from deploy.kubernetes.stateful_set import MACHINE_VARIABLE, StatefulSet
 from gossip.machine import UNKNOWN_MACHINE
@@ -40,6 +45,7 @@ from gossip.shape import Shape, ShapeError
 from gossip.slots import SLOT_COUNT
 from gossip.state import StateError
 from gossip.topology import Topology
+from node.backups.offsite import password_of
 from node.cluster.gossip_keys import PARAMETER
 from node.config.argument_parser import Parser
 from node.config.config import Config, ConfigError, StartError
@@ -283,7 +289,8 @@ async def _find_part(
         nursery.start_soon(PeerSearch(service, nodes, shape.nodes, record).run)
         if isinstance(process, Node):
             nursery.start_soon(record_roles, service, record)
-            pod_shape = PodShape(process, service, socket.gethostname(), shape, account, record)
+            find = partial(_find_shortage, process.config, nodes)
+            pod_shape = PodShape(process, service, socket.gethostname(), shape, account, record, find)
             last_copy = LastCopy(
                 process, pod_shape.stateful_set, nodes[0], shape.replicas, _grace_s(), record
             )
@@ -291,6 +298,17 @@ async def _find_part(
             nursery.start_soon(last_copy.run)
             nursery.start_soon(pod_shape.run)
             await _take_part(process, service, shape, pod_shape)
+        elif MACHINE_VARIABLE in os.environ:  # manifests of 0.8 give a router no time to wait
+            calm_s = TLS_CALM_S if process.config.integer("tls-port") else CALM_S
+            turn = RouterTurn(service, StatefulSet(account, nodes[0].partition(".")[0]), _grace_s(), calm_s)
+            process.before_drain = partial(_wait_for_turn, turn, account)
+            await turn.run()
+
+
+async def _find_shortage(config: Config, nodes: tuple[str, int], shards: int, size: NodeSize) -> str:
+    domain, port = nodes
+    log_in_as(Login(config.text("masteruser"), password_of(config)))
+    return await find_shortage(f"{domain.partition('.')[0]}-{{}}.{domain}", port, shards, size)
 
 
 def _grace_s() -> int:
@@ -307,10 +325,19 @@ async def _before_end(pod_shape: PodShape, last_copy: LastCopy) -> None:
         await last_copy.protect(terminated_s)
 
 
+async def _is_scaled_away(account: ServiceAccount | None) -> bool:
+    name, _, number = socket.gethostname().rpartition("-")
+    return number.isdecimal() and await StatefulSet(account, name).has_dropped(int(number))
+
+
+async def _wait_for_turn(turn: RouterTurn, account: ServiceAccount | None) -> None:
+    if not await _is_scaled_away(account):
+        await turn.wait()
+
+
 async def _leave_if_scaled_away(service: Service, account: ServiceAccount | None) -> None:
     """A router that will not come back says so. Else it would be reported as down for an hour."""
-    name, _, number = socket.gethostname().rpartition("-")
-    if number.isdecimal() and await StatefulSet(account, name).has_dropped(int(number)):
+    if await _is_scaled_away(account):
         log.info("this pod is being removed: it leaves the cluster")
         await service.leave()
 

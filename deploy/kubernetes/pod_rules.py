@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from deploy.advice.room import NodeSize
 from gossip.shape import Shape, Wish, configured, filling, sparing, wanting
 from gossip.topology import Topology
 from gossip.votes import Plain
@@ -26,11 +27,15 @@ class Stated:
         pods: `replicas` of the StatefulSet.
         shape: SHARDS and REPLICAS of its ConfigMap.
         scales_by_pod_count: the manifests ask for as many shards as the pods can form.
+        smaller_size: that of a new pod, if it has shrunk since this one started.
+        allows_eviction: the StatefulSet's annotation accepts a step that does not fit.
     """
 
     pods: int | None = None
     shape: Shape | None = None
     scales_by_pod_count: bool = False
+    smaller_size: NodeSize | None = None
+    allows_eviction: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,15 +11,16 @@ from __future__ import annotations
 import logging
 import math
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Final
 
 import trio
 
 from client.inspection.node_view import data_usage
 from client.topology import parse_fields
-from client.units import size
+from deploy.advice.room import NodeSize
 from deploy.kubernetes.events import Record
+from deploy.kubernetes.fit import EvictionHold, FindShortage, Step
 from deploy.kubernetes.last_copy import SAVE_S
 from deploy.kubernetes.pod_rules import Change, PodRules, Stated
 from deploy.kubernetes.service_account import ServiceAccount
@@ -28,6 +29,7 @@ from gossip.register import ChangeRefused, NoMajority
 from gossip.service import Service
 from gossip.shape import SHAPE_REGISTER, Shape, Wish
 from gossip.slots import SLOT_COUNT
+from gossip.topology import Topology
 from node.monitoring.info import render
 from node.server import Node
 from node.slots.shape_planner import due
@@ -45,6 +47,7 @@ STAY_S: Final = 10.0
 WATCHERS: Final = 2  # pods that poll the ConfigMap
 WATCH_S: Final = 3.0
 DENIED_WATCH_S: Final = 300.0
+SAME_SIZE: Final = NodeSize(0)  # a check counts no room that is added
 
 
 class PodShape:
@@ -69,6 +72,7 @@ class PodShape:
         asked: Shape,
         account: ServiceAccount | None,
         record: Record,
+        find_shortage: FindShortage,
     ) -> None:
         self._node, self._service = node, service
         named = re.fullmatch(r"(.+)-(\d+)", host)
@@ -76,6 +80,7 @@ class PodShape:
         self._may_read = account is not None and named is not None
         self.stateful_set = StatefulSet(account if named else None, named[1] if named else "")
         self._record = record
+        self._hold = EvictionHold(self.stateful_set, find_shortage, record)
         self.counted = trio.Event()
         self.ending = self.left = False
 
@@ -84,8 +89,7 @@ class PodShape:
         topology = service.topology
         while topology.slots_assigned() < SLOT_COUNT:
             topology = await service.wait_changed(topology.version)
-        stated = await self.stateful_set.stated()
-        await self._propose(self._rules.on_start(stated, service.topology))
+        stated = await self._adopt(await self.stateful_set.stated(), self._rules.on_start)
         self.counted.set()
         async with trio.open_nursery() as nursery:
             if self._may_read:
@@ -107,34 +111,47 @@ class PodShape:
         if stated.shape is None:  # the API may have been out
             stated = await self.stateful_set.stated(math.inf)
             if (stated.shape is not None or stated.scales_by_pod_count) and not self.ending:
-                await self._propose(self._rules.on_start(stated, self._service.topology))
+                stated = await self._adopt(stated, self._rules.on_start)
         adopted = stated.shape
         while self._rules.ordinal < WATCHERS:
             await trio.sleep(DENIED_WATCH_S if adopted is None else WATCH_S)
-            shape = (await self.stateful_set.stated(math.inf)).shape
-            if shape is not None and shape != adopted:
-                await self._propose(self._rules.on_stated(shape, self._service.topology))
-                adopted = shape
+            stated = await self.stateful_set.stated(math.inf)
+            if stated.shape is not None and stated.shape != adopted:
+                adopted = (await self._adopt(stated, self._on_stated)).shape or adopted
 
-    def _warn_of_eviction(self, change: Change) -> None:
-        """Estimates from this node's data whether fewer shards have room. kubectl cannot say so."""
-        topology = self._service.topology
-        before, ranges = topology.wish, topology.ranges_of(topology.members[self._service.id].shard_id)
+    async def _adopt(self, stated: Stated, rule: Callable[[Stated, Topology], Change]) -> Stated:
+        """Proposes the rule's change once the data fits. Returns what is stated by then."""
+
+        def step_of(now: Stated) -> Step | None:
+            return self._fewer_shards(now, rule(now, self._service.topology))
+
+        stated = await self._hold.wait(stated, step_of)
+        await self._propose(rule(stated, self._service.topology))
+        return stated
+
+    def _on_stated(self, stated: Stated, topology: Topology) -> Change:
+        return self._rules.on_stated(stated.shape, topology) if stated.shape else lambda data: data
+
+    def _fewer_shards(self, stated: Stated, change: Change) -> Step | None:
+        before = self._service.topology.wish
         after = None if before is None else Wish.from_data(change(before.to_data()))
-        if not ranges or before is None or after is None or after.shape.shards >= before.shape.shards:
-            return
-        data_bytes, room_bytes = usage_of(self._node)
-        slots = sum(last + 1 - first for first, last in ranges)
-        if 0 < room_bytes < (needed_bytes := data_bytes * SLOT_COUNT // slots // after.shape.shards):
-            text = (
-                f"Scaling to {after.shape} evicts or refuses keys: a shard needs about {size(needed_bytes)},"
-                f" and has room for {size(room_bytes)}"
-            )
-            log.warning("%s", text)
-            self._record("DataDoesNotFit", text)
+        if before is None or after is None or after.shape.shards >= before.shape.shards:
+            return None
+        return after.shape.shards, stated.smaller_size or SAME_SIZE
+
+    def _step_at_end(self, stated: Stated) -> Step | None:
+        """The step that this pod's end belongs to, if that takes room away."""
+        topology = self._service.topology
+        if not stated.pods or self._node.persistence.shutdown_requested:
+            return None
+        if self._rules.is_removed(stated, topology):
+            return self._fewer_shards(stated, self._rules.on_removal(stated, topology))
+        if stated.smaller_size is None:
+            return None
+        with_fewer = self._fewer_shards(stated, self._on_stated(stated, topology))
+        return with_fewer or (len(topology.shards), stated.smaller_size)
 
     async def _propose(self, change: Change) -> None:
-        self._warn_of_eviction(change)
         while True:
             try:
                 await self._service.propose(SHAPE_REGISTER, change)
@@ -145,12 +162,14 @@ class PodShape:
                 return
 
     async def before_end(self) -> None:
-        """Leaves the cluster if this pod is being scaled away. Returns at once if it will come back."""
+        """Holds back a step that does not fit. Then leaves the cluster if this pod is being scaled away."""
         self.ending = True
         rules, service, terminated_s = self._rules, self._service, trio.current_time()
-        if service.topology.wish is None or rules.ordinal <= 0:  # scaling in never removes the first pod
+        if service.topology.wish is None:
             return
-        stated = await self.stateful_set.stated()
+        # Scaling in never removes the first pod, so it does not wait for an API that is out.
+        stated = await self.stateful_set.stated(None if rules.ordinal > 0 else BRIEF_S)
+        stated = await self._hold.wait(stated, self._step_at_end)
         if not rules.is_removed(stated, service.topology):
             return
         # A pod that may read the StatefulSet also has a longer grace period: see scaling/.

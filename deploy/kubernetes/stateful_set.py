@@ -7,7 +7,9 @@ from typing import Any, Final
 
 import trio
 
+from deploy.advice.room import NodeSize
 from deploy.kubernetes.pod_rules import Stated
+from deploy.kubernetes.pod_size import is_smaller, size_of
 from deploy.kubernetes.retry import LIMIT_S, ApiError
 from deploy.kubernetes.service_account import ServiceAccount
 from gossip.shape import Shape
@@ -15,6 +17,7 @@ from gossip.shape import Shape
 log = logging.getLogger("grapevine.pod")
 
 BRIEF_S: Final = 2.0
+ALLOW_EVICTION: Final = "grapevine/allow-eviction"  # an annotation, because that restarts no pod
 MACHINE_VARIABLE: Final = "GRAPEVINE_MACHINE"  # not an argument, which an older image would refuse
 
 
@@ -23,12 +26,15 @@ class StatefulSet:
 
     Attributes:
         grace_s: its terminationGracePeriodSeconds; 0 until it has been read.
+        is_denied: `stated` has last found it deleted or forbidden.
     """
 
     def __init__(self, account: ServiceAccount | None, name: str) -> None:
-        self._account, self._name = account, name
+        self._account, self.name = account, name
         self.grace_s = 0
+        self.is_denied = False
         self._first_template: dict[str, Any] | None = None
+        self._first_size: NodeSize | None = None
         self._last_problem = ""
 
     async def stated(self, limit_s: float | None = None) -> Stated:
@@ -42,8 +48,11 @@ class StatefulSet:
             return Stated()
         limit_s = limit_s or self.grace_s / 2 or LIMIT_S
         deadline_s, pods, counts_pods = trio.current_time() + limit_s, None, False
+        self.is_denied = allows_eviction = False
         try:
-            spec = (await self._read(limit_s))["spec"]
+            found = await self._read(limit_s)
+            allows_eviction = found.get("metadata", {}).get("annotations", {}).get(ALLOW_EVICTION) == "true"
+            spec = found["spec"]
             pods, pod = int(spec["replicas"]), spec["template"]["spec"]
             self.grace_s = pod.get("terminationGracePeriodSeconds") or self.grace_s
             self._first_template = self._first_template or spec["template"]
@@ -52,14 +61,21 @@ class StatefulSet:
             data = await self._settings(pod, max(BRIEF_S, deadline_s - trio.current_time()))
             shape = Shape(int(data["SHARDS"]), int(data["REPLICAS"]))
         except (ApiError, KeyError, ValueError) as error:
+            is_denied = isinstance(error, ApiError) and error.final  # the permission is optional
+            self.is_denied = is_denied and pods is None
             what = "the StatefulSet" if pods is None else "SHARDS and REPLICAS in the ConfigMap"
             if (problem := f"cannot read {what}, so this pod misses changes: {error}") != self._last_problem:
-                is_denied = isinstance(error, ApiError) and error.final  # the permission is optional
                 log.log(logging.INFO if is_denied else logging.WARNING, "%s", problem)
             self._last_problem = problem
-            return Stated(pods, scales_by_pod_count=counts_pods)
+            return Stated(pods, scales_by_pod_count=counts_pods, allows_eviction=allows_eviction)
         self._last_problem = ""
-        return Stated(pods, shape, data.get("SCALE_BY_POD_COUNT") == "yes")
+        counts_pods = data.get("SCALE_BY_POD_COUNT") == "yes"
+        return Stated(pods, shape, counts_pods, self._smaller_size(pod, data), allows_eviction)
+
+    def _smaller_size(self, pod: dict[str, Any], settings: dict[str, str]) -> NodeSize | None:
+        size = size_of(next(each for each in pod["containers"] if each["name"] == "node"), settings)
+        self._first_size = self._first_size or size
+        return size if size and self._first_size and is_smaller(size, self._first_size) else None
 
     async def _settings(self, pod: dict[str, Any], limit_s: float) -> dict[str, str]:
         """The ConfigMap that new pods get. With kustomize, its name changes with its content."""
@@ -81,6 +97,29 @@ class StatefulSet:
             return True if error.status == 404 else None
         return not found["spec"]["replicas"] or "deletionTimestamp" in found.get("metadata", {})
 
+    async def is_rolling(self, *, was_rolling: bool) -> bool | None:
+        """Whether Kubernetes is replacing its pods; None if it cannot be read just now.
+
+        Args:
+            was_rolling: the last answer. The status does not show that a rollback's last pod is not ready.
+        """
+        if self._account is None:
+            return None
+        try:
+            found = await self._read(BRIEF_S)
+        except ApiError as error:
+            return False if error.status == 404 else None
+        pods, status = found["spec"]["replicas"], found.get("status", {})
+        strategy = found["spec"].get("updateStrategy", {})
+        if strategy.get("type") == "OnDelete":
+            return False
+        if status.get("observedGeneration", 0) < found["metadata"]["generation"]:
+            return True
+        if status.get("updatedReplicas", 0) < pods - strategy.get("rollingUpdate", {}).get("partition", 0):
+            return True
+        has_begun = was_rolling or status.get("currentRevision") != status.get("updateRevision")
+        return bool(has_begun and status.get("readyReplicas", 0) < pods)
+
     async def has_dropped(self, number: int) -> bool:
         """Whether it goes on without the pod of this number; False if it cannot be read just now."""
         if self._account is None or number == 0:
@@ -93,7 +132,7 @@ class StatefulSet:
 
     async def _read(self, limit_s: float) -> dict[str, Any]:
         assert self._account is not None
-        path = f"/apis/apps/v1/namespaces/{self._account.namespace}/statefulsets/{self._name}"
+        path = f"/apis/apps/v1/namespaces/{self._account.namespace}/statefulsets/{self.name}"
         return await self._account.get(path, limit_s)
 
 

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import base64
-import math
 import re
 from collections.abc import Mapping
-from fractions import Fraction
 from importlib.resources import as_file, files
 from typing import Final
 
@@ -90,6 +88,7 @@ def objects_of(
         item["spec"]["updateStrategy"] = {"type": "OnDelete"}
         item["metadata"]["annotations"] = {VERSION: GRAPEVINE_VERSION}
         pod = item["spec"]["template"]["spec"]
+        pod["terminationGracePeriodSeconds"] = GRACE_S
         _admit(pod, cluster)
         (container,) = pod["containers"]
         container["readinessProbe"].pop("successThreshold", None)  # it only paces rolling updates
@@ -149,7 +148,6 @@ def _configuration(config: AppliedConfig) -> str:
 def _shape(nodes: Object, plan: PodPlan, config: AppliedConfig, *, reserves: bool) -> None:
     spec = nodes["spec"]
     spec["replicas"] = plan.node_count
-    spec["template"]["spec"]["terminationGracePeriodSeconds"] = GRACE_S
     (container,) = spec["template"]["spec"]["containers"]
     usual = PORTS[plan.engine]
     moved = {usual: plan.port, usual + BUS_OFFSET: plan.port + BUS_OFFSET}
@@ -176,18 +174,6 @@ def _shape(nodes: Object, plan: PodPlan, config: AppliedConfig, *, reserves: boo
     on_disk = 2 * (data_bytes + tier_bytes) if keeps_on_disk(config) else 0
     for volume in volumes_of(nodes):
         volume["storage"] = str(DISK_BYTES + on_disk)
-
-
-_UNITS: Final[Mapping[str, Fraction]] = {
-    **{unit.strip(): Fraction(1000) ** power for power, unit in enumerate("num kMGTPE", -3)},
-    **{f"{unit}i": Fraction(1024) ** power for power, unit in enumerate("KMGTPE", 1)},
-}
-
-
-def bytes_of(quantity: str) -> int:
-    """An amount of memory or storage, such as `1Gi`, `1.5G`, `12e6` or `1288490188800m`, rounded up."""
-    number = quantity.rstrip("numkKMGTPEi")
-    return math.ceil(Fraction(number) * _UNITS[quantity[len(number) :]])
 
 
 def volumes_of(nodes: Object) -> list[Object]:

@@ -10,6 +10,7 @@ from typing import Final
 import trio
 
 from client.call import Refused
+from deploy.kubernetes.pod_size import bytes_of
 from deploy.kubernetes.retry import ApiError
 from deploy.local.certificates import make_certificates
 from deploy.local.encryption_key import make_encryption_key
@@ -18,7 +19,7 @@ from manage.certificate_authority import share_ca
 from manage.groups import access_lines
 from manage.kubernetes.api import POLL_S, KubernetesApi
 from manage.kubernetes.kustomization import Object
-from manage.kubernetes.manifests import COMPONENT, KEYS, USERS, bytes_of, labels_of, objects_of, volumes_of
+from manage.kubernetes.manifests import COMPONENT, KEYS, USERS, labels_of, objects_of, volumes_of
 from manage.kubernetes.plan import PodPlan
 from manage.kubernetes.pod_state import container_of, is_ready, memory_limit_of, resize_obstacle
 from manage.settings import Kubernetes, ManagerSettings

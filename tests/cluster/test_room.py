@@ -11,6 +11,7 @@ from console import scaling
 from deploy.commands import fit_check
 from deploy.commands.scale_local import scale_until
 from deploy.commands.screen import Screen
+from deploy.kubernetes import fit
 from tests.cluster.group import running_group
 from tests.cluster.local import running_cluster
 
@@ -35,9 +36,7 @@ def hook(monkeypatch, tmp_path, capsys):
 
     def run(ports, words):
         places, (closed,) = dict(enumerate(ports)), free_ports(1)
-        monkeypatch.setattr(
-            fit_check, "Address", lambda at, _: Address("127.0.0.1", places.get(int(at), closed))
-        )
+        monkeypatch.setattr(fit, "Address", lambda at, _: Address("127.0.0.1", places.get(int(at), closed)))
         monkeypatch.setattr(fit_check, "PAUSE_S", 0)
         return fit_check.main([*words.split(), "--pods={}", f"--keys={tmp_path}"]), capsys.readouterr().out
 

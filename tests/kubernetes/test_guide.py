@@ -95,6 +95,10 @@ class TestHelm:
         assert "replicasPerShard" in reader.types(in_text("helm show"))
         assert "can I lose a machine? yes: any one of 3" in reader.types(in_text("grapevine status"))
 
+    def test_asking_whether_the_data_fits(self, reader: Reader) -> None:
+        reader.types(*commands("kubernetes", "With kubectl, kustomize or Argo CD"))
+        assert "cluster_shape_shards:3" in reader.types(f"{IN_POD}redis-cli -p 7000 cluster info")
+
     def test_resizing(self, reader: Reader) -> None:
         reader.types(*commands("kubernetes", "Resizing a pod in place"))
         ask = ("exec", "cache-grapevine-0", "--", "redis-cli", "-p", "7000", "config", "get", "maxmemory")

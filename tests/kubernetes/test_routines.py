@@ -30,6 +30,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.kubernetes]
 ONE_ZONE = Layout("one_zone", "aaa", shards=2)
 THREE_ZONES = Layout("three_zones", "abc", shards=2)
 GROUP = Layout("group", "aaa", shards=1, is_secured=True)
+TIERING_BYTES = ("redis-cli", "-p", "7000", "config", "get", "tiering-max-bytes")
 
 
 def shards(release: FilledRelease) -> None:
@@ -66,6 +67,40 @@ def too_small(release: FilledRelease) -> None:
         release.space.upgrade(MEMORY)  # a refusal leaves nothing behind that stops the next upgrade
 
 
+def too_small_by_kubectl(release: FilledRelease) -> None:
+    """No hook runs, so the pods hold the step back until it is undone."""
+    space, nodes = release.space, "statefulset/grapevine"
+
+    def wait_held() -> None:
+        warnings = ("events", "--field-selector=reason=DataDoesNotFit")
+        release.wait_out(lambda: "" if "Holds the" in space.kubectl("get", *warnings) else "no pod warns")
+        time.sleep(WAIT_MAX_S)  # long enough to evict
+        space.kubectl("delete", *warnings)
+
+    def state(**settings: str) -> None:
+        space.kubectl("patch", "configmap/grapevine", "-p", json.dumps({"data": settings}))
+
+    with release.operation("steps that do not fit, by kubectl"):
+        if release.layout.shards > 1:
+            state(SHARDS="1")
+            space.kubectl("scale", nodes, "--replicas=2")
+            wait_held()
+            state(SHARDS="2")
+            space.kubectl("scale", nodes, "--replicas=4")
+            release.settle()
+        space.kubectl("set", "resources", nodes, "--limits=memory=110Mi", "--requests=memory=110Mi")
+        wait_held()
+        space.kubectl("rollout", "undo", nodes)
+
+
+def tiering(release: FilledRelease) -> None:
+    rooms = []
+    for size in ("256Mi", "128Mi", ""):
+        release.change(f"tiering.size={size}")
+        rooms.append(release.space.kubectl("exec", "grapevine-0", "--", *TIERING_BYTES).split()[1])
+    assert rooms == [str((size_mib << 20) * 95 // 100) for size_mib in (256, 128, 0)]
+
+
 def architecture(release: FilledRelease) -> None:
     release.change("architecture=proxy", "architecture=cluster")
 
@@ -85,18 +120,21 @@ def drains(release: FilledRelease) -> None:
 def wrong_image(release: FilledRelease) -> None:
     def not_stuck() -> str:
         stuck = [pod["metadata"]["name"] for pod in release.pods() if "ErrImage" in str(pod["status"])]
-        return "" if len(stuck) == 2 else f"a node and a router should lack their image, not {stuck}"
+        return (
+            "" if len(stuck) == 1 and "router" not in stuck[0] else f"{stuck} lack their image, not one node"
+        )
 
     with release.operation("wrong image, rollback"):
         release.space.upgrade("image.tag=mistyped")
         release.wait_out(not_stuck)
         time.sleep(WAIT_MAX_S)  # an outage must last long enough to count
+        assert not not_stuck()
         release.space.helm("rollback", "grapevine")
 
 
 Routine = Callable[[FilledRelease], None]
-OF_GROUPS: list[Routine] = [too_small, wrong_image, replicas, routers, drains]
-OF_CLUSTERS: list[Routine] = [shards, same_pods, *OF_GROUPS, memory, architecture]
+OF_GROUPS: list[Routine] = [too_small, too_small_by_kubectl, wrong_image, replicas, routers, drains]
+OF_CLUSTERS: list[Routine] = [shards, same_pods, *OF_GROUPS, memory, tiering, architecture]
 ROUTINES = {ONE_ZONE: OF_CLUSTERS, THREE_ZONES: OF_CLUSTERS, GROUP: OF_GROUPS}
 
 

@@ -5,8 +5,9 @@ from pathlib import Path
 
 import pytest
 
+from deploy.kubernetes.pod_size import bytes_of
 from manage.groups import plan_of, wanted_of
-from manage.kubernetes.manifests import DISK_BYTES, bytes_of, objects_of, volumes_of
+from manage.kubernetes.manifests import DISK_BYTES, objects_of, volumes_of
 from manage.settings import Kubernetes, ManagerSettings
 from tests.manage.world import Driver, World
 

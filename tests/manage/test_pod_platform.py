@@ -25,13 +25,14 @@ from client.call import Refused
 from client.errors import Failed
 from client.topology import Address
 from deploy.kubernetes import retry
+from deploy.kubernetes.pod_size import bytes_of
 from deploy.kubernetes.service_account import ServiceAccount
 from deploy.local.plan import MEMCACHED
 from manage.backup import RESTORED, back_up, restore
 from manage.cli import StartupError
 from manage.kubernetes import pods as module
 from manage.kubernetes import upkeep
-from manage.kubernetes.manifests import RESTORES, VERSION, bytes_of, volumes_of
+from manage.kubernetes.manifests import RESTORES, VERSION, volumes_of
 from manage.kubernetes.pod_state import container_of, number_of
 from manage.observed_group import ObservedGroup, ObservedNode
 from manage.platform import PlatformStatus

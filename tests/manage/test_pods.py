@@ -11,9 +11,10 @@ import kubernetes_validate
 import pytest
 import yaml
 
+from deploy.kubernetes.pod_size import bytes_of
 from manage.groups import plan_of, wanted_of
 from manage.kubernetes.kustomization import build, named
-from manage.kubernetes.manifests import bytes_of, labels_of, objects_of
+from manage.kubernetes.manifests import labels_of, objects_of
 from manage.kubernetes.plan import LONGEST, ROUTERS, PodPlan, prefix_of
 from manage.kubernetes.pod_state import missing, number_of
 from manage.settings import Kubernetes, ManagerSettings

@@ -6,13 +6,14 @@ resources:
   - routers.yaml
   - network.yaml
   - retired.yaml
+# Before you lower SHARDS or the memory, see "If the data does not fit" in docs/operate/kubernetes.md.
 configMapGenerator:
   - name: grapevine
     literals:
       - SHARDS=3
       - REPLICAS=1 # of each shard; the StatefulSet of the nodes needs SHARDS x (1 + REPLICAS) pods
       - CLUSTER_MODE=enabled
-      - TERMINATION_GRACE_SECONDS=600 # as terminationGracePeriodSeconds in nodes.yaml
+      - TERMINATION_GRACE_SECONDS=600 # as terminationGracePeriodSeconds in nodes.yaml; routers.yaml has 15 more
       - MEMORY_PERCENT=75 # of a node's memory limit for keys and values; the rest is for the process and its buffers
     files:
       - grapevine.conf

@@ -27,7 +27,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       shareProcessNamespace: true # the process is not PID 1, so SIGTERM also works during startup
-      terminationGracePeriodSeconds: 15
+      terminationGracePeriodSeconds: 615 # TERMINATION_GRACE_SECONDS to wait for the nodes' rollout, and the time to stop
       enableServiceLinks: false
       securityContext:
         fsGroup: 10001

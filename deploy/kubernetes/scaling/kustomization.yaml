@@ -25,3 +25,6 @@ patches:
         value: {name: POD_UID, valueFrom: {fieldRef: {fieldPath: metadata.uid}}}
       # A pod that is removed migrates its slots first; a restart takes only seconds.
       - {op: replace, path: /spec/template/spec/terminationGracePeriodSeconds, value: 3600}
+  - target: {kind: StatefulSet, name: grapevine-router}
+    patch: |
+      - {op: replace, path: /spec/template/spec/terminationGracePeriodSeconds, value: 3615}

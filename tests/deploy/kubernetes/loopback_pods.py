@@ -19,7 +19,7 @@ class LoopbackPods:
     def __init__(self, directory, replicas, *settings):
         self.directory, self.replicas, self.settings = directory, replicas, settings
         self.port, self.http_port = free_ports(2)
-        self.processes = {}
+        self.processes, self.variables = {}, {}
 
     def __enter__(self):
         return self
@@ -37,6 +37,7 @@ class LoopbackPods:
         settings = (f"bind={self.host(number)}", f"http-port={self.http_port}", *self.settings)
         words += [f"--set={each}" for each in settings]
         variables = {name: value for name, value in os.environ.items() if not name.startswith("KUBERNETES_")}
+        variables |= self.variables
         with (self.directory / "pods.log").open("a") as log:
             self.processes[number] = subprocess.Popen(
                 [sys.executable, "-c", POD, f"pods-{number}", *words],

@@ -10,6 +10,7 @@ import trio
 from trio.testing import MockClock
 
 from deploy.kubernetes import pod_rules, pod_shape
+from deploy.kubernetes.fit import UNKNOWN_S, TooFewAnswers
 from deploy.kubernetes.pod import _take_part
 from deploy.kubernetes.pod_shape import (
     ASKED_S,
@@ -20,6 +21,7 @@ from deploy.kubernetes.pod_shape import (
     until_nobody_is_redirected,
 )
 from deploy.kubernetes.retry import ApiError, with_retries
+from deploy.kubernetes.stateful_set import ALLOW_EVICTION
 from gossip.register import NoMajority
 from gossip.shape import Shape, Wish, configured
 from node.slots.shape_planner import ShapeStep, due
@@ -71,6 +73,7 @@ class Membership:
         self.replicas, self.majority, self.left, self.state = None, True, False, "alone"
         self.busy_until_s, self.events = 0, []
         self.settings = {"SHARDS": "2", "REPLICAS": "0", "SCALE_BY_POD_COUNT": "yes"}
+        self.data_mb, self.limit, self.annotations = 0, "1000Mi", {}
         self.variables = ["GRAPEVINE_MACHINE"]
         self._changed = trio.Event()
         self._view = {"shards": {"s": "a", "t": "b"}, "ranges": HALVES, "free": "c", "version": 0}
@@ -109,22 +112,32 @@ class Membership:
                 return {"data": self.settings}
             node = {"name": "node", "envFrom": [{"configMapRef": {"name": "my-settings"}}]}
             node["env"] = [{"name": each} for each in self.variables]
+            node |= {"args": ["--memory-percent=50"], "resources": {"limits": {"memory": self.limit}}}
             template = {"spec": {"terminationGracePeriodSeconds": 3600, "containers": [node]}}
-            return {"spec": {"replicas": self.replicas, "template": template}}
+            spec = {"replicas": self.replicas, "template": template}
+            return {"metadata": {"annotations": self.annotations}, "spec": spec}
 
         assert path.endswith(("/caches/statefulsets/my-cache", "/caches/configmaps/my-settings"))
         return await with_retries(attempt, limit_s)
 
     def pod(self, host="my-cache-2", asked=TWO):
         node = SimpleNamespace(
-            engine=SimpleNamespace(errors_by_code={}), cluster=SimpleNamespace(election=self)
+            engine=SimpleNamespace(errors_by_code={}),
+            cluster=SimpleNamespace(election=self),
+            persistence=SimpleNamespace(shutdown_requested=False),
         )
-        return PodShape(node, self, host, asked, self, lambda reason, _: self.events.append(reason))
+        return PodShape(
+            node, self, host, asked, self, lambda reason, _: self.events.append(reason), self.shortage
+        )
+
+    async def shortage(self, shards, size):
+        if self.data_mb is None:
+            raise TooFewAnswers("silence")
+        return "too much" if self.data_mb > shards * (size.memory_bytes >> 20 or 500) else ""
 
 
 @pytest.fixture
-def cluster(monkeypatch):
-    monkeypatch.setattr(pod_shape, "render", lambda _: b"used_memory:60\r\nmaxmemory:100\r\n")
+def cluster():
     return Membership()
 
 
@@ -301,7 +314,7 @@ def test_a_founder_whose_slots_went_to_another_becomes_a_replica():
     [
         ({"SHARDS": "2", "REPLICAS": "0"}, TWO, []),
         ({"SHARDS": "2", "REPLICAS": "0", "SCALE_BY_POD_COUNT": "yes"}, TWO, []),
-        ({"SHARDS": "1", "REPLICAS": "1"}, Shape(1, 1), ["DataDoesNotFit"]),
+        ({"SHARDS": "1", "REPLICAS": "1"}, Shape(1, 1), []),
         ({"SHARDS": "2", "REPLICAS": "1"}, Shape(2, 1), []),
         ({"SHARDS": "many"}, Shape(2, 1), []),
     ],
@@ -361,3 +374,55 @@ async def test_manifests_of_0_8_grow_by_pod_count(cluster, autojump_clock, outag
     with trio.move_on_after(150):
         await cluster.pod().run()
     assert cluster.topology.wish.shape == Shape(3, 0)
+
+
+@pytest.mark.parametrize(
+    "step",
+    [{"replicas": 1}, {"replicas": 1, "settings": {"SHARDS": "1", "REPLICAS": "0"}}, {"limit": "500Mi"}],
+    ids=["kubectl scale", "fewer shards", "less memory"],
+)
+@pytest.mark.parametrize("answer", ["undo", "accept", "delete keys", "uninstall", "none"])
+async def test_a_step_that_does_not_fit_is_announced_and_held(cluster, autojump_clock, nursery, step, answer):
+    cluster.replicas, cluster.data_mb = 2, 700
+    pod, ended = cluster.pod("my-cache-1"), trio.Event()
+
+    async def end():
+        await pod.before_end()
+        ended.set()
+
+    nursery.start_soon(pod.run)
+    await trio.sleep(5)
+    before = {name: getattr(cluster, name) for name in step}
+    vars(cluster).update(step)
+    nursery.start_soon(end)
+    await trio.sleep(10)
+    cluster.busy_until_s = 60  # an API that is out has not accepted anything
+    await trio.sleep(100)
+    assert (cluster.topology.wish.shape, set(cluster.events)) == (TWO, {"DataDoesNotFit"})
+    assert not ended.is_set()
+
+    answers = {
+        "undo": before,
+        "accept": {"annotations": {ALLOW_EVICTION: "true"}},
+        "delete keys": {"data_mb": 400},
+        "uninstall": {"replicas": None},
+        "none": {},
+    }
+    vars(cluster).update(answers[answer])
+    await trio.sleep(1700 if answer == "none" else 10)
+    if "limit" in step or answer in ("undo", "uninstall"):
+        assert (ended.is_set(), cluster.topology.wish.shape) == (True, TWO)
+    else:
+        assert ("Leaving" in cluster.events, cluster.topology.wish.shape) == (True, Shape(1, 0))
+
+
+@pytest.mark.parametrize(
+    ("data_mb", "limit", "waits_s"), [(2000, "1000Mi", 0), (2000, "1Gi", 0), (None, "500Mi", UNKNOWN_S)]
+)
+async def test_no_restart_or_repair_is_held(cluster, autojump_clock, data_mb, limit, waits_s):
+    cluster.replicas, cluster.data_mb = 2, data_mb
+    pod = cluster.pod("my-cache-0")
+    await pod.stateful_set.stated()
+    cluster.limit = limit
+    await pod.before_end()
+    assert (trio.current_time(), cluster.events) == (waits_s, [])

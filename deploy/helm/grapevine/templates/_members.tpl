@@ -1,6 +1,6 @@
 {{/*
 The StatefulSet of the nodes or routers. Takes a dict with root, component, suffix, replicas, graceSeconds, resources,
-storage and minReadySeconds. Users' kustomize patches address list items by index, so add new items at the end.
+storage, minReadySeconds and annotations. Users' kustomize patches address list items by index, so add new items at the end.
 */}}
 {{- define "grapevine.members" -}}
 {{- $root := .root }}{{ $values := .root.Values }}
@@ -34,7 +34,7 @@ spec:
       serviceAccountName: {{ include "grapevine.account" $root }}
       {{- end }}
       shareProcessNamespace: true # the process is not PID 1, so SIGTERM also works during startup
-      terminationGracePeriodSeconds: {{ int .graceSeconds }}{{ if not $router }} # keep TERMINATION_GRACE_SECONDS in the ConfigMap equal to this{{ end }}
+      terminationGracePeriodSeconds: {{ int .graceSeconds }}{{ if $router }} # TERMINATION_GRACE_SECONDS to wait for the nodes' rollout, and the time to stop{{ else }} # keep TERMINATION_GRACE_SECONDS in the ConfigMap equal to this{{ end }}
       {{- include "grapevine.podSettings" $root | nindent 6 }}
       {{- with $values.affinity }}
       affinity: {{- toYaml . | nindent 8 }}
