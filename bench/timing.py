@@ -19,6 +19,7 @@ from bench.harness.load import LoadFailed
 from bench.harness.measure import cpu_ns
 from bench.harness.probe import Probe
 from bench.harness.servers import grapevine_kind, running
+from chaos.launching import AttachedProcess
 from client.resp import encode_command
 from deploy.local.spawn import grapevine_argv
 from node.config.config import Config
@@ -69,7 +70,7 @@ def instructions(directory: Path) -> dict[str, float] | None:
     """
     if shutil.which("valgrind") is None:
         return None
-    runs: dict[tuple[str, int], subprocess.Popen[str]] = {}
+    runs: dict[tuple[str, int], AttachedProcess] = {}
     for setting in SETTINGS:
         for requests in COUNTED_REQUESTS:
             words = [
@@ -78,8 +79,8 @@ def instructions(directory: Path) -> dict[str, float] | None:
                 f"--callgrind-out-file={directory}/cg-{setting}-{requests}",
             ]
             words += grapevine_argv(["-m", "bench.timing", setting, str(requests)])
-            runs[setting, requests] = subprocess.Popen(
-                words, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True
+            runs[setting, requests] = AttachedProcess(
+                words, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE
             )
     counted: dict[tuple[str, int], int] = {}
     try:

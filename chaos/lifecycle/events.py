@@ -19,6 +19,7 @@ from typing import ClassVar, Final
 
 import trio
 
+from chaos.launching import ServerProcess
 from chaos.lifecycle import machine
 from chaos.lifecycle.application.terms import Harm
 from chaos.lifecycle.check import check, replicated
@@ -140,8 +141,8 @@ async def _supervise(region: Region, node: NodeView) -> None:
     key = _process(region, node)
     words, directory = command_line(key.pid), await trio.Path(f"/proc/{key.pid}/cwd").readlink()
     await Adopted(key).wait()
-    with (region.directory_of(node) / "node.log").open("ab") as log:
-        await trio.lowlevel.open_process(words, cwd=directory, stdout=log, stderr=log, start_new_session=True)
+    log = region.directory_of(node) / "node.log"
+    ServerProcess(f"node {node.address}", words, log, cwd=directory, start_new_session=True)
 
 
 def _replica(region: Region, rng: Random) -> NodeView:

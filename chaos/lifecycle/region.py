@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import ssl
-import subprocess
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -12,6 +11,7 @@ from typing import Any, Final
 
 import trio
 
+from chaos.launching import run_command
 from chaos.lifecycle.interruption import HIT, Interruption
 from chaos.lifecycle.kinds import DATABASES
 from chaos.lifecycle.model import Failure
@@ -142,17 +142,17 @@ class Region:
         """Runs `grapevine WORDS` once. Returns its last lines if it fails. Raises Failure if it crashes."""
         interruption = self.interruptions.pop(str(words[0]), None)
         line = [*(interruption.program() if interruption else self.program), *map(str, words)]
-        with trio.move_on_after(3 * PATIENCE_S) as scope:
-            done = await trio.run_process(line, capture_stdout=True, stderr=subprocess.STDOUT, check=False)
-        if scope.cancelled_caught:
+        status, output = await run_command(line, within_s=3 * PATIENCE_S)
+        if status is None:
             raise Failure(f"grapevine {words[0]} does not end")
-        lines = done.stdout.decode(errors="replace").strip().splitlines()
+
+        lines = output.strip().splitlines()
         for hit in (each for each in lines if interruption and each.startswith(HIT)):
             self.hits += 1
             os.write(1, f"    grapevine {words[0]}, {interruption and interruption.fault}: {hit}\n".encode())
-        if b"Traceback" in done.stdout:
-            raise Failure(f"grapevine {words[0]} has crashed:\n{done.stdout.decode(errors='replace')}")
-        return f"status {done.returncode}: {' | '.join(lines[-3:])}" if done.returncode else ""
+        if "Traceback" in output:
+            raise Failure(f"grapevine {words[0]} has crashed:\n{output}")
+        return f"status {status}: {' | '.join(lines[-3:])}" if status else ""
 
     async def command(
         self, *words: str | int | Path, after_failure: Callable[[], Awaitable[None]] | None = None

@@ -20,6 +20,7 @@ import pytest
 import redis
 
 from bench.harness.writer import Writer
+from chaos.launching import AttachedProcess
 from node.backups.manifest import MANIFEST
 from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb import Decoder
@@ -196,14 +197,14 @@ def large(tmp_path: Path) -> Iterator[LocalCluster]:
 
 
 @contextmanager
-def saving(cluster: LocalCluster, directory: Path, **options: object) -> Iterator[subprocess.Popen[str]]:
+def saving(cluster: LocalCluster, directory: Path, **options: object) -> Iterator[AttachedProcess]:
     """`grapevine backup` in the midst of its work."""
     access, variables = grapevine_options(cluster.port)
     words = ["backup", "--port", str(cluster.port), "--to", str(directory), *access]
     options["env"] = {**os.environ, **variables}
     pipe = subprocess.PIPE
-    with subprocess.Popen(
-        [sys.executable, "-m", "deploy.cli", *words], cwd=HERE, stdout=pipe, stderr=pipe, text=True, **options
+    with AttachedProcess(
+        [sys.executable, "-m", "deploy.cli", *words], cwd=HERE, stdout=pipe, stderr=pipe, **options
     ) as process:
         beside = directory.with_name(f"{directory.name}.partial")
         wait_until(lambda: process.poll() is not None or _bytes_in(beside) > 1 << 20, "data comes")

@@ -9,6 +9,7 @@ from contextlib import ExitStack
 
 import pytest
 
+from chaos.launching import AttachedProcess
 from client.ports import BUS_OFFSET, free_ports
 from deploy.local.record import read_record
 from gossip.state import STATE_FILE, decode_state, encode_state
@@ -37,9 +38,7 @@ def copy(live, tmp_path):
 
 def start(stack, kind, directory, port):
     words = [kind, *(["--cluster"] if kind == "node" else []), "--port", str(port), "--dir", str(directory)]
-    child = subprocess.Popen(
-        [sys.executable, "-m", "deploy.cli", *words], cwd=HERE, stderr=subprocess.PIPE, text=True
-    )
+    child = AttachedProcess([sys.executable, "-m", "deploy.cli", *words], cwd=HERE, stderr=subprocess.PIPE)
     stack.enter_context(child)
     stack.callback(child.kill)
     return child

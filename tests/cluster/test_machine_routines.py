@@ -6,7 +6,6 @@ A machine is a loopback address that runs the files of `grapevine setup`.
 import json
 import signal
 import socket
-import subprocess
 import sys
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
@@ -15,6 +14,7 @@ from contextlib import ExitStack, contextmanager, suppress
 import pytest
 import redis
 
+from chaos.launching import AttachedProcess
 from chaos.lifecycle.application.run import Application
 from chaos.lifecycle.application.terms import Harm, Server
 from client.ports import free_ports
@@ -198,7 +198,7 @@ def test_a_removal_that_was_cut_short_can_be_taken_back(site):
         return "is not finished" in grapevine("status", "--json", *site.access(B)).stdout
 
     def cut_short(ending):
-        with subprocess.Popen(words, cwd=HERE, stdin=subprocess.DEVNULL) as command:
+        with AttachedProcess(words, cwd=HERE) as command:
             wait_until(is_unfinished, within_s=60)
             command.send_signal(ending)
         return command.returncode

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from chaos.launching import AttachedProcess
 from deploy.local.record import read_record
 from tests.cluster.checked_writer import checked_writer
 from tests.cluster.local import HERE, LocalCluster, grapevine, running_cluster
@@ -81,10 +82,11 @@ def test_who_interrupts_leaves_a_whole_cluster(tmp_path: Path) -> None:
         with cluster.client() as client:
             for number in range(2_000):
                 client.set(f"key:{number}", number)
-        scaling = subprocess.Popen(
+        scaling = AttachedProcess(
             [sys.executable, "-m", "deploy.cli", "scale", "--shards", "3", "--dir", str(tmp_path)],
-            cwd=HERE, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True,
-        )  # fmt: skip
+            cwd=HERE,
+            stdout=subprocess.PIPE,
+        )
         with scaling:
             wait_until(lambda: len(owners(cluster)) == 3, "slots move", within_s=60)
             scaling.send_signal(signal.SIGINT)
@@ -125,7 +127,7 @@ def test_a_cluster_restarts_and_resumes_wherever_scaling_has_ended(
     scale = ("scale", "--shards", str(after))
     with running_cluster(tmp_path, shards=before, replicas=1) as cluster:
         words = [sys.executable, "-m", "deploy.cli", *scale, *here]
-        with subprocess.Popen(words, cwd=HERE, stdin=subprocess.DEVNULL, stdout=-1, text=True) as scaling:
+        with AttachedProcess(words, cwd=HERE, stdout=-1) as scaling:
             if any(moment in line for line in scaling.stdout):  # a short step may pass unreported
                 scaling.send_signal(ending)
             scaling.communicate(timeout=120)
@@ -145,21 +147,19 @@ def test_a_cluster_grows_by_itself_when_its_memory_fills(tmp_path: Path) -> None
             for number in range(80):
                 client.set(f"key:{number}", b"x" * 100_000)
         bounds = ["--memory", "1mb-5mb", "--load", "0-1000", "--max", "2", "--after", "1"]
-        scaling = subprocess.Popen(
+        scaling = AttachedProcess(
             [sys.executable, "-m", "deploy.cli", "scale", "--auto", *bounds, "--dir", str(tmp_path)],
-            cwd=HERE, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True,
-        )  # fmt: skip
+            cwd=HERE,
+            stdout=subprocess.PIPE,
+        )
         with scaling:
-            try:
-                wait_until(
-                    lambda: list(owners(cluster).values()) == [8192, 8192],
-                    "another shard has its half",
-                    within_s=90,
-                )
-                scaling.send_signal(signal.SIGINT)
-                output, _ = scaling.communicate(timeout=60)
-            finally:
-                scaling.kill()
+            wait_until(
+                lambda: list(owners(cluster).values()) == [8192, 8192],
+                "another shard has its half",
+                within_s=90,
+            )
+            scaling.send_signal(signal.SIGINT)
+            output, _ = scaling.communicate(timeout=60)
         assert scaling.returncode == 130, output
         assert "(at most 5 MB): 1 shard becomes 2" in output
         with cluster.client() as client:

@@ -1,11 +1,11 @@
 """Processes that run the files of `grapevine setup` without systemd."""
 
 import socket
-import subprocess
 import sys
 import threading
 from contextlib import contextmanager
 
+from chaos.launching import AttachedProcess
 from tests.cluster.local import HERE
 
 
@@ -18,7 +18,7 @@ def supervised(kind, config, directory):
     def supervise():
         while lock.acquire(blocking=False):
             # As with a unit, Linux then gives it a share of the processor apart from the test's clients.
-            children.append(subprocess.Popen(words, cwd=HERE, start_new_session=True))
+            children.append(AttachedProcess(words, cwd=HERE, start_new_session=True))
             lock.release()
             if children[-1].wait() or stopped.is_set():
                 return

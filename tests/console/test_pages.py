@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from chaos.launching import AttachedProcess
 from client.ports import free_ports
 from client.slot_moves import move_slots
 from console.jobs import JobReporter
@@ -245,7 +246,7 @@ def locked() -> Iterator[Page]:
             wire.call(b"ACL", b"SETUSER", b"reader", b"on", b">word", b"+@all", b"-client|list", b"%R~*")
             wire.call(b"CONFIG", b"SET", b"requirepass", b"word")
         words = [sys.executable, "-u", "-m", "deploy.cli", "console", "--port", str(server.port)]
-        with subprocess.Popen(words, cwd=HERE, stdout=subprocess.PIPE, text=True) as process:
+        with AttachedProcess(words, cwd=HERE, stdout=subprocess.PIPE) as process:
             try:
                 assert process.stdout is not None
                 yield Page(process.stdout.readline().strip().removesuffix("/console"))

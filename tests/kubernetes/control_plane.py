@@ -15,6 +15,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
+from chaos.launching import ServerProcess
 from client.ports import free_ports
 from tests.support.certificates import Authority
 from tests.support.waiting import wait_until
@@ -41,15 +42,12 @@ class Programs:
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
-        self.running: dict[str, subprocess.Popen[bytes]] = {}
+        self.running: dict[str, ServerProcess] = {}
         directory.mkdir(parents=True, exist_ok=True)
 
-    def start(self, name: str, *words: str) -> subprocess.Popen[bytes]:
-        with (self.directory / f"{name}.log").open("ab") as log:
-            started = subprocess.Popen(
-                ["setpriv", "--pdeathsig=KILL", *words],
-                stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True,
-            )  # fmt: skip
+    def start(self, name: str, *words: str) -> ServerProcess:
+        argv = ["setpriv", "--pdeathsig=KILL", *words]
+        started = ServerProcess(name, argv, self.directory / f"{name}.log", start_new_session=True)
         self.running[name] = started
         return started
 
@@ -67,12 +65,7 @@ class Programs:
 
     def close(self) -> None:
         for process in reversed(self.running.values()):
-            process.terminate()
-            try:
-                process.wait(END_S)
-            except subprocess.TimeoutExpired:
-                process.kill()
-                process.wait()
+            process.stop(END_S)
         self.running.clear()
 
 

@@ -29,6 +29,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 
+from chaos.launching import ServerProcess
 from tests.kubernetes.api import Server
 from tests.kubernetes.objects import PACE, Object, Store, ready, selected, stamp
 from tests.support.certificates import Authority
@@ -189,7 +190,7 @@ class Running:
         self.begun = self.directory / "begun"  # there once the container's own command runs
         self.reported, self.grace_s, self.restarts, self.ready = threading.Event(), 30, 0, False
         self.stopped_s = 0.0
-        self.process: subprocess.Popen[bytes] | None = None
+        self.process: ServerProcess | None = None
         self.thread = threading.Thread(target=self._live)
 
     def write_hosts(self, lines: list[str]) -> None:
@@ -227,14 +228,9 @@ class Running:
             self.machine.pods.pop(self.uid, None)
 
     def _run_once(self) -> None:
-        with self.log.open("ab") as log:
-            self.process = subprocess.Popen(
-                [
-                    *("ip", "netns", "exec", self.net, "unshare", "-muip", "--fork", "--kill-child=KILL"),
-                    *("sh", "-ec", self._script()),
-                ],
-                stdout=log, stderr=log, stdin=subprocess.DEVNULL, start_new_session=True,
-            )  # fmt: skip
+        argv = ["ip", "netns", "exec", self.net, "unshare", "-muip", "--fork", "--kill-child=KILL"]
+        argv += ["sh", "-ec", self._script()]
+        self.process = ServerProcess("the pod", argv, self.log, start_new_session=True)
         self._report(False)
         probes = [threading.Thread(target=self._probe, args=(self.process,))]
         for each in probes:
@@ -292,7 +288,7 @@ class Running:
 
     # -- probes
 
-    def _probe(self, process: subprocess.Popen[bytes]) -> None:
+    def _probe(self, process: ServerProcess) -> None:
         """Startup, then readiness and liveness, each at its period."""
         started = False
         bad = {"startupProbe": 0, "livenessProbe": 0, "readinessProbe": 0}

@@ -18,12 +18,12 @@ import boto3
 import pytest
 import redis
 
+from chaos.launching import ServerProcess
 from client.ports import free_ports
 from node.version import GRAPEVINE_VERSION
 from tests.kubernetes.cluster import ROOT
 from tests.kubernetes.local_cluster import NAMES, lacks, local_cluster
 from tests.kubernetes.namespace import Namespace
-from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.kubernetes]
 
@@ -114,14 +114,12 @@ def serving(image: Image, log: Path, *words: str) -> Iterator[int]:
         *("chroot", f"--userspec={config['User']}", image.files, "env", "-i", *config["Env"]),
         *("grapevine", *words, f"--port={port}", "--dir=/data"),
     ]
-    with log.open("w") as stream, subprocess.Popen(command, stderr=stream) as process:
-        try:
-            wait_until(lambda: "ready" in log.read_text(), within_s=60, describe=log.read_text)
-            assert "Uid:\t10001" in Path(f"/proc/{process.pid}/status").read_text()
-            assert os.statvfs(f"/proc/{process.pid}/root/tmp").f_flag & os.ST_RDONLY
-            yield port
-        finally:
-            process.terminate()
+    log.unlink(missing_ok=True)
+    with ServerProcess("the container", command, log) as process:
+        process.wait_ready(lambda: "ready" in log.read_text())
+        assert "Uid:\t10001" in Path(f"/proc/{process.pid}/status").read_text()
+        assert os.statvfs(f"/proc/{process.pid}/root/tmp").f_flag & os.ST_RDONLY
+        yield port
     assert process.returncode == 0, log.read_text()
 
 

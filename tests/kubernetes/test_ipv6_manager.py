@@ -17,6 +17,7 @@ import boto3
 import pytest
 from botocore.config import Config
 
+from chaos.launching import AttachedProcess
 from deploy.helm.export import MANIFESTS
 from deploy.kubernetes.service_account import ACCOUNT
 from deploy.local.spawn import grapevine_argv
@@ -64,7 +65,7 @@ def start(stack, root, container, variables):
     (root / "data").mkdir(parents=True)
     subprocess.run(["chown", "-R", str(USER), root], check=True)
     argv = grapevine_argv([each.replace("=/", f"={root}/") for each in words])
-    process = stack.enter_context(subprocess.Popen([*AS_USER, *argv], env={"PATH": os.defpath, **variables}))
+    process = stack.enter_context(AttachedProcess([*AS_USER, *argv], env={"PATH": os.defpath, **variables}))
     stack.callback(process.kill)
     return process
 

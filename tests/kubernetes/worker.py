@@ -17,6 +17,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
+from chaos.launching import ServerProcess
 from tests.kubernetes.control_plane import ControlPlane
 from tests.kubernetes.machines import ALLOCATABLE_BYTES, Machine
 from tests.kubernetes.pods import run
@@ -102,11 +103,9 @@ class Worker:
             "ADDRESS": self.address, "ZONE": zone, "IMAGES": " ".join(map(str, images)),
             "GROUPS": " ".join(map(str, self.groups.values())), "CONTROLLERS": " ".join(self.groups),
         }  # fmt: skip
-        with (self.directory / "worker.log").open("wb") as log:
-            self.process = subprocess.Popen(
-                ["setpriv", "--pdeathsig=KILL", "sh", str(Path(__file__).with_name("worker.sh"))],
-                env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True,
-            )  # fmt: skip
+        argv = ["setpriv", "--pdeathsig=KILL", "sh", str(Path(__file__).with_name("worker.sh"))]
+        log = self.directory / "worker.log"
+        self.process = ServerProcess(self.name, argv, log, env=environment, start_new_session=True)
 
     def _configure(self, number: int, plane: ControlPlane, bare: bool) -> None:
         here = self.directory

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from chaos.launching import AttachedProcess
 from tests.cluster.namespaces import HUB, inside, ip, name
 from tests.support.waiting import wait_until
 
@@ -70,7 +71,7 @@ class Machine:
             self._cgroup.mkdir()
             words = ["sh", "-c", 'echo $$ >"$0/cgroup.procs" && exec "$@"', self._cgroup, *words]
         with inside(self.number):
-            self._unshare = subprocess.Popen(words, stdin=subprocess.DEVNULL)
+            self._unshare = AttachedProcess(words)
         children = Path(f"/proc/{self._unshare.pid}/task/{self._unshare.pid}/children")
         init = int(wait_until(children.read_text))
         wait_until(lambda: Path(f"/proc/{init}/root/run/systemd/private").exists(), "systemd")
@@ -140,11 +141,9 @@ class Workstation:
         return text
 
     def _start(self, script, **options):
+        argv = ["bash", "-e", "-c", f"{self._exports}exec {script}"]
         with inside(HUB):
-            return subprocess.Popen(
-                ["bash", "-e", "-c", f"{self._exports}exec {script}"], cwd=self.home, env=self._environment,
-                text=True, **options,
-            )  # fmt: skip
+            return AttachedProcess(argv, cwd=self.home, env=self._environment, **options)
 
     @contextmanager
     def serving(self, command, ready):
@@ -152,7 +151,7 @@ class Workstation:
         print(f"\n$ {command}", flush=True)
         output = self.home / f"output-{time.monotonic_ns()}"
         with output.open("w") as file:
-            process = self._start(command, stdin=subprocess.DEVNULL, stdout=file, stderr=file)
+            process = self._start(command, stdout=file, stderr=file)
         with process:
             try:
                 wait_until(lambda: process.poll() is not None or ready in output.read_text(), within_s=120)

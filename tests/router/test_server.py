@@ -1,17 +1,16 @@
 """router/server.py: a real router beside a real member, and what its command line refuses."""
 
-import os
 import random
 import socket
-import subprocess
 import sys
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
 import trio
 
+from chaos.launching import ServerProcess, answers
 from client.connection import Connection, NotConnected
 from client.ports import free_port, free_ports
 from client.resp import ErrorReply, Reply
@@ -140,19 +139,9 @@ async def test_a_stopped_router_lets_go_of_its_port_and_directory(tmp_path: Path
 def test_as_a_process(tmp_path: Path) -> None:
     port = free_port()
     command = [sys.executable, "-m", "deploy.cli", "router", "--port", str(port), "--dir", str(tmp_path)]
-    process = subprocess.Popen(
-        command, cwd=HERE, stderr=subprocess.PIPE, env={**os.environ, "PYTHONPATH": str(HERE)}
-    )
-    with process:
-
-        async def answers() -> bool:
-            with suppress(NotConnected):
-                return await ask(port, "PING") == b"PONG"
-            return False
-
-        trio.run(until, answers, "the router answers")
-        process.terminate()
-        assert process.wait(30) == 0
+    with ServerProcess("the router", command, tmp_path / "log", cwd=HERE) as process:
+        process.wait_ready(lambda: answers(port))
+    assert process.returncode == 0
 
 
 def test_a_taken_port_is_one_clear_line(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -12,18 +12,17 @@ import json
 import os
 import signal
 import socket
-import subprocess
 import sys
 import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from random import Random
-from tempfile import TemporaryFile
 from typing import Final
 
 import trio
 
+from chaos.launching import run_command
 from chaos.lifecycle.model import Failure
 from chaos.lifecycle.operator.key_files import TlsFiles, obeying_modes
 from chaos.lifecycle.operator.look import KEY_COUNT, OBSERVER, VALUE, Look, admits, at, look
@@ -289,21 +288,9 @@ class Operator:
         environment = {name: value for name, value in os.environ.items() if name != PASSWORD_VARIABLE}
         if "--user" in words:
             environment[PASSWORD_VARIABLE] = OBSERVER.password
-        with TemporaryFile("w+") as output:  # a detached launcher would keep a pipe open
-            process = await trio.lowlevel.open_process(
-                [*self._program, *words],
-                stdin=subprocess.DEVNULL,
-                stdout=output,
-                stderr=output,
-                env=environment,
-            )
-            with trio.move_on_after(COMMAND_S):
-                with trio.move_on_after(COMMAND_S if interrupt_s is None else interrupt_s):
-                    await process.wait()
-                process.send_signal(signal.SIGINT)
-                await process.wait()
-            output.seek(0)
-            if process.returncode is None:
-                process.kill()
-                raise Failure(f"{' '.join(words)} does not end: {output.read()[-300:]}")
-            return process.returncode, output.read()
+        status, output = await run_command(
+            [*self._program, *words], within_s=COMMAND_S, interrupt_s=interrupt_s, env=environment
+        )
+        if status is None:
+            raise Failure(f"{' '.join(words)} does not end: {output[-300:]}")
+        return status, output

@@ -16,11 +16,11 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, nullcontext, suppress
 from pathlib import Path
 from random import Random
-from subprocess import STDOUT, Popen
 from typing import NamedTuple
 
 import redis
 
+from chaos.launching import ServerProcess
 from client.ports import free_ports
 from gossip.slots import slot_of
 from node.engine.data.whole_databases import home_of
@@ -437,11 +437,8 @@ def arena(directory: Path, *, memcached: bool = True) -> Iterator[Arena]:
             "router-timeout-ms=60000",
         )
         command = [sys.executable, "-c", WIRED_ROUTER, str(wires.offset), *words]
-        log = stack.enter_context((directory / "router.log").open("wb"))
-        router = stack.enter_context(
-            Popen([*command, *(f"--set={each}" for each in settings)], cwd=HERE, stdout=log, stderr=STDOUT)
-        )
-        stack.callback(router.terminate)
+        command += [f"--set={each}" for each in settings]
+        router = stack.enter_context(ServerProcess("the router", command, directory / "router.log", cwd=HERE))
         peer, cache = stack.enter_context(RedisServer()), stack.enter_context(real_memcached())
         for node in (cluster.node(peer.port), cluster.node(port, socket_timeout=DEADLINE_S)):
             _insist(node, "ACL SETUSER", *USER)

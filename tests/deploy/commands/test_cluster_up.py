@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 import redis
 
+from chaos.launching import AttachedProcess
 from client.ports import free_ports
 from deploy.local.processes import PROC, ProcessKey, identify, is_alive, send_signal
 from deploy.local.record import ClusterRecord, read_record
@@ -95,13 +96,15 @@ def test_a_process_that_dies_is_started_again(cluster: LocalCluster) -> None:
     assert f"{name} was killed by SIGKILL" in (cluster.directory / "launcher.log").read_text()
 
 
-def foreground(directory: Path, port: int, *words: str) -> subprocess.Popen[str]:
+def foreground(directory: Path, port: int, *words: str) -> AttachedProcess:
     """`grapevine up` as in a terminal: a process group of its own, whose members Ctrl-C would reach."""
-    return subprocess.Popen(
+    return AttachedProcess(
         grapevine_argv(["up", "--dir", str(directory), "--port", str(port), "--no-router", *words]),
-        stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
-        env=child_environment(), process_group=0,
-    )  # fmt: skip
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        env=child_environment(),
+        process_group=0,
+    )
 
 
 def test_ctrl_c_stops_everything_in_order(tmp_path: Path) -> None:

@@ -2,12 +2,12 @@
 
 import http.client
 import os
-import subprocess
 import sys
 from contextlib import closing, suppress
 
 import redis
 
+from chaos.launching import ServerProcess
 from client.ports import free_ports
 from tests.cluster.local import HERE
 from tests.support.waiting import wait_until
@@ -38,15 +38,18 @@ class LoopbackPods:
         words += [f"--set={each}" for each in settings]
         variables = {name: value for name, value in os.environ.items() if not name.startswith("KUBERNETES_")}
         variables |= self.variables
-        with (self.directory / "pods.log").open("a") as log:
-            self.processes[number] = subprocess.Popen(
-                [sys.executable, "-c", POD, f"pods-{number}", *words],
-                cwd=HERE, stderr=log, env=variables | {"TERMINATION_GRACE_SECONDS": str(grace_s)},
-            )  # fmt: skip
+        variables["TERMINATION_GRACE_SECONDS"] = str(grace_s)
+        name = f"pods-{number}"
+        self.processes[number] = ServerProcess(
+            name,
+            [sys.executable, "-c", POD, name, *words],
+            self.directory / "pods.log",
+            cwd=HERE,
+            env=variables,
+        )
 
     def kill(self, number):
-        self.processes[number].kill()
-        self.processes[number].wait()
+        self.processes[number].kill_and_wait()
 
     def log(self):
         return (self.directory / "pods.log").read_text()

@@ -1,12 +1,12 @@
 """Real pods with the chart's Secrets, as processes on loopback addresses. Only their names are made up."""
 
-import subprocess
 import sys
 from contextlib import ExitStack, suppress
 
 import pytest
 import redis
 
+from chaos.launching import ServerProcess
 from client.ports import free_ports
 from deploy.local.certificates import make_certificates
 from tests.cluster.local import HERE
@@ -30,17 +30,14 @@ def test_replicas_sync_with_a_password_tls_and_an_aof(tmp_path):
         (tmp_path / "tls" / made).rename(secret / mounted)
     hosts = [f"127.0.0.{number + 2}" for number in range(4)]
     with ExitStack() as stack:
-        log = stack.enter_context((tmp_path / "log").open("w"))
         for number, host in enumerate(hosts):
             words = ["node", "--port", str(port), "--nodes", f"pods:{port}", "--shards", "2"]
             words += ["--dir", str(tmp_path / host), "--set", f"bind={host}", "--set", "appendonly=yes"]
             words += ["--set", f"gossip-key-file={tmp_path / 'tls' / 'gossip.keys'}"]
             words += ["--password-file", str(secret / "password"), "--tls-dir", str(secret)]
-            pod = subprocess.Popen(
-                [sys.executable, "-c", POD, f"pods-{number}", *words], cwd=HERE, stderr=log
-            )
-            stack.enter_context(pod)
-            stack.callback(pod.kill)
+            argv = [sys.executable, "-c", POD, f"pods-{number}", *words]
+            pod = ServerProcess(host, argv, tmp_path / "log", cwd=HERE)
+            stack.callback(pod.kill_and_wait)
         options = {"password": PASSWORD, "ssl": True, "ssl_cert_reqs": "none", "retry": None}
         clients = [stack.enter_context(redis.Redis(host, port, **options)) for host in hosts]
 

@@ -19,6 +19,7 @@ import pytest
 import redis
 import trio
 
+from chaos.launching import ServerProcess, answers
 from client.inspection.cluster_view import build_rows
 from client.inspection.node_view import observe_all
 from client.ports import free_port
@@ -32,23 +33,15 @@ GRAPEVINE = str(Path(sys.executable).with_name("grapevine"))
 
 
 @contextmanager
-def running(directory: Path, port: int, *words: str) -> Iterator[subprocess.Popen[bytes]]:
-    with (directory / "stderr").open("ab") as log:
-        command = [GRAPEVINE, *words, "--port", str(port), "--dir", str(directory)]
-        process = subprocess.Popen(command, stderr=log)
+def running(directory: Path, port: int, *words: str) -> Iterator[ServerProcess]:
+    command = [GRAPEVINE, *words, "--port", str(port), "--dir", str(directory)]
+    process = ServerProcess("the node", command, directory / "stderr")
     try:
         resource.prlimit(process.pid, resource.RLIMIT_CORE, (0, 0))
-        while process.poll() is None:
-            try:
-                with redis.Redis(port=port) as client:
-                    client.ping()
-                break
-            except redis.ConnectionError:
-                time.sleep(0.05)
+        process.wait_ready(lambda: answers(port))
         yield process
     finally:
-        process.kill()
-        process.wait()
+        process.kill_and_wait()
 
 
 @pytest.mark.extended

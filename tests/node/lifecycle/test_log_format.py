@@ -8,8 +8,8 @@ from datetime import datetime
 
 import pytest
 
+from chaos.launching import ServerProcess
 from client.ports import free_ports
-from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -55,14 +55,8 @@ def test_a_process_logs_only_json_from_start_to_stop(tmp_path, command):
         return "ready" in file.read_text()
 
     words = [*command.split(), f"--port={port}", f"--dir={tmp_path}"]
-    with (
-        file.open("w") as log,
-        subprocess.Popen([sys.executable, "-m", "deploy.cli", *words], stdout=log, stderr=log) as process,
-    ):
-        try:
-            wait_until(started, within_s=60, describe=file.read_text)
-        finally:
-            process.terminate()
+    with ServerProcess(command, [sys.executable, "-m", "deploy.cli", *words], file) as process:
+        process.wait_ready(started)
     assert file.read_text()
     for line in map(json.loads, file.read_text().splitlines()):
         assert list(line) == ["timestamp", "level", "logger", "pid", "message"]

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 import redis
 
+from chaos.launching import AttachedProcess
 from client.ports import free_ports
 from node.config.config import Config
 from node.lifecycle.supervisor import report_ready, supervisor_of
@@ -42,7 +43,7 @@ def test_a_redis_conf_under_systemd(tmp_path: Path) -> None:
     with ExitStack() as stack:
         systemd, syslog = (stack.enter_context(receiving(tmp_path / name)) for name in ("notify", "syslog"))
         node = stack.enter_context(
-            subprocess.Popen(words, cwd=tmp_path, env=environment, stdout=subprocess.PIPE)
+            AttachedProcess(words, cwd=tmp_path, env=environment, stdout=subprocess.PIPE)
         )
         stack.callback(node.kill)
         assert b"READY=1\n" in systemd.recv(1000)
@@ -59,7 +60,7 @@ def test_a_redis_conf_under_systemd(tmp_path: Path) -> None:
         assert f"<157>cache[{node.pid}]: Ready to accept connections".encode() in lines
         node.send_signal(signal.SIGTERM)
         assert systemd.recv(1000) == b"STOPPING=1\n"
-        assert b"Ready to accept connections" in node.communicate(timeout=30)[0]
+        assert "Ready to accept connections" in node.communicate(timeout=30)[0]
         assert node.returncode == 0
     assert (tmp_path / "redis.conf").read_text().endswith("timeout 9\n")
     assert not {"socket", "pid", "dump.rdb"} & {each.name for each in (tmp_path / "data").iterdir()}

@@ -8,6 +8,7 @@ import sys
 import pytest
 import redis
 
+from chaos.launching import ServerProcess
 from client.ports import free_ports
 from tests.support.waiting import wait_until
 
@@ -44,13 +45,11 @@ def client(tmp_path):
     subprocess.run(["cc", "-shared", "-fPIC", "-xc", "-o", library, "-"], input=KERNEL.encode(), check=True)
     words = [sys.executable, "-m", "node", f"--port={port}", f"--dir={tmp_path}"]
     environment = {**os.environ, "LD_PRELOAD": str(library)}
-    with log.open("w") as stream, subprocess.Popen(words, env=environment, stderr=stream) as process:
-        try:
-            wait_until(lambda: "ready" in log.read_text(), within_s=60, describe=log.read_text)
-            with redis.Redis("127.0.0.1", port, socket_timeout=30) as client:
-                yield client
-        finally:
-            process.kill()
+    with ServerProcess("the node", words, log, env=environment) as process:
+        process.wait_ready(lambda: "ready" in log.read_text())
+        with redis.Redis("127.0.0.1", port, socket_timeout=30) as client:
+            yield client
+        process.kill()
 
 
 @pytest.mark.extended
