@@ -71,6 +71,11 @@ def test_a_folder_of_the_caller_does_not_replace_ours(tmp_path: Path) -> None:
     assert grapevine("--version", cwd=tmp_path).returncode == 0
 
 
+def test_the_help_of_up_does_not_load_the_launcher() -> None:
+    code = "import sys, deploy.commands.main as m; m.build_parser(['up']); sys.exit('trio' in sys.modules)"
+    assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0
+
+
 def test_the_command_imports_nothing_a_node_does_not_need() -> None:
     heavy = {"rich", "trio", "deploy.commands", "deploy.local.launcher", "bench.compare"}
     code = f"import sys, deploy.cli; print({heavy} & set(sys.modules))"

@@ -1,0 +1,556 @@
+"""The steps of `grapevine up`.
+
+It builds a plan from the options and the directory's cluster.json, then runs a launcher in the foreground or
+detached.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import os
+import signal
+import sys
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from client.errors import Failed
+from client.inspection.node_view import observe_all
+from client.ports import LOCAL_HOST
+from client.topology import Address, EndpointPorts
+from deploy.advice.harms import RELEVANT, harms_of_files, harms_of_values, present_harms
+from deploy.backups.backup_files import BackupSource
+from deploy.backups.log_source import open_source
+from deploy.commands.access import enter_own
+from deploy.commands.common_options import BadOptions
+from deploy.commands.restore import fill
+from deploy.local.adoption import find_running
+from deploy.local.default_user import Unconfirmed, WantedPassword, password_hint, require_password
+from deploy.local.encryption_key import key_file_in_use, make_encryption_key
+from deploy.local.fork_server import ForkServer
+from deploy.local.launcher import Launcher, StartFailed
+from deploy.local.logs import LOG_BYTES_MAX
+from deploy.local.password import (
+    empty_password_notice,
+    make_password,
+    password_file,
+    read_password,
+    shared_config,
+)
+from deploy.local.plan import (
+    ClusterPlan,
+    PlanError,
+    last_settings,
+    proxy_port_in,
+)
+from deploy.local.ports import ROUTER_PORT, PortTaken, check_ports
+from deploy.local.processes import ProcessKey, identify, is_alive
+from deploy.local.proxy_port import refuse_other_layout, with_proxy_port, with_room_to_spread
+from deploy.local.record import (
+    ClusterRecord,
+    DirectoryLock,
+    RecordError,
+    cannot_write,
+    read_record,
+    write_record,
+)
+from deploy.local.report import PipeReporter, Reporter, relay
+from deploy.local.secret_settings import hide_typed_secrets
+from deploy.local.shared_settings import (
+    for_existing_cluster,
+    settings_of,
+)
+from deploy.local.tls_files import ca_file, tls_directory
+from deploy.local.wanted_cluster import (
+    ANY_PORT,
+    NO_ROUTER,
+    REPLICAS,
+    SHARDS,
+    UpOptions,
+    find_router_port,
+    resolve,
+    with_free_ports,
+)
+from deploy.operations.rolling import canonical, overridden
+from gossip.state import STATE_FILE
+from node.config.config import Config, ConfigError, StartError
+from node.config.redis_defaults import differing_defaults
+from node.network.listeners import addresses_to_bind
+from node.slots.shape_planner import some
+
+if TYPE_CHECKING:
+    from deploy.commands.screen import Screen
+
+FORK_ABOVE_NODES: Final = 12  # loading the program takes each process most of a second of processor time
+
+
+def start(options: argparse.Namespace, screen: Screen) -> int:
+    """Returns the exit status."""
+    how = f"grapevine down --dir {options.directory}" if options.detach else "Ctrl-C"
+    screen.farewell = f"stop it  {how}"
+    screen.directory = options.directory
+
+    said = _settings_in_file(options) if options.config else ()
+    directory: Path = options.directory.absolute()
+    mode = (f"router-mode={options.router_mode}",) if options.router_mode else ()
+    requested = UpOptions(
+        directory, options.shards, options.replicas, options.port, options.router_port,
+        settings=(*said, *options.settings, *mode), zones=options.zones, restart=not options.no_restart,
+        log_bytes_max=options.log_bytes_max,
+        cluster_mode=None if options.cluster_mode is None else options.cluster_mode == "enabled",
+        endpoints=EndpointPorts(options.primary_port, options.reader_port, options.sentinel_port),
+        auth=options.auth,
+        engine=options.engine,
+        threads=options.threads,
+        memcached_port=options.memcached_port,
+        tls=options.tls,
+        encrypts=options.at_rest_encryption,
+        restore=tuple(options.restore),
+        host=options.host,
+        fork=options.fork,
+        dry_run=options.dry_run,
+    )  # fmt: skip
+    return up(requested, screen, detach=options.detach)
+
+
+def _settings_in_file(options: argparse.Namespace) -> Sequence[str]:
+    """Reads --config, and says where the cluster will differ from a Redis with that file."""
+    try:
+        config = Config.load(options.config, options.settings)
+        said = settings_of(config)
+    except ConfigError as error:
+        raise BadOptions(str(error)) from None
+
+    for line in differing_defaults(config):
+        print(f"grapevine up: {line}", file=sys.stderr)
+    if own := sorted(config.given & {"port", "dir"}):
+        print(
+            f"grapevine up: {' and '.join(own)} in {options.config}: ignored, because each process has"
+            " its own; use --port and --dir",
+            file=sys.stderr,
+        )
+    return said
+
+
+class UpError(Exception):
+    """The cluster cannot be started. The text is one line for the user."""
+
+
+def up(options: UpOptions, screen: Screen, *, detach: bool) -> int:
+    """Starts a cluster.
+
+    In the foreground, it returns when the cluster has stopped. Detached, it returns when the cluster is
+    ready.
+    """
+    hide_typed_secrets()
+    if not screen.accepts(_foreseen_harms(options)):
+        return 1
+    return _detached(options, screen) if detach and not options.dry_run else _launch(options, screen)
+
+
+def _foreseen_harms(options: UpOptions) -> list[str]:
+    """What can be said before the cluster runs. `_confirm` names the rest."""
+    values = canonical(options.settings)
+    harms = harms_of_values(values)
+    with contextlib.suppress(RecordError, PlanError, OSError):  # the start reports it
+        if "maxmemory" in values and (record := read_record(options.directory)) is not None:
+            plan, before = record.plan(options.directory), canonical(record.settings)
+            harms += harms_of_files(list(map(plan.process_directory, plan.nodes())), before, before | values)
+    return harms
+
+
+def _launch(options: UpOptions, reporter: Reporter) -> int:
+    """Runs a launcher in this process until it is stopped."""
+    forks = (options.fork or _is_large(options)) and not options.dry_run
+    fork_server = ForkServer.fork() if forks else None  # before there are threads
+    try:
+        lock = _take_directory(options)
+        with contextlib.closing(contextlib.ExitStack()) as backup_files:  # they must not see our errors
+            _Start(options, reporter, backup_files).run(fork_server)
+    except (
+        StartFailed,
+        UpError,
+        PlanError,
+        RecordError,
+        PortTaken,
+        ConfigError,
+        StartError,
+        Failed,
+    ) as error:
+        reporter.failed(str(error))
+        return 1
+    except OSError as error:
+        if error.filename is None:
+            raise
+        reporter.failed(f"{error.filename}: {error.strerror}")
+        return 1
+
+    if lock is not None:
+        lock.release()
+    return 0
+
+
+def _take_directory(options: UpOptions) -> DirectoryLock | None:
+    """The directory's lock; None for a dry run. Raises UpError if another launcher has it."""
+    lock = None if options.dry_run else DirectoryLock.take(options.directory)
+    is_taken = _has_launcher(options.directory) if options.dry_run else lock is None
+    if is_taken:
+        raise UpError(_already_running(options.directory))
+    return lock
+
+
+class _Start:
+    """One start in a directory: of a new cluster, of a stopped one, or of one whose launcher has died."""
+
+    def __init__(self, options: UpOptions, reporter: Reporter, backup_files: contextlib.ExitStack) -> None:
+        """`backup_files` is closed as soon as the backup is restored."""
+        self._options = options
+        self._directory = options.directory
+        self._reporter = reporter
+        self._backup_files = backup_files
+        self._has_made_password = False
+
+        found = read_record(self._directory)
+        self._running = {} if found is None else find_running(found.plan(self._directory), found)
+        exists = found is not None and (found.formed or self._running)
+        self._known = found if exists else None
+        self._failed_start = None if exists else found
+
+    def run(self, fork_server: ForkServer | None) -> None:
+        """Plans and checks the cluster, writes its files, and supervises it until it is stopped."""
+        source = self._open_backup() if self._options.restore else None
+        record = self._wanted_record()
+        plan = record.plan(self._directory)
+        config = self._check(plan)
+        if self._options.dry_run:
+            self._reporter.note(_describe_start(plan, self._known, self._running))
+            return
+
+        password = self._write_secrets(plan, config)
+        self._write_record(record)
+
+        try:
+            self._supervise(record, source, password, fork_server)
+        except StartFailed:
+            self._take_back()
+            raise
+
+    def _open_backup(self) -> BackupSource:
+        """Also completes the options with the backup's shape."""
+        options = self._options
+        if self._known is not None:
+            raise UpError(
+                f"there is a cluster in {self._directory} already, and its data stays: choose another"
+                " --dir for a new one, or empty this one (FLUSHALL at each primary) and use grapevine"
+                " restore"
+            )
+
+        if options.encrypts and not options.dry_run:  # open_source needs the new cluster's key
+            make_encryption_key(self._directory)
+        key_file = key_file_in_use(self._directory, options.settings)
+        source = self._backup_files.enter_context(
+            open_source(options.restore, None, self._reporter, key_file)
+        )
+        self._options = _as_saved(options, source)
+        return source
+
+    def _wanted_record(self) -> ClusterRecord:
+        known, running = self._known, self._running
+        any_port = self._options.port == ANY_PORT
+        if known is not None:
+            self._options = self._options_for(known)
+        elif any_port:
+            self._options = with_free_ports(self._options)
+
+        record = resolve(self._options, known, find_router_port(self._options, known, running))
+        if known is None:
+            record = with_room_to_spread(record)
+        if f"router-{record.router_port}" not in running:
+            record = with_proxy_port(record, self._options.settings, is_new=known is None, any_port=any_port)
+        if known is not None and running:  # running processes keep their TLS setting
+            record = replace(record, memcached_tls=known.memcached_tls)
+
+        started = tuple(each for each in record.started if each.name in running)
+        return replace(record, launcher=identify(os.getpid()), started=started)
+
+    def _options_for(self, known: ClusterRecord) -> UpOptions:
+        """The options without those that apply only to a new cluster."""
+        options = self._options
+        refuse_other_layout(known.settings, options.settings)
+        changes, left_out = for_existing_cluster(options.settings, known.settings)
+        if left_out:
+            self._reporter.note(left_out)
+        _check_router(options, known, self._running)
+        return replace(options, settings=changes, port=None if options.port == ANY_PORT else options.port)
+
+    def _check(self, plan: ClusterPlan) -> Config:
+        """Refuses invalid settings and taken ports before anything starts. Returns the shared settings."""
+        config = shared_config(self._directory, plan.settings)
+        if not plan.host and {LOCAL_HOST, "0.0.0.0", "localhost"}.isdisjoint(addresses_to_bind(config)):
+            raise UpError(
+                f"bind {config.text('bind')}: the launcher reaches its processes at {LOCAL_HOST}; add it:"
+                f" --set 'bind={config.text('bind')} {LOCAL_HOST}'"
+            )
+
+        self._note_unusual_ports(plan)
+        if self._running and self._options.tls and not ca_file(self._directory).exists():
+            raise UpError(
+                f"--tls: the cluster in {self._directory} still runs without TLS: stop it with"
+                f" grapevine down --dir {self._directory}, then start it with --tls"
+            )
+
+        enter_own(self._directory, plan.settings)  # to ask who has a taken port
+        trio.run(check_ports, plan, self._running)
+        return config
+
+    def _note_unusual_ports(self, plan: ClusterPlan) -> None:
+        known = self._known
+        usual = ROUTER_PORT if known is None else known.router_port
+        follows_from_options = self._options.router_port or plan.plain or plan.host or plan.routers > 1
+        if plan.router_port not in (NO_ROUTER, usual) and not follows_from_options:
+            self._reporter.note(f"the router gets port {plan.router_port}, because {usual} is taken")
+
+        usual = plan.proxy_port if known is None else proxy_port_in(known.settings)
+        if usual and plan.proxy_port not in (0, usual):
+            self._reporter.note(f"plain clients get port {plan.proxy_port} instead of {usual}")
+
+    def _write_secrets(self, plan: ClusterPlan, config: Config) -> WantedPassword | None:
+        """Logs in with them. Returns the password that the started cluster must require."""
+        options = self._options
+        if notice := empty_password_notice(self._directory, replaced=options.auth):
+            self._reporter.note(notice)
+
+        self._has_made_password = options.auth and not read_password(self._directory)
+        _make_secrets(options, config, plan, self._reporter)
+        enter_own(self._directory, plan.settings)
+        if self._running:
+            return None
+        return _wanted_password(options, self._known, is_made=self._has_made_password)
+
+    def _write_record(self, record: ClusterRecord) -> None:
+        if self._failed_start is not None:
+            _forget_failed_start(self._failed_start, self._directory)
+        if self._running:
+            self._reporter.note(_taken_over(self._options, self._running))
+
+        try:
+            write_record(self._directory, record)
+        except OSError as error:
+            if not self._running:
+                raise cannot_write(self._directory, error) from None
+            self._reporter.note(str(cannot_write(self._directory, error)))  # the launcher tries again
+
+    def _supervise(
+        self,
+        record: ClusterRecord,
+        source: BackupSource | None,
+        password: WantedPassword | None,
+        fork_server: ForkServer | None,
+    ) -> None:
+        options = self._options
+        plan = record.plan(self._directory)
+        if not self._running:
+            router = " and a router" if plan.router_port else ""
+            self._reporter.progress(f"starting {plan.node_count} nodes{router}")
+
+        launcher = Launcher(
+            plan,
+            record,
+            self._reporter,
+            restart=options.restart,
+            log_bytes_max=LOG_BYTES_MAX if options.log_bytes_max is None else options.log_bytes_max,
+            fill=None if source is None else partial(self._fill, plan, source),
+            confirm=partial(self._confirm, password),
+            fork_server=fork_server,
+            fork_later=options.fork,
+        )
+        trio.run(launcher.run)
+
+    async def _fill(self, plan: ClusterPlan, source: BackupSource) -> None:
+        await fill(plan.address_of(plan.node_ports[0]), source, self._reporter)
+        self._backup_files.close()
+
+    async def _confirm(self, password: WantedPassword | None, members: Sequence[Address]) -> list[str]:
+        try:
+            return await _confirm(self._options, password, self._reporter, members)
+        except Unconfirmed:
+            self._has_made_password = False  # its file must stay
+            raise
+
+    def _take_back(self) -> None:
+        """Restores the old record, so that the next start does not inherit the fault."""
+        if self._known is None:
+            return
+        with contextlib.suppress(OSError):
+            write_record(self._directory, replace(self._known, launcher=None, started=()))
+            if self._has_made_password:
+                password_file(self._directory).unlink()
+
+
+def _wanted_password(
+    options: UpOptions, known: ClusterRecord | None, *, is_made: bool
+) -> WantedPassword | None:
+    """`is_made`: --auth has just generated the file. A new cluster gets its users from the configuration."""
+    if typed := last_settings(options.settings).get("requirepass"):
+        is_new = known is not None and typed != last_settings(known.settings).get("requirepass")
+        return WantedPassword(typed, is_new, replaces=True)
+    return (
+        WantedPassword(read_password(options.directory), is_made and known is not None)
+        if options.auth
+        else None
+    )
+
+
+async def _confirm(
+    options: UpOptions, password: WantedPassword | None, reporter: Reporter, members: Sequence[Address]
+) -> list[str]:
+    """Holds the options against what the cluster stores, which overrides them. Returns hints for clients."""
+    if password is not None:
+        await require_password(members, password)
+    with contextlib.suppress(Failed):  # the launcher's user may lack the permission
+        for text in await overridden(members[0], options.settings):
+            reporter.note(f"warning: {text}")
+    if not canonical(options.settings).keys().isdisjoint(RELEVANT):
+        for text in await present_harms(await observe_all(members)):
+            reporter.note(f"warning: {text}")
+    return await password_hint(members[0], options.directory)
+
+
+def _has_launcher(directory: Path) -> bool:
+    record = read_record(directory)
+    return record is not None and record.launcher is not None and is_alive(record.launcher)
+
+
+def _describe_start(plan: ClusterPlan, known: ClusterRecord | None, running: Collection[str]) -> str:
+    names = some([each.name for each in plan.processes() if each.name not in running]) or "no process"
+    shape = f"a new cluster of {plan.shards} shards with {plan.replicas} replicas each"
+    return f"would start {names}: {'the cluster' if known else shape} in {plan.directory}"
+
+
+def _is_large(options: UpOptions) -> bool:
+    """Whether the cluster is large enough to be forked even without --fork."""
+    try:
+        record = read_record(options.directory)
+    except RecordError:  # reported when it is read under the lock
+        return False
+    shards = options.shards or (record.shards if record else SHARDS)
+    replicas = (record.replicas if record else REPLICAS) if options.replicas is None else options.replicas
+    return shards * (1 + replicas) > FORK_ABOVE_NODES
+
+
+def _make_secrets(options: UpOptions, config: Config, plan: ClusterPlan, reporter: Reporter) -> None:
+    """Creates the certificates, password and key. Every later start uses them, so all checks come first."""
+    if options.tls or ca_file(options.directory).exists():
+        from deploy.local.certificates import certify_cluster  # noqa: PLC0415  slow, and only for TLS
+        from deploy.machines.certificates import foreign_notes  # noqa: PLC0415
+
+        certify_cluster(plan, config)
+        for note in foreign_notes(tls_directory(options.directory), ()):
+            reporter.note(note)
+    if options.auth:
+        make_password(options.directory)
+    if options.encrypts:
+        make_encryption_key(options.directory)
+
+
+def _as_saved(options: UpOptions, source: BackupSource) -> UpOptions:
+    """Fills in the cluster mode and the number of shards from the backup, unless they were given."""
+    if source.manifest is None:
+        return options
+    mode = source.manifest.cluster_mode if options.cluster_mode is None else options.cluster_mode
+    shards = len(source.manifest.shards) if options.shards is None and mode else options.shards
+    return replace(options, cluster_mode=mode, shards=shards)
+
+
+def _already_running(directory: Path) -> str:
+    try:
+        record = read_record(directory)
+    except RecordError:
+        record = None
+    where = f"in {directory}"
+    if record is None or record.launcher is None:
+        return (
+            f"a cluster is already being started or stopped {where}: wait, or choose another --dir and --port"
+        )
+    return (
+        f"a cluster is already running {where} on port {record.port} and up "
+        f"(launcher: process {record.launcher.pid}): see it with grapevine status --port {record.port}, "
+        f"stop it with grapevine down --dir {directory}"
+    )
+
+
+def _taken_over(options: UpOptions, running: Mapping[str, ProcessKey]) -> str:
+    text = f"the launcher of the cluster in {options.directory} has died"
+    text += f"; its {len(running)} running processes are supervised again"
+    if options.settings:
+        text += ". --set applies when a process next starts (use CONFIG SET to apply it now)"
+    if options.auth or options.encrypts:
+        text += ". A new --auth or --at-rest-encryption protects them only after grapevine down and up"
+        text += ": run both now, because a process that restarts before then gets it alone"
+    return text
+
+
+def _check_router(options: UpOptions, known: ClusterRecord, running: Mapping[str, ProcessKey]) -> None:
+    """Refuses to move a running router to another port.
+
+    Raises:
+        UpError: the options ask for another port, or for no router.
+    """
+    router = known.plan(options.directory).router()
+    if router is not None and router.name in running and options.router_port not in (None, known.router_port):
+        raise UpError(
+            f"the router of the cluster in {options.directory} still runs on port {known.router_port}: leave "
+            f"--router-port and --no-router out, or stop all with grapevine down --dir {options.directory}"
+        )
+
+
+def _forget_failed_start(before: ClusterRecord, directory: Path) -> None:
+    """Deletes the state files of a cluster that never became ready. They hold no data, only its old shape."""
+    plan = before.plan(directory)
+    for process in plan.processes():
+        (plan.process_directory(process) / STATE_FILE).unlink(missing_ok=True)
+
+
+def _detached(options: UpOptions, screen: Screen) -> int:
+    """Runs the launcher in its own session, and returns when the launcher is ready or has failed.
+
+    It forks instead of running a second command line, so the options need no re-encoding. In the child, this
+    function returns when the cluster has stopped.
+    """
+    try:
+        options.directory.mkdir(parents=True, exist_ok=True)
+        log = os.open(options.directory / "launcher.log", os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
+    except OSError as error:
+        screen.failed(str(cannot_write(options.directory, error)))
+        return 1
+    reading, writing = os.pipe()
+    sys.stdout.flush()
+    sys.stderr.flush()
+    pid = os.fork()
+    if pid == 0:
+        os.close(reading)
+        os.setsid()
+        for descriptor, stream in ((os.open(os.devnull, os.O_RDONLY), 0), (log, 1), (log, 2)):
+            os.dup2(descriptor, stream)
+        return _launch(options, PipeReporter(writing))
+    os.close(writing)
+    os.close(log)
+    try:
+        ready = relay(reading, screen)
+    except KeyboardInterrupt:
+        screen.quiet()
+        os.kill(pid, signal.SIGINT)  # safe: the pid of an unreaped child cannot be reused
+        os.waitpid(pid, 0)
+        screen.failed("interrupted before it was ready")
+        return 130
+    if ready is None:
+        screen.failed(f"the launcher exited without a message: see {options.directory / 'launcher.log'}")
+    if not ready:
+        os.waitpid(pid, 0)
+        return 1
+    return 0
