@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, Literal, TypeAlias
+
+# A function finds the name in the words of a call that has succeeded.
+EventName: TypeAlias = str | Callable[[Sequence[bytes]], str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -13,17 +17,23 @@ class KeyEvent:
     Attributes:
         kind: the class letter of notify-keyspace-events, one of `g$lshztd`.
         name: the event, such as `lpush`.
+        arrival: for a command that moves something, the event at its destination. `name` is at its origin.
+        arrival_first: the destination is announced before the origin.
+        removed_only: only the keys that the command has deleted are announced.
         source: `row` publishes `name`; the constants below explain the others.
         expire: when an `expire` event follows; `option` means with EX, PX, EXAT or PXAT after the last value.
         del_only: if the command deletes the key (an empty result, a time in the past), only `del` is sent.
-        no_del: the command removes a key only to overwrite it, so `del` is never sent.
+        no_del: no `del` follows, because the key is only overwritten, or `name` says that it is gone.
         new: `new` is sent even if the destination key existed.
         metadata: the event is sent although WATCH and client tracking see no change.
     """
 
     kind: str = ""
-    name: str = ""
-    source: Literal["row", "arguments", "handler", "none"] = "row"
+    name: EventName = ""
+    arrival: EventName = ""
+    arrival_first: bool = False
+    removed_only: bool = False
+    source: Literal["row", "handler", "none"] = "row"
     expire: Literal["never", "always", "option"] = "never"
     del_only: bool = False
     no_del: bool = False
@@ -31,8 +41,22 @@ class KeyEvent:
     metadata: bool = False
 
 
-# The events differ by key or by argument: node/engine/requests/key_events.pyx has a branch for the command.
-BY_ARGUMENTS: Final = KeyEvent(source="arguments")
+@dataclass(frozen=True, slots=True, eq=False)
+class ByWord:
+    """An event name that the word at position `at` chooses from `names`, which has it in upper case.
+
+    With `counted`, that position holds a number of keys, and the word follows them.
+    """
+
+    at: int
+    names: Mapping[bytes, str]
+    counted: bool = False
+
+    def __call__(self, words: Sequence[bytes]) -> str:
+        at = self.at + 1 + int(words[self.at]) if self.counted else self.at
+        return self.names[words[at].upper()]
+
+
 # The events depend on the data: the command reports them with `Session.did_besides`.
 BY_HANDLER: Final = KeyEvent(source="handler")
 NO_EVENT: Final = KeyEvent(source="none")
@@ -96,6 +120,17 @@ ReportJoin: TypeAlias = Literal[
     "newest_calls", "total", "done", "newest_entries", "denials", "latest", "history",
     "histograms", "texts", "sums", "memory_stats",
 ]  # fmt: skip
+
+# What a following cluster does with a command in its source's stream (node/follow/stream_rules.py).
+# By default it applies a write to those keys that it has, and takes a full sync for anything else.
+FollowRule: TypeAlias = Literal[
+    "skip",
+    "refuse",  # a write that must not run here
+    "as_write",  # it changes its keys although it lacks the flag `write`
+    "script",  # refused, with the advice to replicate a script's effects
+    "library",  # it changes functions, and arrives from each shard of the source
+    "all_keys",  # it changes whole databases
+]
 
 # Which argument limits a command's wait, and its unit.
 Timeout: TypeAlias = Literal[

@@ -21,6 +21,7 @@ from node.command_facts import (
     UNLESS_OWN_SOURCE,
     ConsoleRule,
     FanOut,
+    FollowRule,
     KeyEvent,
     ProxyRule,
     ReportJoin,
@@ -147,8 +148,9 @@ class CommandSpec:
         fan_out: set if the proxy sends the command to all primaries.
         report: set if the proxy joins its own reply with those of all primaries.
         timeout: the argument that the proxy shortens when it resends. Required if the command blocks.
+        follow: set if a following cluster must not treat it as its flags and keys suggest.
         console: overrides the console's default rule for asking twice.
-        internal_flags: flags that COMMAND does not show. `node.command_facts` has the values of these eight.
+        internal_flags: flags that COMMAND does not show. `node.command_facts` has the values of these nine.
         engine_module: the compiled module with the command's function, if it is imported at the first call.
         audit: True if each call leaves a line in the audit log, or a function that decides for each call.
     """
@@ -179,6 +181,7 @@ class CommandSpec:
     fan_out: FanOut | None = None
     report: ReportJoin | None = None
     timeout: Timeout | None = None
+    follow: FollowRule | None = None
     console: ConsoleRule | None = None
     internal_flags: frozenset[str] = frozenset()
     engine_module: str = ""
@@ -340,6 +343,7 @@ def command(
     fan_out: FanOut | None = None,
     report: ReportJoin | None = None,
     timeout: Timeout | None = None,
+    follow: FollowRule | None = None,
     console: ConsoleRule | None = None,
     internal_flags: str = "",
     engine_module: str = "",
@@ -382,6 +386,7 @@ def command(
         fan_out=fan_out,
         report=report,
         timeout=timeout,
+        follow=follow,
         console=console,
         internal_flags=frozenset(internal_flags.split()),
         engine_module=engine_module,

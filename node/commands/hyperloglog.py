@@ -29,6 +29,7 @@ COMMANDS = (
         since="2.8.9", arguments="key:key...",
         complexity="O(1) for one key, O(N) in the number of keys",
         proxy="merge_in_python", internal_flags="may_replicate",
+        follow="as_write",  # it updates the cached count
         summary="Estimates the number of distinct elements across HyperLogLogs.",
     ),
     _sketch(

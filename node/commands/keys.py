@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from node.command_facts import BY_ARGUMENTS, KeyEvent, UnlessConditional
+from node.command_facts import KeyEvent, UnlessConditional
 from node.command_table import KeySpec, command
 from node.commands.help import help_row
 
@@ -34,20 +34,21 @@ _SORTED = (
 )
 _SORT_COST = "O(N + M log M): N elements are there, M are answered; O(N) when nothing is sorted"
 _FLUSH = "[async=(ASYNC | SYNC)]"
+_DELETED = KeyEvent("g", "del", removed_only=True, no_del=True)
 
 COMMANDS = (
     _key(
         "del", -2, "write",
         keys=_REMOVE_ALL, since="1.0.0", arguments="key:key...", tips=_ADDED_UP,
         complexity="O(N) in the number of keys and of the elements they hold",
-        event=BY_ARGUMENTS, retry=True, proxy="split_sum", internal_flags="batch_write key_only",
+        event=_DELETED, retry=True, proxy="split_sum", internal_flags="batch_write key_only",
         summary="Deletes keys; returns how many there were.",
     ),
     _key(
         "unlink", -2, "write fast",
         keys=_REMOVE_ALL, since="4.0.0", arguments="key:key...", tips=_ADDED_UP,
         complexity=_PER_KEY,
-        event=BY_ARGUMENTS, retry=True, proxy="split_sum", internal_flags="batch_write key_only",
+        event=_DELETED, retry=True, proxy="split_sum", internal_flags="batch_write key_only",
         summary="Deletes keys and frees large values incrementally.",
     ),
     _key(
@@ -166,14 +167,16 @@ COMMANDS = (
         "rename", 3, "write",
         keys=(KeySpec("RW access delete"), KeySpec("OW update", begin=2)), since="1.0.0",
         arguments="key:key newkey:key",
-        event=KeyEvent(source="arguments", new=True), retry=False, proxy="same_slot",
+        event=KeyEvent("g", "rename_from", arrival="rename_to", no_del=True, new=True),
+        retry=False, proxy="same_slot",
         summary="Gives a key another name, replacing a key that has it.",
     ),
     _key(
         "renamenx", 3, "write fast",
         keys=(KeySpec("RW access delete"), KeySpec("OW insert", begin=2)), since="1.0.0",
         arguments="key:key newkey:key",
-        event=BY_ARGUMENTS, retry=False, proxy="same_slot",
+        event=KeyEvent("g", "rename_from", arrival="rename_to", no_del=True),
+        retry=False, proxy="same_slot",
         summary="Gives a key another name unless that name is taken.",
     ),
     _key(
@@ -188,7 +191,8 @@ COMMANDS = (
     _key(
         "move", 3, "write fast",
         keys=(KeySpec("RW access update"),), since="1.0.0", arguments="key:key db:integer",
-        event=BY_ARGUMENTS, retry=False,
+        event=KeyEvent("g", "move_from", arrival="move_to", no_del=True),
+        retry=False,
         internal_flags="moves_to_database",
         summary="Moves a key to another database.",
     ),
@@ -230,6 +234,7 @@ COMMANDS = (
         categories="keyspace dangerous", since="1.0.0", arguments=_FLUSH, tips=_EVERYWHERE,
         complexity="O(N) in the number of keys in the database",
         retry=True, fan_out="all_succeeded", internal_flags="whole_database",
+        follow="all_keys",
         summary="Deletes every key of the database.",
     ),
     _server(
@@ -238,6 +243,7 @@ COMMANDS = (
         complexity="O(N) in the number of keys",
         retry=True, fan_out="all_succeeded",
         internal_flags="all_databases",
+        follow="all_keys",
         summary="Deletes every key of every database.",
     ),
     _server(
@@ -245,6 +251,7 @@ COMMANDS = (
         categories="keyspace dangerous", since="4.0.0", arguments="index1:integer index2:integer",
         complexity="O(N) in the number of clients that watch keys there",
         internal_flags="swaps_databases",
+        follow="all_keys",
         summary="Exchanges the contents of two databases.",
     ),
     _key(

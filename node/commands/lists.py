@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from node.command_facts import BY_ARGUMENTS, KeyEvent
+from node.command_facts import ByWord, KeyEvent
 from node.command_table import KeySpec, command
 
 _list = partial(command, group="list", categories="list")
@@ -15,6 +15,10 @@ _DELETE = (KeySpec("RW delete"),)
 _TAKE = (KeySpec("RW access delete"),)
 _MOVE = (KeySpec("RW access delete"), KeySpec("RW insert", begin=2))
 _TAKE_ANY = (KeySpec("RW access delete", last=-2),)
+_POPS = {b"LEFT": "lpop", b"RIGHT": "rpop"}
+_PUSHES = {b"LEFT": "lpush", b"RIGHT": "rpush"}
+_MOVED = KeyEvent("l", ByWord(3, _POPS), arrival=ByWord(4, _PUSHES), arrival_first=True)
+_MOVED_TO_HEAD = KeyEvent("l", "rpop", arrival="lpush", arrival_first=True)
 
 COMMANDS = (
     _list(
@@ -118,14 +122,14 @@ COMMANDS = (
         "lmove", 5, "write denyoom",
         keys=_MOVE, since="6.2.0",
         arguments="source:key destination:key wherefrom=(LEFT | RIGHT) whereto=(LEFT | RIGHT)",
-        event=BY_ARGUMENTS, retry=False, proxy="same_slot",
+        event=_MOVED, retry=False, proxy="same_slot",
         summary="Takes an element from one end of a list, puts it at an end of another, and returns it.",
     ),
     _list(
         "rpoplpush", 3, "write denyoom",
         keys=_MOVE, since="1.2.0", arguments="source:key destination:key",
         deprecated_since="6.2.0", replaced_by="`LMOVE` with the `RIGHT` and `LEFT` arguments",
-        event=BY_ARGUMENTS, retry=False, proxy="same_slot",
+        event=_MOVED_TO_HEAD, retry=False, proxy="same_slot",
         summary="Takes the last element of a list, puts it at the head of another, and returns it.",
     ),
     _list(
@@ -133,7 +137,8 @@ COMMANDS = (
         keys=(KeySpec("RW access delete", counted=True),), since="7.0.0",
         arguments="numkeys:integer key:key... where=(LEFT | RIGHT) [COUNT count:integer]",
         complexity="O(N+M) in the numbers of keys and of elements answered",
-        event=BY_ARGUMENTS, retry=False, proxy="same_slot",
+        event=KeyEvent("l", ByWord(1, _POPS, counted=True)),
+        retry=False, proxy="same_slot",
         summary="Takes elements from an end of the first of several lists that exists.",
     ),
     _list(
@@ -156,14 +161,14 @@ COMMANDS = (
         arguments=(
             "source:key destination:key wherefrom=(LEFT | RIGHT) whereto=(LEFT | RIGHT) timeout:double"
         ),
-        event=BY_ARGUMENTS, retry=False, proxy="same_slot", timeout="last_s",
+        event=_MOVED, retry=False, proxy="same_slot", timeout="last_s",
         summary="As LMOVE, and waits for an element to move.",
     ),
     _list(
         "brpoplpush", 4, "write denyoom blocking",
         keys=_MOVE, since="2.2.0", arguments="source:key destination:key timeout:double",
         deprecated_since="6.2.0", replaced_by="`BLMOVE` with the `RIGHT` and `LEFT` arguments",
-        event=BY_ARGUMENTS, retry=False, proxy="same_slot", timeout="last_s",
+        event=_MOVED_TO_HEAD, retry=False, proxy="same_slot", timeout="last_s",
         summary="As RPOPLPUSH, and waits for an element to move.",
     ),
     _list(
@@ -173,7 +178,8 @@ COMMANDS = (
             "timeout:double numkeys:integer key:key... where=(LEFT | RIGHT) [COUNT count:integer]"
         ),
         complexity="O(N+M) in the numbers of keys and of elements answered",
-        event=BY_ARGUMENTS, retry=False, proxy="same_slot", timeout="first_s",
+        event=KeyEvent("l", ByWord(2, _POPS, counted=True)),
+        retry=False, proxy="same_slot", timeout="first_s",
         summary="Like LMPOP, but blocks until one of the lists exists.",
     ),
 )  # fmt: skip

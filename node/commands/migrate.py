@@ -416,6 +416,7 @@ COMMANDS = (
         " destination-db:integer timeout:integer [COPY] [REPLACE] [authentication=([AUTH password:string]"
         " | [AUTH2 username_password=(username:string password:string)])] [KEYS key:key...]",
         event=NO_EVENT, retry=False, proxy="same_slot",
+        follow="refuse",
         summary="Moves keys to another server.",
     ),
 )  # fmt: skip

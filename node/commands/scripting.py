@@ -195,6 +195,7 @@ COMMANDS = (
         keys=(_ANY_KEY,), categories="scripting", since="2.6.0", complexity=_DEPENDS,
         arguments=f"script:string {_ARGUMENTS}",
         proxy="script", console="script", internal_flags="may_replicate",
+        follow="script",
         summary="Runs a script in Lua.",
     ),
     _scripting(
@@ -203,6 +204,7 @@ COMMANDS = (
         categories="scripting", since="2.6.0", complexity=_DEPENDS,
         arguments=f"sha1:string {_ARGUMENTS}",
         proxy="script", console="script", internal_flags="may_replicate",
+        follow="script",
         summary="Runs a cached script by its digest.",
     ),
     _scripting(
@@ -223,6 +225,7 @@ COMMANDS = (
     _scripting(
         "script", -2, "",
         since="2.6.0", complexity="Depends on the subcommand",
+        follow="skip",
         summary="Container of commands about scripts.",
         subcommands=(
             _scripting(
@@ -291,6 +294,7 @@ COMMANDS = (
     _scripting(
         "function", -2, "",
         since="7.0.0", complexity="Depends on the subcommand",
+        follow="library",
         summary="Container of commands about functions.",
         subcommands=(
             _scripting(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from node.command_facts import BY_ARGUMENTS, UNLESS_OWN_SOURCE, KeyEvent
+from node.command_facts import UNLESS_OWN_SOURCE, KeyEvent
 from node.command_table import KeySpec, command
 
 _set = partial(command, group="set", categories="set")
@@ -68,7 +68,8 @@ COMMANDS = (
         "smove", 4, "write fast",
         keys=(KeySpec("RW access delete"), KeySpec("RW insert", begin=2)), since="1.0.0",
         arguments="source:key destination:key member:string",
-        event=BY_ARGUMENTS, retry=False, proxy="same_slot",
+        event=KeyEvent("s", "srem", arrival="sadd"),
+        retry=False, proxy="same_slot",
         summary="Takes a member from one set and adds it to another.",
     ),
     _set(

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
 
-from node.command_facts import BY_ARGUMENTS, UNLESS_OWN_SOURCE, KeyEvent, UnlessConditional
+from node.command_facts import UNLESS_OWN_SOURCE, ByWord, KeyEvent, UnlessConditional
 from node.command_table import KeySpec, command
 
 _sorted_set = partial(command, group="sorted-set", categories="sortedset")
@@ -27,6 +28,16 @@ _EACH = "O(log N) for each member, O(N) in a packed set"
 _SHOWN = "O(log N + M) with M members in the answer"
 _REMOVED = "O(log N + M) with M members removed"
 _MERGED = "O(N log N) in all members of the inputs"
+_POPS = {b"MIN": "zpopmin", b"MAX": "zpopmax"}
+
+
+def _zadd_event(words: Sequence[bytes]) -> str:
+    """The options end at the first score. A member may have any name."""
+    at = 2
+    while words[at].upper() in (b"NX", b"XX", b"GT", b"LT", b"CH"):
+        at += 1
+    return "zincr" if words[at].upper() == b"INCR" else "zadd"
+
 
 COMMANDS = (
     _sorted_set(
@@ -35,7 +46,7 @@ COMMANDS = (
         arguments="key:key [condition=(NX | XX)] [comparison=(GT | LT)] [change=CH] [increment=INCR]"
         " score_member=(score:double member:string)...",
         complexity=_EACH,
-        event=KeyEvent("z", "zadd"), retry=UnlessConditional(2),
+        event=KeyEvent("z", _zadd_event), retry=UnlessConditional(2),
         summary="Adds members with their scores, or updates existing scores.",
     ),
     _sorted_set(
@@ -183,7 +194,8 @@ COMMANDS = (
         keys=(KeySpec("RW access delete", counted=True),), since="7.0.0",
         arguments="numkeys:integer key:key... where=(MIN | MAX) [COUNT count:integer]",
         complexity="O(K) keys, and O(log N) for each member",
-        event=BY_ARGUMENTS, retry=False, proxy="same_slot",
+        event=KeyEvent("z", ByWord(1, _POPS, counted=True)),
+        retry=False, proxy="same_slot",
         summary="Pops from the first of several sorted sets that exists.",
     ),
     _sorted_set(
@@ -207,7 +219,8 @@ COMMANDS = (
         keys=(KeySpec("RW access delete", begin=2, counted=True),), since="7.0.0",
         arguments="timeout:double numkeys:integer key:key... where=(MIN | MAX) [COUNT count:integer]",
         complexity="O(K) keys, and O(log N) for each member",
-        event=BY_ARGUMENTS, retry=False, proxy="same_slot", timeout="first_s",
+        event=KeyEvent("z", ByWord(2, _POPS, counted=True)),
+        retry=False, proxy="same_slot", timeout="first_s",
         summary="Pops from the first of several sorted sets that exists, waiting for one if needed.",
     ),
     _sorted_set(

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
 
-from node.command_facts import BY_ARGUMENTS, BY_HANDLER, KeyEvent, UnlessConditional
+from node.command_facts import BY_HANDLER, KeyEvent, UnlessConditional
 from node.command_table import KeySpec, command
 from node.commands.syntax import EXPIRY
 
@@ -19,6 +20,10 @@ _IF = (
     "IFEQ ifeq-value:string | IFNE ifne-value:string | IFDEQ ifdeq-digest:string | IFDNE ifdne-digest:string"
 )
 _DELETED = KeyEvent("g", "del", del_only=True)
+
+
+def _getex_event(words: Sequence[bytes]) -> str:
+    return "persist" if len(words) > 2 and words[2].upper() == b"PERSIST" else "expire"
 
 
 COMMANDS = (
@@ -66,7 +71,8 @@ COMMANDS = (
     _string(
         "getdel", 2, "write fast",
         keys=(KeySpec("RW access delete"),), since="6.2.0", arguments="key:key",
-        event=BY_ARGUMENTS, retry=False,
+        event=KeyEvent("g", "del", no_del=True),
+        retry=False,
         summary="Returns a key's value and deletes the key.",
     ),
     _string(
@@ -94,7 +100,8 @@ COMMANDS = (
         since="6.2.0",
         arguments=f"key:key [expiration=({EXPIRY} | PERSIST)]"
         " [lease=(LEASE milliseconds:integer | RELEASE lease:string)]",
-        event=BY_ARGUMENTS, retry=UnlessConditional(2, frozenset({b"exat", b"pxat", b"lease", b"release"})),
+        event=KeyEvent("g", _getex_event, del_only=True),
+        retry=UnlessConditional(2, frozenset({b"exat", b"pxat", b"lease", b"release"})),
         summary="Returns a key's value and sets or removes its expiry.",
     ),
     _string(

@@ -78,6 +78,27 @@ class FollowedStream:
             self.filter.choose(self.slots)
 
     def _rewrite(self, words: list[bytes], database: int) -> Commands:
+        if (commands := self._on_message(words)) is not None:
+            return commands
+
+        row = self._row(words[0])
+        match None if row is None else row.follow:
+            case "skip":
+                return []
+            case "script":
+                raise CannotFollow(
+                    "it replicates scripts instead of their writes, so each EVAL takes a full sync: set"
+                    " lua-replicate-commands yes there"
+                )
+            case "library":
+                return [(0, _repeatable(_applicable(row, words), words))]
+            case "all_keys":
+                return self._on_all_keys(_applicable(row, words).name.encode(), words, database)
+            case _:
+                return self._on_keys(_applicable(row, words), words, database)
+
+    def _on_message(self, words: list[bytes]) -> Commands | None:
+        """Handles what no row describes: a source's notes to its replicas, and commands of its modules."""
         name = words[0].lower()
         if tuple(words[:-1]) in (CATALOG_COMMAND, NAMESPACES_COMMAND):  # each shard sends it
             return [(0, words)] if contains(self.slots, CLUSTER_WIDE_SLOT) else []
@@ -92,35 +113,21 @@ class FollowedStream:
             return []
         if name == b"ping":
             return [(0, words)] if len(words) == 2 and words[1].startswith(INVALIDATED_TAGS) else []
-        if name in (b"eval", b"evalsha"):
-            raise CannotFollow(
-                "it replicates scripts instead of their writes, so each EVAL takes a full sync: set"
-                " lua-replicate-commands yes there"
-            )
-        if name == b"script":  # scripts are replicated by their effects
-            return []
-        if is_command_of(name.decode("latin-1"), self._skip_types):
-            return []
-        spec = self._spec(words)
-        if name == b"function":
-            return [(0, _repeatable(spec, words))]
-        if name in (b"flushall", b"flushdb", b"swapdb"):
-            return self._on_all_keys(name, words, database)
+        return [] if is_command_of(name.decode("latin-1"), self._skip_types) else None
+
+    def _on_keys(self, spec: CommandSpec, words: list[bytes], database: int) -> Commands:
         if database >= self._source.hidden_from:
             return []
-        if (other := _other_database(name, words)) is not None and self._names.target_whole & {
-            database,
-            other,
-        }:
+        other = _other_database(spec, words)
+        if other is not None and self._names.target_whole & {database, other}:
             raise CannotFollow(
-                f"it ran {_shown(name)} with a database that is whole here, which takes a full sync"
+                f"it ran {spec.name.upper()} with a database that is whole here, which takes a full sync"
             )
+
         commands = [(database, each) for each in self._keyed(spec, words, database)]
-        return (
-            self._without_left_behind(name, words, database)
-            if commands and self.filter.leaves_keys and name in (b"restore", b"copy")
-            else commands
-        )
+        if commands and self.filter.leaves_keys and spec.name in ("restore", "copy"):
+            return self._without_left_behind(spec, words, database)
+        return commands
 
     def _on_all_keys(self, name: bytes, words: list[bytes], database: int) -> Commands:
         if name == b"flushdb" and self._names.into_cluster:
@@ -144,12 +151,12 @@ class FollowedStream:
             self.filter.has_renamed or count_whole_keys(Session(self._engine), list(whole), 1) > 0
         )
 
-    def _without_left_behind(self, name: bytes, words: list[bytes], database: int) -> Commands:
+    def _without_left_behind(self, spec: CommandSpec, words: list[bytes], database: int) -> Commands:
         """A key that is left behind may replace one that we have. Ours must go then."""
-        if name == b"restore":
+        if spec.name == "restore":
             skipped = type_of_payload(words[3]) in self._skip_types
             return [(database, [b"UNLINK", words[1]] if skipped else words)]
-        other = _other_database(name, words)
+        other = _other_database(spec, words)
         return [(database if other is None else other, [b"UNLINK", words[2]]), (database, words)]
 
     def _leaving(self, words: list[bytes]) -> SlotSet:
@@ -173,23 +180,13 @@ class FollowedStream:
                 return 0
         raise ValueError(words[0])
 
-    def _spec(self, words: list[bytes]) -> CommandSpec:
-        command = None if b"|" in words[0] else self._engine.registry.get(_shown(words[0]).lower())
-        spec: CommandSpec | None = None if command is None else command.spec
-        if spec is not None and spec.subcommands:
-            spec = spec.subcommand(words[1]) if len(words) > 1 else None
-        # PFCOUNT updates the cached count. Anything else that is no write must not run unchecked.
-        if (
-            spec is None
-            or not spec.accepts(len(words))
-            or not ("write" in spec.flags or spec.name == "pfcount")
-        ):
-            raise CannotFollow(f"its stream has the command {_shown(words[0])}, which cannot be applied here")
-        return spec
+    def _row(self, name: bytes) -> CommandSpec | None:
+        command = None if b"|" in name else self._engine.registry.get(_shown(name).lower())
+        return None if command is None else command.spec
 
     def _keyed(self, spec: CommandSpec, words: list[bytes], database: int) -> list[list[bytes]]:
         keys = spec.keys_of(words)
-        if not keys or spec.name == "migrate":
+        if not keys or spec.follow == "refuse":
             raise CannotFollow(
                 f"its stream has the command {spec.name.upper()}, which cannot be applied here"
             )
@@ -200,7 +197,7 @@ class FollowedStream:
         if spec.splits_by_key and spec.has_whole_groups(words):
             return [spec.part(words, [at]) for at, _ in taken]
         by_pattern = (
-            spec.name == "sort"
+            "key_patterns" in spec.internal_flags
             and not self._source.cluster
             and database not in self._names.target_whole
             and any(b"*" in word for word in words[2:])
@@ -213,10 +210,19 @@ class FollowedStream:
         return [words]
 
 
-def _other_database(name: bytes, words: list[bytes]) -> int | None:
+def _applicable(spec: CommandSpec | None, words: list[bytes]) -> CommandSpec:
+    """The row of this call, or of its subcommand. Raises CannotFollow unless it is a well-formed write."""
+    if spec is not None and spec.subcommands:
+        spec = spec.subcommand(words[1]) if len(words) > 1 else None
+    if spec is not None and spec.accepts(len(words)) and ("write" in spec.flags or spec.follow == "as_write"):
+        return spec
+    raise CannotFollow(f"its stream has the command {_shown(words[0])}, which cannot be applied here")
+
+
+def _other_database(spec: CommandSpec, words: list[bytes]) -> int | None:
     """The database that MOVE or COPY names as its destination."""
-    named = words[2:] if name == b"move" else []
-    if name == b"copy":
+    named = words[2:] if "moves_to_database" in spec.internal_flags else []
+    if "copies_to_database" in spec.internal_flags:
         named = [value for option, value in pairwise(words[3:]) if option.lower() == b"db"]
     return int(named[-1][:20]) if named and named[-1].isdigit() else None
 

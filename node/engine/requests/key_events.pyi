@@ -1,5 +1,5 @@
 def events_of_write(
-    name: str, keys: list[tuple[int, bytes, bool]], removed: dict[tuple[int, bytes], None]
+    rule: object, keys: list[tuple[int, bytes, bool]], removed: dict[tuple[int, bytes], None]
 ) -> list[tuple[int, bytes, bool]]: ...
 def events_of(
     spec: object,

@@ -18,28 +18,28 @@ from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly
 from node.engine.memory.span cimport span_of
 from node.engine.requests.expiry_options cimport expiry_unit
 
-cdef dict POPS = {b"LEFT": b"lpop", b"RIGHT": b"rpop", b"MIN": b"zpopmin", b"MAX": b"zpopmax"}
-cdef dict PUSHES = {b"LEFT": b"lpush", b"RIGHT": b"rpush"}
 cdef dict CLASSES = {b"incrby": "$", b"incrbyfloat": "$", b"expire": "g", b"persist": "g"}  # of events that handlers report
 cdef frozenset OVERWRITES_AFTER = frozenset((b"rename_to", b"copy_to", b"restore"))
-cdef frozenset MOVES = frozenset(("lmove", "blmove", "rpoplpush", "brpoplpush"))
 
 
-def events_of_write(str name, list keys, dict removed):
+def events_of_write(object rule, list keys, dict removed):
     """The keys that a command has written to, each (database, key, changed), as listeners receive them.
 
     Args:
+        rule: the `event` of its row.
         keys: in argument order.
         removed: the (database, key) pairs that the command deleted.
     """
-    if name in ("del", "unlink"):  # some of the keys may not have existed
+    if rule is None:
+        return keys
+    if rule.removed_only:  # some of the keys may not have existed
         gone = {}
         for each in keys:
             checkpoint_quietly(2 * LOOKUP_WORK)
             if each[:2] in removed:
                 gone[each] = None
         return list(gone)
-    return keys[::-1] if name in MOVES else keys
+    return keys[::-1] if rule.arrival_first else keys
 
 
 def events_of(object spec, list words, list keys, dict made, dict removed, list besides):
@@ -53,14 +53,17 @@ def events_of(object spec, list words, list keys, dict made, dict removed, list 
         removed: the (database, key) pairs that the command deleted.
         besides: (event, key, database) that the command reported itself, because they depend on the data.
     """
-    cdef str name = spec.name
     rule = spec.event
     if rule is None or not rule.metadata:
         keys = [each for each in keys if each[2]]
     if not keys and not besides:
         return []
-    if name == "move":  # `keys` lists the destination before the source
-        return [("g", b"move_from", words[1], keys[1][0]), ("g", b"move_to", words[1], keys[0][0])]
+    if "moves_to_database" in spec.internal_flags:  # `keys` lists the destination before the source
+        return [
+            (rule.kind, _name(rule.name, words), words[1], keys[1][0]),
+            (rule.kind, _name(rule.arrival, words), words[1], keys[0][0]),
+        ]
+
     where = {key: database for database, key, _changed in keys}
     named = _named(spec, words, [key for _database, key, _changed in keys], {key for _database, key in removed})
     events = [(kind, event, key, where[key]) for kind, event, key in named]
@@ -77,38 +80,15 @@ def events_of(object spec, list words, list keys, dict made, dict removed, list 
 
 
 def _named(object spec, list words, list keys, set removed):
-    cdef str name = spec.name
     rule = spec.event
-    if rule is None:
+    if rule is None or rule.source == "none":
         return []
-    if name in ("del", "unlink", "getdel"):
-        return [("g", b"del", key) for key in keys]
-    if name in ("rename", "renamenx"):
-        return [("g", b"rename_from", words[1]), ("g", b"rename_to", words[2])]
-    if name == "getex":
-        if words[1] in removed:
-            return [("g", b"del", words[1])]
-        return [("g", b"persist" if words[2].upper() == b"PERSIST" else b"expire", words[1])]
-    if name in MOVES:
-        source, target = (b"RIGHT", b"LEFT") if "rpop" in name else (words[3].upper(), words[4].upper())
-        events = [("l", PUSHES[target], words[2]), ("l", POPS[source], words[1])]
-        keys = [words[1]]
-    elif name == "smove":
-        events = [("s", b"srem", words[1])]
-        if words[1] in removed:
-            events.append(("g", b"del", words[1]))
-        return [*events, ("s", b"sadd", words[2])] if len(keys) > 1 else events
-    elif name in ("lmpop", "blmpop", "zmpop", "bzmpop"):
-        count_at = 2 if name.startswith("b") else 1
-        where = words[count_at + 1 + int(words[count_at])].upper()
-        events = [("z" if "z" in name else "l", POPS[where], key) for key in keys]
-    elif rule.source == "handler":
-        events = []
-    elif rule.source == "row":
-        events = []
-        event = rule.name.encode()
-        if name == "zadd" and _is_increment(words):
-            event = b"zincr"
+    if rule.arrival:
+        return _moved(rule, words, keys, removed)
+
+    events = []
+    if rule.source == "row":
+        event = _name(rule.name, words)
         expires = rule.expire == "always" or (rule.expire == "option" and _has_expiry_option(spec, words))
         for key in keys:
             if key not in removed or not rule.del_only:
@@ -117,17 +97,24 @@ def _named(object spec, list words, list keys, set removed):
                 events.append(("g", b"expire", key))
         if rule.no_del:
             return events
-    else:
-        return []
     return events + [("g", b"del", key) for key in keys if key in removed]
 
 
-# ZADD's options end at the first score. A member may have any name.
-cdef bint _is_increment(list words) except -1:
-    cdef Py_ssize_t at = 2
-    while words[at].upper() in (b"NX", b"XX", b"GT", b"LT", b"CH"):
-        at += 1
-    return words[at].upper() == b"INCR"
+# The events of a command that moves something from its first key to its second.
+cdef list _moved(object rule, list words, list keys, set removed):
+    origin, destination = words[1:3]
+    leaving = [(rule.kind, _name(rule.name, words), origin)]
+    if origin in removed and not rule.no_del:
+        leaving.append(("g", b"del", origin))
+    if destination not in keys:  # a set that had the member already
+        return leaving
+
+    arriving = [(rule.kind, _name(rule.arrival, words), destination)]
+    return arriving + leaving if rule.arrival_first else leaving + arriving
+
+
+cdef bytes _name(object name, list words):
+    return (name if isinstance(name, str) else name(words)).encode()
 
 
 cdef bint _has_expiry_option(object spec, list words) except -1:

@@ -264,7 +264,7 @@ cdef class Listeners(HotKeys):
         if removed:
             self._removed = {}
         written, words = keys, []
-        keys = events_of_write(command.name, keys, removed)
+        keys = events_of_write(command.spec.event, keys, removed)
         if self.tracking.trackers:
             for _database, key, changed in keys:
                 if changed:

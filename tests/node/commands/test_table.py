@@ -162,7 +162,7 @@ def test_a_new_row_without_its_facts_is_caught() -> None:
 
 def test_subscribers_get_an_event_for_every_row_that_promises_one() -> None:
     for spec in ALL.values():
-        if spec.event is not None and spec.event.source in ("row", "arguments"):
+        if spec.event is not None and spec.event.source == "row":
             words = sample(spec, options=True)
             keys = [(0, words[at], True) for at in spec.key_positions(words)]
             events = events_of(spec, words, keys * 2, {}, {}, [])  # MOVE writes its key twice
