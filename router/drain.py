@@ -4,7 +4,7 @@
     2. The pops that still wait are withdrawn. All else is served for a while, because a worker records
        a job that it has just got, and loses it if that fails.
     3. Each client is closed in its next pause between requests, because a client repeats its whole pipeline
-       if a part of it is unanswered.
+       if a part of it is unanswered. Rate limits are suspended, so that the pause comes soon.
     4. Nothing more is read. The remaining clients are closed when their requests so far are answered.
 
 A closed socket stays until its client has the replies. Unread input would otherwise reset the connection.
@@ -27,6 +27,7 @@ from node.engine.proxy.backends import Backend, Pool
 from node.engine.proxy.forwarding import Client
 from node.engine.proxy.pump import undelivered_bytes, unread_bytes
 from node.engine.proxy.tcp_relay import Carried, CarriedNode
+from node.engine.requests.rate_limits import suspend_limits
 
 if TYPE_CHECKING:
     from node.engine.proxy.pump import ProxyPump
@@ -134,6 +135,9 @@ class Drain:
 
     def _close_in_pause(self, client: Session) -> None:
         assert isinstance(client, Client)
+        if client.waits_for_limit:
+            suspend_limits(client.engine)
+            return
         if client in self._held or client.stalled:  # the request that waits has not begun
             pauses = not (client.in_flight or client.retry_count)
         else:

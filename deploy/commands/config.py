@@ -24,6 +24,7 @@ from client.settings import (
 )
 from client.topology import Address
 from deploy.advice.harms import harms_of
+from deploy.advice.unknown_users import unknown_users_in
 from deploy.commands.access import add_access
 from deploy.commands.target import any_member
 from node.config.argument_parser import Parser
@@ -100,6 +101,8 @@ def config(
         values = _stored(pairs, names, is_newer=is_newer and not dry_run)
         if dry_run and (unchecked := trio.run(_check, members, values)):
             screen.warn(f"{some(unchecked)} cannot check a change beforehand, and may refuse it")
+        for text in trio.run(unknown_users_in, members, values):
+            screen.warn(text)
         if not screen.accepts(trio.run(harms_of, members, values)):
             return 1
         if dry_run:

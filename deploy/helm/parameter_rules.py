@@ -35,6 +35,7 @@ from node.config.parameter_kinds import (
     YesNo,
 )
 from node.config.persistence_parameters import FileName, SaveRules
+from node.config.rate_limits import RateLimits
 from node.config.redis_conf import BY_ANY_NAME, DIRECTIVES, OUTDATED
 from node.config.security_parameters import Networks, Renames
 from node.config.service_parameters import FileMode, ShutdownOptions
@@ -121,6 +122,9 @@ def rule_of(kind: Kind) -> dict[str, object]:  # noqa: C901 (a table)
         case FileName():
             name = r"[^/.][^/]*|\.[^/.][^/]*|\.\.[^/]+"
             return _rule(f"|{name}" if kind.optional else name, "a file name without a directory")
+        case RateLimits():
+            limit = r"([^\s=]+|[^\s,;]+)=([1-9][0-9]{0,8}|1000000000)"
+            return _rule(_repeated(limit), "users and their requests a second, such as batch=2000 web=500")
         case Networks():
             return _rule(_repeated(_NETWORK), "networks such as 10.1.0.0/16 or fd00:1::/32")
         case EventClasses():

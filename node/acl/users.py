@@ -26,8 +26,11 @@ from node.acl.rules import Account, CommandCatalogue, RuleError, has_blanks, joi
 from node.acl.tokens import TOKEN_MARK, BadToken, check_token, read_keys
 from node.config.config import ConfigError
 from node.config.config_file import ConfigFile, UnreadableFile
+from node.config.rate_limits import RATE_LIMITS, read_limits, unknown_user_warnings
 from node.engine.requests.acl import User
+from node.engine.requests.metering import reset_counters
 from node.engine.requests.pubsub import BY_WORD
+from node.engine.requests.rate_limits import set_rate_limit
 
 if TYPE_CHECKING:
     from node.acl.cluster_users import ClusterUsers
@@ -74,6 +77,7 @@ class Users:
         self.cluster: ClusterUsers | None = None  # sets users for all members
         self._users: dict[str, User] = {DEFAULT: engine.default_user}
         self._unconfirmed = False
+        self._rate_limits: dict[str, int] = {}
         self.on_certified: Callable[[Session], None] = lambda _session: None
         self.watchers: list[Callable[[], None]] = []  # called after each change that affects logins
         self.on_login: Callable[[Session, bytes, bytes], None] = lambda _session, _name, _password: None
@@ -106,6 +110,9 @@ class Users:
         config.after_change("requirepass", self._set_requirepass)  # a refused CONFIG SET must change no user
         config.before_rewrite(self._check_rewrite)
         config.before_rewrite(self._save_requirepass)
+        config.watch([RATE_LIMITS], self._apply_rate_limits)
+        config.after_change(RATE_LIMITS, self._warn_of_unknown_users)
+        self._warn_of_unknown_users()
 
     def has_logins(self) -> bool:
         """False while clients have only the user `default`, and it needs no password."""
@@ -135,6 +142,25 @@ class Users:
     def engine_user(self, name: str) -> User | None:
         """The engine's object for this user, or None."""
         return self._users.get(name)
+
+    @property
+    def engine_users(self) -> Mapping[str, User]:
+        return self._users
+
+    def reset_statistics(self) -> None:
+        """CONFIG RESETSTAT. Call it after the keyspace's reset."""
+        reset_counters(self._engine, self._users.values())
+
+    def _apply_rate_limits(self) -> None:
+        self._rate_limits = read_limits(self._config.text(RATE_LIMITS))
+        for name, user in self._users.items():
+            set_rate_limit(self._engine, user, self._rate_limits.get(name, 0))
+
+    def _warn_of_unknown_users(self) -> None:
+        """A member that starts learns the cluster's users only after its settings."""
+        if not self._config.is_member or (self.cluster is not None and not self._unconfirmed):
+            for text in unknown_user_warnings(self._config.text(RATE_LIMITS), self.accounts):
+                logger.warning("%s", text)
 
     @property
     def member_login(self) -> Login:
@@ -344,6 +370,7 @@ class Users:
         user = self._users.get(account.name)
         if user is None:
             user = self._users[account.name] = User(as_bytes(account.name), ())
+            set_rate_limit(self._engine, user, self._rate_limits.get(account.name, 0))
         before = user.selectors
         in_cluster = self._engine.cluster
         # A node cannot know how many prefix databases the routers offer.

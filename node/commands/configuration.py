@@ -74,6 +74,7 @@ def resetstat(session: Session, _args: list[bytes]) -> Reply:
     if node.engine.keyspace.tier is not None:
         node.engine.keyspace.tier.reset_statistics()
     node.meter.reset_statistics()
+    node.users.reset_statistics()
     if "syncs" in node.info_sections:
         reset_syncs(node_of(session).replication)
     return OK

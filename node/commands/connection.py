@@ -8,6 +8,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
+from node.cluster.member_node import ClusterNode
 from node.command_table import command
 from node.commands import monitor, pubsub
 from node.commands.arguments import SYNTAX_ERROR, integer, shown
@@ -42,7 +43,12 @@ def hello(session: Session, args: list[bytes]) -> Reply:
 
     HELLO DATABASES is for tools, whose users may lack INFO. It replies with the selected database, the number
     of databases, and the cluster's `spread-databases`.
+
+    HELLO ROUTER is a proxy's first command at a node. It says that the proxy counts and limits the requests.
     """
+    if args[1:] == [b"ROUTER"] and isinstance(process_of(session).cluster, ClusterNode):
+        session.is_metered = False
+        return OK
     if args[1:] == [b"DATABASES"] and (session.authenticated or session.engine.default_user.open):
         layout = session.engine.database_layout
         return [session.database_number, layout.count, layout.text.encode() if layout.isolated else b""]

@@ -21,6 +21,7 @@ from node.config.parameter_kinds import (
     Value,
     YesNo,
 )
+from node.config.rate_limits import RATE_LIMITS, RateLimits
 
 _TEXT: Final = Kind()
 
@@ -126,6 +127,12 @@ SECURITY_PARAMETERS: Final = (
         " configuration",
         doc="Like `client-allow`, for the cluster bus. Messages from other addresses are dropped unread, so"
         " include the networks of future members. Empty: all networks.",
+    ),
+    Parameter(
+        RATE_LIMITS, RateLimits(), "", grapevine_only=True,
+        doc="Requests a second that a user's clients may send to each node or router, separated by spaces:"
+        " `batch=2000 web=500`. Above that, they wait in turn and get no error (docs/operate/rate-limits.md)."
+        " Empty: no limits.",
     ),
     Parameter(
         "acl-pubsub-default", Choice(("resetchannels", "allchannels")), "resetchannels",

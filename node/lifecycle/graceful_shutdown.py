@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Final
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import MemberView, ShardView, best_successor
 from node.cluster.planned_failover import SEEN_MS
+from node.engine.requests.rate_limits import suspend_limits
 from node.network.background_jobs import pause
 from node.replication.failover_command import FOREVER_MS
 from node.replication.last_writes import LastWrites
@@ -164,6 +165,7 @@ class Departure:
         """After a handover, the writers that have waited are redirected."""
         self.loss = ""  # a heir that we had given up may have returned
         self._engine.unpause("shutdown")
+        suspend_limits(self._engine)
         self._replication.pump.resume_stalled()
 
     async def _drain(self) -> None:

@@ -17,6 +17,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
+from client.user_figures import user_fields
 from node.databases import database_fields, prefix_fields
 from node.engine.data.survey import average_ttl_ms
 from node.engine.memory.checkpoints import is_write_halted
@@ -28,6 +29,7 @@ from node.memory import compression
 from node.memory.budget import Usage
 from node.memory.usage import measure
 from node.monitoring.hit_ratio import node_fields
+from node.monitoring.user_figures import figures_by_user
 from node.namespaces.statistics import namespace_fields
 from node.recorders.meter import resident_bytes
 from node.recorders.slow_log import percentile_us
@@ -328,11 +330,19 @@ _SECTIONS: Final[dict[str, tuple[str, Callable[[ProcessContext], Section]]]] = {
     "cluster": ("Cluster", _cluster),
     "search": ("Search", lambda node: search_info(node.engine)),
     "namespaces": ("Namespaces", lambda node: namespace_fields(node.engine)),
+    "users": ("Users", lambda node: user_fields(figures_by_user(node))),
     "hitratio": ("Hitratio", _hitratio),
     "prefixes": ("Prefixes", lambda node: prefix_fields(node.engine, node.clock_us() // 1000)),
     "databases": ("Databases", lambda node: database_fields(node.engine, node.clock_us() // 1000)),
     "keyspace": ("Keyspace", _keyspace),
 }
 # Redis lacks these sections.
-_OPTIONAL: Final = frozenset({"compression", "search", "namespaces", "prefixes", "databases"})
-_DEFAULT: Final = frozenset(_SECTIONS) - {"commandstats", "latencystats", "hitratio", "prefixes", "databases"}
+_OPTIONAL: Final = frozenset({"compression", "search", "namespaces", "users", "prefixes", "databases"})
+_DEFAULT: Final = frozenset(_SECTIONS) - {
+    "commandstats",
+    "latencystats",
+    "users",
+    "hitratio",
+    "prefixes",
+    "databases",
+}

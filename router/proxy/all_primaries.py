@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
 from client.resp import encode_command
@@ -43,7 +43,7 @@ class AllPrimaries:
         dedicated: DedicatedConnections,
         *,
         data_commands: set[str],
-        on_statistics_reset: Callable[[Client], None],
+        on_statistics_reset: Callable[[Client], Awaitable[None]],
     ) -> None:
         self._pump, self._states, self._retries, self._dedicated = pump, states, retries, dedicated
         self._data_commands, self._on_statistics_reset = data_commands, on_statistics_reset
@@ -90,7 +90,7 @@ class AllPrimaries:
         if reply.startswith(b"-"):
             return reply
         if name == "config|resetstat":
-            self._on_statistics_reset(client)
+            await self._on_statistics_reset(client)
         return reply
 
     async def _configure(self, client: Client, links: NodeConnections, words: list[bytes]) -> bytes:

@@ -431,7 +431,10 @@ class ClientStates:
         }
         sessions = self._pump.sessions.values()
         yield "connected_clients", sum(not isinstance(each, Backend) for each in sessions)
-        yield "blocked_clients", len(awaited) + sum(each.stalled for each in sessions)
+        yield (
+            "blocked_clients",
+            len(awaited) + sum(each.stalled and not each.waits_for_limit for each in sessions),
+        )
         yield "tracking_clients", sum(bool(each.identity.owner) for each in self._of.values())
         yield "pubsub_clients", len(self._subscribers)
         yield "watching_clients", len(watched)

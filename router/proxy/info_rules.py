@@ -7,7 +7,7 @@ sum          is added up over the primaries
 counter      the same, with former primaries. Otherwise a failover would look like a reset
 smallest, largest   of the primaries' values
 worst        is the first word among the primaries' that names a problem, or else the first
-derived      is computed from the primaries' figures by a function of info.py or namespaces.py
+derived      is computed from the members' figures by info.py, namespaces.py or user_figures.py
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ INFO: Final[dict[Rule, str]] = {
         used_memory*_human maxmemory maxmemory_human used_memory_peak_perc used_memory_dataset_perc
         allocator_frag_ratio rss_overhead_ratio mem_fragmentation_ratio grapevine_silent_primaries cmdstat_*
         db[0-9]* namespace_* hit_ratio_* hitratio_* sampled_reads misses_* never_read_* eviction_age_seconds
-        compression_ratio
+        compression_ratio user_*
     """,
     "smallest": "rdb_last_save_time tiering_direct_io",
     "largest": """

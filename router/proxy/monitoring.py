@@ -11,9 +11,10 @@ from typing import Final
 import trio
 
 from client.resp import ErrorReply, ReplyParser, encode_command
+from client.user_figures import user_fields
 from node.commands import commands_by_name
 from node.commands.arguments import shown
-from node.context import process_of
+from node.context import ProcessContext, process_of
 from node.engine.proxy.forwarding import Client
 from node.engine.requests.reply import POLL_NAME, CommandError, Reply, Verbatim
 from node.monitoring.info import LOCAL, collect, format_sections, section_names
@@ -26,6 +27,7 @@ from router.proxy.node_connections import (
 from router.proxy.request import Request, run_here
 from router.proxy.retries import Retries, gather
 from router.proxy.slot_map import show_members_to
+from router.proxy.user_figures import ClusterUserFigures
 
 INFO_SECTIONS_MAX: Final = 64  # more arguments than that can only repeat a section
 RUN_AT_NODES: Final = frozenset({"exec", "publish", "spublish"})  # besides the data commands
@@ -39,11 +41,17 @@ class Monitoring:
     """
 
     def __init__(
-        self, states: ClientStates, retries: Retries, start: Callable[..., None], data_commands: set[str]
+        self,
+        router: ProcessContext,
+        states: ClientStates,
+        retries: Retries,
+        start: Callable[..., None],
+        data_commands: set[str],
     ) -> None:
         self._states, self._retries, self._data_commands = states, retries, data_commands
         self._reports = info.PrimaryReports(start)
         self._forecasts = info.PrimaryReports(start, info.FORECAST_REQUEST)
+        self._users = ClusterUserFigures(router, start)
 
     async def reply(self, request: Request) -> Reply:
         """The reply to a command with the rule `report`. Raises CommandError."""
@@ -52,11 +60,13 @@ class Monitoring:
             return await self._info(client, links, words)
         return await self._report(client, links, name, words)
 
-    def reset_statistics(self, client: Client) -> None:
+    async def reset_statistics(self, client: Client) -> None:
         """The router's part of CONFIG RESETSTAT."""
         process_of(client).engine.reset_statistics()
         process_of(client).meter.reset_statistics()
+        process_of(client).users.reset_statistics()
         self._reports.reset()
+        await self._users.reset()
 
     async def _info(self, client: Client, links: NodeConnections, words: list[bytes]) -> Verbatim:
         names = section_names([shown(word) for word in words[1 : 1 + INFO_SECTIONS_MAX]])
@@ -81,6 +91,8 @@ class Monitoring:
             links = self._states.for_no_database(links)
             await self._forecasts.refresh(links.routes, partial(self._retries.ask, links))
             sections["hitratio"] = self._forecasts.forecast(links.routes)
+        if "users" in names and LOCAL not in names:
+            sections["users"] = user_fields(await self._users.total())
         return Verbatim(b"txt", format_sections(sections).encode("utf-8", "surrogateescape"))
 
     async def _report(self, client: Client, links: NodeConnections, name: str, words: list[bytes]) -> Reply:

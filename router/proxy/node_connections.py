@@ -108,16 +108,17 @@ class Identity:
     no_touch: bool = False
 
     def greeting(self, *, reading: bool = False, connection: int = 0) -> list[bytes]:
-        """The commands that set up a connection. The last three may fail.
+        """The commands that set up a connection. The first and the last three may fail.
 
-        The first of these sets the connection's name, with HELLO because every user may send that. The second
-        tells the layout, which nodes of 0.7 do not understand. The last checks that the node responds,
-        because the kernel accepts connections for a paused process.
+        The first leaves the counting and limiting of requests to us, which nodes of 0.8 do not understand.
+        The last three set the connection's name, with HELLO because every user may send that; tell the
+        layout, which nodes of 0.7 do not understand; and check that the node responds, because the kernel
+        accepts connections for a paused process.
 
         Args:
             connection: the node's client id of the connection that receives the invalidations.
         """
-        commands = []
+        commands = [encode_command("HELLO", "ROUTER")]
         if self.password is None:
             own = present_login()
             commands += [encode_command("AUTH", own.user or DEFAULT, own.password)] if own.password else []
@@ -666,7 +667,9 @@ class NodeConnections:
             self._pump.close(backend, "another server has the node's address")
             return None
         # CLIENT NO-TOUCH may be from before a login as a user who lacks it.
-        errors = (each for each in replies[:-3] if each.startswith(b"-") and b"'client|no-touch'" not in each)
+        errors = (
+            each for each in replies[1:-3] if each.startswith(b"-") and b"'client|no-touch'" not in each
+        )
         refusal, is_anonymous = next(errors, None), replies[-1].startswith(b"-NOAUTH ")
         if refusal is None and is_anonymous and self.was_accepted:  # the node has got its first password
             refusal = replies[-1]

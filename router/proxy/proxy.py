@@ -19,6 +19,7 @@ from node.command_facts import ProxyRule
 from node.commands import all_commands, commands_by_name
 from node.commands.arguments import shown
 from node.config.config import StartError
+from node.context import process_with
 from node.engine.data.database_layout import DatabaseLayout
 from node.engine.proxy.backends import Pool
 from node.engine.proxy.forwarding import Client
@@ -110,7 +111,9 @@ class Proxy:
         self.hot = Hot()
         self._scripts = Scripts()
         self.states = ClientStates(engine, pump, self._new_pool, self._begin_task, timeout_ms)
-        self._monitoring = Monitoring(self.states, self._retries, self._begin_task, data_commands)
+        self._monitoring = Monitoring(
+            process_with(engine), self.states, self._retries, self._begin_task, data_commands
+        )
         self._primaries = AllPrimaries(
             pump,
             self.states,

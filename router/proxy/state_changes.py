@@ -66,7 +66,7 @@ class StateChanges:
             while (  # noqa: ASYNC110
                 self.changing.get(client) is change
                 and client.taken_bytes < arrived_bytes
-                and not client.closing
+                and not (client.closing or client.waits_for_limit)
             ):
                 await trio.sleep(POLL_INTERVAL_S)
         if self.changing.get(client) is change:
@@ -85,7 +85,7 @@ class StateChanges:
             while (  # noqa: ASYNC110
                 self.changing.get(client) is change
                 and taken_bytes == client.taken_bytes < client.input_bytes
-                and not client.closing
+                and not (client.closing or client.waits_for_limit)
             ):
                 await trio.sleep(POLL_INTERVAL_S)
         if self.changing.get(client) is change:

@@ -28,12 +28,14 @@ from libc.string cimport memchr, memset, strlen
 
 from node.engine.data.entries cimport prefetch_step
 from node.engine.data.keyspace cimport EXPIRY_NONE, Key
+from node.engine.memcached.metered cimport count_if_error, request_must_wait
 from node.engine.memcached.words cimport KEY_BYTES_MAX, word_is, word_to_int32, word_to_uint32, word_to_uint64
 from node.engine.memory.buf cimport buf_append
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, begin_work, checkpoint, end_work, progress
 from node.engine.memory.span cimport span_bytes, span_of
 from node.engine.memory.value cimport value_bytes
 from node.engine.requests.authorization cimport UNAUTHENTICATED_BYTES_MAX, disabled, must_log_in
+from node.engine.requests.rate_limits cimport note_taken
 from node.engine.requests.resp cimport Arrived, parser_drop_arrived, parser_restart
 from node.engine.requests.session cimport OUTPUT_PAUSE_BYTES
 
@@ -487,15 +489,22 @@ cdef class MemcachedSession(Session):
             self.argv = self.parser.argv + request.argv_base
             self.argc = request.argc
             self.swallow_bytes = request.swallow_bytes
-            if (progress.halted and request.verb != VERB_VERSION and self.wait_for_halt()) or self.run_request(request) == STALLED:
+            if (
+                request_must_wait(self, request)
+                or (progress.halted and request.verb != VERB_VERSION and self.wait_for_halt())
+                or self.run_request(request) == STALLED
+            ):
                 consumed_bytes[0] = request.start_bytes
                 self.swallow_bytes = 0
                 self.stalled = True
                 if self.disk_wait is not None:
                     _read_ahead(self, batch + index + 1, count - index - 1)
                 return index
+            note_taken(self)
             if request.quiet:
                 self.rewind(mark)
+            elif self.out.used_bytes > mark:
+                count_if_error(self, span_of(self.out.data + mark, self.out.used_bytes - mark))
             if self.parser.arrived.used_bytes > 0:
                 parser_drop_arrived(&self.parser, &self.keyspace.store.values)
             if self.engine.ticks_mark >= self.slice_end_ticks:

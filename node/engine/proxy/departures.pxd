@@ -8,7 +8,6 @@ from node.engine.requests.session cimport Session
 from node.engine.sockets.pump cimport Pump
 
 cdef enum:
-    WAITED_MS = 80  # a client that closes after this long without a reply has timed out
     HELD_MS = 750  # the longest that a request waits in the router, if its client has closed or may have
 
 

@@ -6,6 +6,7 @@ as they have sent their requests, and expect them to run. The silence before the
     where the write is                            it is dropped
     refused by a node, or lost with a connection  after any close (`has_left`)
     in the client's input, or with Python         after a timeout. After any close, if it meets a pause or lacks a node for HELD_MS
+    in the queue of a rate limit                  after a timeout
     unread or unsent, as the router stood still   after a timeout
     in a node connection that is stuck            after a timeout, with that connection
 
@@ -19,6 +20,7 @@ from libc.stdint cimport int64_t, uint64_t
 from node.engine.proxy.backends cimport PendingRequest
 from node.engine.proxy.tcp_relay cimport CarriedNode
 from node.engine.proxy.tcp_state cimport FIONREAD, SHUT_RDWR, is_closed, is_stuck, queued_bytes, reset_at_close, tcp_info
+from node.engine.requests.rate_limits cimport WAITED_MS, has_given_up
 from node.engine.requests.registry cimport FLAG_MAY_REPLICATE, FLAG_WRITE
 from node.engine.sockets.channels cimport Channel, channel_at, is_channel, shutdown
 from node.engine.sockets.ticks cimport CLOCK_BOOTTIME, clock_us
@@ -65,6 +67,19 @@ cdef bint _closed_late(Session session) noexcept:
 
 cdef bint _awaits_reply(Client client) except -1:
     return client.has_work() and (client.first == client.next or not client.requests[client.first & (client.room - 1)].muted)
+
+
+cdef bint _has_waited_in_vain(Client client) except -1:
+    return has_given_up(client) if client.waits_for_limit else _awaits_reply(client) and _closed_late(client)
+
+
+cdef inline bint _is_paused(Client client) noexcept:
+    return client.stalled and not client.waits_for_limit
+
+
+# A client that only waits for its rate limit gets further replies, and the next one shows whether it has closed.
+cdef bint _waits_for_cluster(Client client) except -1:
+    return client.has_work() and not (client.waits_for_limit and client.first == client.next)
 
 
 cdef bint _writes_in_python(Client client) except -1:
@@ -155,9 +170,9 @@ cdef class Departures:
 
     cdef bint drops_client(self, Client client) except -1:
         """Call it when a client of the proxy has closed. If it stays, it still gets the replies in flight."""
-        cdef bint has_timed_out = not client.leaves and _awaits_reply(client) and _closed_late(client)
+        cdef bint has_timed_out = not client.leaves and _has_waited_in_vain(client)
         stuck = _stuck_with(client) if has_timed_out and _may_be_writing(client) else ()
-        if stuck or client.stalled or (has_timed_out and (client.waiting_bytes() > 0 or _writes_in_python(client))):
+        if stuck or _is_paused(client) or (has_timed_out and (client.waiting_bytes() > 0 or _writes_in_python(client))):
             self._pump.close(client, GAVE_UP)
         for backend in stuck:
             self._pump.close(backend, ABANDONED)
@@ -199,9 +214,9 @@ cdef class Departures:
             if not isinstance(session, Client):
                 continue
             client = <Client> session
-            if (client.leaves and client.stalled) or (_lacks_node(client) and has_left(client)):
+            if (client.leaves and _is_paused(client)) or (_lacks_node(client) and has_left(client)):
                 gone.append(client)
-            elif (client.read_paused or client in self._held) and not client.leaves and client.has_work():
+            elif (client.read_paused or client in self._held) and not client.leaves and _waits_for_cluster(client):
                 self._backlogged[client] = client.first
         for client in gone:
             self._pump.close(client, GAVE_UP)

@@ -50,6 +50,7 @@ from node.engine.requests.authorization cimport must_log_in, unauthenticated_lim
 from node.engine.requests.engine cimport PAUSE_ALL, PAUSE_NONE, PAUSE_WRITE
 from node.engine.requests.leases cimport with_lease
 from node.engine.requests.overflow cimport is_on_trial, overflow_refusal
+from node.engine.requests.rate_limits cimport command_must_wait, note_taken
 from node.engine.requests.registry cimport (
     FLAG_MAY_REPLICATE,
     FLAG_NO_AUTH,
@@ -110,6 +111,8 @@ cdef inline int _take(Client client, Span raw) except -1:
             return client._wait_for_replies(0)
         if _refuses_on_trial(client, command):
             return TAKEN
+    if client.user.rate_limit is not None and command_must_wait(client, command):
+        return WAITS
     if client.engine.pause_mode != PAUSE_NONE and _meets_pause(client, command):
         return WAITS
     if client.transaction is not None and is_queued(command):
@@ -310,6 +313,7 @@ cdef class Client(Pipeline):
             self.input_at = input.at
             Session._process(self, input.at, size, taken_bytes, 1)
             return TAKEN
+        note_taken(self)
         taken_bytes[0] = size
         self.waits_ms = 0
         if parser.arrived.used_bytes > 0:

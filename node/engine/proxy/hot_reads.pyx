@@ -9,6 +9,7 @@ from node.engine.proxy.hot cimport Hot
 from node.engine.proxy.pipeline cimport TAKEN, Pipeline, Request
 from node.engine.requests.registry cimport Command
 from node.engine.requests.replies cimport REPLIES_ON, REPLIES_SKIP
+from node.engine.requests.routers cimport begins
 
 
 cdef int send_read(Pipeline client, Command command, int slot, Span raw) except -1:
@@ -37,6 +38,10 @@ cdef int _send_hot(Pipeline client, int slot, Span raw) except -1:
     if _awaits_write(client, slot):
         return client._send_one(slot, True, raw)
     hot.answered += 1
+    if begins(answer, b"$-1", 3) or begins(answer, b"_", 1):
+        client.user.counters.misses += 1
+    else:
+        client.user.counters.hits += 1
     client._begin(slot, True)
     if client.reply_mode == REPLIES_SKIP:
         client.reply_mode = REPLIES_ON

@@ -38,6 +38,7 @@ from node.engine.memcached.conversation cimport (
     reads_fn,
 )
 from node.engine.memcached.conversation cimport Request as Line
+from node.engine.memcached.metered cimport count_if_error, request_must_wait
 from node.engine.memcached.words cimport word_is
 from node.engine.memory.buf cimport buf_append, buf_append_span
 from node.engine.memory.hashing cimport slot_of_span
@@ -47,6 +48,7 @@ from node.engine.proxy.pipeline cimport ROUTING_VALUES, TAKEN, UNFINISHED, WAITS
 from node.engine.proxy.split_keys cimport send_parts
 from node.engine.requests.authorization cimport must_log_in
 from node.engine.requests.engine cimport PAUSE_NONE
+from node.engine.requests.rate_limits cimport note_taken
 from node.engine.requests.registry cimport FLAG_WRITE, Command
 from node.engine.requests.replies cimport REPLIES_ON, REPLIES_SKIP
 from node.engine.requests.resp cimport resp_bulk, resp_prefixed
@@ -103,8 +105,11 @@ cdef class MemcachedClient(Client):
         self.argv = own.parser.argv
         self.argc = line.argc
         self.reply_mode = REPLIES_SKIP if line.quiet else REPLIES_ON
+        if request_must_wait(self, &line):
+            return WAITS
         outcome = self._take_line(&line, span_of(input.at, line.len_bytes))
         if outcome == TAKEN:
+            note_taken(self)
             taken_bytes[0] = line.len_bytes
             self.waits_ms = 0
         return outcome
@@ -169,6 +174,7 @@ cdef class MemcachedClient(Client):
             return self._wait_for_replies(0)
         own._process(raw.at, raw.len_bytes, &taken_bytes, 1)
         buf_append(&self.out, own.out.data, own.out.used_bytes)
+        count_if_error(self, span_of(own.out.data, own.out.used_bytes))
         own.rewind(0)
         self.reply_mode = REPLIES_ON
         if own.closing:
@@ -230,7 +236,9 @@ cdef class MemcachedClient(Client):
         cdef Request *request
         cdef const unsigned char *asked
         if reply.at[0] != 45:
-            return buf_append_span(&self.out, _inside(reply))
+            reply = _inside(reply)
+            count_if_error(self, reply)
+            return buf_append_span(&self.out, reply)
         text = span_bytes(span_of(reply.at + 1, reply.len_bytes - 3))
         if self.own.protocol != BINARY:
             return self._write_error(text)
@@ -251,6 +259,8 @@ cdef class MemcachedClient(Client):
             text = _inside(reply)
             if text.len_bytes < END_BYTES or not word_is(span_of(text.at + text.len_bytes - END_BYTES, END_BYTES), b"END\r\n", 5):
                 self.out.used_bytes = mark
+                if reply.at[0] == 45:
+                    self._count_error(span_bytes(reply))
                 return self._write_reply(reply)
             buf_append(&self.out, text.at, text.len_bytes - END_BYTES)
         return buf_append(&self.out, b"END\r\n", 5)
@@ -273,10 +283,11 @@ cdef class MemcachedClient(Client):
             else:
                 translate(&own.out, own.header, reply)
             reply = own.take_output()
+        count_if_error(self, span_of(PyBytes_AS_STRING(reply), PyBytes_GET_SIZE(reply)))
         Client.finish(self, reply)
 
     cdef int _refuse(self, bytes text) except -1:
-        self.engine.count_error(text.split(b" ", 1)[0])
+        self.count_error(text)
         if self.reply_mode == REPLIES_SKIP:
             self.reply_mode = REPLIES_ON
             return 0

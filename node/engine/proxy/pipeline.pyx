@@ -606,7 +606,7 @@ cdef class Pipeline(Requester):
         raise NotImplementedError
 
     cdef int _count_error(self, bytes reply) except -1:
-        return self.engine.count_error(reply[1:-2].split(b" ", 1)[0])
+        return self.count_error(reply[1:-2])
 
     cdef int _report_crossslot(self, str name) except -1:
         if self.pool.handle_in_python is not None:

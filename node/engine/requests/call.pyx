@@ -27,6 +27,7 @@ from node.engine.requests.key_prefix cimport KeyPrefix
 from node.engine.requests.key_profile cimport Cost, KeyProfile
 from node.engine.requests.held cimport Hold
 from node.engine.requests.key_positions cimport listed_keys
+from node.engine.requests.metering cimport count_failure, count_work
 from node.engine.requests.registry cimport (
     FLAG_DENYOOM, FLAG_HASHES, FLAG_MAY_REPLICATE, FLAG_MOVABLEKEYS, FLAG_PUBSUB, FLAG_READONLY, FLAG_REPLACES, FLAG_WRITE, Command,
 )
@@ -408,6 +409,7 @@ cdef class Call(HeldReplies):
         cdef int others = engine.timed_count - 1
         cdef Command last = <Command> <PyObject *> engine.timed_together[others]
         cdef uint64_t ticks = engine.count_times()
+        count_work(self, engine.ticks_mark - ticks, engine.ticks_mark)
         if engine.slot_usage != NULL and others == 0 and ran_last and self.first_key_index > 0:
             engine.slot_usage[self.first_key.slot].ticks += ticks
         if ticks >= engine.slow_ticks:
@@ -550,6 +552,10 @@ cdef class Call(HeldReplies):
         if self.engine.close_on_replica_write and error.startswith(b"READONLY ") and not self.apply_stream:
             self.closing = True
         return 0
+
+    cdef int count_error(self, bytes text) except -1:
+        count_failure(self)
+        return HeldReplies.count_error(self, text)
 
     cdef int reply_error_bytes(self, bytes text) except -1:
         self.close_if_readonly(text)  # the error may come from a script

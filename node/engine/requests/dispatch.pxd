@@ -20,5 +20,5 @@ cdef inline bint has_any_mode(Session session) noexcept:
         session.apply_stream or session.key_prefix is not None or session.transaction is not None
         or session.subscriptions is not None or session.monitors or session.asking or session.reply_mode != REPLIES_ON
         or progress.halted or session.keyspace.tier is not None or session.engine.renamed is not None
-        or session.engine.pause_mode != PAUSE_NONE
+        or session.engine.pause_mode != PAUSE_NONE or session.user.rate_limit is not None
     )

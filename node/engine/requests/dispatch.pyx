@@ -19,6 +19,7 @@ from node.engine.requests.leases cimport with_lease
 from node.engine.requests.overflow cimport is_on_trial, overflow_refusal
 from node.engine.requests.registry cimport (
     DATABASES_SELECT,
+    FLAG_ADMIN,
     FLAG_ALLOW_BUSY,
     FLAG_DENYOOM,
     FLAG_HASHES,
@@ -75,6 +76,8 @@ cdef int dispatch_command(Session session, Command command, bint has_modes) exce
 
     flags = command.flags
     if has_modes:
+        if flags & FLAG_ADMIN and session.is_metered and "members_only" in command.spec.internal_flags:
+            session.is_metered = False  # it passes on what a client has asked of another member
         if _waits_for_disk(session, command):
             return STALLED
         flags = _request_flags(session, command)

@@ -97,6 +97,7 @@ cdef class Engine:
         self.waiters = Waiters()
         self.watched = {}
         self.behind_halt = []
+        self.limit_queues = []
         self.evictor.watched = self.watched
         self.evictor.on_evicted = self.touch_key
         from node.engine.requests.listeners import Listeners  # imported late to avoid a cycle

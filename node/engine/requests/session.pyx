@@ -24,6 +24,7 @@ from node.engine.requests.call cimport NOTHING_RUNS, Call, SessionKind, make_sou
 from node.engine.memory.buf cimport buf_append, buf_drop_front, buf_free
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.key_positions cimport KeyPositions, find_keys
+from node.engine.requests.rate_limits cimport command_must_wait, note_taken
 from node.engine.requests.registry cimport Command
 from node.engine.requests.resp cimport (
     PARSE_BROKEN,
@@ -107,6 +108,8 @@ cdef bytes _size_refusal(Session session, Command command):
 cdef inline int _run_request(Session session, Command command, Py_ssize_t len_bytes, bint has_modes) except -1:
     cdef Py_ssize_t unread_bytes = session.out.used_bytes + session.pinned_bytes
     cdef Py_ssize_t reply_bytes
+    if has_modes and session.user.rate_limit is not None and command_must_wait(session, command):
+        return STALLED
     if has_modes and session.key_prefix is not None and command is not None:
         session.argv = session.key_prefix.put(command, session.argv, session.argc)
         session.first_key_index = 0  # the key was located without its prefix
@@ -114,6 +117,7 @@ cdef inline int _run_request(Session session, Command command, Py_ssize_t len_by
     if _admit_size(session, command, len_bytes) and dispatch_command(session, command, has_modes) == STALLED:
         return STALLED
 
+    note_taken(session)
     reply_bytes = session.out.used_bytes + session.pinned_bytes - unread_bytes
     if session.parser.arrived.used_bytes > 0:
         session.measured(command, len_bytes + _arrived_bytes(&session.parser), reply_bytes)
@@ -155,6 +159,8 @@ cdef int _first_counted_key(Command command, const Span *argv, int argc) except 
 cdef int _serve_waiters(Session session, int *command_budget) except -1:
     if session.apply_stream and progress.session != NULL:
         return 0  # it is fed within a request, and the pump serves them after that
+    if session.engine.timed_count:  # or they would count for the user of a woken client
+        session.timed(False)
     session.engine.serve_waiters()
     if session.slice_end_ticks == 0:  # a woken command has halted
         command_budget[0] = 0
@@ -574,7 +580,7 @@ cdef class Session(Blocking):
         elif self.tracking is not None and not self.running_script_or_multi:
             self.tracking.set_caching(False)
         # Do not use reply_error_bytes, which would count the failure against the previous command.
-        self.engine.count_error(text.split(b" ", 1)[0])
+        self.count_error(text)
         resp_line(&self.out, 45, span_of(PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text)))
         return 0 if self.running_script_or_multi else self.mute(mark)
 

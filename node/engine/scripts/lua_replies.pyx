@@ -25,6 +25,7 @@ from libc.string cimport memchr, memmove
 from node.engine.memory.buf cimport buf_append
 from node.engine.memory.checkpoints cimport checkpoint_reply
 from node.engine.requests.frame cimport Frame, ReplyReader, reader_bulk, reader_int64, reader_line
+from node.engine.requests.metering cimport count_failure
 from node.engine.requests.session cimport Session
 from node.engine.scripts.job cimport Job
 from node.engine.scripts.lua cimport (
@@ -229,6 +230,7 @@ cdef int lua_write_reply(lua_State *L, ReplyWriter *writer) except -1:
 cdef int count_script_error(Machine *machine, Span text, bint counted) except -1:
     cdef Session caller = (<Frame> (<Job *> machine.owner).frame).caller
     caller.command.failed += 1
+    count_failure(caller)
     if counted:
         return 0
     code = ERROR_CODE.match(span_bytes(span_of(text.at, min(text.len_bytes, <Py_ssize_t> 32))))

@@ -245,6 +245,8 @@ cdef class Connections:
         """Frees what a closed session holds, and tells the rest of the node."""
         session.unwatch()
         session.stop_waiting()
+        if session.waits_for_limit:
+            session.limit_queue.forget(session)
         self.engine.observer.forget(session)
         self._graveyard.append(session)
         buf_free(&session.inbuf)
@@ -429,6 +431,7 @@ cdef class Connections:
         try:
             session = (self._protocol or Session)(self.engine, address=address, local_address=_address(fd, False))
             session.protocol = self._protocol
+            session.is_metered = True
             if context is not None:
                 session.tls = context.begin(fd)
                 self._newcomers.add(session)

@@ -15,6 +15,8 @@ from libc.string cimport memset
 from node.engine.memory.buf cimport buf_append, buf_free, buf_reserve
 from node.engine.memory.checkpoints cimport progress
 from node.engine.requests.call cimport is_client
+from node.engine.requests.metering cimport count_work, is_own_traffic
+from node.engine.requests.rate_limits cimport has_given_up
 from node.engine.requests.resp cimport parser_wanted_bytes
 from node.engine.requests.session cimport Session
 from node.engine.sockets.channels cimport is_channel, socket_receive
@@ -64,11 +66,15 @@ cdef inline bint _has_hidden_input(Session session) noexcept:
 
 # A stalled session leaves the queue until `resume`.
 cdef int _continue_steps(Inflow inflow, Session session) except -1:
+    cdef uint64_t began_ticks = processor_ticks()
     if progress.halted:
         return session.wait_for_halt()
     if session in inflow._leaving and inflow.engine.monotonic_ms - max(session.active_ms, inflow.engine.halt_ended_ms) > ABANDONED_MS:
         inflow.close(session, "closed by the client")
-    return 0 if session.stalled or session.fd < 0 else session.take_step()
+    if not session.stalled and session.fd >= 0:
+        session.take_step()
+        count_work(session, began_ticks, processor_ticks())
+    return 0
 
 
 # No event announces input that is buffered in OpenSSL. Its deferred one is dropped while the session's input is paused.
@@ -159,7 +165,9 @@ cdef inline ssize_t _read_into_own_buffer(Inflow inflow, Session session, Py_ssi
 
 
 cdef inline void _count_read(Inflow inflow, Session session, ssize_t read_bytes) noexcept:
-    session.active_ms = inflow.engine.monotonic_ms
+    session.active_ms = session.read_ms = inflow.engine.monotonic_ms
+    if is_own_traffic(session):
+        session.user.counters.input_bytes += read_bytes
     inflow.engine.counters.net_input_bytes += read_bytes
     inflow.engine.counters.socket_reads += 1
     if session.apply_stream:
@@ -342,7 +350,7 @@ cdef class Inflow(Outflow):
         """Handles a client that closed its sending side: its commands still run, and it gets the replies before we close.
 
         Returns False if no replies are pending. A blocked client is dropped, because we cannot tell whether it still reads."""
-        if not is_client(session):
+        if not is_client(session) or (session.waits_for_limit and has_given_up(session)):
             return False
         if session.out.used_bytes == session.out_sent and not (session.in_ready or session.more or goes_on_soon(self, session)):
             return False

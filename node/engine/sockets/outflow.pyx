@@ -20,6 +20,7 @@ from libc.string cimport memset
 
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
 from node.engine.requests.call cimport is_client, receives_stream
+from node.engine.requests.metering cimport is_own_traffic
 from node.engine.requests.pubsub cimport has_own_subscriptions
 from node.engine.requests.queries cimport query_account
 from node.engine.structures.effects cimport NOBODY_READS, READER_FEEDS
@@ -222,6 +223,8 @@ cdef class Outflow(Connections):
                 session.out_sent += sent
             session.output_bytes += sent
             session.active_ms = self.engine.monotonic_ms
+            if is_own_traffic(session):
+                session.user.counters.output_bytes += sent
             if receives_stream(session):  # replication traffic
                 self.engine.counters.net_repl_output_bytes += sent
             else:

@@ -47,6 +47,7 @@ from node.engine.sockets.poller cimport (
 )
 from node.engine.sockets.inflow cimport READ_BYTES
 from node.engine.sockets.outflow cimport why_broken
+from node.engine.requests.rate_limits cimport serve_limit_queues
 from node.engine.requests.routers cimport is_router
 from node.engine.requests.session cimport Session
 from node.engine.memory.smoothed_clock cimport SteadyClock
@@ -74,6 +75,13 @@ cdef inline bint _has_work(Pump pump) except -1:
     if pump.tunnels.count and pump.tunnels.have_work():
         return True
     return len(pump._ready) > 0 or len(pump._unfinished) > 0 or len(pump._deferred) > 0 or len(pump._unsent) > 0
+
+
+# When blocked clients or those in a rate limit's queue next need a turn; 0: never.
+cdef inline int64_t _next_deadline_ms(Engine engine) noexcept:
+    if engine.limits_due_ms == 0 or 0 < engine.waiters.next_deadline_ms < engine.limits_due_ms:
+        return engine.waiters.next_deadline_ms
+    return engine.limits_due_ms
 
 
 # An interrupted poll has found no events. Raises for any other error.
@@ -398,6 +406,8 @@ cdef class Pump(Inflow):
         # Do this even if no client waits, so that a past deadline is not mistaken for the timer's current one.
         if 0 < engine.waiters.next_deadline_ms <= engine.monotonic_ms:
             engine.expire_waiters()
+        if 0 < engine.limits_due_ms <= engine.monotonic_ms:
+            serve_limit_queues(engine)
         self._turn_number += 1
         self._turn_is_long = self._catch_up_until_ms != 0
         if self._ready or does_long_work:
@@ -426,8 +436,8 @@ cdef class Pump(Inflow):
             self._limit_input()
         if self._weighs:
             self._limit_memory()
-        if engine.waiters.next_deadline_ms != poller.timer_ms:
-            poller.set_timer(engine.waiters.next_deadline_ms)
+        if _next_deadline_ms(engine) != poller.timer_ms:
+            poller.set_timer(_next_deadline_ms(engine))
         if self._graveyard:
             self._graveyard.clear()
         if engine.keyspace.tier is not None:

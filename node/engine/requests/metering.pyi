@@ -1,0 +1,9 @@
+from collections.abc import Iterable
+
+from node.engine.requests.acl import User
+from node.engine.requests.engine import Engine
+from node.engine.requests.session import Session
+
+def counters_of(user: User) -> dict[str, int]: ...
+def connections_by_user(sessions: Iterable[Session]) -> dict[User, int]: ...
+def reset_counters(engine: Engine, users: Iterable[User]) -> None: ...

@@ -1,0 +1,30 @@
+"""Reads and resets the counters of users. metering.pxd says what they count."""
+
+from libc.string cimport memset
+
+from node.engine.requests.acl cimport User, UserCounters
+from node.engine.requests.engine cimport Engine
+from node.engine.requests.session cimport Session
+
+
+def counters_of(User user not None):
+    """Its counters by name."""
+    return user.counters
+
+
+def connections_by_user(sessions):
+    """How many of these sessions each user's clients have."""
+    cdef Session session
+    cdef dict counts = {}
+    for session in sessions:
+        if is_own_traffic(session):
+            counts[session.user] = counts.get(session.user, 0) + 1
+    return counts
+
+
+def reset_counters(Engine engine not None, users):
+    """CONFIG RESETSTAT. Call it after the keyspace's reset."""
+    cdef User user
+    engine.charged_hits, engine.charged_misses = engine.keyspace.hits, engine.keyspace.misses
+    for user in users:
+        memset(&user.counters, 0, sizeof(UserCounters))
