@@ -492,6 +492,7 @@ class Node:
         if found:
             self.ports.open()
         await self.persistence.load(keep_expired=self.config.is_member or bool(self.config.text("replicaof")))
+        self.engine.evictor.accept_excess()
         if found:
             self.ports.close()
         if self.cluster is not None:

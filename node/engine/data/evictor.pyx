@@ -20,6 +20,7 @@ Source: https://redis.io/docs/latest/develop/reference/eviction/ and https://s3f
 from libc.stdint cimport INT64_MAX, int64_t, uint64_t
 
 from node.engine.memory.checkpoints cimport require_open
+from node.engine.data.backlog cimport COMPRESSING_PARTS, backlog_after_step
 from node.engine.data.evictable cimport evictable_bytes, exceeds
 from node.engine.memory.alloc cimport Heap
 from node.engine.structures.recency cimport HEAT_CLOCK, HEAT_FREQUENCY, HEAT_QUEUE, HEAT_TURNOVER, heat_change
@@ -33,14 +34,24 @@ from node.engine.memory.table cimport table_find, word_entry
 from node.engine.data.entries import DoesNotFit
 
 cdef enum:
-    EVICTIONS_PER_CALL = 64  # the most that one command does; housekeeping does the rest
+    EVICTIONS_PER_CALL = 64  # one step. requests/room.pyx repeats it to keep pace
     INDEXED_EVICTIONS_PER_CALL = 12  # a key takes longer to leave a search index
-    KEEPING_UP_EVICTIONS = 4096  # but under a volatile-* policy, up to this many to make up for the last write
-    FREED_PER_CALL = 500  # how many entries of a flushed database are freed in one step
+    FREED_PER_CALL = 500  # how many entries of a flushed database are freed in place of one eviction
+    FREED_ELEMENTS = 100  # and how many elements of removed collections
+    UNFREED_PARTS = 32  # once those take this part of the limit
     GUARDED_BYTES_MIN = 1048576  # a write may always take this much of maxmemory: tables and arenas come in large steps
     LEAP_PARTS = 8  # after the memory has leapt by this part of the limit, one key may exceed all of it
     OVERHEAD_PARTS = 32  # 1/32 of the limit is reserved for tables, besides the largest value
     SMALL_WRITE_BYTES = 262144  # what a write may allocate beside its arguments: a few arenas
+
+# How a step of making room has ended.
+cdef enum Ending:
+    HAS_ROOM
+    FREES  # there is more to evict, move or free
+    FREES_FLUSHED
+    COMPRESSES
+    AWAITS_DISK
+    EXHAUSTED
 
 POLICIES = {
     "noeviction": (EVICT_NOTHING, False, HEAT_CLOCK),
@@ -56,6 +67,50 @@ POLICIES = {
     "allkeys-s3fifo": (EVICT_S3FIFO, False, HEAT_QUEUE),
     "volatile-s3fifo": (EVICT_S3FIFO, True, HEAT_QUEUE),
 }
+
+
+# The background frees large values, but it must not fall behind their eviction. Returns whether some were freed.
+cdef inline bint _free_removed(Evictor evictor) except -1:
+    cdef uint64_t used_bytes = evictor.keyspace.store.heap.used_bytes
+    if used_bytes - evictor._left_bytes <= <uint64_t> evictor.limit_bytes // UNFREED_PARTS:
+        return False
+    if evictor.keyspace.reclaim.condemned_bytes + evictor.keyspace.store.values.condemned_bytes > 0:
+        evictor.keyspace.free_some(FREED_ELEMENTS)
+    return evictor.keyspace.store.heap.used_bytes < used_bytes
+
+
+# No key can be evicted, so the hot values are compressed too.
+cdef Ending _last_resort(Evictor evictor) except? EXHAUSTED:
+    if evictor.keyspace.compressor is None or evictor.policy == EVICT_NOTHING:
+        return EXHAUSTED
+    return EXHAUSTED if evictor.keyspace.compressor.make_room(evictor.limit_bytes, BEFORE_REFUSING) == SPILL_IMPOSSIBLE else COMPRESSES
+
+
+# It begins with the memory in use in `_left_bytes`.
+cdef inline Ending _step(Evictor evictor) except? EXHAUSTED:
+    cdef Keyspace keyspace = evictor.keyspace
+    cdef bint has_freed_flushed = False, may_compress = keyspace.compressor is not None
+    cdef Urgency urgency = BEFORE_REFUSING if evictor.policy == EVICT_NOTHING else BEFORE_EVICTING
+    cdef int spilled, _count
+    for _count in range(EVICTIONS_PER_CALL if keyspace.indexer is None else INDEXED_EVICTIONS_PER_CALL):
+        if not exceeds(evictor._left_bytes, evictor.limit_bytes):
+            return HAS_ROOM
+        if reclaim_waits(&keyspace.reclaim):
+            keyspace.free_some(FREED_PER_CALL)
+            has_freed_flushed = True
+        elif not _free_removed(evictor):
+            if may_compress and keyspace.compressor.make_room(evictor.limit_bytes, urgency) != SPILL_IMPOSSIBLE:
+                return COMPRESSES
+            may_compress = False
+            spilled = SPILL_IMPOSSIBLE if keyspace.tier is None else keyspace.tier.spill()
+            if spilled == SPILL_LATER:
+                return AWAITS_DISK
+            if spilled != SPILL_DONE and (
+                spilled != SPILL_IMPOSSIBLE or evictor.policy == EVICT_NOTHING or keyspace.keeps_expired or not evictor.evict_one()
+            ):
+                return FREES_FLUSHED if has_freed_flushed else _last_resort(evictor)
+        evictor._left_bytes = keyspace.wanted_bytes()
+    return FREES_FLUSHED if has_freed_flushed else FREES
 
 
 cdef class Evictor(WriteGuard):
@@ -94,9 +149,18 @@ cdef class Evictor(WriteGuard):
             return self.limit_bytes
         return self.limit_bytes + self.limit_bytes // 4
 
+    def _excess_bytes(self):
+        return max(<int64_t> self.keyspace.wanted_bytes() - self.limit_bytes, <int64_t> 0) if self.limit_bytes else 0
+
+    def accept_excess(self):
+        """Leaves what is above the limit now to the background, so that no writer waits for it."""
+        self._backlog_bytes, self.is_behind = self._excess_bytes(), False
+
     def _choose_limit(self):
         cdef bint by_ceiling = self.ceiling_bytes > 0 and not 0 < self.maxmemory_bytes <= self.ceiling_bytes
+        cdef int64_t excess_bytes = self._excess_bytes()
         self.limit_bytes = self.ceiling_bytes if by_ceiling else self.maxmemory_bytes
+        self._backlog_bytes = max(self._backlog_bytes + self._excess_bytes() - excess_bytes, 0)
         self.policy = self.named_policy if self.maxmemory_bytes > 0 else EVICT_NOTHING
         self.value_bytes_max = <uint64_t> max(self.limit_bytes - self.limit_bytes // OVERHEAD_PARTS, <int64_t> GUARDED_BYTES_MIN)
         if self.limit_bytes == 0:
@@ -233,6 +297,7 @@ cdef class Evictor(WriteGuard):
         cdef int _count
         require_open()
         if self.limit_bytes == 0 or keyspace.replica_mode:
+            self.accept_excess()
             return keyspace.compressor is not None and keyspace.compressor.keep_up(FOR_A_COPY) == SPILL_LATER
         if keyspace.tier is not None and keyspace.tier.is_overfull() and self.evicts and not keyspace.keeps_expired:
             for _count in range(INDEXED_EVICTIONS_PER_CALL):
@@ -240,7 +305,7 @@ cdef class Evictor(WriteGuard):
                     return False
             return True
         if not exceeds(keyspace.wanted_bytes(), self.limit_bytes):
-            self.is_exhausted = False
+            self.is_exhausted, self.is_behind, self._backlog_bytes = False, False, 0
             return False
         if not self.make_room():
             return False
@@ -249,43 +314,33 @@ cdef class Evictor(WriteGuard):
         return keyspace.wanted_bytes() > <uint64_t> self.limit_bytes
 
     cdef bint make_room(self) except -1:
-        cdef int count, spilled, count_max = EVICTIONS_PER_CALL if self.keyspace.indexer is None else INDEXED_EVICTIONS_PER_CALL
-        cdef uint64_t wanted_bytes = 0
+        cdef Keyspace keyspace = self.keyspace
+        cdef uint64_t used_bytes = keyspace.store.heap.used_bytes, wanted_bytes = keyspace.wanted_bytes()
         cdef uint64_t leap_bytes = max(self._left_bytes, <uint64_t> self.limit_bytes) + <uint64_t> self.limit_bytes // LEAP_PARTS
-        cdef bint has_freed_flushed = False, may_compress = self.keyspace.compressor is not None
-        cdef Urgency urgency = BEFORE_REFUSING if self.policy == EVICT_NOTHING else BEFORE_EVICTING
-        if self.keyspace.store.heap.used_bytes > leap_bytes and self.keyspace.wanted_bytes() > leap_bytes:
-            if self.policy != EVICT_NOTHING and not self.keyspace.keeps_expired and self.keyspace.tier is None:
-                evict_giants(<Victims> self.victims, self)
-        self.is_exhausted = False
-        for count in range(KEEPING_UP_EVICTIONS):
-            wanted_bytes = self.keyspace.wanted_bytes()
-            if not exceeds(wanted_bytes, self.limit_bytes):
-                break
-            # Keys without a TTL that come in while eviction is behind could never be evicted.
-            if count >= count_max and (not self.volatile_only or wanted_bytes <= self._left_bytes or self.keyspace.tier is not None):
-                break
-            if reclaim_waits(&self.keyspace.reclaim):
-                self.keyspace.free_some(FREED_PER_CALL)
-                has_freed_flushed = True
-                if count >= count_max:
-                    break
-                continue
-            if may_compress:
-                if self.keyspace.compressor.make_room(self.limit_bytes, urgency) != SPILL_IMPOSSIBLE:
-                    break
-                may_compress = False
-            spilled = SPILL_IMPOSSIBLE if self.keyspace.tier is None else self.keyspace.tier.spill()
-            if spilled == SPILL_LATER:
-                break
-            if spilled != SPILL_DONE and (
-                spilled != SPILL_IMPOSSIBLE or self.policy == EVICT_NOTHING or self.keyspace.keeps_expired or not self.evict_one()
-            ):
-                self.is_exhausted = not has_freed_flushed
-                if self.keyspace.compressor is not None and self.policy != EVICT_NOTHING:
-                    self.is_exhausted &= self.keyspace.compressor.make_room(self.limit_bytes, BEFORE_REFUSING) == SPILL_IMPOSSIBLE
-                break
-        self._left_bytes = wanted_bytes
+        cdef bint was_behind = self.is_behind
+        cdef int64_t excess_bytes
+        cdef Ending ending
+        self.is_behind, self._left_bytes = False, wanted_bytes
+        if wanted_bytes > leap_bytes and self.policy != EVICT_NOTHING and not keyspace.keeps_expired and keyspace.tier is None:
+            evict_giants(<Victims> self.victims, self)
+            self._left_bytes = keyspace.wanted_bytes()
+        ending = _step(self)
+        self.is_exhausted = ending == EXHAUSTED
+        if ending == HAS_ROOM:
+            self._backlog_bytes = 0
+            return True
+
+        self._left_bytes = keyspace.wanted_bytes()
+        excess_bytes = <int64_t> self._left_bytes - self.limit_bytes
+        self._backlog_bytes = backlog_after_step(self._backlog_bytes, excess_bytes, <int64_t> (wanted_bytes - self._left_bytes))
+        if ending == FREES_FLUSHED:  # such keys count again when a snapshot lets go of them
+            self._backlog_bytes = max(excess_bytes, <int64_t> 0)
+        elif ending == COMPRESSES:
+            self.is_behind = excess_bytes > self._backlog_bytes + self.limit_bytes // COMPRESSING_PARTS
+        elif ending == FREES and (self._left_bytes < wanted_bytes or keyspace.store.heap.used_bytes < used_bytes):
+            self.is_behind = excess_bytes > self._backlog_bytes
+        if not was_behind:
+            self.behind_bytes = wanted_bytes
         return not self.is_exhausted
 
     cdef bint refuses_writes(self) noexcept:

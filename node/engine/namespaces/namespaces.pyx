@@ -11,7 +11,8 @@ cimport cython
 from libc.stdint cimport INT64_MAX, int64_t, uint64_t
 from libc.string cimport memcpy
 
-from node.engine.data.entries cimport BEFORE_REFUSING
+from node.engine.data.backlog cimport backlog_after_step
+from node.engine.data.entries cimport BEFORE_REFUSING, SPILL_LATER
 from node.engine.data.evictor cimport EVICT_NOTHING
 from node.engine.data.keyspace cimport EXPIRY_NONE, Key
 from node.engine.memory.buf cimport Buf, buf_append, buf_free, buf_reserve
@@ -27,16 +28,15 @@ from node.engine.requests.key_positions cimport KeyPositions, find_keys
 from node.engine.requests.registry cimport (
     DATABASES_COPY, DATABASES_MOVE, FLAG_ASKING, FLAG_DENYOOM, FLAG_HASHES, FLAG_PUSHES, FLAG_REPLACES, KEY_WRITE, Command, KeyRun,
 )
+from node.engine.requests.room cimport waits_for_room
 from node.engine.requests.session cimport Session
 from node.engine.structures.reclaim cimport reclaim_waits
 
 cdef enum:
     OVERDRAFT_PARTS = 32  # a write may exceed a quota by this part
     RESERVED_PARTS = 32  # this part of maxmemory stays for keys that can be evicted
-    EVICTIONS_MIN = 64  # what a write may evict, and more for a large one
-    INDEXED_EVICTIONS_MIN = 12  # a key takes longer to leave a search index
-    EVICTIONS_GROWTH_MAX = 64
-    GROWTH_BYTES = 4096  # each this many bytes of a write add the minimum once more
+    EVICTIONS_PER_STEP = 64
+    INDEXED_EVICTIONS_PER_STEP = 12  # a key takes longer to leave a search index
     COUNTED_PER_WRITE = 256  # keys, so that a flood cannot outrun the count
     COUNTED_PER_STEP = 2048
     SHIFTED_KEYS_MAX = 131072  # counted at once when slots are handed over. With more, the database is counted again
@@ -126,42 +126,84 @@ cdef class Namespaces(Quotas):
     cdef uint64_t _last_owed
     cdef uint64_t _given[GIVEN_COUNT]  # a ring with a `_mark` for each default TTL. No bit of an entry is free for that
     cdef unsigned int _given_count
-    cdef int64_t _admitted_keys  # the unprotected keys before the last write
+    cdef int64_t _backlog_bytes  # of all quotas (data/backlog.pxd)
+    cdef int64_t _coming_bytes  # the arguments of the next write, while values are compressed
 
     def __dealloc__(self):
         buf_free(&self._owed)
 
     # --- admission ---------------------------------------------------------------------------------------
 
-    cdef bytes admit(self, object session, object command):
-        cdef int64_t growth
-        if self.engine.loading:
-            return None
+    cdef int make_room(self) except -1:
+        self.is_behind = False
         if self.uncounted_count > 0:
-            self.count_some(COUNTED_PER_WRITE)
+            self._count(COUNTED_PER_WRITE)
         if self.keyspace.indexer is not None:
             self.count_indexes()
         if self.over_count > 0 and not self.keyspace.keeps_expired:
-            growth = 1 + _given_bytes((<Session> session).argv, 1, (<Session> session).argc) // GROWTH_BYTES
-            growth += max(self.unprotected.keys - self._admitted_keys, <int64_t> 0) // self._evictions_min()  # as after an MSET
-            self.evict_excess(self._evictions_min() * min(growth, <int64_t> EVICTIONS_GROWTH_MAX))
-        self._admitted_keys = self.unprotected.keys
+            self._evict_some()
         if self.keyspace.compressor is not None:
-            self._compress_protected(<Session> session)
-        return None if self._plainly_fits(<Session> session, <Command> command) else self.refusal(session, command, False)
+            self._compress_protected()
+        return 0
+
+    cdef int64_t _excess_bytes(self) noexcept:
+        cdef int64_t total = 0
+        cdef int index
+        for index in range(self.over_count):
+            total += max((<Account> self.over[index]).tally.used_bytes - (<Account> self.over[index]).quota_bytes, <int64_t> 0)
+        return total
+
+    cdef int _count(self, int64_t budget_keys) except -1:
+        self.count_some(budget_keys)
+        self._accept_excess()
+        return 0
+
+    # What is above the quotas now is no writer's.
+    cdef int _accept_excess(self) except -1:
+        cdef Account account
+        if self.uncounted_count == 0:  # `_evict_over` drops an account from the list while it is counted
+            for account in self.accounts:
+                note_excess(self, account)
+        self._backlog_bytes, self.is_behind = self._excess_bytes(), False
+        return 0
+
+    cdef int _evict_some(self) except -1:
+        cdef int64_t freed_bytes = self.unprotected.used_bytes, excess_bytes
+        self.evict_excess(EVICTIONS_PER_STEP if self.keyspace.indexer is None else INDEXED_EVICTIONS_PER_STEP)
+        freed_bytes -= self.unprotected.used_bytes
+        excess_bytes = self._excess_bytes()
+        self._backlog_bytes = backlog_after_step(self._backlog_bytes, excess_bytes, freed_bytes)
+        self.is_behind = freed_bytes > 0 and excess_bytes > self._backlog_bytes
+        return 0
+
+    cdef bytes admit(self, object session, object command):
+        cdef Session s = <Session> session
+        cdef Command row = <Command> command
+        if self.engine.loading:
+            return None
+        if self.keyspace.compressor is not None:
+            self._coming_bytes = max(_given_bytes(s.argv, 1, s.argc), self._coming_bytes if self.engine.waiting_for_room else 0)
+        self.make_room()
+        if self.is_behind and waits_for_room(s, row, row.flags if s.transaction is None else FLAG_DENYOOM):
+            return b""
+        return None if self._plainly_fits(s, row) else self.refusal(session, command, False)
 
     # The memory that no eviction can free.
     cdef inline int64_t _protected_bytes(self) noexcept:
         return <int64_t> self.keyspace.wanted_bytes() - self.unprotected.used_bytes + self.unprotected_saved_bytes
 
     # Keys that cannot be evicted are refused before the node is full, so their compression must begin earlier too.
-    cdef int _compress_protected(self, Session s) except -1:
+    cdef int _compress_protected(self) except -1:
         cdef int64_t limit_bytes = self.evictor.limit_bytes
         cdef int64_t excess_bytes = self._protected_bytes() + 2 * (limit_bytes // RESERVED_PARTS) - limit_bytes
+        cdef int64_t in_reach_bytes = self._coming_bytes + 2 * (limit_bytes // RESERVED_PARTS)
+        cdef int outcome
         if self.evictor.policy != EVICT_NOTHING and self.uncounted_count == 0 and not reclaim_waits(&self.keyspace.reclaim):
-            excess_bytes += min(_given_bytes(s.argv, 1, s.argc), limit_bytes // 4)
+            excess_bytes += min(self._coming_bytes, limit_bytes // 4)
             if excess_bytes > 0:
-                self.keyspace.compressor.make_room(<int64_t> self.keyspace.wanted_bytes() - excess_bytes, BEFORE_REFUSING)
+                outcome = self.keyspace.compressor.make_room(<int64_t> self.keyspace.wanted_bytes() - excess_bytes, BEFORE_REFUSING)
+                # Further above, the limit was lowered, and nobody waits for that.
+                self.is_behind |= outcome == SPILL_LATER and limit_bytes // RESERVED_PARTS // 2 < excess_bytes <= in_reach_bytes
         return 0
 
     # The usual case of `refusal`, at a fraction of its cost: one key that stores its arguments, and has room.
@@ -174,9 +216,6 @@ cdef class Namespaces(Quotas):
             return False
         account, value_bytes = account_of(self, s.database, &s.first_key), _given_bytes(s.argv, 1, s.argc)
         return value_bytes <= (<Account> account).quota_bytes and self._verdict(<Account> account, value_bytes) == FITS
-
-    cdef inline int _evictions_min(self) noexcept:
-        return EVICTIONS_MIN if self.keyspace.indexer is None else INDEXED_EVICTIONS_MIN
 
     cdef bytes refusal(self, object session, object command, bint is_full):
         cdef Session s = <Session> session
@@ -378,12 +417,13 @@ cdef class Namespaces(Quotas):
         require_open()
         self.shift_budget_keys = SHIFTED_KEYS_MAX
         if self.uncounted_count > 0:
-            self.count_some(COUNTED_PER_STEP)
+            self._count(COUNTED_PER_STEP)
         self.count_indexes()
         more = self.tidy() or self.uncounted_count > 0
         if self.keyspace.replica_mode or self.keyspace.keeps_expired or self.engine.loading:
+            self._accept_excess()
             return more
-        self.evict_excess(self._evictions_min())
+        self._evict_some()
         return more or self.over_count > 0
 
 
@@ -422,7 +462,7 @@ def set_namespaces(Engine engine not None, limits):
             account.max_ttl_ms = each.max_ttl_ms
             account.default_ttl_ms = min(each.default_ttl_ms or each.max_ttl_ms, each.max_ttl_ms or each.default_ttl_ms)
             note_excess(namespaces, account)
-        namespaces.count_some(COUNTED_PER_STEP)
+        namespaces._count(COUNTED_PER_STEP)
     if old is not None and old is not namespaces:
         old.policy_changed()  # frees its key sets now, and not when the garbage collector comes
     engine.keyspace.namespaces = namespaces

@@ -8,12 +8,15 @@
 # the checks of its own origin.
 from libc.stdint cimport uint32_t
 
-from node.engine.data.entries cimport BEFORE_REFUSING, FOR_A_COPY
+from node.engine.data.entries cimport BEFORE_EVICTING, BEFORE_REFUSING, FOR_A_COPY, Urgency
 from node.engine.data.evictable cimport exceeds
+from node.engine.data.evictor cimport EVICT_NOTHING
+from node.engine.memory.checkpoints cimport progress
 from node.engine.requests.call cimport ROUTE_READONLY, Call
 from node.engine.requests.databases cimport database_refusal
 from node.engine.requests.registry cimport FLAG_DENYOOM, FLAG_LOADING, FLAG_MAY_REPLICATE, FLAG_MOVABLEKEYS, FLAG_STALE, FLAG_WRITE, Command
 from node.engine.requests.authorization cimport no_data_error
+from node.engine.requests.room cimport end_overdue_slice, waits_for_room
 from node.engine.requests.routing cimport route_command, route_keyless_write
 
 cdef enum Origin:
@@ -55,11 +58,9 @@ cdef inline bytes cannot_serve(Call call, Command command, uint32_t flags, Origi
         if refusal is not None:
             return refusal
     if exceeds(call.keyspace.store.heap.used_bytes, call.engine.evictor.limit_bytes):
-        if _makes_room(call):
-            if not call.engine.make_room() and flags & FLAG_DENYOOM:
-                return memory_refusal(call, command)
-        elif call.keyspace.compressor is not None:
-            call.keyspace.compressor.keep_up(FOR_A_COPY if call.keyspace.replica_mode else BEFORE_REFUSING)
+        refusal = _make_room(call, command, flags)
+        if refusal is not None:
+            return refusal
     # PING reveals no data. If it failed, liveness probes would restart the replica before its full sync could finish.
     if call.engine.stale and not flags & FLAG_STALE and command.name != "ping":
         return no_data_error()
@@ -71,6 +72,32 @@ cdef inline bytes cannot_serve(Call call, Command command, uint32_t flags, Origi
 # Not inside EXEC and scripts. Eviction ran before them, and half of their work is worse than slightly exceeding a limit.
 cdef inline bint _makes_room(Call call) noexcept:
     return not call.keyspace.replica_mode and not call.running_script_or_multi
+
+
+# Returns as `cannot_serve` does.
+cdef inline bytes _make_room(Call call, Command command, uint32_t flags):
+    cdef bint has_room = True
+    if not _makes_room(call):
+        if call.keyspace.compressor is not None:
+            call.keyspace.compressor.keep_up(_urgency(call))
+        return None
+    if call.engine.waiting_for_room is None or not call.engine.evictor.is_behind:  # otherwise the pump is at it
+        has_room = call.engine.make_room()
+        if call.keyspace.compressor is not None and progress.work_left < 0:
+            end_overdue_slice(call)
+    # A tier lets the writer wait before it fetches values, which would be moved out again here.
+    if call.engine.evictor.is_behind and call.keyspace.tier is None:
+        if waits_for_room(call, command, flags):
+            return b""
+        has_room = not call.engine.evictor.is_exhausted
+    return memory_refusal(call, command) if not has_room and flags & FLAG_DENYOOM else None
+
+
+# How far compression goes where nothing may be evicted. If keys are evicted after the request, the hot values stay plain.
+cdef inline Urgency _urgency(Call call) noexcept:
+    if call.keyspace.replica_mode:
+        return FOR_A_COPY
+    return BEFORE_REFUSING if call.engine.evictor.policy == EVICT_NOTHING else BEFORE_EVICTING
 
 
 # The error for a write while memory is full.

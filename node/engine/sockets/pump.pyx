@@ -48,6 +48,7 @@ from node.engine.sockets.poller cimport (
 from node.engine.sockets.inflow cimport READ_BYTES
 from node.engine.sockets.outflow cimport why_broken
 from node.engine.requests.rate_limits cimport serve_limit_queues
+from node.engine.requests.room cimport serve_waiting_writers
 from node.engine.requests.routers cimport is_router
 from node.engine.requests.session cimport Session
 from node.engine.memory.smoothed_clock cimport SteadyClock
@@ -72,7 +73,7 @@ def boottime_ms():
 
 # Whether there is work that no socket event will report.
 cdef inline bint _has_work(Pump pump) except -1:
-    if pump.tunnels.count and pump.tunnels.have_work():
+    if pump.engine.waiting_for_room is not None or (pump.tunnels.count and pump.tunnels.have_work()):
         return True
     return len(pump._ready) > 0 or len(pump._unfinished) > 0 or len(pump._deferred) > 0 or len(pump._unsent) > 0
 
@@ -440,6 +441,8 @@ cdef class Pump(Inflow):
             poller.set_timer(_next_deadline_ms(engine))
         if self._graveyard:
             self._graveyard.clear()
+        if engine.waiting_for_room is not None:
+            serve_waiting_writers(engine)
         if engine.keyspace.tier is not None:
             engine.keyspace.tier.after_turn()
         if engine.compactor.is_due():

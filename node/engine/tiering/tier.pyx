@@ -37,6 +37,7 @@ from node.engine.memory.span cimport Span, span_bytes, span_of
 from node.engine.memory.table cimport GATHER_MAX, table_find, word_entry, word_is_cold
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.registry cimport FLAG_DENYOOM, FLAG_MOVABLEKEYS, Command
+from node.engine.requests.room cimport waits_for_room
 from node.engine.requests.session cimport Session
 from node.engine.sockets.ticks cimport CLOCK_BOOTTIME, clock_us
 from node.engine.structures.database cimport Database
@@ -70,6 +71,8 @@ cdef enum:
     SWEPT_KEYS = 8192
     SWEPT_KEYS_AT_FLOOR = 128
     SAMPLES_PER_COMMAND = 16
+    STREAM_BYTES_PER_SAMPLE = 128
+    STREAM_SAMPLES_MAX = 16384
     WAITS_MAX = 4  # per command. A value may move out again, or move in the file, before its client runs
     FREED_ENTRIES = 500
     TURN_US = 100  # for moving values out after a turn
@@ -103,6 +106,15 @@ cdef class _Wait:
         if session is not None and session.disk_wait is self and session.stalled:
             session.resume()
         return 0
+
+
+# A primary's stream makes room in proportion to its commands.
+cdef Py_ssize_t _stream_samples(Session session) noexcept:
+    cdef Py_ssize_t given_bytes = 0
+    cdef int index
+    for index in range(session.argc if session.apply_stream else 0):
+        given_bytes += session.argv[index].len_bytes
+    return min(given_bytes // STREAM_BYTES_PER_SAMPLE, <Py_ssize_t> STREAM_SAMPLES_MAX)
 
 
 # Limits a wait for the disk that holds the thread.
@@ -188,7 +200,9 @@ cdef class Tier(BaseTier):
             self._move_all()
         # Making room now could move out the values that have just arrived.
         if (wait is None or wait.for_room) and self._is_above(self.engine.evictor.limit_bytes):
-            is_behind = self._make_room()
+            is_behind = self._make_room(_stream_samples(session))
+            if not is_behind and waited_count == 0 and self._waits_for_evictor(session, command):
+                return True
         if not may_park:
             return self._wait_for_room() if is_behind else False
         if is_behind and (command.flags & FLAG_DENYOOM or (session.transaction is not None and command.name == "exec")):
@@ -199,6 +213,12 @@ cdef class Tier(BaseTier):
             if not session.apply_stream and session.transaction is None and self._cold(session.database, &session.first_key) == NULL:
                 return False
         return self._park_for_values(session, command, is_behind, waited_count)
+
+    cdef bint _waits_for_evictor(self, Session session, Command command) except -1:
+        if self.keyspace.replica_mode or session.apply_stream or session.running_script_or_multi or progress.session != NULL:
+            return False
+        self.engine.make_room()
+        return waits_for_room(session, command, command.flags if session.transaction is None else FLAG_DENYOOM)
 
     cdef inline ColdWord *_cold(self, int database, const Key *key) noexcept:
         cdef Database *opened = self.keyspace.databases[database]
@@ -567,9 +587,10 @@ cdef class Tier(BaseTier):
         return SPILL_IMPOSSIBLE
 
     # Returns 1 if RAM stays full because the disk is behind.
-    cdef bint _make_room(self) except -1:
-        cdef int outcome, _count
-        for _count in range(SAMPLES_PER_COMMAND):
+    cdef bint _make_room(self, Py_ssize_t extra_samples=0) except -1:
+        cdef Py_ssize_t _count
+        cdef int outcome
+        for _count in range(SAMPLES_PER_COMMAND + extra_samples):
             if reclaim_waits(&self.keyspace.reclaim):
                 self.keyspace.free_some(FREED_ENTRIES)
             else:

@@ -1,0 +1,101 @@
+"""Making room keeps pace with what commands add.
+
+A command that finds memory above a limit makes room for one short step. If that has not made up for the commands before it, making
+room is behind, and no further write begins until it has caught up. So memory exceeds `maxmemory` or a quota by about one request.
+
+The waiting write stays in its input. The pump makes room in slices, between which it serves reads and renews the lease, and then
+resumes the writers in the order in which they came.
+
+Rejected: making all the room at once. One large value can cost millions of tiny keys, and that takes seconds.
+"""
+
+from libc.stdint cimport uint64_t
+
+from node.engine.memory.checkpoints cimport progress
+from node.engine.requests.engine cimport PAUSE_NONE
+from node.engine.requests.registry cimport FLAG_DENYOOM, FLAG_MAY_REPLICATE, FLAG_PUBSUB, FLAG_WRITE
+from node.engine.requests.session cimport Session
+
+cdef enum:
+    SLICE_US = 250
+    READ_GROWTH_PARTS = 32  # of the limit
+
+
+cdef inline bint _quotas_are_behind(Engine engine) noexcept:
+    return engine.keyspace.namespaces is not None and engine.keyspace.namespaces.is_behind
+
+
+cdef inline bint _may_evict(Engine engine) noexcept:
+    return engine.pause_mode == PAUSE_NONE and not engine.keyspace.replica_mode and not engine.loading
+
+
+cdef inline bint _is_behind(Engine engine) noexcept:
+    return (engine.evictor.is_behind or _quotas_are_behind(engine)) and _may_evict(engine)
+
+
+cdef inline uint64_t _slice_end_ticks(Engine engine) noexcept:
+    return engine.tick_source() + <uint64_t> (SLICE_US * engine.ticks_per_us)
+
+
+# Returns whether it has caught up. `end_ticks` 0: it takes as long as it needs.
+cdef bint _catch_up(Engine engine, uint64_t end_ticks) except -1:
+    while _is_behind(engine):
+        if end_ticks != 0 and engine.tick_source() >= end_ticks:
+            return False
+        if _quotas_are_behind(engine):
+            engine.keyspace.namespaces.make_room()
+        else:
+            engine.make_room()
+    return True
+
+
+# Any command on a key may make a compressed value plain. Those wait only once that has added much.
+cdef bint _may_add(Engine engine, Command command, uint32_t flags) noexcept:
+    if flags & FLAG_DENYOOM or flags & (FLAG_MAY_REPLICATE | FLAG_PUBSUB) == FLAG_MAY_REPLICATE:
+        return True
+    if engine.keyspace.compressor is None or not engine.evictor.is_behind or not (command.first_key > 0 or flags & FLAG_WRITE):
+        return False
+    return engine.keyspace.wanted_bytes() > engine.evictor.behind_bytes + <uint64_t> engine.evictor.limit_bytes // READ_GROWTH_PARTS
+
+
+cdef void end_overdue_slice(Call call) noexcept:
+    if call.engine.tick_source != NULL and call.engine.tick_source() >= (<Session> call).slice_end_ticks:
+        (<Session> call).slice_end_ticks = 0
+
+
+cdef bint waits_for_room(Call call, Command command, uint32_t flags) except -1:
+    cdef Session session = <Session> call
+    cdef Engine engine = call.engine
+    if not _is_behind(engine) or not _may_add(engine, command, flags):
+        return False
+    if progress.session != NULL:  # the request around this one has waited
+        return False
+    if session.fd < 0 or engine.tick_source == NULL:  # nobody would resume it
+        return not _catch_up(engine, 0)
+    if engine.waiting_for_room is None:
+        if _catch_up(engine, min(_slice_end_ticks(engine), max(session.slice_end_ticks, <uint64_t> 1))):
+            return False
+        engine.waiting_for_room = []
+    if not session.waits_for_room:
+        session.waits_for_room = True
+        engine.waiting_for_room.append(session)
+    return True
+
+
+# One writer goes on in each turn. If all did, the first would add more, and then be the first to wait again.
+cdef int serve_waiting_writers(Engine engine) except -1:
+    cdef uint64_t end_ticks = _slice_end_ticks(engine)
+    cdef Session session
+    if _may_evict(engine) and not _is_behind(engine):  # the last write has had no step yet
+        if engine.keyspace.namespaces is not None:
+            engine.keyspace.namespaces.make_room()
+        engine.make_room()
+    if not _catch_up(engine, end_ticks):
+        return 0
+    session = engine.waiting_for_room.pop(0)
+    if not engine.waiting_for_room:
+        engine.waiting_for_room = None
+    session.waits_for_room = False
+    if session.stalled and session.fd >= 0:
+        session.resume()
+    return 0
