@@ -24,7 +24,7 @@ _EACH = "O(N) in the number of fields"
 COMMANDS = (
     *(
         _hash(
-            name, -6, "write denyoom fast",
+            name, -6, "write fast",
             keys=_UPDATE, since="7.4.0", arguments=f"key:key {time} {_IF} {_FIELDS}",
             event=BY_HANDLER, retry=False,
             complexity=_EACH, summary=f"Lets fields of a hash expire {when}.",

@@ -56,3 +56,11 @@ def test_cluster_clients_and_acl_rules_treat_newer_commands_as_on_the_peer(peer:
                 if ours[fact] != theirs[fact]:
                     different[name, fact] = ours[fact], theirs[fact]
     assert different == {}
+
+
+@pytest.mark.parametrize("peer", peers("valkey-9", *NEWEST), indirect=True)
+def test_a_full_node_refuses_no_command_that_a_new_peer_serves(peer: Wire) -> None:
+    names = [name for name, spec in ALL.items() if "denyoom" in spec.flags]
+    rows = decoded(peer.call(b"COMMAND", b"INFO", *map(str.encode, names)))
+    known = {name: facts(row) for name, row in zip(names, rows, strict=True) if row is not None}
+    assert [name for name, row in known.items() if "denyoom" not in row["flags"]] == []

@@ -129,7 +129,7 @@ def test_every_write_that_may_need_memory_refuses_arguments_that_cannot_fit():
     before = state(ours)
     rows = [row for row in all_commands() if "denyoom" in row.flags]
     rows = [row for row in rows if row.group not in SKETCHES and not is_move(row)]
-    assert len(rows) >= 70
+    assert len(rows) >= 65
     for row in rows:
         reply = ours.call(row.name.encode(), *[b"1"] * (abs(row.arity) - 2), BIG)
         assert reply.startswith(b"-OOM command not allowed: the value does not fit into 'maxmemory'"), (
