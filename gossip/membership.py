@@ -311,6 +311,12 @@ class Membership(ABC):
             self.core.update_meta(meta, self.now_ms())
             self.carry_out()
 
+    def set_pinned(self, pinned: bool) -> None:
+        """Announces whether plans for the placement of replicas must leave this member in its shard."""
+        if pinned != self.core.meta.pinned:
+            self.core.update_meta(replace(self.core.meta, pinned=pinned), self.now_ms())
+            self.carry_out()
+
     def set_stopping(self, stopping: bool) -> None:
         """Says that our process is about to exit, or stays after all. See vote_handover.py."""
         self.core.set_stopping(stopping, self.now_ms())

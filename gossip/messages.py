@@ -76,6 +76,7 @@ class Meta:
         promotable: if False, only an operator may make it the primary of its shard.
         last_choice: its disk fails or has failed lately, so any other replica in sync is promoted first.
         machine: the name of its machine, a failure domain within the zone; '' if `host` stands for it.
+        pinned: it does not change its shard to keep copies apart.
     """
 
     host: str
@@ -91,6 +92,7 @@ class Meta:
     promotable: bool = True
     last_choice: bool = False
     machine: str = ""
+    pinned: bool = False
 
     @property
     def bus_address(self) -> Address:
@@ -451,8 +453,10 @@ def _array(value: Any, least: int) -> tuple[Any, ...]:
 @lru_cache(maxsize=4096)
 def _meta_to_wire(meta: Meta) -> tuple[Any, ...]:
     items = tuple(getattr(meta, field.name) for field in fields(meta))
-    if meta.machine:
+    if meta.pinned:
         return items
+    if meta.machine:
+        return items[:13]
     if meta.last_choice:
         return items[:12]
     return items[: 11 if not meta.promotable else 10 if meta.tls_port else 9 if meta.hostname else 8]
@@ -478,6 +482,7 @@ def _meta(value: Any) -> Meta:
         promotable=len(items) <= 10 or items[10] is not False,
         last_choice=len(items) > 11 and items[11] is True,
         machine=_text(items[12]) if len(items) > 12 else "",
+        pinned=len(items) > 13 and items[13] is True,
     )
 
 

@@ -55,6 +55,7 @@ class MemberView:
         promotable: if False, only an operator may promote it.
         last_choice: its disk fails or has failed lately, so it may not take writes as a primary.
         machine_name: its parameter `machine`.
+        pinned: it has `cluster-allow-replica-migration no`.
     """
 
     id: str
@@ -77,6 +78,12 @@ class MemberView:
     promotable: bool = True
     last_choice: bool = False
     machine_name: str = ""
+    pinned: bool = False
+
+    @property
+    def movable(self) -> bool:
+        """Whether it may change its shard to keep copies apart. That helps only if it can take over there."""
+        return self.promotable and not self.pinned
 
     @property
     def machine(self) -> str:

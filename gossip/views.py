@@ -200,6 +200,7 @@ def _view(
         tls_port=meta.tls_port,
         promotable=meta.promotable,
         last_choice=meta.last_choice,
+        pinned=meta.pinned,
         stored_epoch=stored[0],
         stored_offset=stored[1],
     )

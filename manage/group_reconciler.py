@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import logging
 import math
+from collections import Counter
 from collections.abc import Callable
 from dataclasses import replace
 from types import UnionType
@@ -61,6 +62,7 @@ log = logging.getLogger("grapevine.manage")
 CLUSTER: Final = "cache-cluster"
 SUBJECT: Final = "ElastiCache Notification Message"  # of what goes to a group's topic
 TROUBLE_S: Final = 10.0  # a group that is unhealthy for so long gets an event
+SWAP_S: Final = 10.0  # the second replica of a swap has moved this long after the first is in sync
 REASONS_MAX: Final = 10  # events about failed steps, until the group is available again
 _DOING: Final = {Scale: "Scaling", ApplyConfig: "The change of parameters or users"}
 
@@ -88,6 +90,7 @@ class GroupReconciler:
         self._primaries: dict[tuple[str, int], str] = {}  # the last that a node group had
         self._reasons: dict[str, set[str]] = {}  # by group: the failures that events have named
         self._trouble_s: dict[str, float] = {}  # by unhealthy group: when that is worth an event
+        self._unequal_s: dict[str, float] = {}  # by group: since when its node groups differ in size
 
     # --- what to do ----------------------------------------------------------------------------------
 
@@ -340,7 +343,7 @@ class GroupReconciler:
         text = f"{_kind(group)} {group.id} deleted"
         self.note(group, now_s, text, "DeleteCacheClusterComplete")
         del self.state.groups[group.id]
-        for known in (self.observed, self.failed, self._reasons, self._trouble_s):
+        for known in (self.observed, self.failed, self._reasons, self._trouble_s, self._unequal_s):
             known.pop(group.id, None)
         for key in [key for key in self.state.scalable_targets if key.endswith(f"/{group.id}")]:
             del self.state.scalable_targets[key]
@@ -388,15 +391,32 @@ class GroupReconciler:
             if not group.alone:
                 text = f"{_kind(group)} {group.id} created"
                 self.note(group, now_s, text, "CreateReplicationGroupComplete")
-        if observed.healthy and group.ports and not group.alone:
-            members = members_of(group, plan_of(group, self.settings))
-            is_new = self.settings.kubernetes is not None and not group.numbers
-            group.numbers = numbered(members, observed) if is_new else renumbered(group.numbers, observed)
+        if observed.healthy and not group.alone and not self._is_swapping(group, observed, now_s):
+            self._number_nodes(group, observed)
         if group.formed and group.target is None:
             self._note_failovers(group, observed, now_s)
         if observed.healthy:
             self._end_restarts(group, observed, now_s)
         self.settle(group)
+
+    def _is_swapping(self, group: Group, observed: ObservedGroup, now_s: float) -> bool:
+        """Whether the node groups have only just become unequal, as between the two moves of a swap."""
+        sizes = Counter(node.shard for node in observed.nodes.values())
+        if len(set(sizes.values())) < 2:
+            self._unequal_s.pop(group.id, None)
+            return False
+        return now_s < self._unequal_s.setdefault(group.id, now_s) + SWAP_S
+
+    def _number_nodes(self, group: Group, observed: ObservedGroup) -> None:
+        """Names follow the roles, which change by scaling, and when replicas move to keep copies apart."""
+        members = members_of(group, plan_of(group, self.settings))
+        if group.ports:
+            is_new = self.settings.kubernetes is not None and not group.numbers
+            group.numbers = numbered(members, observed) if is_new else renumbered(group.numbers, observed)
+        elif group.target is None:
+            before = {each.address.host: (each.shard + 1, each.place) for each in members}
+            if (after := renumbered(before, observed)) != before:
+                group.numbers = after
 
     def _note_failovers(self, group: Group, observed: ObservedGroup, now_s: float) -> None:
         members = members_of(group, plan_of(group, self.settings))

@@ -15,6 +15,7 @@ from client.ports import BUS_OFFSET
 from client.topology import Address, EndpointPorts
 from deploy.local.plan import MEMCACHED, ClusterPlan
 from deploy.operations.stopping import saves_data
+from gossip.shape import COPIES_MAX
 from manage.aws_parameters import OVERHEAD, for_nodes
 from manage.catalogue import CATALOGUE, GIB
 from manage.kubernetes.plan import PodPlan, name_of
@@ -26,6 +27,7 @@ from manage.state import AppliedConfig, Group, ManagerState, User
 from node.config.config_text import parameter_line, user_line
 
 TOKEN_PARAMETER: Final = "iam-key-file"
+BARRIER: Final = "cluster-migration-barrier"
 TIER_FOLDER: Final = "tier"  # in a node's directory
 PROCESS_USER: Final = "grapevine"
 SENTINEL_PORT: Final = 26379
@@ -246,6 +248,8 @@ def wanted_of(state: ManagerState, group: Group) -> AppliedConfig:
     """Parameters and users that the processes of a group should have."""
     memory_bytes = memory_limit_bytes(state, group)
     values = dict(AWS_DEFAULTS) if group.aws_defaults and group.engine != MEMCACHED else {}
+    if _wants_copies_together(group):
+        values["cluster-allow-replica-migration"] = "no"
     values |= for_nodes(_overrides(state, group)) | DURABILITY.get(group.durability, {})
     if disk_bytes := CATALOGUE.disk_bytes(group.node_type):
         values |= {"tiering-dir": TIER_FOLDER, "tiering-max-bytes": str(disk_bytes)}
@@ -258,6 +262,15 @@ def wanted_of(state: ManagerState, group: Group) -> AppliedConfig:
     return AppliedConfig(
         {"maxmemory": str(memory_bytes), **values}, _rules(group, users), with_tokens, group.encrypts
     )
+
+
+def _wants_copies_together(group: Group) -> bool:
+    """Whether its request has named one zone of several for all nodes of a node group."""
+    if not group.cluster_mode or len(set(group.zones)) in (1, len(group.zones)):  # the nodes take turns
+        return False
+    shards = group.first_shards or group.shards
+    named = [group.zones[shard:-1:shards] for shard in range(shards)]  # the last zone is the router's
+    return any(len(zones) > 1 and len(set(zones)) == 1 for zones in named)
 
 
 def users_of(state: ManagerState, group: Group) -> list[User]:
@@ -323,7 +336,8 @@ def access_lines(config: AppliedConfig, secret: str, token_file: str) -> list[st
     return [
         f"masteruser {PROCESS_USER}",
         parameter_line("masterauth", secret),
-        "cluster-allow-replica-migration no",
+        # No node group gives a replica away for good, as it would to one whose own are down.
+        *([] if BARRIER in config.parameters else [f"{BARRIER} {COPIES_MAX}"]),
         *([parameter_line(TOKEN_PARAMETER, token_file)] if config.token_users else ()),
         user_line(f"{PROCESS_USER} on #{password_hash(secret)} ~* &* +@all"),
         *(user_line(f"{name} {rules}") for name, rules in sorted(config.users.items())),

@@ -29,7 +29,7 @@ _OWN: Final = frozenset({
     "appenddirname", "appendfilename", "aclfile", "requirepass", "masteruser", "masterauth", "replicaof",
     "accept-unneeded-auth", "rename-command", "replication-group", "protected-mode", "http-port",
     "gossip-key-file", "iam-key-file", "encryption-key-file", "lease-ms", "locale-collate", "cluster-port",
-    "cluster-config-file", "cluster-allow-replica-migration", "always-show-logo",
+    "cluster-config-file", "always-show-logo",
 })  # fmt: skip
 _OWN_KINDS: Final = (
     "sentinel-", "router-", "tls-", "probe-", "cluster-announce-", "cluster-preferred-", "snapshot-",

@@ -125,6 +125,7 @@ class Process(Membership):
         meta = Meta(
             f"10.0.{cluster.subnet}.{machine.number + 1}", 7000 + machine.formats, 17000 + machine.formats,
             machine.kind, "", saved_state.shard_id, now_ms, "sim",
+            pinned=not config.flag("cluster-allow-replica-migration"),
         )  # fmt: skip
         self.address: Address = meta.bus_address
         self.client_address: Address = (meta.host, meta.port)

@@ -150,6 +150,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             may_go=self.may_go,
             may_move=self._may_move,
         )
+        config.on_change("cluster-allow-replica-migration", lambda allowed: service.set_pinned(not allowed))
         service.act_as(self)
         replication.report_to(self)
         config.on_change("cluster-require-full-coverage", lambda _: self._coverage_changed(config))
@@ -552,6 +553,8 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         if self.election.state != "following" or not self._config.flag("cluster-allow-replica-migration"):
             return
         if self.topology.wish is not None:  # the wanted shape assigns the replicas instead
+            return
+        if self.reconciler.swap.is_half_done(self.topology):  # its second replica is about to fill the gap
             return
         barrier = self._config.integer("cluster-migration-barrier")
         if self.election.shard.quorum:

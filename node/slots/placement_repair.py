@@ -15,6 +15,7 @@ class Copy:
     id: str
     place: Place
     shard: str
+    movable: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,8 +57,8 @@ def next_repair(nodes: Sequence[Copy], *, may_swap: bool = True) -> Repair | Non
     shards: dict[str, list[Copy]] = {}
     for node in nodes:
         shards.setdefault(node.shard, []).append(node)
-    free = list({each.place: each for each in shards.pop("", [])}.values())
-    replicas = [each for each in nodes if each.shard not in ("", each.id)]
+    free = list({each.place: each for each in shards.pop("", []) if each.movable}.values())
+    replicas = [each for each in nodes if each.movable and each.shard not in ("", each.id)]
 
     def risk(moved: Mapping[str, str], concerned: Sequence[Copy]) -> tuple[int, int]:
         places: dict[str, list[Place]] = {}

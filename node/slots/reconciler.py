@@ -5,6 +5,8 @@ task in it. For example, a node without a shard becomes a replica where one is m
 slots to their planned owner. So there is no coordinator that could fail: a shard's next primary continues its
 task. Each task is safe by itself. If two members briefly see different topologies, they at worst do needless
 work, which a later step corrects.
+
+Without a wanted shape, the only task is to keep copies apart (replica_swap.py).
 """
 
 from __future__ import annotations
@@ -23,6 +25,7 @@ from gossip.slots import slot_ranges
 from gossip.topology import SLOTS_REGISTER, ShardView, Topology
 from node.engine.requests.reply import CommandError
 from node.slot_databases import filled_slots, used_databases
+from node.slots.replica_swap import ReplicaSwap
 from node.slots.shape_planner import ShapeStep, due, nodes_in, some
 from node.slots.slot_balance import Move
 from node.slots.slot_host import SlotHost
@@ -48,7 +51,8 @@ class NodeTask:
     Attributes:
         what: 'follow' (replicate from `whom`; '' leaves the shard), 'hand-over' (to `whom`), 'give' (`slots`
             to `whom`), 'settle' (record that the shape is reached) or 'unsettle' (record that it no longer
-            is). 'repair' is a 'follow' that only keeps copies apart.
+            is). 'repair' is a 'follow' that only keeps copies apart, and 'swap' is one that completes it
+            without a wanted shape.
     """
 
     what: str
@@ -114,6 +118,7 @@ class Reconciler:
     ) -> None:
         self._node, self._migrations, self._rng = node, migrations, rng
         self._join, self._nominate, self._may_go, self._may_move = join, nominate, may_go, may_move
+        self.swap = ReplicaSwap()
         self._version = self._slots_version = 0
         self._plan_due_ms = 0
         self._line: NodeTask | None = None
@@ -126,7 +131,7 @@ class Reconciler:
         node = self._node
         topology = node.topology
         wish = topology.wish
-        if wish is None or self._busy or node.replication.ending or node.replication.copy.is_loading:
+        if self._busy or node.replication.ending or node.replication.copy.is_loading:
             return None
         if topology.version != self._version:
             our_turn_may_come = node.election.leads and topology.slots_version != self._slots_version
@@ -134,7 +139,7 @@ class Reconciler:
                 return self._plan_due_ms
             self._plan_due_ms = now_ms + PLAN_PAUSES * pause_ms(len(topology.members))
             self._version, self._slots_version = topology.version, topology.slots_version
-            line = self._task_of(topology, wish)
+            line = self._swap_task(topology) if wish is None else self._task_of(topology, wish)
             if line != self._line:
                 self._line, self._since_ms = line, now_ms
         if self._line is None:
@@ -144,11 +149,17 @@ class Reconciler:
             return due_ms
         if self._line.what == "repair" and not self._may_move():
             return now_ms + REPAIR_MS
-        self._busy = node.background_jobs.start_own(partial(self._carry_out, self._line, wish.shape))
+        self._busy = node.background_jobs.start_own(partial(self._carry_out, self._line, wish))
         return None if self._busy else now_ms + RETRY_INTERVAL_MS
 
     def _task_of(self, topology: Topology, wish: Wish) -> NodeTask | None:
         return task_of(self._node.id, topology, wish)
+
+    def _swap_task(self, topology: Topology) -> NodeTask | None:
+        move = None if topology.shard_led_by(self._node.id) else self.swap.next_move(topology)
+        if move is None or move[0] != self._node.id:
+            return None
+        return NodeTask("swap" if self.swap.is_half_done(topology) else "repair", move[1])
 
     def _delay_ms(self, topology: Topology) -> int:
         if self._line is not None and self._line.what == "give":
@@ -159,25 +170,25 @@ class Reconciler:
         absent = any(each.kind == "node" and each.status in ("suspect", "dead") for each in members)
         return ABSENT_MS if absent else SETTLED_MS
 
-    async def _carry_out(self, line: NodeTask, shape: Shape) -> None:
+    async def _carry_out(self, line: NodeTask, wish: Wish | None) -> None:
         node = self._node
+        why = "keeping copies apart" if wish is None or line.what == "repair" else f"scaling to {wish.shape}"
         try:
-            if line.what in ("follow", "repair"):
-                why = f"scaling to {shape}" if line.what == "follow" else "keeping copies apart"
+            if wish is None or line.what in ("follow", "repair"):
                 log.info("%s: this node follows %s", why, line.whom or "nobody")
                 await self._check_copy()
                 await self._join(line.whom)
             elif line.what == "give":
-                await self._give(line, shape)
+                await self._give(line, wish.shape)
             elif line.what == "hand-over":
                 shard = node.election.shard
-                log.info("scaling to %s: handing shard %s over to %s", shape, shard.id, line.whom)
+                log.info("%s: handing shard %s over to %s", why, shard.id, line.whom)
                 await self._nominate(line.whom, shard)
                 await node.background_jobs.pause(RETRY_INTERVAL_MS)
             else:
-                await node.service.propose(SHAPE_REGISTER, settling(shape, line.what == "settle"))
+                await node.service.propose(SHAPE_REGISTER, settling(wish.shape, line.what == "settle"))
         except (CommandError, ChangeRefused, NoMajority) as error:
-            log.info("scaling to %s: step %s failed: %s", shape, line.what, error)
+            log.info("%s: step %s failed: %s", why, line.what, error)
         finally:
             self._busy = False
             self._version = 0  # plan again even if the topology is unchanged

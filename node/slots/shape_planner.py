@@ -42,6 +42,7 @@ class PlannedNode:
         last_choice: its disk fails or has failed lately.
         needs_replica: it is a primary that commits nothing without a replica, not even a slot's handover.
         machine: '' for all nodes or none. Without machines, the plan places replicas as version 0.8 does.
+        pinned: it does not move just to keep copies apart.
     """
 
     name: str
@@ -57,6 +58,7 @@ class PlannedNode:
     last_choice: bool = False
     needs_replica: bool = False
     machine: str = ""
+    pinned: bool = False
 
     @property
     def place(self) -> Place:
@@ -132,6 +134,7 @@ def nodes_in(topology: Topology, spare: Collection[str] = ()) -> list[PlannedNod
                 last_choice=member.last_choice,
                 needs_replica=led is not None and led.quorum and len(led.in_sync) > 1,
                 machine=member.machine if by_machine else "",
+                pinned=member.pinned,
             )
         )
     return nodes
@@ -292,9 +295,13 @@ def _repair(
     if not placed[0].machine:
         return None
     by_id = {node.id: node for node in (*placed, *free)}
-    copies = [Copy(node.id, node.place, node.primary_id or node.id) for node in placed]
-    repair = next_repair([*copies, *(Copy(node.id, node.place, "") for node in free if node.promotable)])
-    if repair is None or not all(by_id[each].promotable for each in repair.shards_after()):
+    shards = {node.id: node.primary_id or node.id for node in placed}
+    copies = [
+        Copy(node.id, node.place, shards.get(node.id, ""), node.promotable and not node.pinned)
+        for node in by_id.values()
+    ]
+    repair = next_repair(copies)
+    if repair is None:
         return None
     mover, primary_id = repair.first_move
     return None if by_id[mover.id].primary_id == primary_id else (mover.id, primary_id)
@@ -407,11 +414,11 @@ def _surplus(
 ) -> PlannedNode:
     """The replica that its shard misses least, and that helps one of the `needy` shards most."""
 
-    def merit(node: PlannedNode) -> tuple[int, int, tuple[bool, bool], int]:
+    def merit(node: PlannedNode) -> tuple[bool, int, int, tuple[bool, bool], int]:
         rest = [primary, *(each for each in replicas if each is not node)]
         gains = (_crowding(each, domains) - _crowding([*each, node], domains) for each in needy)
         loss = _crowding(rest, domains)
-        return max(gains, default=0) - loss, -loss, _clash(node, rest), node.number
+        return not node.pinned, max(gains, default=0) - loss, -loss, _clash(node, rest), node.number
 
     return max(replicas, key=merit)
 

@@ -283,6 +283,7 @@ def test_incarnations_never_fall_and_counts_agree(heard: list[MemberClaim]) -> N
         {"tls_port": 7100, "promotable": False},
         {"last_choice": True},
         {"machine": "m1"},
+        {"pinned": True},
     ],
 )
 def test_what_an_older_member_left_out_is_learned(newer: dict) -> None:

@@ -11,6 +11,7 @@ from node.cluster.replica_migration import WAIT_MS, ReplicaMigration, destinatio
 from node.cluster.shard_role import ShardRole
 from node.config.config import Config
 from node.replication.local_copy import Freshness, LocalCopy
+from node.slots.replica_swap import ReplicaSwap
 from tests.support.views import topology_of
 
 HALVES = ((0, 8191, "s"), (8192, 16383, "t"))
@@ -30,6 +31,7 @@ def replica(members="abc", *settings, state="following", quorum=False, **view):
         _config=Config.load(None, settings),
         _migration=ReplicaMigration(),
         _migrate=Mock(),
+        reconciler=SimpleNamespace(swap=ReplicaSwap()),
     )
     node.may_go = lambda: ShardRole.may_go(node)
     return node
