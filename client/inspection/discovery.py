@@ -1,27 +1,37 @@
 """Finds all members of a cluster from the address of one."""
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final
 
+from client.connection import NoAnswer
 from client.errors import Failed
 from client.inspection.cluster_view import ClusterView, timed_out
-from client.inspection.node_view import POLL_TIMEOUT_MS, NodeView, observe_all
+from client.inspection.node_view import POLL_TIMEOUT_MS, NodeView, observe, observe_all
 from client.login import PASSWORD_VARIABLE
 from client.tls import present_tls
-from client.topology import Address
+from client.topology import Address, BadView
 
 BUSY_TIMEOUT_MS: Final = 8_000  # for the second attempt at members that are slow but alive
 
 
-async def discover(address: Address) -> tuple[NodeView | str, dict[Address, NodeView | str]]:
+async def discover(
+    address: Address, *, even_loading: bool = False
+) -> tuple[NodeView | str, dict[Address, NodeView | str]]:
     """Returns the view at `address` (or the reason why there is none), and the views of all members.
 
     If `address` is a router port that leads to a node, that node is listed once, under its own address.
+
+    Args:
+        even_loading: as in `observe`, for the member at `address`.
     """
     seen = await observe_all([address], POLL_TIMEOUT_MS)
     if timed_out(seen[address]):
         seen = await observe_all([address], BUSY_TIMEOUT_MS)
     view = seen[address]
+    if even_loading and isinstance(view, str) and "LOADING" in view:
+        with suppress(NoAnswer, BadView):  # the first reason stands
+            seen[address] = view = await observe(address, BUSY_TIMEOUT_MS, even_loading=True)
     if isinstance(view, NodeView):
         others = dict.fromkeys([*(line.address for line in view.lines), *view.routers])
         others.pop(address, None)

@@ -259,11 +259,14 @@ def _routers(info: dict[str, str]) -> tuple[Address, ...]:
     return tuple(parse_address(text) for text in found.split(",") if text)
 
 
-async def observe(address: Address, timeout_ms: float = POLL_TIMEOUT_MS, extra: Commands = ()) -> NodeView:
+async def observe(
+    address: Address, timeout_ms: float = POLL_TIMEOUT_MS, extra: Commands = (), *, even_loading: bool = False
+) -> NodeView:
     """Fetches the view of one member.
 
     Args:
         extra: more commands for the same pipeline. Their replies are in `NodeView.extra`.
+        even_loading: a member has a view whatever it loads. Otherwise its own files or a backup are BadView.
     Raises:
         NoAnswer: the member is unreachable, or slower than `timeout_ms`.
         BadView: the server is neither a cluster member nor a stand-alone node.
@@ -275,7 +278,9 @@ async def observe(address: Address, timeout_ms: float = POLL_TIMEOUT_MS, extra: 
         replies = (await connection.pipeline([*ahead, *questions]))[len(ahead) :]
         if isinstance(replies[0], ErrorReply) and replies[0].text.startswith("ERR"):
             replies[0] = await connection.request("INFO")  # before version 7, Redis takes only one section
-        if isinstance(replies[1], ErrorReply) and _answers_loading(parse_info(replies[0], address)):
+        if isinstance(replies[1], ErrorReply) and (
+            even_loading or _answers_loading(parse_info(replies[0], address))
+        ):
             asked = [encode_command("GRAPEVINE", *words) for words in QUESTIONS[1:]]
             replies[1 : len(QUESTIONS)] = await connection.pipeline(asked)
     view, half_s = read_view(address, replies), (time.time() - asked_s) / 2

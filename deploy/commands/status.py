@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -76,7 +77,7 @@ def failovers(address: Address, screen: Screen, *, as_json: bool) -> int:
 
 def status(address: Address, screen: Screen, *, as_json: bool) -> int:
     """Shows the cluster that `address` belongs to. Returns 1 if it is unreachable or unhealthy."""
-    view, seen = trio.run(discover, address)
+    view, seen = trio.run(partial(discover, even_loading=True), address)
     if isinstance(view, str):
         screen.failed(explain_no_answer(address, view))
         return 1
