@@ -24,13 +24,20 @@ from router.proxy.client_state import ClientStates
 from router.proxy.node_connections import (
     NodeConnections,
 )
+from router.proxy.refusals import CONNECTING
 from router.proxy.request import Request, run_here
-from router.proxy.retries import Retries, gather
+from router.proxy.retries import Broken, Retries, gather
 from router.proxy.slot_map import show_members_to
 from router.proxy.user_figures import ClusterUserFigures
 
 INFO_SECTIONS_MAX: Final = 64  # more arguments than that can only repeat a section
 RUN_AT_NODES: Final = frozenset({"exec", "publish", "spublish"})  # besides the data commands
+OUTAGES: Final = (b"-CLUSTERDOWN ", b"-BUSY ", b"-ERR the node ")  # the last: it is silent, or has failed
+
+
+def _is_outage(reply: bytes) -> bool:
+    """Whether this is an error about the node's state, and not about the request or its user."""
+    return reply.startswith(OUTAGES) or (reply.startswith(b"-") and CONNECTING.encode() in reply)
 
 
 class Monitoring:
@@ -115,12 +122,16 @@ class Monitoring:
 
         async def ask(slot: int) -> bytes:
             with trio.move_on_after(math.inf if changes else reports.WAIT_S):
-                return await self._retries.ask(links, slot, request)
+                try:
+                    return await self._retries.ask(links, slot, request)
+                except Broken:
+                    if changes:
+                        raise
             return timed_out(slot, 0)
 
         replies = await gather([partial(ask, slot) for slot in routes.slots])
         for address, encoded in zip(routes.owners, replies, strict=True):
-            if encoded.startswith(b"-CLUSTERDOWN") and not changes:  # monitoring must work in an outage
+            if _is_outage(encoded) and not changes:  # monitoring must work in an outage
                 if join == "texts":
                     found[f"primary {address}"] = b"It does not answer.\n"
                 continue

@@ -679,6 +679,7 @@ class NodeConnections:
         if replies[-1] in BROKEN or backend.closing:
             self._pump.close(backend, "it does not answer")
             return None
+        self._refusals.note_accepted(address)
         self.was_accepted |= not is_anonymous
         if FENCES_FIELD in replies[-3] and not listens:
             backend.resume()

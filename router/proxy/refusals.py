@@ -17,6 +17,7 @@ LASTS_MS: Final = 500  # retries hide a shorter refusal
 OVER_MS: Final = 2_000  # a refusal that is not repeated for so long has ended
 # What a node says to a connection that it closes at once.
 AT_ACCEPT: Final = (b"-ERR max number of clients", b"-DENIED Your address ")
+CONNECTING: Final = "connecting to node"  # in every error for a lasting refusal
 NO_DESCRIPTOR: Final = "ERR max number of clients reached: the router is at its limit on open files"
 NO_HANDSHAKE: Final = "ERR {}. The node may be at maxclients, or refuse the router's address or certificate"
 
@@ -38,11 +39,15 @@ class Refusals:
         if now_ms - first_ms < LASTS_MS:
             return None
         self._count += 1
-        self._last, self._last_s = f"{reason} (connecting to node {address})", int(time.time())
+        self._last, self._last_s = f"{reason} ({CONNECTING} {address})", int(time.time())
         if abs(self._last_s - self._logged_s) >= LOG_INTERVAL_S:
             self._logged_s = self._last_s
             log.warning("no connection to %s: %s", address, reason)
         return f"-{self._last}\r\n".encode()
+
+    def note_accepted(self, address: Address) -> None:
+        """The node has taken a connection, so its next refusal is a first one."""
+        self._spans_ms.pop(address, None)
 
     def info_fields(self) -> Iterator[tuple[str, object]]:
         yield "grapevine_refused_node_connections", self._count
