@@ -35,6 +35,7 @@ from deploy.commands.access import enter_own
 from deploy.commands.consent import is_accepted
 from deploy.commands.placement import repair_placement
 from deploy.commands.rebalance import check_copies, check_versions, room_warning, see, show_moves
+from deploy.following.way_back import harms_of_more_shards
 from deploy.local.formation import Command
 from deploy.local.interrupts import until_interrupted
 from deploy.local.launcher import RESIZE, answering_port
@@ -127,6 +128,7 @@ async def scale_until(
                 if found.lacks_room and shape.shards < there.shards and not may_evict:
                     raise Failed("the shards stay, because fewer have no room for the data")
                 harms = await harms_of(found.views, {}, replicas=shape.replicas)
+                harms += harms_of_more_shards(found.views, shape.shards)
                 if not await is_accepted(screen, harms, stop, has_warned=found.lacks_room):
                     return 1
             if found is not None and not dry_run:

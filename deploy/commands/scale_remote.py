@@ -27,6 +27,7 @@ from deploy.commands.consent import is_accepted
 from deploy.commands.placement import repair_placement, replace_replica
 from deploy.commands.rebalance import check_copies, room_warning, see
 from deploy.commands.scale_first import form, wait_for_nodes
+from deploy.following.way_back import harms_of_more_shards
 from deploy.local.interrupts import until_interrupted
 from deploy.local.reshaping import dead_nodes, foresee, missed_replicas, nodes_of, shape_of
 from deploy.machines.roles import next_trade, planned_nodes
@@ -98,7 +99,9 @@ async def _want(
             screen.note(warning)
         for line in dead:
             screen.note(f"{line.address} is down, so it does not count")
-        harms = await harms_of({view.address: view for view in views}, {}, replicas=shape.replicas)
+        members = {view.address: view for view in views}
+        harms = await harms_of(members, {}, replicas=shape.replicas)
+        harms += harms_of_more_shards(members, shape.shards)
         if not await is_accepted(screen, harms, stop, has_warned=bool(warning)):
             return 1
         if dry_run:

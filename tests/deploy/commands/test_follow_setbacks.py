@@ -209,3 +209,17 @@ def test_a_bridge_spares_the_keys_that_were_left_behind(new, follow, tmp_path):
         follow(new, "--finish")
         assert kind in follow(new, url(old.port), "--back", "--through", url(bridge.primary), status=1)
         assert ask(old.port, "EXISTS f", db=1)
+
+
+def test_scale_warns_that_the_old_server_copies_only_one_shard(cluster, new, follow):
+    def warns(*where):
+        done = grapevine("scale", "--shards", "2", "--dry-run", *where)
+        assert done.returncode == 0, done.stderr
+        return "copies only this shard" in " ".join((done.stdout + done.stderr).split())
+
+    with Peer() as old:
+        move_in(follow, old, new)
+        assert warns("--dir", str(cluster.directory))
+        assert warns("--url", url(new))
+        follow(new, url(old.port), "--release")
+        wait_until(lambda: not warns("--url", url(new)))
