@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import argparse
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Final
 
@@ -23,13 +23,13 @@ from chaos.sim.run import DRAIN_MS
 from chaos.sim.scenario import draw_from
 from node.lifecycle.graceful_shutdown import Departure
 
-ROUTINES: Final = ("fewer-routers", "drain", "wrong-image", "rollout", "all-but-one-copy")
+ROUTINES: Final = ("fewer-routers", "drain", "wrong-image", "rollout", "all-but-one-copy", "rollback")
 SHAPES: Final = ((1, 1, 1), (1, 1, 2), (1, 1, 5), (1, 2, 0), (1, 2, 2), (2, 1, 3), (3, 1, 2), (5, 1, 4))
 """Shards, replicas of each, routers."""
 SPREADS_MS: Final = (0, 5, 400, 1_500)  # between the first signal and the last
 STOP_MS: Final = 4_000  # enough for a primary whose successor stops too; no roll call may time out
 AWAY_MS: Final = 2_500  # outlasts every lease
-WRITE_GAP_MS: Final = 3_000
+WRITE_GAP_MS: Final = 900  # less than a lease: no routine may wait for one to expire
 RETURN_MS: Final = 15_000
 POLL_INTERVAL_MS: Final = 20
 
@@ -64,6 +64,9 @@ class Rollouts:
         cluster.start_clients(draw_from("rollouts", scenario, self.events.rng("options")))
         cluster.write_gaps.allowed_ms = WRITE_GAP_MS
         for routine in routines or self._rng.choices(ROUTINES, k=3):
+            if routine == "rollback":
+                self._roll_out_and_back()
+                continue
             for machines in self._steps(routine):
                 self._stop(machines, self._rng.choice(SPREADS_MS))
                 if routine != "rollout":
@@ -113,6 +116,28 @@ class Rollouts:
             raise Violation("liveness: the members that have returned are no majority")
         self._network.part([each.number for each in machines], away, mend=True)
         self._start_all()
+
+    def _roll_out_and_back(self) -> None:
+        """Nodes and routers restart twice, each kind at its own pace, as two StatefulSets do."""
+        rolls = [self._roll(machines[::-1] * 2) for machines in (self._nodes, self._routers)]
+        limit_ms = 2 * len(self.cluster.machines) * RETURN_MS
+        self._wait("the rollback", lambda: sum(next(each, False) for each in rolls) == 0, limit_ms)
+        self._start_all()
+
+    def _roll(self, machines: list[Machine]) -> Iterator[bool]:
+        """Restarts each member when the one before is ready. Yields True whenever it has to wait."""
+        for machine in machines:
+            old = machine.process
+            assert old is not None
+            old.later(self._rng.randint(0, max(SPREADS_MS)), partial(self._terminate, old))
+            while old.alive:
+                yield True
+            yield from [True] * (self._rng.choice(SPREADS_MS) // POLL_INTERVAL_MS)
+            self.cluster.restart(machine, lose_disk=False)
+            new = machine.process
+            assert new is not None
+            while new.forgetful() or (machine.kind == "node" and not new.node.replication.in_sync):
+                yield True
 
     def _steps(self, routine: str) -> list[list[Machine]]:
         """The groups of members that stop together. Each is back before the next one stops."""

@@ -16,6 +16,7 @@ from tests.support.waiting import wait_until
 pytestmark = [pytest.mark.slow, pytest.mark.long]
 
 LIMIT_S = 120
+SLOW_MAX = 2  # visits that wait over a second in routine work; a loaded machine may cause so many
 MODULE = "tests.examples.busy_shop"
 
 
@@ -90,12 +91,14 @@ def test_django_and_celery_live_through_a_restart_a_scale_and_a_freeze(tmp_path)
             operate("scale --shards 4")
             assert not shop.lost_jobs(), shop.log()
             assert not shop.noted("disconnected")
+            assert len(shop.noted("slow")) <= SLOW_MAX
 
             operate("restart")
             assert not shop.lost_jobs(), shop.log()
             assert not shop.doubled_jobs(), shop.log()
             # A worker that reconnects may repeat a job. Only the router's own restart may make it do so.
             assert shop.log().count("Connection to broker lost") == 1, shop.log()
+            assert len(shop.noted("slow")) <= SLOW_MAX
 
             # Otherwise a failure may undo the last writes, and the visits could not check their pages.
             operate("config set write-quorum 1")
