@@ -48,7 +48,7 @@ cdef enum:
 cdef enum Ending:
     HAS_ROOM
     FREES  # there is more to evict, move or free
-    FREES_FLUSHED
+    FREES_FLUSHED  # nobody waits for that: the keys may have begun to count again, as a snapshot let go of them
     COMPRESSES
     AWAITS_DISK
     EXHAUSTED
@@ -333,9 +333,7 @@ cdef class Evictor(WriteGuard):
         self._left_bytes = keyspace.wanted_bytes()
         excess_bytes = <int64_t> self._left_bytes - self.limit_bytes
         self._backlog_bytes = backlog_after_step(self._backlog_bytes, excess_bytes, <int64_t> (wanted_bytes - self._left_bytes))
-        if ending == FREES_FLUSHED:  # such keys count again when a snapshot lets go of them
-            self._backlog_bytes = max(excess_bytes, <int64_t> 0)
-        elif ending == COMPRESSES:
+        if ending == COMPRESSES:
             self.is_behind = excess_bytes > self._backlog_bytes + self.limit_bytes // COMPRESSING_PARTS
         elif ending == FREES and (self._left_bytes < wanted_bytes or keyspace.store.heap.used_bytes < used_bytes):
             self.is_behind = excess_bytes > self._backlog_bytes

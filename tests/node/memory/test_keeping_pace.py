@@ -13,6 +13,7 @@ from tests.support.namespace_engine import settle, shared, write
 from tests.support.oracle import NodeServer
 from tests.support.protocol import request
 from tests.support.records import record
+from tests.support.waiting import wait_until
 
 LIMIT = 8 << 20
 TINY_KEYS = "for n = 1, 250000 do redis.call('SET', n, n) end"
@@ -34,7 +35,7 @@ def admin(ports):
     with redis.Redis("127.0.0.1", ports[0]) as client:
         client.flushall()
         client.eval(TINY_KEYS, 0)
-        client.set("after", "the script")
+        wait_until(lambda: client.set("after", 1) and client.info("memory")["used_memory"] < 1.01 * LIMIT)
         yield client
 
 
