@@ -26,6 +26,7 @@ from node.engine.scripts.scripts import scripts_in
 from node.engine.sockets.pump import Pump
 from node.network.client_networks import ClientNetworks
 from node.network.listeners import allow_clients
+from node.network.overflow import Overflow, watch_priority
 
 if TYPE_CHECKING:
     from node.engine.requests.registry import Command
@@ -95,6 +96,8 @@ def watch_config(
         config.settle("maxclients", pump.max_clients)
     config.require(["maxclients"], check_clients, now=False)
     watch_setting("maxclients", pump, "max_clients")
+    pump.overflow = Overflow(config, pump, reserved)
+    watch_priority(config, pump)
     networks = ClientNetworks(config, members)
     config.on_change(
         "client-allow", lambda _: setattr(pump, "admits", networks.admits if networks.given else None)

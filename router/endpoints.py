@@ -34,6 +34,7 @@ from node.engine.requests.reply import ROUTER_NAME
 from node.engine.sockets.connections import DENIED, NOT_ALLOWED
 from node.network.client_networks import ClientNetworks
 from node.network.listeners import listening
+from node.network.overflow import SHARED_NAME
 from router.node_identity import is_stranger
 from router.relay_sockets import accept_clients, dial, keep_alive
 from router.single_shard import (
@@ -166,7 +167,8 @@ async def _serves(primary: PrimaryAddress, topology: Topology) -> bool:
         port = primary.port_for(secure=present_tls() is not None)
         async with connect(Address(primary.host, port), PROBE_TIMEOUT_MS) as connection:
             reply = await connection.request("CLUSTER", "INFO")
-            hello = await connection.request("HELLO", 2, "SETNAME", ROUTER_NAME)  # every user may send it
+            # Every user may send HELLO.
+            hello = await connection.request("HELLO", 2, "SETNAME", SHARED_NAME, "SETNAME", ROUTER_NAME)
             state = parse_info(reply, connection.address).get("cluster_state")
     except (NoAnswer, BadView):
         return False

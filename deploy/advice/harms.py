@@ -31,8 +31,9 @@ TINY_BYTES: Final = 1 << 20
 RELEVANT: Final = (
     *("maxmemory", "maxmemory-policy", "min-replicas-to-write", "min-replicas-max-lag", "write-durability"),
     *("write-quorum", "maxclients", "client-allow", "protected-mode", "tls-auth-clients"),
-    "tiering-max-bytes",
+    *("tiering-max-bytes", "maxclients-reserved", "priority-subnets"),
 )
+_BEFORE_0_9: Final = {"maxclients-reserved": "0", "priority-subnets": ""}
 DATA_FILES: Final = ("*.rdb", "appendonlydir/*")
 _EVICTS: Final = "evicts"
 
@@ -102,7 +103,7 @@ async def harms_of(
 
     async def ask(view: NodeView) -> None:
         with suppress(Failed):
-            now = await values_at(view, *RELEVANT)
+            now = _BEFORE_0_9 | await values_at(view, *RELEVANT)
             resets = list(values.keys() - given.keys())
             then = {**now, **(await configured_at(view.address, resets) if resets else {}), **given}
             if now.keys() < set(RELEVANT):  # an older version
@@ -177,8 +178,9 @@ def _troubles(
 ) -> list[str]:
     """What is wrong at a member with these parameters. `host`: from `_own_host`."""
     found = _data_troubles(view, values, replicas)
-    if int(values["maxclients"]) <= view.clients + view.replicas_online + member_count:
-        found.append("will have no room for new connections, also for the one that would raise maxclients")
+    reserved = int(values["maxclients-reserved"]) if values.get("priority-subnets") else 0
+    if int(values["maxclients"]) - reserved <= view.clients + view.replicas_online + member_count:
+        found.append("will have no room for new connections: only members and administrators will get in")
     networks = [read_network(each) for each in values["client-allow"].split()]
     if host and networks and not any(ip_address(host) in each for each in networks):
         found.append(f"will lock you out: client-allow lacks {host}")

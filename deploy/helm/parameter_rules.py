@@ -126,7 +126,8 @@ def rule_of(kind: Kind) -> dict[str, object]:  # noqa: C901 (a table)
             limit = r"([^\s=]+|[^\s,;]+)=([1-9][0-9]{0,8}|1000000000)"
             return _rule(_repeated(limit), "users and their requests a second, such as batch=2000 web=500")
         case Networks():
-            return _rule(_repeated(_NETWORK), "networks such as 10.1.0.0/16 or fd00:1::/32")
+            pattern = f"(({_NETWORK})([ ,]+({_NETWORK}))*)?" if kind.commas else _repeated(_NETWORK)
+            return _rule(pattern, "networks such as 10.1.0.0/16 or fd00:1::/32")
         case EventClasses():
             letters = "A" + "".join(filter(lambda each: _accepts(kind, each), map(chr, range(36, 123))))
             return _rule(f"[{letters}]*", "event classes such as Ex", any_case=False)

@@ -155,7 +155,13 @@ CLIENT_PARAMETERS = (
     Parameter(
         "maxclients", Integer(1, 4294967295, taken=(1, INT32_MAX)), 10000, unit="connections",
         doc="Maximum number of connections. Further clients get an error and are disconnected. An idle"
-        " connection costs a file descriptor and a few KB. A router does not count its connections to nodes.",
+        " connection costs a file descriptor and a few KB. A router does not count its connections to nodes."
+        " Members and administrators still get in (docs/operate/troubleshooting.md).",
+    ),
+    Parameter(
+        "maxclients-reserved", Integer(0, 4294967295, taken=(0, INT32_MAX)), 0, unit="connections",
+        doc="The part of `maxclients` that only clients from `priority-subnets` may use. A router's primary"
+        " and reader endpoints reserve nothing.",
     ),
     Parameter(
         "timeout", Integer(0), 0, unit="s",

@@ -39,12 +39,19 @@ def read_network(word: str) -> Network:
         raise BadValue(f"{word} is no network: write it as 10.1.0.0/16 or fd00:1::/32") from None
 
 
+def read_networks(text: str) -> tuple[Network, ...]:
+    """The value of a `Networks` parameter. Raises as `read_network`."""
+    return tuple(map(read_network, text.replace(",", " ").split()))
+
+
 @dataclass(frozen=True, slots=True)
 class Networks(Kind):
-    """Networks, separated by spaces."""
+    """Networks, separated by spaces. With `commas`, those separate too, as in Valkey."""
+
+    commas: bool = False
 
     def parse(self, text: str, _before: Value, /) -> Value:
-        for word in text.split():
+        for word in (text.replace(",", " ") if self.commas else text).split():
             read_network(word)
         return text
 
@@ -116,6 +123,11 @@ SECURITY_PARAMETERS: Final = (
         doc="Networks from which clients may connect, separated by spaces: `10.1.0.0/16 fd00:1::/32`. This"
         " machine and the members of the cluster are always allowed. Existing connections are kept. Empty:"
         " all networks.",
+    ),
+    Parameter(
+        "priority-subnets", Networks(commas=True), "", confidential=True,
+        doc="Networks whose clients may use the connections of `maxclients-reserved`, separated by spaces or"
+        " commas. They get no other privilege. Empty: none, and nothing is reserved.",
     ),
     Parameter(
         "http-allow", _NETWORKS, "", grapevine_only=True, confidential=True,

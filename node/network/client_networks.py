@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import TYPE_CHECKING
 
-from node.config.security_parameters import Network, read_network
+from node.config.security_parameters import Network, read_networks
 
 if TYPE_CHECKING:
     from gossip.service import Service
@@ -45,18 +45,9 @@ class ClientNetworks:
         Args:
             address: `host:port`, as in CLIENT LIST.
         """
-        return self.admits_host(address.rpartition(":")[0].strip("[]"))
-
-    def admits_host(self, text: str) -> bool:
-        """Like `admits`, for an address without a port."""
-        if not self._networks:
+        host = host_of(address) if self._networks else None
+        if host is None:
             return True
-        try:
-            host = ip_address(text)
-        except ValueError:  # not an IP address: a Unix socket, or a peer that has already disconnected
-            return True
-        if isinstance(host, IPv6Address) and host.ipv4_mapped is not None:
-            host = host.ipv4_mapped
         return (
             host.is_loopback
             or any(host in each for each in self._networks)
@@ -64,8 +55,21 @@ class ClientNetworks:
             or _is_own(host)
         )
 
+    def admits_host(self, text: str) -> bool:
+        """Like `admits`, for an address without a port."""
+        return self.admits(f"{text}:0")
+
     def _read(self, text: str) -> None:
-        self._networks = tuple(map(read_network, text.split()))
+        self._networks = read_networks(text)
+
+
+def host_of(address: str) -> IPv4Address | IPv6Address | None:
+    """The IP address in `host:port`. None for a Unix socket, or a peer that has already disconnected."""
+    try:
+        host = ip_address(address.rpartition(":")[0].strip("[]"))
+    except ValueError:
+        return None
+    return (host.ipv4_mapped or host) if isinstance(host, IPv6Address) else host
 
 
 def _is_own(host: IPv4Address | IPv6Address) -> bool:

@@ -279,10 +279,11 @@ class Link:
         if login := self.settings.login:
             commands.append(login)
             self._awaited.append("AUTH")
-        commands.append((b"PING",))
-        self._awaited.append("PING")
+        # REPLCONF comes first, because a primary at maxclients takes a PING for an application's.
         commands.append((b"REPLCONF", b"listening-port", b"%d" % self._myself.port))
         self._awaited.append("REPLCONF")
+        commands.append((b"PING",))
+        self._awaited.append("PING")
         if self._myself.announced_host:
             commands.append((b"REPLCONF", b"ip-address", as_bytes(self._myself.announced_host)))
             self._awaited.append("REPLCONF")
@@ -347,7 +348,7 @@ class Link:
                 if not failed:
                     return self._check_grapevine(text)
             case _:
-                if failed and code in ("NOAUTH", "NOPERM"):
+                if failed and (code in ("NOAUTH", "NOPERM", "DENIED") or "max number of clients" in text):
                     return Cause.DENIED, f"answered REPLCONF with: {text[1:]}"
                 # Other errors come from an old Redis that lacks the option. PSYNC may still work.
         return None

@@ -34,6 +34,7 @@ from node.engine.requests.reply import ROUTER_NAME
 from node.engine.sockets.tls import TlsStream
 from node.network.endpoints import member_address
 from node.network.member_tls import present_context, shake_hands
+from node.network.overflow import SHARED_NAME
 from node.version import is_at_least
 from router.node_identity import cluster_named_in, is_stranger
 from router.proxy.attempts import Attempts
@@ -107,7 +108,7 @@ class Identity:
     imports: bool = False
     no_touch: bool = False
 
-    def greeting(self, *, reading: bool = False, connection: int = 0) -> list[bytes]:
+    def greeting(self, *, reading: bool = False, connection: int = 0, shared: bool = False) -> list[bytes]:
         """The commands that set up a connection. The first and the last three may fail.
 
         The first leaves the counting and limiting of requests to us, which nodes of 0.8 do not understand.
@@ -117,6 +118,7 @@ class Identity:
 
         Args:
             connection: the node's client id of the connection that receives the invalidations.
+            shared: it serves all clients, so a node admits it beyond its maxclients.
         """
         commands = [encode_command("HELLO", "ROUTER")]
         if self.password is None:
@@ -142,7 +144,8 @@ class Identity:
                 if at is None
                 else encode_command(*words[:at], connection, *words[at + 1 :])
             )
-        commands.append(encode_command("HELLO", self.resp, "SETNAME", ROUTER_NAME))
+        claim = ("SETNAME", SHARED_NAME) if shared else ()
+        commands.append(encode_command("HELLO", self.resp, *claim, "SETNAME", ROUTER_NAME))
         if (layout := self.layout) is None:
             return [*commands, encode_command("HELLO"), encode_command("HELLO")]
         told = ("DATABASES", layout.count, len(layout.spread), int(layout.isolated), int(layout.zero_is_own))
@@ -605,7 +608,7 @@ class NodeConnections:
         self, identity: Identity, address: Address, *, reading: bool, shared: bool, listens: bool
     ) -> Backend | None:
         if not identity.redirects:
-            greeting = identity.greeting(reading=reading)
+            greeting = identity.greeting(reading=reading, shared=(shared or listens) and not identity.owner)
             return await self._reach(address, greeting, shared=shared, listens=listens, on_push=self._on_push)
         receiver = Identity(identity.name, identity.password, resp=3)
         connection = await self._reach(address, receiver.greeting(), listens=True, on_push=self._on_push)
@@ -659,9 +662,9 @@ class NodeConnections:
         except trio.Cancelled:
             self._pump.close(backend, UNUSED)
             raise
-        if replies[0].startswith(AT_ACCEPT):
+        if refusal := next((each for each in replies if each.startswith(AT_ACCEPT)), None):
             self._pump.close(backend, "the node refused the connection")
-            self._note_refusal(address, replies[0][1:-2].decode("latin-1"))
+            self._note_refusal(address, refusal[1:-2].decode("latin-1"))
             return None
         if len(replies) == len(greeting) and self._routes.has_stranger_at(address, replies[-3]):
             self._pump.close(backend, "another server has the node's address")

@@ -419,6 +419,8 @@ class ProxyPort:
         isolated: database 0 hides the whole databases, even if the cluster has not set `spread-databases`.
     """
 
+    speaks_resp = True  # so an administrator can get in at maxclients
+
     def __init__(self, proxy: Proxy, *, reads: bool = False, isolated: bool = False) -> None:
         self._proxy, self._reads, self._isolated = proxy, reads, isolated
 

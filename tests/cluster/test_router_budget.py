@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 
 import pytest
 import redis
@@ -11,7 +11,7 @@ import trio
 from tests.cluster.local import grapevine, running_cluster
 from tests.node.replication.parts import Client
 from tests.router.proxy.scripted_nodes import Cluster
-from tests.support.waiting import until, wait_until
+from tests.support.waiting import until
 
 
 @pytest.fixture
@@ -59,23 +59,13 @@ def test_a_full_node_is_named_to_the_client_and_in_status(tmp_path, secured):
         assert client.rpush("jobs", "one") == 1
         node.config_set("maxclients", 1)
         try:
-            for request in (
-                lambda: client.blpop("jobs", 1),
-                lambda: other.get("k"),
-                lambda: other.pipeline().incr("k").execute(),
-            ):
-                with pytest.raises(redis.RedisError, match=f"clients.*node 127.0.0.1:{cluster.port}"):
-                    request()
+            with pytest.raises(redis.RedisError, match=f"clients.*node 127.0.0.1:{cluster.port}"):
+                client.blpop("jobs", 1)
+            assert other.get("k") is None
+            assert other.pipeline().incr("k").execute() == [1]
             assert client.llen("jobs") == 1
             status = grapevine("status", "--port", str(cluster.router_port))
             assert "could not serve clients" in status.stdout
-            assert secured or "after: ERR max number of clients" in status.stdout
         finally:
             node.config_set("maxclients", 100)
         assert client.blpop("jobs", 1) == (b"jobs", b"one")
-
-        def is_served():
-            with suppress(redis.RedisError):
-                return other.incr("k") == 1
-
-        wait_until(is_served, "the router has connected")

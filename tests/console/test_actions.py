@@ -11,7 +11,6 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from client.call import connect
 from client.inspection.node_view import observe_all, parse_view
 from client.login import Login, acting_as
 from client.resp import ErrorReply
@@ -219,9 +218,8 @@ async def test_the_console_outlives_the_member_that_it_was_given(nursery, tmp_pa
     with acting_as(Login("nobody", "wrong")):
         assert list(await running.observe()) == [ours.address]
     assert await call(ours.addresses[1], "ACL LOG") == []
-    async with connect(ours.address) as only_client:
-        assert await only_client.request("CONFIG", "SET", "maxclients", 1) == b"OK"
-        assert primaries(await running.observe()) == ours.addresses[1:]
+    ours.nodes[0].ports.close()
+    assert primaries(await running.observe()) == ours.addresses[1:]
 
 
 @pytest.mark.slow

@@ -188,8 +188,8 @@ def test_the_greeting_is_one_piece_and_names_us() -> None:
     (sent,) = link.connected(1)
     assert sent == SendToPrimary(
         encode_command(b"AUTH", b"u", b"secret")
-        + encode_command(b"PING")
         + encode_command(b"REPLCONF", b"listening-port", b"7001")
+        + encode_command(b"PING")
         + encode_command(b"REPLCONF", b"ip-address", b"1.2.3.4")
         + encode_command(
             b"REPLCONF",
