@@ -9,15 +9,20 @@ instructions than it has earned, when it is larger than needed, and to make room
 reason of a later miss.
 """
 
+from cpython.bytes cimport PyBytes_AS_STRING
 from libc.stdint cimport UINT32_MAX, uint16_t
 from libc.stdlib cimport calloc, free
+from libc.string cimport strcmp
 
 from node.engine.data.entries cimport EXPIRY_NONE, GONE_EVICTED, GONE_EXPIRED
 from node.engine.data.evictor cimport Evictor
 from node.engine.forecast.miniatures cimport SAMPLED_KEYS_MIN
 from node.engine.forecast.records cimport ALL_SIZES, NEVER, REAL, Record, find_record, holds, rank_at, record_at
+from node.engine.memory.checkpoints cimport progress
 from node.engine.memory.entry cimport entry_expiry_ms
-from node.engine.structures.recency cimport USE_READ, USE_WRITE
+from node.engine.requests.registry cimport KEY_READ, Command
+from node.engine.requests.replies cimport Replies
+from node.engine.structures.recency cimport USE_READ, USE_UNCHANGED, USE_WRITE
 
 cdef enum:
     TICK_SHIFT = 4  # a tick has 16 ms, so NEVER is a year away
@@ -255,6 +260,27 @@ cdef inline uint32_t _renewed_expiry(KeySample sample, const Record *record) noe
     return record.ttl if record.ttl == NEVER else min(_now(sample) + record.ttl, <uint32_t> NEVER - 1)
 
 
+cdef inline void _note_read(KeySample sample, Record *record) noexcept:
+    if record.history == NEVER_READ:
+        sample.outcomes[record.namespace].unread_bytes -= record.size_bytes
+    record.history = WAS_READ
+
+
+# Whether the running write also tells its client about the key, as INCR, LPOP and a failed SETNX do.
+cdef bint _write_reads(KeySample sample, const Record *record, Use use) noexcept:
+    cdef Command command = None
+    if progress.session != NULL:
+        command = (<Replies> progress.session).command
+    if command is None:
+        return False
+    if use == USE_UNCHANGED or command.get_keys is not None:  # a script may do anything, but first it fills the key
+        return record.written_at != _now(sample)
+    if command.key_run_count == 0 or not command.key_runs[0].access & KEY_READ:
+        return False
+    # Those two of memcached only need the permission to read.
+    return strcmp(PyBytes_AS_STRING(command.word), "set") != 0 and strcmp(PyBytes_AS_STRING(command.word), "append") != 0
+
+
 cdef inline void _hit(KeySample sample, Record *record, bint is_repeated) noexcept:
     cdef Outcomes *outcomes = &sample.outcomes[record.namespace]
     cdef int lacking = ALL_SIZES & ~record.holders
@@ -265,6 +291,7 @@ cdef inline void _hit(KeySample sample, Record *record, bint is_repeated) noexce
         sample.read_lacking |= lacking
         if sample.read_lacking:
             _count_gain(outcomes, sample.read_lacking, -sample.weight)
+    _note_read(sample, record)
     if lacking:
         _fill(sample, record, _renewed_expiry(sample, record))
 
@@ -320,12 +347,12 @@ cdef class KeySample(Miniatures):
             if record == NULL:
                 return
         if use == USE_READ:
-            if record.history == NEVER_READ:
-                self.outcomes[record.namespace].unread_bytes -= record.size_bytes
-            record.history = WAS_READ
+            _note_read(self, record)
             if counts:
                 self.touch(record, record.holders & ~(self.read_lacking if key.hash == self.read_hash else 0))
             return
+        if record.history == NEVER_READ and _write_reads(self, record, use):
+            _note_read(self, record)
         if not _is_filling(self, record):
             record.spared = 0
         if counts:
