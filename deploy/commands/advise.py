@@ -63,7 +63,7 @@ def advise(address: Address, screen: Screen, *, target: float | None, as_json: b
         return 1
     advice = hit_ratio_advice(seen, target)
     shards = [] if advice.status == "incomplete" else ClusterView.of(seen).shards()
-    compression = trio.run(compression_advice, shards, advice.total)
+    compression = trio.run(compression_advice, shards, advice.total, advice.namespaces)
     if as_json:
         print(json.dumps({**asdict(advice), "compression": compression and asdict(compression)}, indent=1))
     elif advice.total is None:

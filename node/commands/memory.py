@@ -69,9 +69,12 @@ def stats(session: Session, _args: list[bytes]) -> Reply:
     }
 
 
-def compression(session: Session, _args: list[bytes]) -> Reply:
-    """MEMORY COMPRESSION: tries a sample of the values, and changes nothing."""
-    return session.reply_in_steps(trial_steps(session.engine))
+def compression(session: Session, args: list[bytes]) -> Reply:
+    """MEMORY COMPRESSION [DETAILS]: tries a sample of the values, and changes nothing."""
+    options = [word.upper() for word in args[2:]]
+    if options not in ([], [b"DETAILS"]):
+        raise CommandError(SYNTAX_ERROR)
+    return session.reply_in_steps(trial_steps(session.engine, with_details=bool(options)))
 
 
 def _accounts(node: ProcessContext) -> dict[str, int]:
@@ -182,8 +185,8 @@ COMMANDS = (
         summary="Container of commands about memory.",
         subcommands=(
             _memory(
-                "memory|compression", 2, "",
-                handler=compression, tips=_SPECIAL, since="7.0.0",
+                "memory|compression", -2, "",
+                handler=compression, tips=_SPECIAL, since="7.0.0", arguments="[DETAILS]",
                 console="run",
                 report="sums",
                 summary="Estimates the size of the data with value-compression, from a sample.",

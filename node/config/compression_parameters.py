@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from typing import TYPE_CHECKING, Final
 
 from node.config.parameter_kinds import Parameter, YesNo
@@ -9,6 +10,7 @@ from node.config.parameter_kinds import Parameter, YesNo
 if TYPE_CHECKING:
     from node.config.config import Config
 
+PLAIN_MARGIN: Final = 1.05
 COMPRESSION_FACTOR_MAX: Final = 4  # EXPANSION_MAX of the engine: files hold this many times maxmemory
 
 COMPRESSION_PARAMETERS: Final = (
@@ -28,3 +30,8 @@ COMPRESSION_NAMES: Final = tuple(each.name for each in COMPRESSION_PARAMETERS)
 def compresses(config: Config) -> bool:
     """Whether either parameter turns compression on."""
     return any(map(config.flag, COMPRESSION_NAMES))
+
+
+def maxmemory_for(plain_bytes: int) -> str:
+    """A setting that holds this much plain data, with a margin: a full node's plain size varies a little."""
+    return f"{math.ceil(PLAIN_MARGIN * plain_bytes / (1 << 20))}mb"

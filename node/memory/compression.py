@@ -5,7 +5,12 @@ from __future__ import annotations
 from collections.abc import Generator, Iterator
 from typing import TYPE_CHECKING, Final
 
-from node.config.compression_parameters import COMPRESSION_FACTOR_MAX, COMPRESSION_NAMES, compresses
+from node.config.compression_parameters import (
+    COMPRESSION_FACTOR_MAX,
+    COMPRESSION_NAMES,
+    compresses,
+    maxmemory_for,
+)
 from node.config.tiering_parameters import check_tiering
 from node.engine.compression.compressor import set_compression
 from node.engine.compression.trial import Trial
@@ -19,6 +24,8 @@ if TYPE_CHECKING:
     from node.engine.requests.engine import Engine
 
 SLACK_PARTS: Final = 100  # of the limit. A full node stands a little above it, with or without compression
+DATA_SHARE: Final = 0.7  # what the data gets, at least, of a rise of memory-limit
+SHRINKING_MARGIN: Final = 0.9  # the keys that eviction leaves may compress better than the others
 
 
 def watch_compression(config: Config, engine: Engine) -> None:
@@ -58,10 +65,22 @@ def _check_fit(config: Config, engine: Engine) -> None:
     if not limit_bytes or not key_count or plain_bytes <= limit_bytes + limit_bytes // SLACK_PARTS:
         return
     excess_bytes = plain_bytes - limit_bytes
+    needed = []
+    if 0 < limits["maxmemory"] < plain_bytes:
+        needed.append(f"maxmemory={maxmemory_for(plain_bytes)}")
+    if 0 < limits["memory-limit"] < plain_bytes:
+        more_bytes = int((plain_bytes - limits["memory-limit"]) / DATA_SHARE)
+        needed.append(f"{maxmemory_for(more_bytes)} more of memory-limit")
+    otherwise = "delete keys"
+    if engine.evictor.evicts:
+        factor = max(compressor.factor, plain_bytes / keyspace.memory()["used_bytes"])
+        otherwise = (
+            f"let keys be evicted with maxmemory={int(SHRINKING_MARGIN * limit_bytes / factor) >> 10 or 1}kb"
+        )
     raise ValueError(
         f"without compression the data takes {human(plain_bytes)}, so {human(excess_bytes)} (about"
-        f" {key_count * excess_bytes // plain_bytes} keys) would not fit into {name}. Raise it, delete keys,"
-        " or let them be evicted first (docs/operate/compression.md)"
+        f" {key_count * excess_bytes // plain_bytes} keys) would not fit into {name}. All keys need"
+        f" {' and '.join(needed)}. Or first {otherwise} (docs/operate/compression.md)"
     )
 
 
@@ -99,17 +118,23 @@ def ratio_text(plain_bytes: int, saved_bytes: int) -> str:
     return f"{plain_bytes / (plain_bytes - saved_bytes) if plain_bytes > max(saved_bytes, 0) else 1:.2f}"
 
 
-def trial_steps(engine: Engine) -> Generator[None, None, Reply]:
+def trial_steps(engine: Engine, *, with_details: bool) -> Generator[None, None, Reply]:
     """The reply to MEMORY COMPRESSION. Raises CommandError without the library, and with tiering."""
     keyspace = engine.keyspace
     if keyspace.tier is not None:
         raise CommandError("ERR value-compression and tiering-dir exclude each other")
     try:
-        trial = Trial(keyspace, engine.evictor.limit_bytes, engine.evictor.evicts)
+        trial = Trial(keyspace, engine.evictor.limit_bytes, engine.evictor.evicts, is_thorough=True)
     except OSError as error:
         raise CommandError(f"ERR {error}") from None
     while trial.step():
         yield
     memory = keyspace.memory()
     plain_bytes = memory["used_bytes"] + memory["saved_bytes"]
-    return {b"plain.bytes": plain_bytes, b"compressed.bytes": round(plain_bytes / trial.factor())}
+    compressed_bytes = round(plain_bytes / trial.factor())
+    sizes = {"plain.bytes": plain_bytes, "compressed.bytes": compressed_bytes}
+    if with_details:
+        sizes |= {f"{name}.bytes": size_bytes for name, size_bytes in trial.obstacles().items()}
+        for name, share in trial.namespace_shares().items():
+            sizes[f"saved.bytes.{name}"] = round(share * (plain_bytes - compressed_bytes))
+    return {name.encode(): size_bytes for name, size_bytes in sizes.items()}

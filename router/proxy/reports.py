@@ -117,7 +117,7 @@ def _buckets(cumulative: Sequence[int]) -> Iterator[tuple[int, int]]:
 
 def _sums(reports: Reports, _words: Sequence[bytes]) -> Reply:
     rows = list(map(_pairs, reports.values()))
-    return {name: sum(row[name] for row in rows) for name in rows[0]}
+    return {name: sum(row.get(name, 0) for row in rows) for name in dict.fromkeys(chain(*rows))}
 
 
 def _memory_stats(reports: Reports, _words: Sequence[bytes]) -> Reply:

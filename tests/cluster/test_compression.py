@@ -41,6 +41,8 @@ def test_from_the_advice_to_a_second_shard_and_back(tmp_path):
         write(proxy, 6_400)
         wait_until(lambda: proxy.info("compression")["compression_ratio"] > 1.8, "the ratio")
         assert proxy.execute_command("MEMORY", "COMPRESSION")[b"plain.bytes"] > 5 << 20
+        assert proxy.execute_command("MEMORY", "COMPRESSION", "DETAILS")[b"saved.bytes.default"] > 2 << 20
+        assert "these keys need maxmemory=" in command("advise", *port)
         assert "Compression holds " in command("status", *port)
         refused = grapevine("config", "set", *port, "value-compression=no")
         assert "would not fit" in refused.stdout + refused.stderr
