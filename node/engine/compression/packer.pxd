@@ -30,6 +30,7 @@ cdef class Packer:
     cdef Entry *unpack(self, int place, const Key *key, Entry *entry) except NULL  # returns the entry that has replaced it
     cdef Entry *plain_copy(self, const Entry *entry) except NULL
     # A string or document is inline at any length. A reply would pin a large one, and its limit assumes that pins cost no memory.
+    # A hash table may come as a run.
     cdef Entry *brief_copy(self, const Entry *entry) except NULL
 
 

@@ -9,7 +9,7 @@ from libc.stdint cimport uint32_t, uint64_t
 from libc.string cimport memcpy
 
 from node.engine.compression.dictionaries cimport INCOMPRESSIBLE, SHRINKS, Attempt
-from node.engine.compression.texts cimport compressed_encoding, is_candidate, restore_table, table_text
+from node.engine.compression.texts cimport compressed_encoding, has_few_fields, is_candidate, restore_as_run, restore_table, table_text
 from node.engine.data.items cimport cas_of, client_flags_of
 from node.engine.data.keyspace cimport Database
 from node.engine.json.stored cimport document_around
@@ -88,6 +88,16 @@ cdef Entry *_large_twin(Packer self, const Entry *entry) except NULL:
         value_unpin(&keyspace.store.values, block)
 
 
+cdef Entry *_table_twin(Packer self, const Entry *entry, bint is_brief) except NULL:
+    cdef Entry *twin
+    self.dictionaries.decompress(entry, table_text())
+    if not (is_brief and has_few_fields(entry)):
+        return _object_twin(self, entry, <Object *> restore_table(&self.keyspace.store, entry))
+    twin = self.keyspace.new_twin(entry, ENCODING_RAW, entry_compressed(entry).len_bytes)
+    restore_as_run(&self.keyspace.store, entry, entry_mutable_bytes(twin))
+    return twin
+
+
 cdef Entry *_plain_twin(Packer self, const Entry *entry, bint is_brief) except NULL:
     cdef Heap *heap = self.keyspace.store.heap
     cdef uint64_t used_bytes_max = heap.used_bytes_max
@@ -97,8 +107,7 @@ cdef Entry *_plain_twin(Packer self, const Entry *entry, bint is_brief) except N
     heap.used_bytes_max = 0  # that limit is for what the running command writes
     try:
         if is_object and entry_type(entry) == TYPE_HASH:
-            self.dictionaries.decompress(entry, table_text())
-            return _object_twin(self, entry, <Object *> restore_table(&self.keyspace.store, entry))
+            return _table_twin(self, entry, is_brief)
         return _large_twin(self, entry) if is_large and not is_brief else _inline_twin(self, entry)
     finally:
         heap.used_bytes_max = used_bytes_max

@@ -35,6 +35,9 @@ cdef int compressed_encoding(const Entry *entry) noexcept
 # These take a compressed entry.
 cdef Span frame_of(const Entry *entry) noexcept
 cdef Members *restore_table(Store *store, const Entry *entry) noexcept  # its text must be in `table_text`. NULL: no memory
+# The same for a reader, and faster: the text as a run, in the order in which the table is walked. Only if it `has_few_fields`.
+cdef void restore_as_run(Store *store, const Entry *entry, uint8_t *into) noexcept
+cdef bint has_few_fields(const Entry *entry) noexcept
 
 cdef uint8_t *table_text() noexcept  # a buffer for the longest text
 

@@ -25,7 +25,7 @@ from node.engine.memory.entry cimport (
 )
 from node.engine.memory.hashing cimport HashKey, hash_span
 from node.engine.memory.lines cimport heap_lines_bytes, heap_take_lines
-from node.engine.memory.run cimport Item, item_of, item_text, item_write, run_next
+from node.engine.memory.run cimport Item, item_of, item_text, item_write, run_next, run_skip
 from node.engine.memory.span cimport span_of
 from node.engine.memory.table cimport BUCKET_WAYS, DIRECTORY, Bucket, Segment, __builtin_prefetch, entry_bits, hash_tag, word_entry
 from node.engine.memory.value cimport VALUE_BYTES_MIN, value_span
@@ -37,6 +37,7 @@ from node.engine.structures.salt cimport salted
 cdef enum:
     BUCKET_PLACES = 8  # a place is its bucket's number times this, plus its way
     NARROW_BUCKETS_MAX = 32  # up to here a place takes one byte, else two
+    FEW_FIELDS = 64  # so many are sorted by insertion, and searched one by one
     LAYOUT_BYTES_MAX = 8 + 2 * FIELDS_MAX
 
 cdef struct LayoutHead:
@@ -128,6 +129,20 @@ cdef int _compare(const void *first, const void *second) noexcept nogil:
     return -1 if (<const uint64_t *> first)[0] < (<const uint64_t *> second)[0] else 1
 
 
+cdef void _sort(uint64_t *numbers, uint32_t count) noexcept:
+    cdef uint32_t index, at
+    cdef uint64_t number
+    if count > FEW_FIELDS:
+        qsort(numbers, count, sizeof(uint64_t), _compare)
+        return
+    for index in range(1, count):
+        number, at = numbers[index], index
+        while at > 0 and numbers[at - 1] > number:
+            numbers[at] = numbers[at - 1]
+            at -= 1
+        numbers[at] = number
+
+
 # Lists the fields in the order of the text. The low 16 bits of each number are the field's place.
 cdef void _order_fields(const Segment *segment, uint64_t *order) noexcept:
     cdef uint32_t bucket, way, index, count = 0
@@ -140,7 +155,7 @@ cdef void _order_fields(const Segment *segment, uint64_t *order) noexcept:
                 count += 1
     for index in range(count):
         order[index] |= _rank(entry_key(_field_at(segment, <uint16_t> order[index]))) << 16
-    qsort(order, count, sizeof(uint64_t), _compare)
+    _sort(order, count)
 
 
 cdef inline uint8_t *_write_element(uint8_t *at, Span text) noexcept:
@@ -186,10 +201,14 @@ cdef Span frame_of(const Entry *entry) noexcept:
     return span_of(stored.at + layout_bytes, stored.len_bytes - layout_bytes)
 
 
+cdef inline uint32_t _home(uint64_t hash, uint32_t bucket_count) noexcept:
+    return <uint32_t> (((hash >> 48) * bucket_count) >> 16)
+
+
 # As an insertion (table.pyx), but at a given place.
 cdef inline void _put_at(Segment *segment, uint32_t place, uint64_t hash, Entry *field) noexcept:
     cdef uint64_t word = hash >> 48 << 48 | entry_bits(field)
-    cdef uint32_t passed = <uint32_t> (((hash >> 48) * segment.bucket_count) >> 16), bucket = place // BUCKET_PLACES
+    cdef uint32_t passed = _home(hash, segment.bucket_count), bucket = place // BUCKET_PLACES
     segment.count += 1
     if segment.bucket_count == 0:
         segment.line = <Bucket *> word
@@ -259,3 +278,36 @@ cdef Members *restore_table(Store *store, const Entry *entry) noexcept:
             return members
         object_free_some(store, &members.head, &budget)
     return NULL
+
+
+cdef bint has_few_fields(const Entry *entry) noexcept:
+    return _head_of(entry).field_count <= FEW_FIELDS and _head_of(entry).bucket_count <= NARROW_BUCKETS_MAX
+
+
+# A walk takes the fields by their home buckets, and those of one home by their distance from it.
+cdef void restore_as_run(Store *store, const Entry *entry, uint8_t *into) noexcept:
+    cdef LayoutHead head = _head_of(entry)
+    cdef const uint8_t *places = entry_run(entry).at + sizeof(LayoutHead)
+    cdef const uint8_t *at = text_buffer
+    cdef const uint8_t *end = at + entry_compressed(entry).len_bytes
+    cdef HashKey hash_key = salted(store.hash_key, head.salt)
+    cdef Span pairs[FEW_FIELDS]
+    cdef uint64_t order[FEW_FIELDS]
+    cdef uint8_t digits[24]
+    cdef uint8_t distance  # it wraps around, as a search does
+    cdef uint32_t index, home = 0
+    cdef Item name
+    cdef Span pair
+    for index in range(head.field_count):
+        pairs[index] = span_of(at, run_skip(run_skip(at)) - at)
+        if head.bucket_count > 1:
+            run_next(at, end, &name)
+            home = _home(hash_span(&hash_key, item_text(&name, digits)), head.bucket_count)
+        distance = <uint8_t> (places[index] - home * BUCKET_PLACES)
+        order[index] = home << 16 | distance << 8 | index
+        at += pairs[index].len_bytes
+    _sort(order, head.field_count)
+    for index in range(head.field_count):
+        pair = pairs[<uint8_t> order[index]]
+        memcpy(into, pair.at, <size_t> pair.len_bytes)
+        into += pair.len_bytes
