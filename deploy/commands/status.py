@@ -42,7 +42,9 @@ if TYPE_CHECKING:
     from deploy.commands.screen import Screen
 
 NAMESPACES_SHOWN: Final = 20
-_WARNED: Final = frozenset({ProblemKind.SAVE_FAILED, ProblemKind.MEMORY_NEARLY_FULL})
+_WARNED: Final = frozenset(
+    {ProblemKind.SAVE_FAILED, ProblemKind.MEMORY_NEARLY_FULL, ProblemKind.CLIENTS_NEARLY_FULL}
+)
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:

@@ -135,7 +135,7 @@ def test_a_full_cluster_replicates_fails_over_and_can_be_opened_again(tmp_path):
         assert [shop.incr(f"k{n}") for n in range(30)] == list(range(1, 31))
 
         status = grapevine("status", "--json", *at)
-        assert "is close to maxclients" in json.dumps(json.loads(status.stdout))
+        assert "maxclients" in " ".join(json.loads(status.stdout)["warnings"])
         assert "max number of clients" not in status.stdout + status.stderr
         done = grapevine("config", "set", "maxclients", "1000", *at)
         assert done.returncode == 0, done.stderr

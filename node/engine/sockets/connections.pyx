@@ -217,6 +217,9 @@ cdef class Connections:
         if reason and not session.close_reason:
             session.close_reason = reason
         del self.sessions[session.id]
+        if last_output is None and session.input_bytes == 0 and session in self.overflow_sessions:
+            self.count_rejection(session.address)
+            last_output = FULL  # it may have closed only its sending side
         if last_output is not None and session not in self._newcomers:
             self._lingering.add(session.fd, session.tls, last_output, self.engine.monotonic_ms)
         else:
