@@ -3,29 +3,31 @@
 Commands never see a compressed value (packer.pyx): `Entries.find` makes it plain again, and the commands that only read get a brief
 copy. Snapshots get copies too, so files and replicas never see it either.
 
-Above the limit, the compressor takes the plain strings that a sampler meets, until they are down to an eighth of the limit. Then keys
+Above the limit, the compressor takes plain values (candidates.pyx), until they are down to an eighth of the limit. Then keys
 are evicted. One in eight reads of a compressed value leaves it plain, so the hot values gather in that eighth. A read never costs a
 key: what it has added is made up for by compressing another value.
 
-The sampler also estimates the size of the plain strings. Rejected: a counter, which every write would pay for, and choosing the
-coldest values, which saves less than a sixth of the work.
+Work that saves nothing, a search or a failed try, is paid from a credit. Each saved byte adds much to it, and each written byte a
+little. So where values do not shrink, the compressor rests, and tries just often enough to notice a change.
 """
 
 cimport cython
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 
+from node.engine.compression.candidates cimport KEY_WORK, Candidates
 from node.engine.compression.dictionaries cimport EXPANSION_MAX, INCOMPRESSIBLE, PLAIN_PARTS, SHRINKS, Dictionaries
 from node.engine.compression.packer cimport Packer, is_short_string, now_ns
-from node.engine.compression.texts cimport TEXT_BYTES_MIN, text_bytes
+from node.engine.compression.texts cimport TEXT_BYTES_MIN
+from node.engine.data.backlog cimport COMPRESSING_PARTS
 from node.engine.data.entries cimport (
     BEFORE_EVICTING, FOR_A_COPY, SPILL_DONE, SPILL_IMPOSSIBLE, SPILL_LATER, BaseCompressor, Urgency,
 )
-from node.engine.data.key_sampler cimport KeySampler, Sampled
 from node.engine.data.keyspace cimport Database, Key, Keyspace
 from node.engine.memory.alloc cimport Heap
 from node.engine.memory.checkpoints cimport progress, require_open
 from node.engine.memory.entry cimport Entry, entry_compressed, entry_key, is_compressed
-from node.engine.memory.table cimport GATHER_MAX, table_find, word_entry, word_is_compressed
+from node.engine.memory.hashing cimport hash_span
+from node.engine.memory.table cimport GATHER_MAX, table_find, word_entry
 from node.engine.structures.compressed cimport CompressedCounts, compressed_saved_bytes, entry_saved_bytes
 
 from node.engine.compression.trial import Trial
@@ -33,27 +35,26 @@ from node.engine.compression.zstd import load_zstd
 
 # Work is counted in bytes of compressed text, of about 10 ns each.
 cdef enum:
-    CALL_WORK = 98304
-    EXTRA_WORK_MAX = 4 << 20  # to keep pace with a series of large writes
-    EXTRA_WORK_PER_BYTE = 8  # that they have added
+    STEP_WORK = 32768
+    CATCHING_UP_STEPS = 128  # at once, where no writer can wait
     BACKGROUND_WORK = 32768
-    KEY_WORK = 24
     WORK_NS = 10
+    CREDIT_WORK_MAX = 1 << 20
+    FAILURE_WORK = 768  # besides the try: where all values fail, a sample reads each of its entries
+    CREDIT_PER_SAVED_BYTE = 32
+    EXCESS_BYTES_PER_CREDIT = 128
+    CREDITED_BYTES_MAX = 131072  # of the excess that one step finds
 
 cdef enum:
-    HANDS = 16
-    SURVEY_KEYS = 4096  # the estimate is a mean over about this many sampled keys
-    SURVEY_STRINGS = 8  # or over as many as it takes to meet so many strings: a few large ones can be most of the memory
-    SURVEY_KEYS_MIN = 512
-    SURVEY_EVERY = 4  # calls, while it says that too little is plain
+    SURVEY_EVERY = 4  # steps, while the estimate says that too little is plain
     SURVEY_EVERY_IDLE = 32  # while it says that hardly anything is
-    MANY_EVICTIONS = 8  # between two calls: the new values are far larger than most. Each eviction then adds a sample
+    MANY_EVICTIONS = 8  # between two steps: the new values are far larger than most. Each eviction then adds a sample
     SURVEY_SAMPLES_MAX = 64
-    STALE_PARTS = 16  # it begins anew if this part of the keys has changed since the last sample
     KEPT_PLAIN_PARTS = 8  # of the reads
     # Parts of the limit.
-    SEARCH_PARTS = 256  # memory may exceed it by this much during a search for values
-    BEHIND_PARTS = 16  # if the last call has left it further above, the next does extra work
+    BEHIND_PARTS = 16  # further above it, `keep_up` takes several steps
+    REST_PARTS = 16  # the longest rest lasts until about this much was written
+    FOLLOWED_PARTS = 8  # further below it, writes are not followed
     ROOM_PARTS = 32  # further below it, every read leaves its value plain
     TRIAL_MS = 60_000
     TRIAL_MS_MIN = 1000  # if the number of keys has changed by a quarter
@@ -69,22 +70,16 @@ cdef class Compressor(BaseCompressor):
     cdef CompressedCounts *counts  # the keyspace's
     cdef Packer packer
     cdef Dictionaries dictionaries  # the packer's
-    cdef KeySampler sampler
+    cdef Candidates candidates
     cdef int64_t limit_bytes
     cdef bint evicts
-    cdef int64_t work  # of the running call
-    cdef int64_t left_bytes  # in use after the last call
+    cdef int64_t work  # of the running step
+    cdef int64_t credit_work
+    cdef int64_t left_bytes  # in use after the last `keep_up`
     cdef int64_t owed_bytes  # what values that became plain have added above the limit
     cdef uint64_t random_state
-    # The estimate of the plain strings.
-    cdef double surveyed_keys
-    cdef double surveyed_strings
-    cdef double surveyed_bytes
     cdef int64_t surveyed_evictions
-    cdef uint64_t surveyed_changes
-    cdef uint32_t call_count
-    cdef int64_t fruitless_keys  # sampled since a value was last compressed
-    cdef int64_t futile_bytes  # in use when `keep_up` has searched all keys in vain; 0: a value has shrunk since
+    cdef uint32_t step_count
     # The walk that makes all values plain after compression was turned off.
     cdef int walked_place
     cdef uint64_t walked_cursor
@@ -100,19 +95,22 @@ cdef class Compressor(BaseCompressor):
         self.keyspace, self.counts = keyspace, &keyspace.reclaim.compressed
         self.packer = Packer(keyspace)
         self.dictionaries = self.packer.dictionaries
-        self.sampler = KeySampler(keyspace, 0, keyspace.database_count, False, HANDS)
+        self.candidates = Candidates(self.packer)
         self.random_state, self.trial_factor = keyspace.random_state, 1
 
     def detach(self):
+        self._follow_writes(False)
         self.keyspace.compressor = None
 
     def set_limit(self, int64_t limit_bytes, bint evicts):
         if limit_bytes != self.limit_bytes:
-            self.left_bytes, self.full_ms, self.futile_bytes = <int64_t> self.keyspace.wanted_bytes(), 0, 0
-        self.limit_bytes = self.dictionaries.limit_bytes = limit_bytes
+            self.left_bytes, self.full_ms = <int64_t> self.keyspace.wanted_bytes(), 0
+        self.limit_bytes = self.dictionaries.limit_bytes = self.candidates.limit_bytes = limit_bytes
         self.evicts = evicts
 
     def set_short_strings_only(self, bint is_on):
+        if is_on != self.packer.short_strings_only:
+            self._follow_writes(False)
         self.packer.short_strings_only = is_on
 
     # --- back to plain -----------------------------------------------------------------------------------
@@ -132,9 +130,9 @@ cdef class Compressor(BaseCompressor):
             return False
         if self.limit_bytes == 0:
             return True
-        if <int64_t> self.keyspace.wanted_bytes() > self.limit_bytes + self.limit_bytes // SEARCH_PARTS:
+        if <int64_t> self.keyspace.wanted_bytes() > self.limit_bytes + self.limit_bytes // COMPRESSING_PARTS:
             return False
-        return self.surveyed_keys == 0 or not self._is_hardly_any_plain()
+        return not self.candidates.has_estimate() or not self._is_hardly_any_plain()
 
     cdef Entry *read(self, int database, Key *key, Entry *entry, Entry **copy) except NULL:
         cdef Heap *heap = self.keyspace.store.heap
@@ -147,14 +145,16 @@ cdef class Compressor(BaseCompressor):
         twin = self.packer.unpack(database, key, entry)
         if heap.used_bytes_max != 0:  # the running write has not added this
             heap.used_bytes_max += <uint64_t> grown_bytes
-        self.owed_bytes = min(self.owed_bytes + grown_bytes, <int64_t> self.keyspace.wanted_bytes() - self.limit_bytes)
-        self.owed_bytes, self.fruitless_keys = max(self.owed_bytes, <int64_t> 0), 0
+        if self.follows_writes and self.candidates.unpacked(database, key, twin, copy == NULL) and self._is_hardly_any_plain():
+            return twin  # only its own compression could make up for it, again and again
+        self.owed_bytes = max(min(self.owed_bytes + grown_bytes, <int64_t> self.keyspace.wanted_bytes() - self.limit_bytes), <int64_t> 0)
         return twin
 
     # Turned off, it stops where a value would cost other keys their place. For an older replica, they must give way.
     cdef bint _fits_plain(self, const Entry *entry) noexcept:
         cdef int64_t room_bytes = self.limit_bytes - <int64_t> self.keyspace.wanted_bytes()
-        return self.limit_bytes == 0 or room_bytes >= (-self.limit_bytes // SEARCH_PARTS if self.is_on else compressed_saved_bytes(entry))
+        cdef int64_t need_bytes = -self.limit_bytes // COMPRESSING_PARTS if self.is_on else compressed_saved_bytes(entry)
+        return self.limit_bytes == 0 or room_bytes >= need_bytes
 
     # Makes the values plain that must not stay compressed. Returns whether there is more to do.
     cdef bint _decompress_some(self) except -1:
@@ -181,140 +181,121 @@ cdef class Compressor(BaseCompressor):
 
     # --- compressing -------------------------------------------------------------------------------------
 
-    # Returns whether it has compressed the entry, or has come nearer to a dictionary for it.
-    cdef bint _compress(self, int place, Entry *entry) except -1:
+    cdef int _compress(self, int place, Entry *entry) except -1:
+        cdef uint64_t hash = hash_span(&self.keyspace.store.hash_key, entry_key(entry))
         cdef int verdict = self.packer.pack(place, entry)
+        self.candidates.tried(place, hash, verdict)
         self.work += self.packer.work
         if verdict == SHRINKS:
             self.owed_bytes = max(self.owed_bytes - self.packer.saved_bytes, <int64_t> 0)
-            self.futile_bytes = 0
-        return verdict != INCOMPRESSIBLE
+            self._add_credit(CREDIT_PER_SAVED_BYTE * self.packer.saved_bytes)
+        elif verdict == INCOMPRESSIBLE:
+            self._add_credit(-self.packer.work - FAILURE_WORK)
+        return 0
 
-    # The estimated size of the strings that could be compressed.
-    cdef inline double _plain_bytes(self) noexcept:
-        return self.surveyed_bytes * self.sampler.key_count / self.surveyed_keys if self.surveyed_keys > 0 else 0
+    cdef inline void _add_credit(self, int64_t work) noexcept:
+        cdef int64_t debt_max = self.limit_bytes // (REST_PARTS * EXCESS_BYTES_PER_CREDIT)
+        self.credit_work = max(min(self.credit_work + work, <int64_t> CREDIT_WORK_MAX), -debt_max)
+
+    cdef inline void _pay_for_search(self) noexcept:
+        self._add_credit(-self.candidates.work)
+        self.work += self.candidates.work
+        self.candidates.work = 0
+
+    cdef void _follow_writes(self, bint follows) noexcept:
+        if follows != self.follows_writes:
+            self.follows_writes, self.credit_work = follows, CREDIT_WORK_MAX
+            self.candidates.forget()
+            self.keyspace.choose_reported()
+
+    cdef void written(self, int database, const Key *key, Entry *entry) noexcept:
+        if 0 <= database < self.keyspace.database_count:
+            self.candidates.written(database, key, entry)
 
     cdef inline bint _is_hardly_any_plain(self) noexcept:
-        return self._plain_bytes() * PLAIN_PARTS * PLAIN_PARTS <= self.limit_bytes
-
-    cdef inline void _forget_survey(self) noexcept:
-        self.surveyed_keys = self.surveyed_strings = self.surveyed_bytes = 0
-        self.fruitless_keys = 0
-
-    # Takes a sample for the estimate. With `compresses`, it tries its strings until one shrinks, and returns whether one has.
-    cdef bint _sample(self, bint compresses) except -1:
-        cdef int index, count = self.sampler.take(0)
-        cdef Sampled *found = self.sampler.found
-        cdef double window = self.sampler.key_count
-        cdef uint32_t candidates = 0
-        self.work += HANDS * KEY_WORK
-        self.surveyed_changes = self.keyspace.changes
-        if self.surveyed_strings > SURVEY_STRINGS:
-            window = min(window, max(self.surveyed_keys * SURVEY_STRINGS / self.surveyed_strings, <double> SURVEY_KEYS))
-        if self.surveyed_keys > window:
-            self.surveyed_strings *= window / self.surveyed_keys
-            self.surveyed_bytes *= window / self.surveyed_keys
-            self.surveyed_keys = window
-        self.surveyed_keys += count
-        for index in range(count):
-            if not word_is_compressed(found[index].word) and self.packer.is_candidate(found[index].place, word_entry(found[index].word)):
-                self.surveyed_bytes += text_bytes(word_entry(found[index].word))
-                self.surveyed_strings += 1
-                candidates |= 1U << index
-        if not compresses:
-            return False
-        self.fruitless_keys += HANDS
-        for index in range(count):
-            if candidates >> index & 1:
-                if self._compress(found[index].place, word_entry(found[index].word)):
-                    self.fruitless_keys = 0
-                    return True
-                if self.work >= CALL_WORK and candidates >> index > 1:  # the others have not had their turn
-                    self.fruitless_keys = 0
-                    break
-        return False
-
-    cdef inline bint _has_searched_all(self) noexcept:
-        return self.fruitless_keys > 2 * self.sampler.key_count + HANDS  # that includes a whole lap
+        return (self.candidates.plain_bytes() - self.candidates.hot_bytes) * PLAIN_PARTS * PLAIN_PARTS <= self.limit_bytes
 
     cdef bint _goes_on(self, Urgency urgency) noexcept:
-        if self._has_searched_all():
+        if self.candidates.has_none(urgency != BEFORE_EVICTING):
             return False
         if urgency != FOR_A_COPY and self.owed_bytes == 0 and self.counts.saved_bytes >= (EXPANSION_MAX - 1) * self.limit_bytes:
             return False
         if urgency != BEFORE_EVICTING or self.owed_bytes > 0:
             return True
-        return self.surveyed_keys < min(self.sampler.key_count, <int64_t> SURVEY_KEYS_MIN) or (
-            self._plain_bytes() * PLAIN_PARTS > self.limit_bytes
-        )
+        return not self.candidates.has_estimate() or self.candidates.plain_bytes() * PLAIN_PARTS > self.limit_bytes
+
+    # Whether it does nothing for lack of credit. It does not rest where that would cost a write, or a key for a read.
+    cdef inline bint _rests(self, Urgency urgency, int64_t excess_bytes) noexcept:
+        if self.credit_work > 0 or self.owed_bytes > 0:
+            return False
+        return urgency == BEFORE_EVICTING or (urgency == FOR_A_COPY and excess_bytes <= self.limit_bytes // COMPRESSING_PARTS)
 
     # Keeps the estimate current while it says that there is nothing to do.
     cdef int _survey(self, Urgency urgency) except -1:
         cdef int64_t evicted_count = <int64_t> self.keyspace.evicted - self.surveyed_evictions, left
         self.surveyed_evictions += evicted_count
-        self.call_count += 1
-        if self.keyspace.changes - self.surveyed_changes > <uint64_t> (self.sampler.key_count // STALE_PARTS + HANDS):
-            self._forget_survey()
+        self.step_count += 1
         if evicted_count >= MANY_EVICTIONS:
             left = min(evicted_count, <int64_t> SURVEY_SAMPLES_MAX)
         else:
-            left = self.call_count % (SURVEY_EVERY_IDLE if self._is_hardly_any_plain() else SURVEY_EVERY) == 0
-        while self.surveyed_keys == 0 or (left > 0 and not self._goes_on(urgency)):
-            self._sample(False)
-            if self._has_searched_all() and self._plain_bytes() > 0:
-                self._forget_survey()
+            left = self.step_count % (SURVEY_EVERY_IDLE if self._is_hardly_any_plain() else SURVEY_EVERY) == 0
+        while left > 0 and self.credit_work > 0 and not self._goes_on(urgency):
+            self.candidates.survey()
+            self._pay_for_search()
             left -= 1
-            if self.surveyed_keys == 0:
-                break
         return 0
 
-    cdef int _make_room(self, int64_t target_bytes, Urgency urgency) except -1:
+    # Memory may stay above the target only as far as the values that are left promise to make up for it.
+    cdef bint _is_promising(self, Urgency urgency, int64_t excess_bytes) noexcept:
+        if excess_bytes <= max(self.limit_bytes // COMPRESSING_PARTS, self.owed_bytes):
+            return True
+        return self.credit_work > 0 and (urgency != BEFORE_EVICTING or excess_bytes <= self.candidates.plain_bytes())
+
+    cdef int _step(self, int64_t target_bytes, Urgency urgency) except -1:
         cdef int64_t excess_bytes = <int64_t> self.keyspace.wanted_bytes() - target_bytes
-        cdef int64_t behind_bytes = self.left_bytes - target_bytes, extra_work = 0
-        cdef bint has_advanced = False
-        if excess_bytes > behind_bytes > self.limit_bytes // BEHIND_PARTS:
-            extra_work = min(EXTRA_WORK_PER_BYTE * (excess_bytes - behind_bytes), <int64_t> EXTRA_WORK_MAX)
+        cdef Entry *entry
         self._survey(urgency)
         while excess_bytes > 0:
-            if not self._goes_on(urgency):
+            if self._rests(urgency, excess_bytes) or not self._goes_on(urgency):
                 self.owed_bytes, self.full_ms = 0, self.keyspace.now_ms
                 return SPILL_IMPOSSIBLE
-            if self.work >= CALL_WORK + (extra_work if excess_bytes > self.limit_bytes // BEHIND_PARTS else 0):
-                # Memory may stay above the target only as far as the values that are left can make up for it.
-                if excess_bytes <= max(self.limit_bytes // SEARCH_PARTS, self.owed_bytes):
-                    return SPILL_LATER
-                return SPILL_LATER if has_advanced and excess_bytes <= self._plain_bytes() else SPILL_IMPOSSIBLE
-            has_advanced |= self._sample(True)
-            excess_bytes = <int64_t> self.keyspace.wanted_bytes() - target_bytes
+            if self.work >= STEP_WORK:
+                return SPILL_LATER if self._is_promising(urgency, excess_bytes) else SPILL_IMPOSSIBLE
+            entry = self.candidates.next(urgency != BEFORE_EVICTING)
+            self._pay_for_search()
+            if entry != NULL:
+                self._compress(self.candidates.place, entry)
+                excess_bytes = <int64_t> self.keyspace.wanted_bytes() - target_bytes
         self.owed_bytes = 0
         return SPILL_DONE
 
     cdef int make_room(self, int64_t target_bytes, Urgency urgency) except -1:
+        cdef int64_t excess_bytes = <int64_t> self.keyspace.wanted_bytes() - target_bytes
         if not self.is_on or progress.halted:
             return SPILL_IMPOSSIBLE
+        self._follow_writes(True)
+        self._add_credit(1 + min(excess_bytes, <int64_t> CREDITED_BYTES_MAX) // EXCESS_BYTES_PER_CREDIT)
         self.work = 0
+        if self._rests(urgency, excess_bytes):
+            return SPILL_IMPOSSIBLE
         try:
-            return self._make_room(target_bytes, urgency)
+            return self._step(target_bytes, urgency)
         except MemoryError:  # eviction needs none, and the caller goes on with it
             return SPILL_IMPOSSIBLE
         finally:
-            self.left_bytes = <int64_t> self.keyspace.wanted_bytes()
             progress.work_left -= WORK_NS * self.work  # the next checkpoint of a script or transaction counts it
 
-    # A full node's replica or script is above the limit after most writes. If its values do not shrink, each would start a search.
+    # A replica's stream, a script or a transaction cannot wait for room. Far above the limit, each command makes up for the last.
     cdef int keep_up(self, Urgency urgency) except -1:
-        cdef int64_t used_bytes = <int64_t> self.keyspace.wanted_bytes()
-        cdef int outcome
-        if self.limit_bytes == 0 or used_bytes <= self.limit_bytes:
-            return SPILL_DONE
-        self.futile_bytes = min(self.futile_bytes, used_bytes)
-        if used_bytes <= self.futile_bytes + self.limit_bytes // SEARCH_PARTS:
-            return SPILL_IMPOSSIBLE
-        if self.futile_bytes > 0:
-            self.futile_bytes = self.fruitless_keys = 0
-        outcome = self.make_room(self.limit_bytes, urgency)
-        if outcome == SPILL_IMPOSSIBLE and self._has_searched_all():
-            self.futile_bytes = self.left_bytes
+        cdef int64_t allowed_bytes = max(self.left_bytes, self.limit_bytes + self.limit_bytes // BEHIND_PARTS), work = 0
+        cdef int outcome = SPILL_DONE
+        self.left_bytes = <int64_t> self.keyspace.wanted_bytes()
+        while 0 < self.limit_bytes < self.left_bytes and work < CATCHING_UP_STEPS * STEP_WORK:
+            outcome = self.make_room(self.limit_bytes, urgency)
+            self.left_bytes = <int64_t> self.keyspace.wanted_bytes()
+            work += self.work
+            if outcome != SPILL_LATER or self.left_bytes <= allowed_bytes:
+                break
         return outcome
 
     # The new value goes first. A search would be long when nearly all others are compressed, as beside a replica's old copy.
@@ -331,6 +312,7 @@ cdef class Compressor(BaseCompressor):
 
     cdef void database_changes(self, int number, int whole) noexcept:
         self.dictionaries.database_changes(number, whole)
+        self._follow_writes(False)
         self.trial = None
 
     def compress_all(self):
@@ -362,6 +344,8 @@ cdef class Compressor(BaseCompressor):
         if not 0 <= self.keyspace.now_ms - self.tidied_ms < TIDY_MS:
             self.tidied_ms = self.keyspace.now_ms
             self.dictionaries.tidy()
+        if self.limit_bytes == 0 or <int64_t> self.keyspace.wanted_bytes() < self.limit_bytes - self.limit_bytes // FOLLOWED_PARTS:
+            self._follow_writes(False)
         if not self.is_on and self.counts.value_count == 0:
             self.detach()
             return False
@@ -452,4 +436,5 @@ def set_compression(Keyspace keyspace not None, bint is_on, int64_t limit_bytes,
     compressor.is_on, compressor.dictionaries.is_debug = is_on, is_debug
     compressor.packer.len_bytes_min = 1 if is_debug else TEXT_BYTES_MIN
     compressor.trial = compressor.debugged_state = None
+    compressor._follow_writes(False)
     compressor.set_limit(limit_bytes, evicts)
