@@ -4,6 +4,7 @@
 
 A seed chooses the limit, the policy, tiering and a few rows. `Scene.check` holds the promises: a refused
 request has changed nothing, only what cannot fit is refused, and the limit holds at rest. A replica follows.
+Each seed also makes a long run of one kind of write (long_runs.py).
 """
 
 import argparse
@@ -22,6 +23,7 @@ from node.engine.tiering.disk import Disk
 from node.engine.tiering.tier import Tier
 from node.memcached.listener import make_memcached
 from tests.support.engines import Clocked
+from tests.support.long_runs import run_problems
 from tests.support.protocol import request
 from tests.support.tiering import KEYED_ROWS, building, type_for
 
@@ -320,7 +322,8 @@ def main():
     parser.add_argument("--compression", choices=("value", "debug"), default="")
     options, counts = parser.parse_args(), Counter()
     for seed in range(options.first, options.first + options.seeds):
-        for promise, where in problems(seed, compression=options.compression):
+        found = problems(seed, compression=options.compression) + run_problems(seed, options.compression)
+        for promise, where in found:
             counts[promise] += 1
             print(f"{promise}: {where}", flush=True)
     print(dict(counts) or "nothing found")

@@ -5,6 +5,7 @@ import pytest
 from node.engine.namespaces.limits import Limits
 from tests.support.at_the_limit import LIMIT, problems
 from tests.support.engines import Clocked, answers
+from tests.support.long_runs import KINDS, run_problems
 from tests.support.namespace_engine import shared, write
 
 
@@ -24,6 +25,18 @@ def test_more_random_requests():
 @pytest.mark.parametrize("count", [2, pytest.param(12, marks=pytest.mark.long)])
 def test_random_requests_with_compression(count, compression):
     assert [each for seed in range(count) for each in problems(seed, compression=compression)] == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("seed", "compression"), [(15, ""), (17, "value"), (8, "debug")])
+def test_a_long_run_of_one_kind_of_write(seed, compression):
+    assert run_problems(seed, compression) == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("compression", ["", "value"])
+def test_long_runs_of_every_kind_of_write(compression):
+    assert [each for seed in range(len(KINDS)) for each in run_problems(seed, compression)] == []
 
 
 @pytest.mark.parametrize("name", [b"ZADD", b"MSET", b"SADD"])
@@ -79,6 +92,17 @@ def test_a_full_node_moves_a_job():
     ours.call(b"RPUSH", b"jobs", b"a", b"b")
     write(ours, b"key", range(2000))
     assert answers(ours, "LMOVE jobs busy LEFT LEFT|BRPOPLPUSH jobs busy 1") == [b"a", b"b"]
+
+
+@pytest.mark.parametrize("name", ["HEXPIRE", "HPEXPIRE", "HEXPIREAT", "HPEXPIREAT"])
+@pytest.mark.parametrize("quota_bytes", [0, 100_000])
+def test_a_full_node_lets_fields_expire(name, quota_bytes):
+    limits = Limits("k", 0, (b"k",), quota_bytes, evicts=False)
+    ours = shared(limits, policy="noeviction", maxmemory=0 if quota_bytes else 100_000)
+    answers(ours, "HSET k a 1 b 2")
+    assert any(reply.startswith(b"-OOM") for reply in write(ours, b"key", range(2000)))
+    later = 2 * 10 ** (12 if name.startswith("HP") else 9)
+    assert answers(ours, f"{name} k {later} FIELDS 1 a|{name} k 0 FIELDS 1 b") == [[1], [2]]
 
 
 def test_old_leases_make_way_for_new_ones():
