@@ -12,47 +12,18 @@ from node.engine.data.entries cimport BEFORE_EVICTING, BEFORE_REFUSING, FOR_A_CO
 from node.engine.data.evictable cimport exceeds
 from node.engine.data.evictor cimport EVICT_NOTHING
 from node.engine.memory.checkpoints cimport progress
-from node.engine.requests.call cimport ROUTE_READONLY, Call
-from node.engine.requests.databases cimport database_refusal
-from node.engine.requests.registry cimport FLAG_DENYOOM, FLAG_LOADING, FLAG_MAY_REPLICATE, FLAG_MOVABLEKEYS, FLAG_STALE, FLAG_WRITE, Command
+from node.engine.requests.call cimport Call
+from node.engine.requests.placement cimport FROM_CLIENT, Origin, misplaced
+from node.engine.requests.registry cimport FLAG_DENYOOM, FLAG_LOADING, FLAG_MAY_REPLICATE, FLAG_STALE, FLAG_WRITE, Command
 from node.engine.requests.authorization cimport no_data_error
 from node.engine.requests.room cimport end_overdue_slice, waits_for_room
-from node.engine.requests.routing cimport route_command, route_keyless_write
-
-cdef enum Origin:
-    FROM_CLIENT  # a request of any protocol, a command of its EXEC, or a delayed job
-    FROM_SCRIPT  # a command that a script calls
-    WOKEN  # a blocked command that runs again. It keeps its slot: Blocking.refusal ends the wait if that moves.
 
 
 # Returns the error, or None if the command may run. An empty result means that it must wait; only a client's request can.
 cdef inline bytes cannot_serve(Call call, Command command, uint32_t flags, Origin origin):
-    cdef bytes refusal
-    if origin == FROM_SCRIPT and flags & FLAG_WRITE and call.keyspace.replica_mode and call.engine.write_refusal is None:
-        return b"READONLY You can't write against a read only replica."
-    if origin != WOKEN and call.engine.cluster and (command.first_key > 0 or flags & FLAG_MOVABLEKEYS):
-        refusal = route_command(call, command, call.route_modes() & ~(ROUTE_READONLY if flags & FLAG_WRITE else 0))
-        if refusal is not None:
-            return _misrouted(call, refusal, origin)
-    elif call.proxy_layout is not None and origin != WOKEN:  # a replication group behind a proxy has whole databases too
-        refusal = database_refusal(call, command)
-        if refusal is not None:
-            return refusal
-    if call.engine.read_only:
-        refusal = call.redirection(flags, True) if origin == FROM_CLIENT else None
-        if refusal is not None:
-            return refusal
-        if flags & FLAG_WRITE:
-            return b"READONLY You can't write against a read only replica."
-    elif flags & FLAG_WRITE:
-        if call.engine.write_refusal is not None:
-            return call.engine.write_refusal
-        if origin != WOKEN and call.engine.cluster and call.first_key_index == 0:
-            refusal = route_keyless_write(call.engine, flags)
-            if refusal is not None:
-                return refusal
-    if origin == WOKEN:
-        return None
+    cdef bytes refusal = misplaced(call, command, flags, origin)
+    if refusal is not None:
+        return refusal
     if flags & (FLAG_WRITE | FLAG_MAY_REPLICATE) and call.keyspace.namespaces is not None and _makes_room(call):
         refusal = call.keyspace.namespaces.admit(call, command)
         if refusal is not None:
@@ -104,14 +75,3 @@ cdef inline Urgency _urgency(Call call) noexcept:
 cdef inline bytes memory_refusal(Call call, Command command):
     cdef bytes refusal = None if call.keyspace.namespaces is None else call.keyspace.namespaces.refusal(call, command, True)
     return call.engine.evictor.refusal if refusal is None else refusal
-
-
-# A script or a transaction that has begun can neither wait nor go to another node.
-cdef inline bytes _misrouted(Call call, bytes refusal, Origin origin):
-    if origin == FROM_SCRIPT and not refusal.startswith((b"ERR ", b"TRYAGAIN spread-databases ")):
-        if refusal.startswith(b"CLUSTERDOWN") and refusal != b"CLUSTERDOWN Hash slot not served":
-            return b"ERR Script attempted to execute a command while the cluster is down"
-        return b"ERR Script attempted to access a non local key in a cluster node"
-    if not refusal and call.running_script_or_multi:
-        return b"TRYAGAIN This script wants a key of a slot that is being given to another shard"
-    return refusal

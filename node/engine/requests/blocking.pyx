@@ -12,7 +12,7 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 
 from node.engine.memory.checkpoints cimport CHECK_WORK, begin_work, checkpoint, checkpoint_quietly, end_work, progress, require_open
 from node.engine.memory.decimals cimport parse_decimal
-from node.engine.requests.admission cimport WOKEN, cannot_serve
+from node.engine.requests.placement cimport WOKEN, misplaced
 from node.engine.requests.authorization cimport forbids
 from node.engine.requests.engine cimport LEAVING, PAUSE_ALL, PAUSE_WRITE, Engine
 from node.engine.requests.gate cimport EVERYTHING
@@ -184,7 +184,7 @@ cdef class Blocking(Call):
             if not self.keyspace.exists(self.database, self.ready_key):  # MIGRATE has taken it
                 refusal = route_command(self, command, self.route_modes())
         if refusal is None:
-            refusal = cannot_serve(self, command, command.flags, WOKEN)
+            refusal = misplaced(self, command, command.flags, WOKEN)
         if refusal is not None:
             command.rejected += 1
             return self.reply_error_bytes(refusal)

@@ -12,10 +12,11 @@ from libc.stdint cimport uint32_t
 
 from node.engine.memory.span cimport span_bytes, span_of
 from node.engine.requests.call cimport is_client
-from node.engine.requests.admission cimport FROM_CLIENT, cannot_serve
+from node.engine.requests.admission cimport cannot_serve
 from node.engine.requests.authorization cimport forbids
 from node.engine.requests.engine cimport PAUSE_ALL, PAUSE_WRITE, PAUSED_BY_FAILOVER, Engine
 from node.engine.requests.leases cimport with_lease
+from node.engine.requests.placement cimport FROM_CLIENT
 from node.engine.requests.overflow cimport is_on_trial, overflow_refusal
 from node.engine.requests.registry cimport (
     DATABASES_SELECT,

@@ -16,7 +16,8 @@ from cpython.object cimport PyObject
 from libc.stdint cimport int64_t, uint32_t
 
 from node.engine.memory.buf cimport buf_free
-from node.engine.requests.admission cimport FROM_SCRIPT, cannot_serve, memory_refusal
+from node.engine.requests.admission cimport cannot_serve, memory_refusal
+from node.engine.requests.placement cimport FROM_SCRIPT
 from node.engine.requests.authorization cimport forbids
 from node.engine.requests.call cimport EFFECTS_OPEN, EFFECTS_PENDING, EFFECTS_SINGLE
 from node.engine.requests.engine cimport Engine
