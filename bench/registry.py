@@ -49,6 +49,9 @@ BENCHMARKS: Final = {
     "exchanges": _section(
         "queues, transactions and messages through the proxy", 45, sections.exchange_costs, "bench.exchanges"
     ),
+    "rate_limits": _section(
+        "a flood under a rate limit, and another user's latency", 50, sections.limited_flood
+    ),
     "commands": _section("redis-benchmark's default list", 335, sections.command_list),
     "scripts": _section(
         "scripts and functions", 50, partial(sections.command_list, named_cases=scripts.cases)

@@ -13,7 +13,7 @@ from pathlib import Path
 from statistics import mean
 from typing import Any, Final
 
-from bench import exchange_tables, shape_tables
+from bench import exchange_tables, rate_limits, shape_tables
 from bench.harness import plots
 from bench.harness.markdown import table
 from bench.harness.paired import Ratio
@@ -93,6 +93,10 @@ def shapes_part(data: Data) -> Part:
     if "costs" not in data:
         return ["These figures have no single rounds. Measure them again with this version.", ""], {}
     return shape_tables.page_lines(data), {}
+
+
+def rate_limits_part(data: Data) -> Part:
+    return rate_limits.page_lines(data), {}
 
 
 def exchanges_part(data: Data) -> Part:
@@ -442,6 +446,7 @@ PARTS: Final[Sequence[tuple[str, str, Callable[[Data], Part]]]] = (
     ("compare", "GET and SET", compare_part),
     ("shapes", "CPU time beside Redis and Valkey", shapes_part),
     ("exchanges", "Applications through the proxy", exchanges_part),
+    ("rate_limits", "A flood under a rate limit", rate_limits_part),
     ("commands", "redis-benchmark's default list", commands_part),
     ("scripts", "Scripts and functions", scripts_part),
     ("messages", "Pub/sub, client tracking and blocking commands", messages_part),

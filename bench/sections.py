@@ -20,6 +20,7 @@ from bench import (
     pauses,
     peers,
     proxies,
+    rate_limits,
     shapes,
     slot_migration,
     timing,
@@ -91,6 +92,12 @@ def shape_costs(place: Workspace) -> Figures:
 def exchange_costs(place: Workspace) -> Figures:
     rounds = 1 if place.quick else exchanges.ROUNDS
     return {"rows": exchanges.measure(list(exchanges.TITLES), place.directory / "exchanges", rounds)}
+
+
+def limited_flood(place: Workspace) -> Figures:
+    rows = rate_limits.measure(place.directory / "rate_limits", 1 if place.quick else rate_limits.ROUNDS)
+    say("\n".join(rate_limits.table_lines(rows)))
+    return {"rows": rows}
 
 
 def command_list(

@@ -31,7 +31,7 @@ WITHOUT_VALKEY: Final = ("memcached", "timing", "proxies", "routes", "outages")
 
 def build_parser() -> argparse.ArgumentParser:
     total_s = sum(section.about_s for section in SECTIONS.values())
-    about = "\n".join(f"  {name:10}{each.about_s:4} s  {each.title}" for name, each in SECTIONS.items())
+    about = "\n".join(f"  {name:12}{each.about_s:4} s  {each.title}" for name, each in SECTIONS.items())
     parser = argparse.ArgumentParser(
         prog="grapevine bench all",
         formatter_class=argparse.RawDescriptionHelpFormatter,
@@ -84,6 +84,8 @@ def main(words: Sequence[str] | None = None) -> int:
                 used = [kind for kind in kinds if kind.name != "valkey" or chosen not in WITHOUT_VALKEY]
                 if chosen == "eviction":
                     used = newest_kinds()
+                if chosen == "rate_limits":
+                    used = [grapevine_kind()]
                 if chosen == "shapes":
                     used = compared_kinds()
                 if chosen == "exchanges":
