@@ -24,6 +24,7 @@ from chaos.lifecycle import machine
 from chaos.lifecycle.application.terms import Harm
 from chaos.lifecycle.check import check, replicated
 from chaos.lifecycle.clients import memcached
+from chaos.lifecycle.flood import limited_flood
 from chaos.lifecycle.hosting import PAGES_NAMESPACE, QUEUE_TAG
 from chaos.lifecycle.interruption import Interruption, faults_of
 from chaos.lifecycle.kinds import (
@@ -809,6 +810,17 @@ class Switch(Promote):
             await world.spare.down()
 
 
+class Flood(Event):
+    """A user floods under a rate limit, during a planned failover or while slots move."""
+
+    name = "flood"
+
+    async def happen(self, world: World, rng: Random) -> None:
+        if world.region.running == world.program:  # 0.8 has no limits
+            async with limited_flood(world.region):
+                await rng.choice((PlannedFailover(), MoveSlots())).happen(world, rng)
+
+
 class Upgrade(Event):
     """A rolling restart. If the cluster runs the released program, a new launcher adopts it first."""
 
@@ -831,7 +843,7 @@ EVENTS: Final[dict[str, Event]] = {
         RestartFromSnapshot(), Rewrite(), CutLinks(), Partition(), SlowFullSync(), ScaleOut(), ScaleIn(),
         Backup(), Restore(), RestoreFromLogs(), Flush(), Eviction(), FullDisk(), Promote(), Switch(),
         Recover(), Tiering(), StopSeveral(), ChangePersistence(), Refused(), Interrupted(), LongRequest(),
-        FreezePrimary(), FreezeRouter(), StopRouter(), KillRouter(), MoveSlots(), ClearCache(),
+        FreezePrimary(), FreezeRouter(), StopRouter(), KillRouter(), MoveSlots(), ClearCache(), Flood(),
     )
 }  # fmt: skip
 WALKS: Final[dict[str, Event]] = {
