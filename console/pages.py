@@ -27,6 +27,7 @@ from console.members import observe_cluster
 from console.scaling import plan_scale, with_room_warning
 from console.sessions import LoginSession, is_here
 from deploy.advice.harms import harms_of
+from deploy.advice.unknown_users import unknown_users_in
 from deploy.commands.backups import find_kept
 from deploy.operations.rolling import canonical
 from node.command_table import CommandSpec
@@ -70,7 +71,8 @@ class RunningCluster:
         action = actions.plan(name, fields, members)
         if name != "parameter":
             return await with_room_warning(action, members)
-        harms = await harms_of(members, canonical([f"{fields.get('name')}={fields.get('value', '')}"]))
+        values = canonical([f"{fields.get('name')}={fields.get('value', '')}"])
+        harms = [*await harms_of(members, values), *await unknown_users_in(members, values)]
         return replace(action, text=" ".join([action.text, *(f"Warning: {each}." for each in harms)]))
 
     async def backups(self, members: Views) -> list[Json]:
