@@ -5,7 +5,8 @@ advice           adds advice to the health reasons of client/ (pure)
 page_state       builds the JSON that the page renders (pure)
 actions          planned failover, backup, rebalance, parameters; scaling has its own module
 jobs             runs long actions in the background
-survey, clients  key analysis and the client list
+survey           key analysis
+clients          the rates of users and clients, and closing their connections
 history          keeps the figures of the last hours (pure)
 data_connection  bounded connections to a database or a key, for the next three lines
 key_search       finds keys; key_viewer and json_tree read them; key_changes changes them

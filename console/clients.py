@@ -1,97 +1,75 @@
-"""The client list: connections of all nodes, grouped by host, name, library and user."""
+"""The clients view: the rates of `grapevine top`, and the action of `grapevine disconnect`."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Final
 
 import trio
 
-from client.call import connect
-from client.connection import NoAnswer
-from client.inspection.node_view import POLLING
-from client.resp import ErrorReply, encode_command
-from client.topology import Address
-from console.authentication import HttpRefusal
-from console.members import INTERNAL_COMMANDS
-from console.text import plain
+from client.inspection.node_view import Views
+from client.text import many
+from console.actions import ActionFailed, ConfirmedAction
+from console.authentication import HttpRefusal, Json
+from console.data_connection import bytes_argument
+from deploy.activity.disconnection import RECONNECTS, Disconnection, Selection
+from deploy.activity.polls import Poll, poll
+from deploy.activity.rates import activity_between
+from deploy.local.report import Reporter
 
 ROWS_MAX: Final = 50
+INTERVAL_S_MIN: Final = 0.5
+STALE_S: Final = 10.0  # a rate since an older poll would not be the present one
+LISTED_PER_S: Final = 2_000  # connections. More are polled less often, which bounds a router's work
 
 
-@dataclass(slots=True)
-class ClientGroup:
-    """Connections from one machine with one name, library and user."""
+class ClientsView:
+    """The rates that one user's pages share."""
 
-    connections: int = 0
-    nodes: set[str] = field(default_factory=set)
-    memory_bytes: int = 0
-    idle_s: int = 1 << 60
-    last: str = ""
+    def __init__(self) -> None:
+        self._lock = trio.Lock()
+        self._before: Poll | None = None
+        self._due_s = 0.0
+        self._shown: Json = {}
 
-
-def add_clients(kinds: dict[tuple[str, ...], ClientGroup], node: str, text: str, own_id: int = 0) -> None:
-    """Adds a node's CLIENT LIST reply to the groups.
-
-    Args:
-        own_id: the connection that asked.
-    """
-    for line in text.splitlines():
-        fields = dict(part.split("=", 1) for part in line.split(" ") if "=" in part)
-        if "M" in fields.get("flags", "") or "S" in fields.get("flags", ""):
-            continue  # members of the cluster
-        if fields.get("id") == str(own_id) or not fields.get("laddr"):
-            continue  # ours; a connection that a router has opened to a node
-        if fields.get("cmd", "").encode() in INTERNAL_COMMANDS:
-            continue
-        library = f"{fields.get('lib-name', '')} {fields.get('lib-ver', '')}".strip()
-        host = fields.get("addr", "").rpartition(":")[0]
-        kind = kinds.setdefault(
-            (host, fields.get("name", ""), library, fields.get("user", "")), ClientGroup()
-        )
-        kind.connections += 1
-        kind.nodes.add(node)
-        kind.memory_bytes += int(fields.get("tot-mem", 0))
-        if int(fields.get("idle", 0)) < kind.idle_s:
-            kind.idle_s, kind.last = int(fields.get("idle", 0)), fields.get("cmd", "")
+    async def rates(self, members: Views) -> Json:
+        """The activity since the last call. Raises HttpRefusal if the user may not list clients."""
+        async with self._lock:
+            if self._before is None or trio.current_time() > self._due_s + STALE_S:
+                self._before = await _allowed_poll(members)
+                await trio.sleep(INTERVAL_S_MIN)
+            elif trio.current_time() < self._due_s:
+                return self._shown
+            now = await _allowed_poll(members)
+            activity = await trio.to_thread.run_sync(activity_between, self._before, now, {})
+            listed = sum(len(each.connections) for each in now.counts.values())
+            self._due_s = trio.current_time() + max(INTERVAL_S_MIN, listed / LISTED_PER_S)
+            self._before, self._shown = now, activity.to_json(ROWS_MAX)
+            return self._shown
 
 
-async def clients(addresses: Iterable[Address]) -> list[dict[str, Any]]:
-    """The groups with the most connections, from all nodes that answer.
+async def _allowed_poll(members: Views) -> Poll:
+    found = await poll(members)
+    for each in found.counts.values():
+        if each.refusal.startswith("NOPERM"):
+            raise HttpRefusal(403, each.refusal)
+    return found
 
-    Raises:
-        HttpRefusal: a node refuses to list its clients.
-    """
-    kinds: dict[tuple[str, ...], ClientGroup] = {}
-    refusals: list[str] = []
 
-    async def ask(address: Address) -> None:
-        try:
-            async with connect(address) as connection:
-                _, own_id, reply = await connection.pipeline(
-                    [POLLING, encode_command("CLIENT", "ID"), encode_command("CLIENT", "LIST")]
-                )
-        except NoAnswer:
-            return  # the map shows that it is silent
-        if isinstance(reply, ErrorReply) and reply.code == "NOPERM":
-            refusals.append(reply.text)
-        elif isinstance(reply, bytes):
-            asker = own_id if isinstance(own_id, int) else 0
-            add_clients(kinds, str(address), reply.decode("utf-8", "replace"), asker)
+async def plan_disconnection(members: Views, arguments: Json) -> ConfirmedAction:
+    """Closes the clients of `user`, or those at `address`. Raises ActionFailed or HttpRefusal."""
+    address = bytes_argument(arguments, "address", "").decode(errors="replace")
+    selection = Selection(bytes_argument(arguments, "user", ""), address)
+    if not any(selection):
+        raise ActionFailed("name a user or an address")
+    found = Disconnection(await _allowed_poll(members), selection)
 
-    async with trio.open_nursery() as nursery:
-        for address in addresses:
-            nursery.start_soon(ask, address)
-    if refusals:
-        raise HttpRefusal(403, refusals[0])
-    most = sorted(kinds.items(), key=lambda item: (-item[1].connections, item[0]))[:ROWS_MAX]
-    return [
-        {
-            "host": host, "name": plain(name.encode()), "library": plain(library.encode()),
-            "user": plain(user.encode()),
-            "connections": kind.connections, "nodes": len(kind.nodes), "memory_bytes": kind.memory_bytes,
-            "idle_s": kind.idle_s, "last": kind.last,
-        }
-        for (host, name, library, user), kind in most
-    ]  # fmt: skip
+    async def do(_reporter: Reporter) -> str:
+        closed = await found.close()
+        text = f"Closed {many(closed, 'connection')}."
+        if found.failures:
+            text += f" {many(len(found.failures), 'member')} may keep some: {found.failures[-1]}"
+            if not closed:
+                raise ActionFailed(text)
+        return text
+
+    return ConfirmedAction(f"This closes {found}. Their requests under way fail. {RECONNECTS}", do)

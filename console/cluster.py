@@ -14,12 +14,13 @@ import trio
 from client.inspection.node_view import NodeView, Views
 from client.login import Login
 from client.resp import ErrorReply
+from client.text import format_reply
 from client.topology import Address
 from console import actions, command_box
 from console.actions import ConfirmedAction
 from console.audit import action_words, list_audit, record
 from console.authentication import HttpRefusal, Json, Work
-from console.clients import clients
+from console.clients import ClientsView, plan_disconnection
 from console.data_connection import database_argument, holders, home_of_database, number_argument
 from console.history import FROM_HISTOGRAM, KEPT_S, History
 from console.indexes import list_indexes, try_query
@@ -33,7 +34,6 @@ from console.namespaces import list_namespaces, plan_namespace
 from console.page_state import build_state
 from console.sessions import LoginSession
 from console.survey import Survey, survey
-from console.text import format_reply
 from console.users import list_users
 from node.command_table import CommandSpec
 from node.recorders.audit_log import UNCONFIRMED, AuditLog, result_of
@@ -86,6 +86,7 @@ class UserView:
     samples: dict[str, Sample] = field(default_factory=dict)
     at_s: float = 0.0
     survey: Survey | None = None
+    clients: ClientsView = field(default_factory=ClientsView)
 
 
 class ClusterPages:
@@ -189,7 +190,7 @@ class ClusterPages:
 
     async def _clients(self, session: LoginSession, _arguments: Json) -> Json:
         cached = await self._observe(session)
-        return {"clients": await clients(_answering(cached.members))}
+        return await cached.clients.rates(cached.members)
 
     async def _parameters(self, session: LoginSession, _arguments: Json) -> Json:
         return {"parameters": await actions.parameters((await self._observe(session)).members)}
@@ -214,6 +215,8 @@ class ClusterPages:
                 action = await plan_change(cached.members, arguments)
             elif name == "deletion":
                 action = await plan_deletion(cached.members, arguments)
+            elif name == "disconnect":
+                action = await plan_disconnection(cached.members, arguments)
             elif name == "namespace":
                 action = await plan_namespace(cached.members, arguments)
             else:

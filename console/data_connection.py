@@ -11,11 +11,11 @@ from client.connection import REDIRECTS_MAX, Connection, NoAnswer
 from client.inspection.databases import enter_database, layout_of, slot_in
 from client.inspection.node_view import NodeView, Views
 from client.resp import ErrorReply, Reply, encode_command
+from client.text import plain, unescape
 from client.topology import Address, moved_target
 from client.units import size
 from console.actions import primaries
 from console.authentication import HttpRefusal, Json
-from console.text import plain, unescape
 from gossip.slots import slot_of
 
 RECEIVED_BYTES_MAX: Final = 4_000_000  # over one connection, which serves one HTTP request
@@ -197,7 +197,7 @@ def database_argument(arguments: Json) -> int:
 
 
 def bytes_argument(arguments: Json, name: str, default: str | None = None) -> bytes:
-    """The bytes of an argument that is written as by `console.text.escape`. Raises HttpRefusal."""
+    """The bytes of an argument that is written as by `client.text.escape`. Raises HttpRefusal."""
     text = arguments.get(name, default)
     if not isinstance(text, str):
         raise HttpRefusal(400, f"{name} is missing, or is not text")

@@ -11,8 +11,17 @@ from typing import Any, Final
 
 from client.inspection.cluster_view import build_rows
 from client.inspection.node_view import NodeView, Views
-from console.members import Sample, SampleRates, between, failovers_of, percentile, sample_of
-from console.text import many
+from client.text import many
+from console.members import (
+    Sample,
+    SampleRates,
+    between,
+    client_count,
+    failovers_of,
+    hit_ratio,
+    percentile,
+    sample_of,
+)
 
 KEPT_S: Final = 6 * 3_600
 INTERVAL_S: Final = 10
@@ -79,7 +88,9 @@ class History:
             if number or not view.cluster:
                 names[shard] = f"shard {number}" if view.cluster else str(view.address)
         self._shard_names = names or self._shard_names
-        routed = sum(v.clients for v in members.values() if isinstance(v, NodeView) and v.role == "router")
+        routed = sum(
+            client_count(v) for v in members.values() if isinstance(v, NodeView) and v.role == "router"
+        )
         figures = {shard: _figures(shards[shard]) for shard in names}
         if rated:
             figures[CLUSTER] = _figures(rated, routed)
@@ -146,7 +157,6 @@ def _figures(nodes: Sequence[tuple[NodeView, SampleRates]], router_clients: int 
     latencies: Counter[int] = Counter()
     for each in rates:
         latencies.update(each.latencies)
-    reads = sum(each.hits + each.misses for each in rates)
     lags = [
         primaries[view.primary_id].offset - view.offset for view, _ in nodes if view.primary_id in primaries
     ]
@@ -158,9 +168,9 @@ def _figures(nodes: Sequence[tuple[NodeView, SampleRates]], router_clients: int 
         "requests_s": sum(each.requests_s or 0 for each in rates) if rates else None,
         "p50_us": percentile(latencies, 50),
         "p99_us": percentile(latencies, 99),
-        "hit_ratio": sum(each.hits for each in rates) / reads if reads else None,
+        "hit_ratio": hit_ratio(rates),
         "evictions_s": sum(each.evictions_s for each in rates) if rates else None,
-        "clients": router_clients + sum(view.clients for view, _ in nodes),
+        "clients": router_clients + sum(client_count(view) for view, _ in nodes),
         "lag_bytes": max(0, *lags) if lags else None,
         "keys": sum(view.keys for view in primaries.values()) if primaries else None,
         "memory_bytes": total("used_memory"),

@@ -7,6 +7,7 @@ from typing import Final
 
 from client.inspection.node_view import Views
 from client.resp import ErrorReply, Reply
+from client.text import cell, escape, plain
 from console.authentication import HttpRefusal, Json
 from console.data_connection import (
     as_bytes,
@@ -19,7 +20,6 @@ from console.data_connection import (
     number_argument,
     open_database,
 )
-from console.text import cell, escape, plain
 
 INDEXES_MAX: Final = 100
 PAGE_KEYS: Final = 20

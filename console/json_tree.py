@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from client.text import CELL_BYTES_MAX, cell, escape, plain
 from console.authentication import HttpRefusal, Json
 from console.data_connection import DataConnection, as_bytes, as_int, as_list, bytes_argument, number_argument
-from console.text import CELL_BYTES_MAX, cell, escape, plain
 
 JSON_TYPE: Final = "ReJSON-RL"
 PAGE_CHILDREN: Final = 50

@@ -10,6 +10,7 @@ from typing import Final
 
 from client.inspection.node_view import Views
 from client.resp import Reply
+from client.text import plain
 from console.actions import ActionFailed, ConfirmedAction
 from console.authentication import Json
 from console.data_connection import (
@@ -23,7 +24,6 @@ from console.data_connection import (
     open_key,
 )
 from console.json_tree import JSON_TYPE, path_argument
-from console.text import plain
 from deploy.local.report import Reporter
 
 TTL_S_MAX: Final = 100 * 365 * 86_400

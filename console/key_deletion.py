@@ -8,11 +8,11 @@ import trio
 
 from client.errors import Failed
 from client.inspection.node_view import NodeView, Views
+from client.text import many, plain
 from console.actions import ActionFailed, ConfirmedAction, primaries
 from console.authentication import Json
 from console.data_connection import bytes_argument, database_argument
 from console.key_search import glob_argument
-from console.text import many, plain
 from deploy.local.report import Reporter
 from deploy.operations.pattern_deletion import PatternDeletion
 

@@ -11,6 +11,7 @@ import trio
 from client.inspection.cluster_view import build_rows
 from client.inspection.node_view import NodeView, Views
 from client.resp import ErrorReply
+from client.text import cell
 from console.authentication import HttpRefusal, Json
 from console.data_connection import (
     DataConnection,
@@ -22,7 +23,6 @@ from console.data_connection import (
     open_database,
     open_key,
 )
-from console.text import cell
 from deploy.operations.pattern_deletion import glob_of
 from gossip.slots import slot_of
 

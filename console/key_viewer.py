@@ -8,6 +8,7 @@ from typing import Final
 
 from client.inspection.node_view import Views
 from client.resp import Reply
+from client.text import CELL_BYTES_MAX, cell, escape, plain
 from client.units import size
 from console.authentication import HttpRefusal, Json
 from console.data_connection import (
@@ -24,7 +25,6 @@ from console.data_connection import (
 )
 from console.json_tree import JSON_TYPE, json_children
 from console.key_search import describe, literal_of
-from console.text import CELL_BYTES_MAX, cell, escape, plain
 from deploy.operations.pattern_deletion import glob_of
 
 PAGE_ITEMS: Final = 50

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache
 from typing import Final
@@ -20,13 +20,14 @@ from router.commands import has_keys
 PAGE_TIMEOUT_MS: Final = 1_000  # one frozen member delays the page this long
 SLOW_LOG_MAX: Final = 30
 FAILOVERS_MAX: Final = 10
+READS_MIN: Final = 20  # between two polls. The hit ratio of fewer is that of some idle worker
 FORWARDED_PER_POLL: Final = 5  # a proxy counts the poll's AUTH, HELLO, INFO, LATENCY and SLOWLOG as forwarded
 
 
 INTERNAL_COMMANDS: Final = frozenset(
     (b"cluster", b"config", b"ft._shard", b"invalidated", b"psync", b"replconf")
 )
-"""Commands that nodes and tools send. The client list and the slow log hide them."""
+"""Commands that nodes and tools send. The slow log hides them."""
 PAGE_COMMANDS: Final = (  # their replies are in NodeView.extra
     ("LATENCY", "HISTOGRAM"),
     ("SLOWLOG", "GET", str(SLOW_LOG_MAX)),
@@ -105,6 +106,18 @@ def between(before: Sample | None, now: Sample) -> SampleRates:
         requests = max(0, now.forwarded - before.forwarded - FORWARDED_PER_POLL)
     evictions = max(0, now.evictions - before.evictions)
     return SampleRates(requests / seconds, hits, misses, latencies, evictions / seconds)
+
+
+def hit_ratio(rates: Collection[SampleRates]) -> float | None:
+    """The share of reads that hit, from 0 to 1; None if there are too few to tell."""
+    reads = sum(each.hits + each.misses for each in rates)
+    return sum(each.hits for each in rates) / reads if reads >= READS_MIN else None
+
+
+def client_count(view: NodeView) -> int:
+    """The applications' connections. Only an older member's count includes those between members."""
+    users = view.users
+    return view.clients if users is None else sum(each.connections for each in users.values())
 
 
 def percentile(latencies: Mapping[int, int], percent: float) -> int | None:

@@ -10,6 +10,7 @@ from client.errors import Failed
 from client.inspection.cluster_view import ClusterView
 from client.inspection.namespace_usage import node_usage, total_usage
 from client.inspection.node_view import Views
+from client.text import plain
 from console.actions import ActionFailed, ConfirmedAction
 from console.authentication import Json
 from console.data_connection import (
@@ -20,7 +21,6 @@ from console.data_connection import (
 )
 from console.members import denied_commands
 from console.survey import pattern_of
-from console.text import plain
 from deploy.advice.hit_ratio import hit_ratio_advice
 from deploy.local.report import Reporter
 from deploy.operations.namespaces import (

@@ -7,16 +7,16 @@ from collections.abc import Iterable, Mapping
 from dataclasses import asdict, replace
 from typing import Any, Final
 
-from client.inspection.cluster_view import Row, build_rows, parse_slot_text
+from client.inspection.cluster_view import ClusterView, Row, build_rows, parse_slot_text
 from client.inspection.databases import databases_of
 from client.inspection.failover_history import ElectionReport
 from client.inspection.health import read_only_state
-from client.inspection.node_view import NodeView, Views
+from client.inspection.node_view import NodeView, Views, keys_by_database
+from client.text import many, plain
 from console.advice import advise
-from console.members import SampleRates, failovers_of, percentile, slow_log_of
-from console.text import many, plain
+from console.members import SampleRates, client_count, failovers_of, hit_ratio, percentile, slow_log_of
 from deploy.advice.compression import compression_in_use
-from deploy.advice.hit_ratio import hit_ratio_advice
+from deploy.advice.hit_ratio import Measured, hit_ratio_advice
 from gossip.shape import Shape
 from gossip.slots import SLOT_COUNT
 
@@ -43,19 +43,17 @@ def build_state(members: Views, rates: Mapping[str, SampleRates]) -> Json:
     rows = build_rows(members)
     views = {str(address): each for address, each in members.items() if isinstance(each, NodeView)}
     advice = advise(members, rows)
-    totals, forecast = _totals(views, rates), hit_ratio_advice(members)
-    if (measured := forecast.total) is not None and measured.curve and measured.hit_ratio is not None:
-        # The forecast shows this figure on the same page.
-        totals |= {"hit_ratio": measured.hit_ratio, "hit_ratio_window_s": measured.window_s}
+    forecast = hit_ratio_advice(members)
     return {
         "level": "good" if not advice else "bad" if advice[0].level == "bad" else "warn",
         "headline": f"{_headline(rows, [each.what for each in advice])} {read_only_state(members)}".rstrip(),
         "advice": [{"level": each.level, "what": each.what, "do": each.do} for each in advice],
         "shape": _shape(views),
         "slots": not any(each.plain for each in views.values()) and any(row.slots for row in rows),
-        "totals": totals,
+        "totals": _totals(views, rates) | _hits(views, rates, forecast.total),
         "forecast": asdict(replace(forecast, namespaces={})),  # those have their own view
         "databases": [asdict(each) for each in databases_of(members)],
+        "key_counts": _key_counts(members),
         "members": [_member(row, views.get(row.address), rates.get(row.address)) for row in rows],
         "slow": _slow(views),
         "failovers": _failovers(views, rows),
@@ -87,23 +85,46 @@ def _totals(views: Mapping[str, NodeView], rates: Mapping[str, SampleRates]) -> 
     latencies: Counter[int] = Counter()
     for each in rates.values():
         latencies.update(each.latencies)
-    read = sum(each.hits + each.misses for each in rates.values())
     nodes = [each for at, each in rates.items() if views[at].role != "router"]  # or requests count twice
     requests = [each.requests_s for each in nodes if each.requests_s is not None]
     return {
         "requests_s": sum(requests) if requests else None,
         "p50_us": percentile(latencies, 50),
         "p99_us": percentile(latencies, 99),
-        "hit_ratio": sum(each.hits for each in rates.values()) / read if read else None,
         "keys": sum(each.keys for each in primaries),
         "memory_bytes": sum(each.number("used_memory") for each in primaries),
         "memory_max_bytes": sum(each.number("maxmemory") for each in primaries),
         "disk_bytes": sum(each.number("tiering_stored_bytes") for each in primaries),
         "compression": (found := compression_in_use(primaries))
         and {"factor": found.factor, "time_share": found.time_share},
-        "clients": sum(each.clients for each in views.values()),
+        "clients": sum(map(client_count, views.values())),
         "evicted": sum(each.number("evicted_keys") for each in primaries),
     }
+
+
+def _hits(views: Mapping[str, NodeView], rates: Mapping[str, SampleRates], measured: Measured | None) -> Json:
+    """The hit ratio, and the time that it covers if that is longer than one poll.
+
+    The forecast's window comes first. Its counts are exact without a curve, but lack the replicas' reads.
+    """
+    reads = sum(each.hits + each.misses for each in rates.values())
+    if measured is not None and measured.reads and (measured.curve or measured.reads >= reads):
+        return {"hit_ratio": measured.hit_ratio, "hit_ratio_window_s": measured.window_s}
+    if (ratio := hit_ratio(rates.values())) is not None:
+        return {"hit_ratio": ratio}
+    hits = sum(each.number("keyspace_hits") for each in views.values())
+    reads = hits + sum(each.number("keyspace_misses") for each in views.values())
+    if not reads:
+        return {"hit_ratio": None}
+    return {"hit_ratio": hits / reads, "hit_ratio_window_s": max(each.uptime_s for each in views.values())}
+
+
+def _key_counts(members: Views) -> list[tuple[int, int]]:
+    """The number and the keys of each database that clients can reach, the one with the most keys first."""
+    counts = Counter({each.number: each.keys for each in databases_of(members) if each.kind != "hidden"})
+    for view in () if counts else ClusterView.of(members).shards():  # without cluster mode
+        counts.update(keys_by_database(view.info))
+    return counts.most_common()
 
 
 def _member(row: Row, member: NodeView | None, rates: SampleRates | None) -> Json:
@@ -123,7 +144,7 @@ def _member(row: Row, member: NodeView | None, rates: SampleRates | None) -> Jso
         "tier_state": member.info.get("tiering_state", ""),
         "disk_bytes": member.number("tiering_stored_bytes"),
         "disk_max_bytes": member.number("tiering_capacity_bytes"),
-        "clients": member.clients,
+        "clients": client_count(member),
         "hot_keys": member.number("grapevine_hot_keys"),
         "requests_s": rates.requests_s,
         "p99_us": percentile(rates.latencies, 99),

@@ -21,11 +21,11 @@ from client.call import connect
 from client.connection import NoAnswer
 from client.inspection.node_view import Views
 from client.resp import Reply
+from client.text import cell, escape, plain
 from client.topology import Address
 from console.authentication import HttpRefusal
-from console.command_box import CannotRun, read_line
 from console.data_connection import DataConnection, as_bytes, as_list, open_database
-from console.text import cell, escape, plain
+from deploy.operations.monitor import parse_lines
 
 SAMPLED_COMMANDS_MAX: Final = 1_000
 SAMPLE_MS: Final = 1_000
@@ -75,11 +75,10 @@ class Survey:
 
     def on_message(self, address: Address, lines: Iterable[Reply]) -> None:
         """Counts the keys in a node's MONITOR output."""
-        ours = b"[%d" % self.database
-        for line in lines:
-            if isinstance(line, bytes) and line.split(b" ", 2)[1:2] == [ours] and (keys := keys_in(line)):
+        for each in parse_lines(line for line in lines if isinstance(line, bytes)):
+            if each.database == self.database and (keys := each.key_names()):
                 self.sampled += 1
-                self.used.update((key, str(address)) for key in set(keys))
+                self.used.update((key, str(address)) for key in keys)
 
     def add(self, address: Address, found: Sequence[tuple[bytes, int]]) -> None:
         """Keys of a node, with their bytes."""
@@ -136,17 +135,6 @@ def pattern_of(prefix: bytes) -> str:
     if prefix == NO_PREFIX or len(prefix) > PATTERN_BYTES_MAX:
         return ""
     return re.sub(r"[*?\[]", r"\\\g<0>", escape(prefix)) + "*"
-
-
-def keys_in(line: bytes) -> list[bytes]:
-    """The keys of a command in MONITOR output: `1700000000.123456 [0 10.0.0.1:5000] "GET" "a"`."""
-    try:
-        words, spec = read_line(line.partition(b"] ")[2])
-    except CannotRun:
-        return []
-    if spec is None or not spec.accepts(len(words)):
-        return []
-    return [words[at] for at in spec.key_positions(words)]
 
 
 def prefixes_of(key: bytes) -> Iterator[bytes]:

@@ -10,10 +10,10 @@ import trio
 
 from client.inspection.node_view import NodeView, Views
 from client.resp import Reply
+from client.text import plain
 from client.topology import Address
 from console.authentication import HttpRefusal, Json
 from console.data_connection import as_bytes, as_fields, as_int, as_list, open_member
-from console.text import plain
 
 USERS_MAX: Final = 1_000
 REFUSALS_MAX: Final = 50

@@ -194,6 +194,7 @@ class Node:
         ]
         self.active_expiry = True
         self.meter, self.slow_commands = observe(self.pump, config, self.clock_us, self.started_ms)
+        self._close_listeners.append(self.meter.closed_clients.on_close)
         self.audit = AuditLog(self.clock_us)
         self.audit.watch(self.engine, self._find_user)
         self.housekeeping = Housekeeping(

@@ -47,6 +47,7 @@ from node.context import InfoSection
 from node.databases import MemberDatabases, stored_count
 from node.engine.memory.alloc import keep_pages
 from node.engine.proxy.pump import ProxyPump
+from node.engine.requests.session import Session
 from node.engine.sockets.fatal_signals import report_clients_of
 from node.engine.sockets.pump import boottime_ms
 from node.engine_factory import assemble_engine, observe
@@ -178,6 +179,7 @@ class Router:
         self.users.on_certified = self.proxy.states.on_certified
         self.users.watchers.append(self.proxy.states.on_users_changed)
         self._tags.on_invalidated = self.proxy.hot.forget
+        self.pump.on_close = self._on_close
         self.ports = ClientPorts(config, self.pump)
         for name in ("masteruser", "masterauth"):
             config.on_change(
@@ -198,6 +200,10 @@ class Router:
 
     def _find_user(self, name: str) -> object | None:
         return self.users.engine_user(name)
+
+    def _on_close(self, session: Session) -> None:
+        self.proxy.states.gone(session)
+        self.meter.closed_clients.on_close(session)
 
     def clock_us(self) -> int:
         return time.time_ns() // 1_000

@@ -8,10 +8,13 @@ from __future__ import annotations
 import socket
 from collections import Counter
 from collections.abc import Callable, Container
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Generic, TypeVar
 
+from client.topology import Address
 from node.engine.proxy.tcp_relay import Carried, CarriedNode
+from node.recorders.closed_clients import RELAY_PORT_NOTE
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session
@@ -19,6 +22,14 @@ if TYPE_CHECKING:
     from router.tunnels import ChannelEnd
 
 Label = TypeVar("Label")
+
+
+def _address_of(client: socket.socket) -> str:
+    """For CLIENT LIST, because the node sees only the router's address."""
+    with suppress(OSError):  # the client has left, as the pump will notice
+        if client.family != socket.AF_UNIX:
+            return str(Address(*client.getpeername()[:2]))
+    return "carried"
 
 
 class TcpRelay(Generic[Label]):
@@ -45,7 +56,7 @@ class TcpRelay(Generic[Label]):
             OSError: the pump cannot watch them. Both are closed.
         """
         engine = self._pump.engine
-        ends = Carried(engine, address="carried"), CarriedNode(engine, address="carried")
+        ends = Carried(engine, address=_address_of(client)), CarriedNode(engine, address="carried")
         ends[0].pair(self._pump, ends[1])
         self.load[label] += 1
         self._pairs[ends[0]] = label, ends[1]
@@ -56,6 +67,7 @@ class TcpRelay(Generic[Label]):
         try:
             self._pump.adopt(client.detach(), ends[0])
             self._pump.adopt(server.detach(), ends[1])
+            ends[0].notes = {RELAY_PORT_NOTE: ends[1].port}
         except OSError:
             server.close()
             self._pump.close(ends[0], "there is no room for it")

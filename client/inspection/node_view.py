@@ -28,15 +28,21 @@ from client.topology import (
     parse_nodes,
     parse_slots,
 )
+from client.user_figures import UserFigures, parse_users
 from gossip.machine import machine_of
 from gossip.slots import SLOT_COUNT
 from node.engine.requests.reply import POLL_NAME
 
 COLD_KEY_BYTES = 52  # the RAM for a short key whose value is on disk
 POLL_TIMEOUT_MS: Final = 2_000  # below the default, because one frozen member delays the whole poll
+USERS_SINCE: Final = (0, 9)
 NO_ENDPOINTS: Final = EndpointPorts()
 # With LOCAL, a proxy reports its own figures, does not ask the primaries, and goes on to name the nodes.
-QUESTIONS = (("INFO", "DEFAULT", "HITRATIO", "DATABASES", "LOCAL"), ("CLUSTER", "INFO"), ("CLUSTER", "NODES"))
+QUESTIONS = (
+    ("INFO", "DEFAULT", "HITRATIO", "DATABASES", "USERS", "LOCAL"),
+    ("CLUSTER", "INFO"),
+    ("CLUSTER", "NODES"),
+)
 # Goes ahead of a tool's questions. It keeps them out of the slow log, and a proxy answers them as a member.
 POLLING: Final = encode_command("HELLO", 2, "SETNAME", POLL_NAME)
 
@@ -154,6 +160,12 @@ class NodeView:
         return max(0, self.number("connected_clients") - 1)
 
     @property
+    def users(self) -> dict[str, UserFigures] | None:
+        """This member's share of each user's figures; None if its version counts none."""
+        release = tuple(int(each) for each in self.version.split(".")[:2] if each.isdecimal())
+        return parse_users(self.info) if release >= USERS_SINCE else None
+
+    @property
     def covers_all_slots(self) -> bool:
         return self.slots_served == SLOT_COUNT
 
@@ -215,7 +227,7 @@ def parse_view(address: Address, info: dict[str, str], cluster: dict[str, str] |
             *(int(info.get(f"grapevine_{each}_port", 0)) for each in ("primary", "reader", "sentinel"))
         ),
         writes_refused=write_refusal(info),
-        keys=_key_count(info),
+        keys=sum(keys_by_database(info).values()),
         data_bytes=data_bytes,
         data_bytes_max=data_bytes_max,
         busy_s=sum(float(info.get(f"used_cpu_{each}_main_thread", 0)) for each in ("sys", "user")),
@@ -237,9 +249,13 @@ def data_usage(info: Mapping[str, str]) -> tuple[int, int]:
     return sum(int(info.get(each, 0)) for each in parts), room_bytes
 
 
-def _key_count(info: Mapping[str, str]) -> int:
-    databases = (value for name, value in info.items() if name[:2] == "db" and name[2:].isdecimal())
-    return sum(int(value.partition("keys=")[2].partition(",")[0] or 0) for value in databases)
+def keys_by_database(info: Mapping[str, str]) -> dict[int, int]:
+    """The counts in INFO keyspace."""
+    return {
+        int(name[2:]): int(value.partition("keys=")[2].partition(",")[0] or 0)
+        for name, value in info.items()
+        if name[:2] == "db" and name[2:].isdecimal()
+    }
 
 
 def _shape(cluster: dict[str, str]) -> ShapeView | None:

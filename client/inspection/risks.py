@@ -32,8 +32,11 @@ from client.inspection.problems import (
     ProblemKind,
     state_problem,
 )
+from client.resp import as_bytes
 from client.settings import has_settings
+from client.text import many, plain
 from client.units import duration, percent
+from client.user_figures import sum_users
 
 CLOCKS_APART_S: Final = 2.0
 BACKUP_AGE_MAX_S: Final = 26 * 3600
@@ -80,6 +83,7 @@ def find_risks(members: Views) -> list[Risk]:
         *_exposed_databases(clustered),
         *_lost_hits(shards),
         *_throttled_writes(views),
+        *_waiting_users(views),
         *(risk for view in views for risk in (*_backups(view), *_certificates(view), *_crossslot(view))),
     ]
 
@@ -279,6 +283,16 @@ def _throttled_writes(views: Sequence[NodeView]) -> Iterator[Risk]:
                 f"{view.address} slows down writes until {slowest} has caught up",
                 "This ends by itself. If it comes back, raise client-output-buffer-limit replica, or give the"
                 " reader a faster machine or link.",
+            )
+
+
+def _waiting_users(views: Sequence[NodeView]) -> Iterator[Risk]:
+    for name, user in sorted(sum_users(each.users or {} for each in views).items()):
+        if user.waiting_clients:
+            yield Risk(
+                f"the user {plain(as_bytes(name))} waits for its limit of {user.rate_limit:,} requests a"
+                f" second, with {many(user.waiting_clients, 'connection')}",
+                "grapevine top shows its clients. If it needs more, raise user-rate-limits.",
             )
 
 

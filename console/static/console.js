@@ -51,6 +51,18 @@ async function fillFrom(place, request, render, beforeError = null) {
   if (isCurrent()) place.removeAttribute("aria-busy");
 }
 
+// Like `fillFrom`, at each poll. On a phone, a table stays where the user has moved it.
+async function refill(place, request, render) {
+  const tables = () => [...place.querySelectorAll(".scroll")];
+  let scrolled = [];
+  if (place.ariaBusy) return;
+  await fillFrom(place, request, (data) => {
+    scrolled = tables().map((each) => each.scrollLeft);
+    return render(data);
+  });
+  tables().forEach((each, at) => each.scrollTo(scrolled[at] || 0, 0));
+}
+
 // ------------------------------------------------------------------------------------------------ views
 
 // A view's address is `#name?argument=value`.
@@ -123,7 +135,7 @@ function numbers(totals) {
 }
 
 function databases(found) {
-  const rows = found.map((each) => [String(each.number), each.kind, count(each.keys), size(each.bytes), each.shard ? String(each.shard) : "all"]);
+  const rows = found.map((each) => [each.kind === "hidden" ? String(each.number) : databaseLink(each.number, String(each.number)), each.kind, count(each.keys), size(each.bytes), each.shard ? String(each.shard) : "all"]);
   return rows.length ? [make("h2", {}, "Databases"), table(["database", "kind", "#keys", "#memory", "shard"], rows)] : [];
 }
 
@@ -293,9 +305,6 @@ const slow = (calls) => table(["#duration", "command", "node", "client", "time"]
   calls.map((each) => [time(each.us), make("code", {}, each.command), each.node, each.client, clock(1000 * each.time_s)]),
   "No command was slower than slowlog-log-slower-than.");
 
-const clients = ({ clients: data }) => table(["#connections", "from", "name", "library", "user", "last command", "#memory"],
-  data.map((each) => [`${each.connections}`, each.host, each.name, each.library, each.user, `${each.last.replace("|", " ")}, ${age(each.idle_s)} ago`, size(each.memory_bytes)]), "No clients.");
-
 const backups = ({ backups: data }) => table(["name", "time", "#keys", "#size", "state"],
   data.map((each) => [each.name, clock(each.time_ms), each.keys === null ? "–" : count(each.keys), size(each.bytes), each.missing.length ? `missing the parts on ${each.missing.join(", ")}` : each.state || "complete"]),
   "No backups yet. Set snapshot-retention-limit for daily backups.");
@@ -449,7 +458,7 @@ function logIn(why) {
   $("login-why").textContent = why.includes("NOAUTH") ? "Use the name and password of a cluster user." : why;
 }
 
-const shapes = { clients, backups, parameters };
+const shapes = { backups, parameters };
 const load = (id) => fillFrom($(id), () => ask(id), (data) => shapes[id]($(id).data = data));
 for (const id of Object.keys(shapes)) views[id] = { enter: () => load(id) };
 

@@ -1,4 +1,4 @@
-// The key browser. Names and values arrive as escaped text (see console/text.py), and go back in that form.
+// The key browser. Names and values arrive as escaped text (see client/text.py), and go back in that form.
 "use strict";
 
 const TYPES = { string: "string", hash: "hash", list: "list", set: "set", zset: "sorted set", stream: "stream", "ReJSON-RL": "JSON", bloomfltr: "Bloom filter", vectorset: "vector set" };
@@ -6,6 +6,7 @@ const ITEMS = { string: "byte", hash: "field", list: "element", set: "member", z
 const STARTS = { string: "From byte", list: "From index", zset: "From rank", stream: "From ID" };
 const EMPTY_PAGES_MAX = 10; // a search that finds nothing continues this often without a click
 const UNBROKEN_CHARS_MAX = 16; // longer names and values may wrap anywhere
+const DATABASES_SHOWN = 16;
 let searched = null, searchPages = [], keyPages = [];
 
 const exact = (value) => value.toLocaleString("en");
@@ -219,8 +220,14 @@ function openKey(pages) {
   }, close);
 }
 
+const fullestDatabase = () => state.key_counts[0]?.[0] ?? 0;
+const databaseLink = (number, text) => make("a", { href: address("keys", { db: String(number) }), "data-key": `database ${number}` }, text);
+const keyCounts = (found) => found.some(([number]) => number) && found.map(([number, keys], at) => [at ? " · " : "", databaseLink(number, `database ${number}`), `: ${count(keys)} ${keys === 1 ? "key" : "keys"}`]);
+
 views.keys = {
+  poll: () => draw($("key-counts"), state.key_counts.slice(0, DATABASES_SHOWN), keyCounts),
   async enter(wanted) {
+    if (!Object.keys(wanted).length && fullestDatabase()) return location.replace(address("keys", { db: fullestDatabase() }));
     const query = JSON.stringify([wanted.pattern, wanted.type, wanted.db]), isOpen = "key" in wanted;
     const closed = !isOpen && !$("key").hidden && $("found").querySelector(".open a");
     setForm($("keys-form"), wanted);
@@ -241,7 +248,8 @@ $("keys-form").elements.type.append(...Object.entries({ "": "any", ...TYPES }).m
 $("keys-form").addEventListener("submit", (event) => {
   event.preventDefault();
   searched = null;
-  go("keys", formValues(event.target));
+  const wanted = formValues(event.target);
+  go("keys", { ...wanted, db: wanted.db || (fullestDatabase() ? "0" : "") }); // an empty field shows 0
 });
 
 // ------------------------------------------------------------------------------------------ key analysis
@@ -260,6 +268,7 @@ function analysis({ found, owners }) {
 }
 
 views.memory = {
+  enter: () => setForm($("memory-form"), { db: state.survey?.db ?? fullestDatabase() }),
   async poll() {
     const owners = state.survey && await ownersIn(state.survey.db);
     draw($("key-lists"), { found: state.survey, owners }, analysis);

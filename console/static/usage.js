@@ -104,16 +104,9 @@ function namespaceTables({ namespaces, incomplete }) {
 }
 
 views.namespaces = {
-  async poll() {
-    const place = $("namespace-list"), tables = () => [...place.querySelectorAll(".scroll")];
-    let scrolled = []; // on a phone, a table stays where the user has moved it
+  poll() {
     $("make-namespace").hidden = !may("namespace|set");
-    if (place.ariaBusy) return;
-    await fillFrom(place, () => ask("namespaces"), (data) => {
-      scrolled = tables().map((each) => each.scrollLeft);
-      return namespaceTables(data);
-    });
-    tables().forEach((each, at) => each.scrollTo(scrolled[at] || 0, 0));
+    refill($("namespace-list"), () => ask("namespaces"), namespaceTables);
   },
 };
 $("make-namespace").addEventListener("click", () => makeNamespace(""));

@@ -1,17 +1,19 @@
-"""Terminal output of the commands. No other module of deploy/ imports rich."""
+"""Terminal output of the commands. In deploy/, only this module and board.py import rich."""
 
 from __future__ import annotations
 
 import json
 import sys
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final
 
 from rich.box import SIMPLE_HEAD
 from rich.console import Console
+from rich.live import Live
 from rich.markup import escape
 from rich.measure import Measurement
 from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn, TimeRemainingColumn
@@ -26,6 +28,7 @@ from client.inspection.namespace_usage import Usage
 from client.inspection.node_view import ShapeView
 from client.ports import BUS_OFFSET
 from client.topology import Address, EndpointPorts
+from deploy.commands.board import Board
 from deploy.local.client_options import ClientOptions
 from deploy.local.plan import at_host
 
@@ -187,6 +190,17 @@ class Screen:
         for row in rows:
             table.add_row(*map(escape, row))
         self._whole(table)
+
+    @contextmanager
+    def boards(self, *, live: bool) -> Iterator[Callable[[Board], None]]:
+        """Yields the function that shows a board. With `live`, each replaces the last one in a terminal."""
+        console = self._console
+        if live and console.is_interactive:
+            with Live("measuring...", console=console, auto_refresh=False, vertical_overflow="crop") as place:
+                yield lambda board: place.update(board.text(console.width, console.height - 1), refresh=True)
+        else:  # unlike `say`, print ends the command when the reader of its pipe has gone
+            width = console.width if console.is_terminal else WIDTH_MAX
+            yield lambda board: print(board.text(width).plain, end="\n\n" if live else "\n", flush=True)
 
     def failovers_json(self, reports: Sequence[ElectionReport]) -> None:
         """Prints the elections as JSON, with all reported fields."""

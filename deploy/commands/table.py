@@ -48,6 +48,12 @@ GROUPS: Final = {
     ),
     "look at a cluster": (
         Command("status", "show the members of a running cluster", "deploy.commands.status", talks=True),
+        Command(
+            "top",
+            "show the busiest users, clients, commands and keys, live",
+            "deploy.commands.top",
+            talks=True,
+        ),
         Command("console", "show a running cluster in the browser", "console.command", talks=True),
         Command(
             "advise",
@@ -113,6 +119,13 @@ GROUPS: Final = {
             "delete",
             "delete the keys that match a pattern, on all shards",
             "deploy.commands.delete",
+            talks=True,
+            changes=True,
+        ),
+        Command(
+            "disconnect",
+            "close the connections of a user or an address, on all members",
+            "deploy.commands.disconnect",
             talks=True,
             changes=True,
         ),

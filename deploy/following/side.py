@@ -17,8 +17,9 @@ from client.inspection.databases import held_by, layout_of
 from client.inspection.node_view import NodeView, Views, observe_all
 from client.login import Login, acting_as
 from client.resp import Reply, encode_command
-from client.tls import close_at_once, open_stream, using_tls
+from client.tls import using_tls
 from client.topology import Address
+from deploy.operations.monitor import read_monitor
 from gossip.slots import SLOT_COUNT
 
 T = TypeVar("T")
@@ -86,24 +87,10 @@ class Side:
             raise Refused(str(error)) from None
 
     async def monitor(self, address: Address, duration_s: float, bytes_max: int) -> list[bytes]:
-        """The lines of MONITOR until either limit. They can be too long for a Connection. Raises Refused."""
-        login = [self.login.words()] if self.login.password else []
-        received = bytearray()
-        try:
-            with self.entered(), trio.move_on_after(duration_s):
-                stream = await open_stream(*address)
-                try:
-                    await stream.send_all(b"".join(encode_command(*each) for each in (*login, ["MONITOR"])))
-                    while len(received) < bytes_max and (data := await stream.receive_some(bytes_max)):
-                        received += data
-                finally:
-                    close_at_once(stream)
-        except (OSError, trio.BrokenResourceError) as error:
-            raise Refused(f"MONITOR at {address} has failed: {error}") from None
-        lines = bytes(received).split(b"\r\n")[len(login) : -1]
-        if lines and lines[0].startswith(b"-"):
-            raise Refused(f"{address} answers MONITOR with: {lines[0][1:].decode(errors='replace')}")
-        return lines[1:]
+        """The whole lines of MONITOR until either limit. Raises Refused."""
+        with self.entered():
+            lines, _ = await read_monitor(address, duration_s, bytes_max)
+        return lines
 
     async def observe(self, addresses: Iterable[Address]) -> Views:
         """As `observe_all`."""

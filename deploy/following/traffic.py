@@ -18,6 +18,7 @@ from client.errors import Failed
 from client.inspection.node_view import NodeView
 from client.topology import parse_info
 from deploy.following.side import Layout, for_each, pairs, used_databases
+from deploy.operations.monitor import parse_lines
 from gossip.slots import slot_of
 from node.commands import commands_by_name, find_command
 from node.engine.requests.reply import CommandError
@@ -29,8 +30,6 @@ if TYPE_CHECKING:
 # We disconnect to read what has come, so that the server never buffers much for us.
 WINDOW_BYTES: Final = 4 << 20
 ACROSS_DATABASES: Final = frozenset({"move", "swapdb"})
-_LINE: Final = re.compile(rb'\+[\d.]+ \[(\d+) (.*?)\] (".*)')
-_WORD: Final = re.compile(rb'"([^"\\]*(?:\\.[^"\\]*)*)"')
 
 
 @dataclass(slots=True)
@@ -94,11 +93,9 @@ class Traffic:
         self._watched_slots.clear()
         self._transactions.clear()
         self._script = None
-        for found in filter(None, map(_LINE.match, lines)):
-            words = [word.decode("unicode_escape").encode("latin-1") for word in _WORD.findall(found[3])]
-            spec = find_command(words)
-            if spec is not None and spec.accepts(len(words)):
-                self._note_request(int(found[1]), found[2], spec, words)
+        for each in parse_lines(lines):
+            if each.spec.accepts(len(each.words)):
+                self._note_request(*each)
 
     def _note_use(self, database: int, spec: CommandSpec) -> None:
         self.databases.add(database)

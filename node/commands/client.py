@@ -26,6 +26,7 @@ from node.engine.data.whole_databases import database_of
 from node.engine.memory.checkpoints import is_halted, with_checkpoints
 from node.engine.requests.reply import NO_REPLY, OK, UNBLOCK_NOTE, UNBLOCKED, CommandError, Reply, Verbatim
 from node.engine.sockets.census import memory_of
+from node.recorders.closed_clients import relay_field
 from node.replication.standalone_failover import Phase
 
 if TYPE_CHECKING:
@@ -62,7 +63,7 @@ def describe(session: Session, now_ms: int, asker: Session | None = None) -> str
         f" redir={state.redirect_id} resp={session.resp}"
         f" lib-name={shown(session.library_name)} lib-ver={shown(session.library_version)}"
         f" io-thread=0 tot-net-in={session.input_bytes} tot-net-out={session.output_bytes}"
-        f" tot-cmds={finished}"
+        f" tot-cmds={finished}{relay_field(session)}"
         f"{'' if session.redirect is None else ' capa=r'}"  # some clients refuse fields that they do not know
     )
 
@@ -83,7 +84,9 @@ def info(session: Session, _args: list[bytes]) -> Reply:
 
 
 def listing(session: Session, args: list[bytes]) -> Reply:
-    """CLIENT LIST [filter ...]."""
+    """CLIENT LIST [filter ...], or CLIENT LIST CLOSED."""
+    if len(args) == 3 and args[2].lower() == b"closed":
+        return Verbatim(b"txt", process_of(session).meter.closed_clients.lines())
     options = dict(split_options(args[2:], _INVALID_ID))
     id_words = with_checkpoints(options.pop("id", ()))
     ids = [integer(word, _INVALID_ID) for word in id_words]  # the reply keeps this order

@@ -19,7 +19,7 @@ from node.context import process_of
 from node.engine.commands.keys import count_whole_keys
 from node.engine.data.database_layout import DatabaseLayout
 from node.engine.requests.databases import layout_for
-from node.engine.requests.reply import OK, ROUTER_NAME, CommandError, Reply, Status
+from node.engine.requests.reply import OK, POLL_NAME, ROUTER_NAME, CommandError, Reply, Status
 from node.engine.requests.routers import resume
 from node.version import REDIS_VERSION
 
@@ -55,6 +55,12 @@ def hello(session: Session, args: list[bytes]) -> Reply:
     if len(args) > 2 and session.name == ROUTER_NAME and args[1] == b"ROUTER":
         return _from_router(session, args[2:])
     return greet(session, args, unauthenticated=False)
+
+
+def _may_lift_limits(session: Session) -> bool:
+    command = session.engine.registry.get("config|set")
+    has_login = session.authenticated or session.engine.default_user.open
+    return has_login and command is not None and not session.user.check(command, [b"CONFIG", b"SET"])[0]
 
 
 def _from_router(session: Session, words: list[bytes]) -> Reply:
@@ -122,6 +128,8 @@ def greet(session: Session, args: list[bytes], *, unauthenticated: bool) -> dict
         raise CommandError(_HELLO_NEEDS_AUTH)
     if name is not None:
         session.name = name
+    if name == POLL_NAME and _may_lift_limits(session):
+        session.is_metered = False  # or the tools would show their own questions as a user's traffic
     session.set_protocol(protocol)
     node = process_of(session)
     greeting: dict[bytes, Reply] = {

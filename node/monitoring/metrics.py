@@ -17,6 +17,7 @@ import trio
 
 from client.inspection.problems import disk_failure, is_left_out, write_refusal
 from client.topology import parse_fields
+from client.user_figures import parse_users
 from node.cluster.member_node import ClusterNode
 from node.monitoring.http import HttpRequest, HttpResponse, Page
 from node.monitoring.info import render
@@ -25,6 +26,7 @@ from node.monitoring.prometheus_format import Exposition, Tally
 from node.monitoring.readiness import healthz, readyz
 from node.monitoring.slot_metrics import SlotMetrics
 from node.monitoring.usage_metrics import add_usage
+from node.monitoring.user_metrics import UserMetrics
 
 if TYPE_CHECKING:
     from node.context import ProcessContext
@@ -58,11 +60,14 @@ INSTANCE: Final = (
 CALL_BOUNDS_US: Final = tuple((1024 << power) // 1000 for power in range(24))  # 1 us to 8.6 s, Redis's
 
 
-async def metrics(process: ProcessContext, slots: SlotMetrics | None = None) -> str:
+async def metrics(
+    process: ProcessContext, slots: SlotMetrics | None = None, users: UserMetrics | None = None
+) -> str:
     """The text of /metrics for this process. It is built in steps, so that clients are served meanwhile.
 
     Args:
         slots: None leaves out the metrics of slots.
+        users: the same for those of users.
     """
     out = Exposition()
     out.add("redis_up", 1, text="Always 1 while the process is running.")
@@ -84,6 +89,8 @@ async def metrics(process: ProcessContext, slots: SlotMetrics | None = None) -> 
     _add_risks(out, process, info)
     await trio.lowlevel.checkpoint()
     await add_usage(out, info)
+    if users is not None:
+        users.add_to(out, parse_users(info))
     await _add_calls(out, process)
     _add_cluster(out, process)
     if slots is not None:
@@ -255,10 +262,13 @@ def _add_shard(out: Exposition, node: ClusterNode) -> None:
 def pages(process: ProcessContext) -> dict[str, Page]:
     """The HTTP pages of a process, by path."""
     slots = SlotMetrics(process.engine) if process.engine.cluster else None
+    users = UserMetrics()
 
     async def show_metrics(_request: HttpRequest) -> HttpResponse:
         has_slots = isinstance(process.cluster, ClusterNode)  # a router has none
-        return HttpResponse(await metrics(process, slots if has_slots else None), content_type=CONTENT_TYPE)
+        return HttpResponse(
+            await metrics(process, slots if has_slots else None, users), content_type=CONTENT_TYPE
+        )
 
     async def show_health(_request: HttpRequest) -> HttpResponse:
         return healthz()

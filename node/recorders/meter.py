@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from node.engine.data.survey import expiring_hashes
 from node.engine.requests.info_lines import total_ticks
 from node.engine.scripts.scripts import scripts_in
+from node.recorders.closed_clients import ClosedClients
 
 if TYPE_CHECKING:
     from node.engine.requests.engine import Engine
@@ -52,6 +53,7 @@ class Meter:
 
     def __init__(self, engine: Engine, now_ms: int) -> None:
         self._engine = engine
+        self.closed_clients = ClosedClients()
         self._samples: list[tuple[int, Rates]] = []  # the time in ms, and the totals so far
         self._rates: Rates | None = None  # of these samples, once somebody has asked
         self._process: ProcessSample | None = None

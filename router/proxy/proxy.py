@@ -140,7 +140,6 @@ class Proxy:
             "watch": self._transactions.watch,
             "written_shards": self._dedicated.count_copies,
         }
-        pump.on_close = self.states.gone
         config.on_change("router-hot-key-ms", lambda _: self._keep_hot(config.integer("router-hot-key-ms")))
         config.on_change("hot-key-replica-ms", partial(setattr, self.hot, "replica_ms"))
 

@@ -21,7 +21,7 @@ COMMON = "--help --dir --host --port --url --user -a --no-auth-warning --dry-run
 COMMON += " --tls --cacert --cert --key --password-file"
 LEFT_OUT = {
     "the lifecycle's own events run it": "recover follow enable-cluster",
-    "it changes no cluster": "console completion setup node router pod manage chaos bench",
+    "it changes no cluster": "top console completion setup node router pod manage chaos bench",
     "another kind of cluster, with its own tests": "up--engine up--nodes up--threads up--zones"
     " up--cluster-mode up--primary-port up--reader-port up--sentinel-port up--memcached-port scale--nodes"
     " up--at-rest-encryption up--no-restart up--log-bytes-max up--restore",
@@ -30,6 +30,7 @@ LEFT_OUT = {
     "it needs processes that no launcher has": "restart--exec rebalance--use-empty",
     "it runs until Ctrl-C": "scale--auto scale--min scale--max scale--memory scale--load scale--after"
     " scale--cool-down",
+    "tests/cluster/test_top.py": "disconnect",
     "tests/cluster/test_scale.py": "scale--ending",
     "it needs keys, a store or a log": "backup--encryption-key-file backups--encryption-key-file"
     " backups--no-encryption backups--from restore--encryption-key-file restore--until restore--skip-types",

@@ -237,6 +237,8 @@ VIEWS = {
     "slow": ("#slow-list", ""),
     "failovers": ("#failover-list", ""),
     "clients": ("#clients", "redis-py"),
+    "namespaces": ("#namespace-list", "No namespaces"),
+    "audit": ("#audit-list", ""),
     "users": ("#users", "any password"),
     "backups": ("#backups", "No backups"),
     "parameters": ("#parameters", "maxmemory-policy"),
@@ -563,6 +565,38 @@ def test_matching_keys_are_deleted_and_the_audit_log_names_the_browser(
     page.wait("#found", "No key")
     page.go("audit")
     page.wait("#audit-list", "127.0.0.1\t0\tAUDITLOG DELETE-BY-PATTERN old:*")
+
+
+def test_a_users_clients_are_seen_and_closed(
+    cluster: LocalCluster, page: BrowserPage, tmp_path: Path
+) -> None:
+    cluster.node(cluster.port).execute_command("ACL SETUSER <b>atch on >secret +@all")
+    wait_until(lambda: "<b>atch" in cluster.node(cluster.router_port).acl_users())
+    for port in (cluster.port, cluster.proxy_port):
+        assert cluster.node(port, username="<b>atch", password="secret", client_name="<img/src=x>").ping()
+    page.go("clients")
+    page.wait("#clients", "<img/src=x>")
+    page.resize(1180, 760)
+    page.browser.save_screenshot(str(tmp_path / "clients.png"))
+    page.press("[data-key='close of the user <b>atch']")
+    page.wait("#ask[open]", "2 connections of the user <b>atch, on 2 members")
+    page.press("#ask .sure")
+    page.wait("#jobs", "Closed 2 connections")
+    wait_until(lambda: "atch" not in page.text("#clients"))
+
+
+def test_the_keys_open_in_the_fullest_database(tmp_path: Path, browser: webdriver.Chrome) -> None:
+    port = free_ports(2)[0]
+    with running_cluster(
+        tmp_path, shards=1, replicas=0, settings=(f"http-port={port}",), secured=False
+    ) as shop:
+        shop.node(shop.proxy_port).set("order", 1)
+        shop.node(shop.proxy_port, db=1).mset({"page:1": 1, "page:2": 2})
+        page = BrowserPage(browser, f"http://127.0.0.1:{port + 1}/console#keys")
+        page.wait("#found", "page:2")
+        page.press("#key-counts [data-key='database 0']")
+        page.wait("#found", "order")
+        browser.get("about:blank")
 
 
 def test_teams_see_what_their_memory_buys_and_make_a_namespace(

@@ -10,15 +10,14 @@ from hypothesis import strategies as st
 
 from client.login import Login
 from client.resp import ErrorReply
+from client.text import REPLY_CHARS_MAX, escape, format_reply, plain, unescape
 from client.topology import Address
 from client.units import size
 from console.actions import ActionFailed, plan
-from console.clients import add_clients
 from console.command_box import CannotRun, hints, is_for_all_shards, read_line, why_ask
 from console.members import Sample, between, percentile, read_histogram
 from console.sessions import IDLE_S, SESSIONS_MAX, LoginSessions, is_here, is_ours
 from console.survey import PREFIXES_MAX, Survey, prefixes_of
-from console.text import REPLY_CHARS_MAX, escape, format_reply, plain, unescape
 
 # -- rates
 
@@ -190,21 +189,7 @@ def test_this_machine_is_known_by_its_addresses() -> None:
     assert not any(map(is_here, ("10.0.0.1", "fe80::1%eth0", "::ffff:10.0.0.1")))
 
 
-# -- clients and keys
-
-
-def test_connections_are_grouped_by_client() -> None:
-    shop = "name=shop user=default lib-name=redis-py lib-ver=8"
-    line = "id={0} addr=10.0.0.1:{0} laddr=10.0.0.2:1 flags=N idle=5 tot-mem=100 cmd=get " + shop
-    kinds: dict = {}
-    add_clients(kinds, "a", "\n".join(map(line.format, range(1, 1_001))))
-    add_clients(kinds, "b", f"id=1 addr=10.0.0.1:1 laddr=10.0.0.2:1 idle=1 tot-mem=7 cmd=set {shop}")
-    add_clients(kinds, "b", f"id=5 addr=10.0.0.1:1 laddr=10.0.0.2:1 idle=0 tot-mem=7 {shop}", own_id=5)
-    add_clients(kinds, "b", "id=6 addr=10.0.0.3:7000 laddr= flags=N idle=0 tot-mem=7 cmd=NULL user=default")
-    add_clients(kinds, "b", "id=2 addr=10.0.0.9:1 name= flags=S idle=0 tot-mem=7 cmd=replconf user=default")
-    ((key, kind),) = kinds.items()
-    assert key == ("10.0.0.1", "shop", "redis-py 8", "default")
-    assert (kind.connections, kind.nodes, kind.memory_bytes, kind.last) == (1_001, {"a", "b"}, 100_007, "set")
+# -- keys
 
 
 @given(st.binary() | st.text().map(str.encode), st.booleans())

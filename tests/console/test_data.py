@@ -11,8 +11,8 @@ import pytest
 import redis
 
 from client.ports import free_ports
+from client.text import CELL_BYTES_MAX, escape
 from console.key_viewer import VIEWERS
-from console.text import CELL_BYTES_MAX, escape
 from gossip.slots import slot_of
 from tests.cluster.access import PASSWORD
 from tests.cluster.local import LocalCluster, grapevine, running_cluster

@@ -22,6 +22,12 @@ ELSEWHERE = {
     ("monitoring", "Status"): "a synopsis",
     ("one-machine", "A cluster"): "a synopsis",
     ("one-machine", "Single processes"): "a synopsis",
+    ("rate-limits", "Rate limits"): "tests/cluster/test_top.py runs both commands",
+    ("top", "Closing connections"): "tests/cluster/test_top.py runs it from the page",
+    (
+        "troubleshooting",
+        "One application floods the cache",
+    ): "tests/cluster/test_top.py runs it from the page",
     ("upgrading", "Rolling restart"): "a synopsis",
 }
 

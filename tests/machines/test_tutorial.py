@@ -48,19 +48,27 @@ def test_the_tutorial(station):
         (product,) = re.findall(r"<(http://.*)>", TUTORIAL)
         assert get(product) == get(product)
 
-        station.run(fill)
+        shop_percent = int(re.search(r"(\d+)% from the cache", station.run(fill))[1])
         wait_for_orders(200)
         evicted = [parse_fields(ask(port, "info stats"))["evicted_keys"] for port in primaries()]
         assert len(evicted) == 3
         assert "0" not in evicted
 
-        assert "Grapevine" in get(re.search(r"http://\S+/console", station.run(console))[0])
+        url = re.search(r"http://\S+/console", station.run(console))[0]
+        assert "Grapevine" in get(url)
+        # Only the idle worker reads between two polls.
+        state = wait_until(lambda: (seen := json.loads(get(f"{url}/state")))["totals"]["requests_s"] and seen)
+        assert 100 * state["totals"]["hit_ratio"] == pytest.approx(shop_percent, abs=3)
+        assert state["totals"]["clients"] < 6
+        assert [number for number, _ in state["key_counts"]] == [1, 0]
 
         assert "7000" in station.run(kill)
         wait_for_orders(400)
         wait_until(lambda: ask(7000, "role").startswith("slave"))
 
-        assert re.search(r"Hits are .*in place of", " ".join(station.run(advise).split()))
+        advice = " ".join(station.run(advise).split())
+        assert re.search(r"Hits are .*in place of", advice)
+        assert "could fail" not in advice
 
         station.run(scale)
         wait_for_orders(600)
