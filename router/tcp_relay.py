@@ -25,11 +25,11 @@ Label = TypeVar("Label")
 
 
 def _address_of(client: socket.socket) -> str:
-    """For CLIENT LIST, because the node sees only the router's address."""
+    """For CLIENT LIST, because the node sees only the router's address. '' if it has none."""
     with suppress(OSError):  # the client has left, as the pump will notice
         if client.family != socket.AF_UNIX:
             return str(Address(*client.getpeername()[:2]))
-    return "carried"
+    return ""
 
 
 class TcpRelay(Generic[Label]):
@@ -55,8 +55,8 @@ class TcpRelay(Generic[Label]):
         Raises:
             OSError: the pump cannot watch them. Both are closed.
         """
-        engine = self._pump.engine
-        ends = Carried(engine, address=_address_of(client)), CarriedNode(engine, address="carried")
+        engine, address = self._pump.engine, _address_of(client)
+        ends = Carried(engine, address=address or "carried"), CarriedNode(engine, address="carried")
         ends[0].pair(self._pump, ends[1])
         self.load[label] += 1
         self._pairs[ends[0]] = label, ends[1]
@@ -67,7 +67,8 @@ class TcpRelay(Generic[Label]):
         try:
             self._pump.adopt(client.detach(), ends[0])
             self._pump.adopt(server.detach(), ends[1])
-            ends[0].notes = {RELAY_PORT_NOTE: ends[1].port}
+            if address:
+                ends[0].notes = {RELAY_PORT_NOTE: ends[1].port}
         except OSError:
             server.close()
             self._pump.close(ends[0], "there is no room for it")
