@@ -156,10 +156,9 @@ class Reconciler:
         return task_of(self._node.id, topology, wish)
 
     def _swap_task(self, topology: Topology) -> NodeTask | None:
-        move = None if topology.shard_led_by(self._node.id) else self.swap.next_move(topology)
-        if move is None or move[0] != self._node.id:
-            return None
-        return NodeTask("swap" if self.swap.is_half_done(topology) else "repair", move[1])
+        me = self._node.id
+        move = None if topology.shard_led_by(me) else self.swap.next_move(topology, me)
+        return None if move is None else NodeTask("swap" if move.completes else "repair", move.primary_id)
 
     def _delay_ms(self, topology: Topology) -> int:
         if self._line is not None and self._line.what == "give":

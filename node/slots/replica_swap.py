@@ -5,8 +5,8 @@ is in sync, so only a shard that was at risk anyway lacks a copy. Each shard end
 operator gave it. Nodes without a role stay as they are, because they may be meant for a new shard.
 
 Half a swap looks like shards that the operator has made unequal. So every replica remembers the swap that was
-due before. If the second replica restarts in between, the shards stay unequal, unless one has no replica left
-(node/cluster/replica_migration.py).
+due before. The second replica may not do its part, because it has restarted or been promoted. Then the first
+goes back after a while, and the swap begins anew.
 """
 
 from __future__ import annotations
@@ -20,12 +20,35 @@ from node.version import is_at_least
 
 
 class Swap(NamedTuple):
-    """The replica `going` leaves the shard `crowded` for `other`, from which `coming` replaces it."""
+    """The replica `going` leaves the shard `crowded` for `other`, from which `coming` replaces it.
+
+    Attributes:
+        crowded_replicas, other_replicas: how many the two shards had before.
+    """
 
     going: str
     coming: str
     crowded: str
     other: str
+    crowded_replicas: int
+    other_replicas: int
+
+    def has_left_gap(self, topology: Topology) -> bool:
+        """Whether the first replica has moved, and nobody has evened the two shards out since."""
+        there = _replicas(topology, self.other)
+        return (
+            self.going in there
+            and len(there) > self.other_replicas
+            and len(_replicas(topology, self.crowded)) < self.crowded_replicas
+            and bool(topology.ranges_of(self.crowded))
+        )
+
+
+class ReplicaMove(NamedTuple):
+    """A replica's new primary. A move that `completes` a swap is due at once, and any other after a wait."""
+
+    primary_id: str
+    completes: bool
 
 
 class ReplicaSwap:
@@ -37,20 +60,20 @@ class ReplicaSwap:
     def is_half_done(self, topology: Topology) -> bool:
         """Whether the first replica has moved, and the second is still to."""
         swap = self._swap
-        if swap is None:
+        if swap is None or not swap.has_left_gap(topology):
             return False
-        there = {each.id: each for each in topology.replicas_of(swap.other) if each.usable}
-        is_possible = swap.coming in there and there[swap.coming].movable
-        return is_possible and swap.going in there and bool(topology.ranges_of(swap.crowded))
+        return swap.coming in _replicas(topology, swap.other) and topology.members[swap.coming].movable
 
-    def next_move(self, topology: Topology) -> tuple[str, str] | None:
-        """The ids of the replica that should move now, and of its new primary."""
+    def next_move(self, topology: Topology, me: str) -> ReplicaMove | None:
+        """The move that is due for the replica with the id `me`."""
         swap = self._swap
-        if swap is not None and self.is_half_done(topology):
+        if swap is not None and swap.has_left_gap(topology):
             primary = topology.primary_of(swap.crowded)
             if primary is None or not primary.usable or swap.going not in topology.shards[swap.other].in_sync:
                 return None
-            return swap.coming, primary.id
+            member = topology.members[me]
+            may_fill = me in (swap.going, swap.coming) and member.shard_id == swap.other and member.movable
+            return ReplicaMove(primary.id, completes=me == swap.coming) if may_fill else None
 
         copies = _copies_at_rest(topology)
         if not copies:  # keep the swap: the first replica may be leaving its shard at this moment
@@ -58,9 +81,14 @@ class ReplicaSwap:
         repair, self._swap = next_repair(copies), None
         if repair is None:
             return None
-        going, coming = topology.members[repair.going.id], topology.members[repair.coming.id]
-        self._swap = Swap(going.id, coming.id, going.shard_id, coming.shard_id)
-        return going.id, repair.coming.shard
+        crowded, other = (topology.members[each.id].shard_id for each in (repair.going, repair.coming))
+        sizes = len(_replicas(topology, crowded)), len(_replicas(topology, other))
+        self._swap = Swap(repair.going.id, repair.coming.id, crowded, other, *sizes)
+        return ReplicaMove(repair.coming.shard, completes=False) if me == repair.going.id else None
+
+
+def _replicas(topology: Topology, shard_id: str) -> set[str]:
+    return {each.id for each in topology.replicas_of(shard_id) if each.usable}
 
 
 def _copies_at_rest(topology: Topology) -> list[Copy]:

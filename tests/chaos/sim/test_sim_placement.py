@@ -1,5 +1,7 @@
 """A running cluster moves replicas apart, with a wanted shape or without, and leaves pinned ones alone."""
 
+from functools import partial
+
 import pytest
 
 from chaos.sim.cluster import Cluster
@@ -32,6 +34,15 @@ class Placed:
             node.settle()
         if wanted:
             self.nodes[0].ask(SHAPE_REGISTER, wanting_without(Shape(shards, len(machines) // shards - 1), ()))
+
+    def restart(self, number):
+        machine = self.cluster.machines[number]
+        self.cluster.kill(machine)
+        self.cluster.restart(machine, lose_disk=False)
+        self.nodes[number] = machine.process
+        machine.process.update_self(machine=self._machines[number])
+        machine.process.configure({"cluster-migration-barrier": "9"})  # as in a group of the manager
+        machine.process.settle()
 
     def layout(self):
         shards = dict.fromkeys(self.cluster.shards, "")
@@ -88,3 +99,33 @@ def test_a_long_sync_is_awaited_and_not_taken_back(seed):
     placed.network.part([1], [2])
     events.at(events.now_ms + WAIT_MS + 2_000, lambda: placed.network.part([1], [2], mend=True))
     assert placed.layouts(WAIT_MS + 7_000) == ["aa bc", "a bac", "ac ba"]
+
+
+def half_swapped(machines):
+    """A cluster whose first replica has moved, and cannot reach its new primary for two more seconds."""
+    placed = Placed(2, machines)
+    events, before, replicas = placed.events, placed.layout(), list(range(2, len(machines), 2))
+    events.run_until(events.now_ms + REPAIR_MS - 100)
+    placed.network.part([1], replicas)
+    assert events.run_until(events.now_ms + 2_000, lambda: placed.layout() != before)
+    events.run_until(events.now_ms + 3_000)  # until the state files have the move
+    events.at(events.now_ms + 2_000, lambda: placed.network.part([1], replicas, mend=True))
+    return placed
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("restarting", [2, 3])
+def test_a_swap_outlives_the_restart_of_either_replica(restarting):
+    placed = half_swapped("abac")
+    placed.restart(restarting)
+    assert placed.layouts(2 * REPAIR_MS + 6_000)[-1] == "ac ba"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("moving", [3, 5])
+def test_no_replica_fills_a_gap_that_an_operator_has_filled(moving):
+    placed = half_swapped("abacac")
+    node = placed.nodes[moving].node.cluster
+    node.background_jobs.start_own(partial(node._migrate, placed.nodes[0].id))
+    placed.nodes[moving].settle()
+    assert [len(each) for each in placed.layouts(6_000)[-1].split()] == [3, 3]
