@@ -137,7 +137,7 @@ async def scale_until(
                 for each in later:
                     await _Scaling(directory, each, screen).run(stop)
                 screen.note(f"the cluster has {shape}")
-            if found is None or not dry_run:
+            if (found is None or not dry_run) and not _is_placed_on_purpose(directory, record):
                 plan = scalable(directory).plan(directory)
                 await repair_placement(
                     plan.address_of(await answering_port(plan)), screen, stop, dry_run=dry_run
@@ -152,6 +152,12 @@ async def scale_until(
         screen.failed(str(error))
         return 1
     return 0
+
+
+def _is_placed_on_purpose(directory: Path, record: ClusterRecord) -> bool:
+    """Whether it was started with zones and with pinned replicas, as a request to the manager can ask."""
+    config = shared_config(directory, record.settings)
+    return bool(record.zones) and not config.flag("cluster-allow-replica-migration")
 
 
 @dataclass(frozen=True, slots=True)

@@ -83,3 +83,23 @@ def test_a_running_group_moves_its_replicas_apart(tmp_path):
         wait_until(lambda: hosts() == [first, coming, second, going], within_s=90, describe=manager.log)
         wait_status(api, "prod", "available")
         assert [ask(host, "DBSIZE") for host in (first, coming, second, going)] == [1, 1, 0, 0]
+
+
+@pytest.mark.slow
+@pytest.mark.long
+def test_scaling_keeps_the_zones_that_the_request_has_named(tmp_path):
+    named = [{"PrimaryAvailabilityZone": zone, "ReplicaAvailabilityZones": [zone] * 2} for zone in "ab"]
+    prod = {"ReplicationGroupId": "prod"}
+    with running_manager(tmp_path / "manager") as manager:
+        api = manager.client()
+        api.create_replication_group(
+            **prod, ReplicationGroupDescription="", CacheNodeType=TYPE, NumNodeGroups=2,
+            ReplicasPerNodeGroup=2, NodeGroupConfiguration=named,
+        )  # fmt: skip
+        wait_status(api, "prod", "available")
+        api.decrease_replica_count(**prod, NewReplicaCount=1, ApplyImmediately=True)
+        wait_status(api, "prod", "available")
+        (group,) = api.describe_replication_groups(**prod)["ReplicationGroups"]
+        members = [each["NodeGroupMembers"] for each in group["NodeGroups"]]
+        zones = ["".join(node["PreferredAvailabilityZone"] for node in each) for each in members]
+        assert zones == ["aa", "bb"]
