@@ -23,6 +23,7 @@ log = logging.getLogger("grapevine.pod")
 PODS_AT_ONCE: Final = 8
 TIMEOUT_MS: Final = 5_000
 POLL_INTERVAL_S: Final = 5.0
+CHECK_INTERVAL_S: Final = 60.0  # a check takes a serving node tenths of a second
 REPORT_INTERVAL_S: Final = 300.0
 UNKNOWN_S: Final = 40.0  # CoreDNS denies a new node's name for up to 30 s
 
@@ -85,12 +86,15 @@ class EvictionHold:
         Args:
             step_of: returns None if what is stated takes no room away.
         """
-        began_s = report_s = trio.current_time()
+        began_s = report_s = check_s = trio.current_time()
         end_s, shortage = began_s + self._stateful_set.grace_s / 2, ""
+        checked: Step | None = None
         while step := step_of(stated):
             try:
-                if not (shortage := await self._find(*step)):
-                    break
+                if step != checked or trio.current_time() >= check_s:
+                    if not (shortage := await self._find(*step)):
+                        break
+                    checked, check_s = step, trio.current_time() + CHECK_INTERVAL_S
             except TooFewAnswers as error:
                 log.info("cannot tell whether the data fits: %s", error)
             now_s = trio.current_time()

@@ -10,7 +10,7 @@ import trio
 from trio.testing import MockClock
 
 from deploy.kubernetes import pod_rules, pod_shape
-from deploy.kubernetes.fit import UNKNOWN_S, TooFewAnswers
+from deploy.kubernetes.fit import CHECK_INTERVAL_S, UNKNOWN_S, TooFewAnswers
 from deploy.kubernetes.pod import _take_part
 from deploy.kubernetes.pod_shape import (
     ASKED_S,
@@ -74,6 +74,7 @@ class Membership:
         self.busy_until_s, self.events = 0, []
         self.settings = {"SHARDS": "2", "REPLICAS": "0", "SCALE_BY_POD_COUNT": "yes"}
         self.data_mb, self.limit, self.annotations = 0, "1000Mi", {}
+        self.checks = 0
         self.variables = ["GRAPEVINE_MACHINE"]
         self._changed = trio.Event()
         self._view = {"shards": {"s": "a", "t": "b"}, "ranges": HALVES, "free": "c", "version": 0}
@@ -131,6 +132,7 @@ class Membership:
         )
 
     async def shortage(self, shards, size):
+        self.checks += 1
         if self.data_mb is None:
             raise TooFewAnswers("silence")
         return "too much" if self.data_mb > shards * (size.memory_bytes >> 20 or 500) else ""
@@ -400,6 +402,7 @@ async def test_a_step_that_does_not_fit_is_announced_and_held(cluster, autojump_
     await trio.sleep(100)
     assert (cluster.topology.wish.shape, set(cluster.events)) == (TWO, {"DataDoesNotFit"})
     assert not ended.is_set()
+    assert cluster.checks <= 4  # two each by the pod's end and by its watch of the ConfigMap
 
     answers = {
         "undo": before,
@@ -409,7 +412,7 @@ async def test_a_step_that_does_not_fit_is_announced_and_held(cluster, autojump_
         "none": {},
     }
     vars(cluster).update(answers[answer])
-    await trio.sleep(1700 if answer == "none" else 10)
+    await trio.sleep({"none": 1700, "delete keys": CHECK_INTERVAL_S + 10}.get(answer, 10))
     if "limit" in step or answer in ("undo", "uninstall"):
         assert (ended.is_set(), cluster.topology.wish.shape) == (True, TWO)
     else:
