@@ -170,8 +170,8 @@ cdef class Candidates:
     cdef Entry *next(self, bint takes_hot) except? NULL:
         cdef bint are_many = self._surveyed_values * HANDS * SAMPLES_MAX > self._surveyed_keys
         cdef Entry *entry
-        cdef int index
-        for index in range(0 if _has_searched_all(self) else SAMPLES_MAX if are_many else 1):
+        cdef int index, _count
+        for _count in range(0 if _has_searched_all(self) else SAMPLES_MAX if are_many else 1):
             entry = _sample(self, True)
             if entry != NULL:
                 return entry
