@@ -1,10 +1,10 @@
-"""Compresses strings in place of evicting them, or of refusing writes.
+"""Compresses values in place of evicting them, or of refusing writes.
 
 Commands never see a compressed value (packer.pyx): `Entries.find` makes it plain again, and the commands that only read get a brief
 copy. Snapshots get copies too, so files and replicas never see it either.
 
 Above the limit, the compressor takes plain values (candidates.pyx), until they are down to an eighth of the limit. Then keys
-are evicted. One in eight reads of a compressed value leaves it plain, so the hot values gather in that eighth. A read never costs a
+are evicted. A compressed value that is soon read again stays plain, so the hot values gather in that eighth. A read never costs a
 key: what it has added is made up for by compressing another value.
 
 Work that saves nothing, a search or a failed try, is paid from a credit. Each saved byte adds much to it, and each written byte a
@@ -12,7 +12,7 @@ little. So where values do not shrink, the compressor rests, and tries just ofte
 """
 
 cimport cython
-from libc.stdint cimport int64_t, uint32_t, uint64_t
+from libc.stdint cimport int64_t, uint16_t, uint32_t, uint64_t
 
 from node.engine.compression.candidates cimport KEY_WORK, Candidates
 from node.engine.compression.dictionaries cimport EXPANSION_MAX, INCOMPRESSIBLE, PLAIN_PARTS, SHRINKS, Dictionaries
@@ -50,7 +50,10 @@ cdef enum:
     SURVEY_EVERY_IDLE = 32  # while it says that hardly anything is
     MANY_EVICTIONS = 8  # between two steps: the new values are far larger than most. Each eviction then adds a sample
     SURVEY_SAMPLES_MAX = 64
-    KEPT_PLAIN_PARTS = 8  # of the reads
+    KEPT_PLAIN_PARTS = 64  # of the other reads, for hot values that are too many for `read_keys`
+    READ_KEYS_MIN = 64
+    READ_KEYS_MAX = 16384
+    VALUES_PER_READ_KEY = 512  # with more read keys, lukewarm values would crowd out the hot ones
     # Parts of the limit.
     BEHIND_PARTS = 16  # further above it, `keep_up` takes several steps
     REST_PARTS = 16  # the longest rest lasts until about this much was written
@@ -78,6 +81,7 @@ cdef class Compressor(BaseCompressor):
     cdef int64_t left_bytes  # in use after the last `keep_up`
     cdef int64_t owed_bytes  # what values that became plain have added above the limit
     cdef uint64_t random_state
+    cdef uint16_t read_keys[READ_KEYS_MAX]  # by the hash: the fingerprint of the last key whose compressed value was read
     cdef int64_t surveyed_evictions
     cdef uint32_t step_count
     # The walk that makes all values plain after compression was turned off.
@@ -121,12 +125,22 @@ cdef class Compressor(BaseCompressor):
     cdef inline bint _has_room(self) noexcept:
         return self.limit_bytes == 0 or <int64_t> self.keyspace.wanted_bytes() < self.limit_bytes - self.limit_bytes // ROOM_PARTS
 
+    # Notes a read of a compressed value.
+    cdef bint _is_read_often(self, const Key *key) noexcept:
+        cdef uint64_t count = <uint64_t> min(READ_KEYS_MIN + self.counts.value_count // VALUES_PER_READ_KEY, <int64_t> READ_KEYS_MAX)
+        cdef uint16_t *last = &self.read_keys[(key.hash >> 32) * count >> 32]
+        if last[0] == <uint16_t> key.hash:
+            last[0] = 0
+            return True
+        last[0] = <uint16_t> key.hash
+        self.random_state = self.random_state * 6364136223846793005ULL + 1442695040888963407ULL  # Knuth's MMIX
+        return (self.random_state >> 33) % KEPT_PLAIN_PARTS == 0
+
     # Whether a read of a compressed value leaves it plain. Not where the search for another value to compress has become long.
-    cdef bint _keeps_plain(self) noexcept:
+    cdef bint _keeps_plain(self, const Key *key) noexcept:
         if self._has_room() and not self.dictionaries.is_debug:
             return True
-        self.random_state = self.random_state * 6364136223846793005ULL + 1442695040888963407ULL  # Knuth's MMIX
-        if not self.is_on or (self.random_state >> 33) % KEPT_PLAIN_PARTS != 0:
+        if not self.is_on or not self._is_read_often(key):
             return False
         if self.limit_bytes == 0:
             return True
@@ -138,7 +152,7 @@ cdef class Compressor(BaseCompressor):
         cdef Heap *heap = self.keyspace.store.heap
         cdef int64_t grown_bytes
         cdef Entry *twin
-        if copy != NULL and not self._keeps_plain():
+        if copy != NULL and not self._keeps_plain(key):
             copy[0] = self.packer.brief_copy(entry)
             return copy[0]
         grown_bytes = max(compressed_saved_bytes(entry), <int64_t> 0)

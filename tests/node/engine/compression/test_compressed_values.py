@@ -127,8 +127,8 @@ def test_a_snapshot_gets_the_plain_values_of_its_moment():
 def test_a_hash_table_keeps_its_order_its_cursors_and_its_size(field_count):
     nodes, chance = twins(), random.Random(field_count)
     values = (b"", b"7", b"007", b"-9223372036854775808", text(70), text(300))
-    questions = commands("HGETALL k | HSCAN k 0 COUNT 3 | MEMORY USAGE k | OBJECT ENCODING k | DUMP k")
-    questions += commands("HMGET k 0 f1 ff2 3 03 absent | HLEN k")
+    questions = commands("HGETALL k | HKEYS k | HSCAN k 0 COUNT 3 | MEMORY USAGE k | OBJECT ENCODING k")
+    questions += commands("HMGET k 0 f1 ff2 3 03 absent | HLEN k | DUMP k")
     for _ in range(30):
         numbers = chance.sample(range(field_count), chance.randint(1, field_count))
         names = [b"f" * (number % 3) + b"%d" % number for number in numbers]
