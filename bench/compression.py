@@ -209,10 +209,11 @@ def pauses(plan: Plan) -> Rows:
     session, compressor = Session(engine), engine.keyspace.compressor
     assert compressor is not None
 
-    def timed(name: str, work: Callable[[], object]) -> None:
+    def timed(name: str, work: Callable[[], object]) -> object:
         began_s = time.thread_time()
-        work()
+        outcome = work()
         longest[name] = max(longest.get(name, 0), 1000 * (time.thread_time() - began_s))
+        return outcome
 
     for name, values in plan.sources.items():
         longest: Figures = {}
@@ -221,10 +222,12 @@ def pauses(plan: Plan) -> Rows:
         for at, (key, value) in enumerate(pairs):
             for command in value.writes(key):
                 timed("write ms", partial(session.feed, command))
+                # Without a socket, the next command would take all steps at once.
+                while timed("step ms", engine.evictor.evict_some):
+                    pass
             old_key, old = pairs[chance.randint(0, at)]
             timed("read ms", partial(session.feed, encode_command(READS.get(old.words[0], "DUMP"), old_key)))
             engine.set_clock_ms(time.time_ns() // 1_000_000)
-            timed("step ms", engine.evictor.evict_some)
             timed("step ms", compressor.work_some)
         gc.unfreeze()
         yield f"pauses: {name}", longest
