@@ -9,7 +9,9 @@ from libc.stdint cimport uint32_t, uint64_t
 from libc.string cimport memcpy
 
 from node.engine.compression.dictionaries cimport INCOMPRESSIBLE, SHRINKS, Attempt
-from node.engine.compression.texts cimport compressed_encoding, has_few_fields, is_candidate, restore_as_run, restore_table, table_text
+from node.engine.compression.texts cimport (
+    NO_OBSTACLE, compressed_encoding, has_few_fields, obstacle, restore_as_run, restore_table, table_text,
+)
 from node.engine.data.items cimport cas_of, client_flags_of
 from node.engine.data.keyspace cimport Database
 from node.engine.json.stored cimport document_around
@@ -131,7 +133,7 @@ cdef class Packer:
     cdef bint is_candidate(self, int place, Entry *entry) noexcept:
         if self.short_strings_only and not is_short_string(entry):
             return False
-        return is_candidate(self.keyspace, place, entry, self.len_bytes_min)
+        return obstacle(self.keyspace, place, entry, self.len_bytes_min) == NO_OBSTACLE
 
     cdef int pack(self, int place, Entry *entry) except -1:
         cdef Key key = self.keyspace.locate(entry_key(entry))
