@@ -34,7 +34,7 @@ SHARED_NAME: Final = b"grapevine-shared"
 
 _NOTE: Final = "overflow"  # engine/requests/overflow.pxd looks for it
 _OF_MEMBERS: Final = frozenset(
-    {"replconf", "psync", "sync", "relay", "invalidated", "ft._shard", "cluster|syncslots", "grapevine"}
+    {"replconf", "psync", "sync", "relay", "invalidated", "ft._shard", "cluster|syncslots", "follow|sync"}
 )
 _OF_APPLICATIONS: Final = frozenset({"read", "write", "pubsub", "scripting", "transaction", "blocking"})
 _CHECKS: Final = frozenset({"ping", "echo", "dbsize"})  # a pool must not think that its connection is usable
@@ -48,15 +48,24 @@ class Rank(enum.IntEnum):
     MEMBER = 2
 
 
-def rank_after(rank: int, command: Command, words: list[bytes]) -> int | None:
-    """The rank of a logged-in connection after this request, or None if the request ends it."""
+def _is_of_tool(command: Command, words: list[bytes]) -> bool:
+    """Whether Grapevine's tools send this request, and applications do not."""
     if command.name == "hello":
-        if SHARED_NAME in words or POLL_NAME in words:
+        return POLL_NAME in words or words[1:] == [b"DATABASES"]
+    if command.name == "grapevine":
+        return words[1].upper() != b"ACT-AS"
+    return command.name.startswith("backup|")
+
+
+def _rank_after(rank: int, command: Command, words: list[bytes]) -> int | None:
+    """The rank of a logged-in connection after a request that is no tool's, or None if that ends it."""
+    if command.name == "hello":
+        if SHARED_NAME in words:
             return Rank.MEMBER
         if ROUTER_NAME in words:  # it would serve one client that waits or watches
             return None
-    elif command.name == "grapevine" and words[1].upper() == b"ACT-AS":
-        pass  # a router's login, on any of its connections
+    elif command.name == "grapevine":
+        pass  # ACT-AS is a router's login, on any of its connections
     elif command.name in _OF_MEMBERS:
         return Rank.MEMBER
     elif command.name == "info" or "admin" in command.spec.flags:
@@ -92,11 +101,15 @@ class Overflow:
             return False
         if len(self._ranks) < self._places:
             return True
-        idle = [each for each, rank in self._ranks.items() if rank < Rank.MEMBER and not each.blocked]
-        least = min(idle, key=self._worth, default=None)
-        if least is None or self._pump.engine.monotonic_now_ms - least.active_ms < IDLE_MS:
+        idle_since_ms = self._pump.engine.monotonic_now_ms - IDLE_MS
+        idle = [
+            each
+            for each, rank in self._ranks.items()
+            if rank < Rank.MEMBER and not each.blocked and each.active_ms <= idle_since_ms
+        ]
+        if not idle:
             return False
-        self._turn_away(least)
+        self._turn_away(min(idle, key=self._worth))
         return True
 
     def add(self, session: Session) -> None:
@@ -118,9 +131,11 @@ class Overflow:
         """The engine asks this before each request of a connection on trial."""
         if self._admits(session) or not (session.authenticated or session.engine.default_user.open):
             return None
-        rank = rank_after(self._ranks[session], command, words)
+        # The name counts too, because a halted process answers HELLO without asking here.
+        is_tool = session.name == POLL_NAME or _is_of_tool(command, words)
+        is_ours = is_tool or session.name == ROUTER_NAME
+        rank = Rank.MEMBER if is_ours else _rank_after(self._ranks[session], command, words)
         if rank == Rank.MEMBER and not self._has_place_for_member():
-            is_tool = command.name == "grapevine" or POLL_NAME in words
             rank = Rank.ADMINISTRATOR if is_tool else None
         if rank is None:
             self._pump.count_rejection(session.address)

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import json
 import socket
+import time
 from contextlib import ExitStack, suppress
 
 import pytest
 import redis
 
 from client.resp import encode_command
-from node.network.overflow import PLACES_MAX
+from node.network.overflow import IDLE_MS, PLACES_MAX
 from tests.cluster.local import grapevine, running_cluster
 from tests.support.waiting import wait_until
 
@@ -107,6 +108,55 @@ def test_a_leak_of_connections_stays_bounded_and_leaves_the_door_open(door, gree
             return ask(door.connect(), "CLIENT KILL ADDR 127.0.0.9:9") == b":0\r\n"
 
     wait_until(gets_in, "an idle connection has given way")
+
+
+@pytest.mark.parametrize("door", ["port"], indirect=True)
+def test_several_get_in_at_once_past_a_leak_that_looks_like_administrators(door):
+    for _ in range(PLACES_MAX):
+        with suppress(ConnectionResetError):
+            ask(door.connect(), "INFO cluster")  # some libraries begin with INFO
+    time.sleep(2 * IDLE_MS / 1000)  # only time makes a connection idle
+    for _ in range(5):
+        assert ask(door.connect(), "CLIENT SETNAME operator") == b"+OK\r\n"
+
+
+def ping_after_reply(connection):
+    """Skips the rest of a reply, and returns that of a PING."""
+    line = ask(connection, "PING")
+    while line and not line.startswith((b"-", b"+PONG")):
+        line = connection.readline()
+    return line
+
+
+@pytest.mark.parametrize("door", ["port"], indirect=True)
+def test_members_and_tools_that_connect_during_a_halt_keep_their_places(door):
+    door.set("busy-reply-threshold", 1)
+    runner = door.connect()
+    ask(runner, "REPLCONF capa eof")
+    runner.write(encode_command("EVAL", "while true do end", 0))
+    runner.flush()
+    wait_until(lambda: ask(door.connect(), "GET missing").startswith(b"-BUSY"), "the script runs")
+    connections = []
+    for name in ("grapevine-shared SETNAME grapevine-router", "grapevine-poll", "shop"):
+        connections.append(door.connect())
+        ask(connections[-1], f"HELLO 2 SETNAME {name}")
+    assert ask(door.connect(), "SCRIPT KILL") == b"+OK\r\n"
+    assert b"killed" in runner.readline()
+    assert list(map(ping_after_reply, connections)) == [b"+PONG\r\n", b"+PONG\r\n", FULL]
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("door", ["port"], indirect=True)
+def test_the_tools_that_touch_data_work(door, tmp_path):
+    door.inside.set("page", "text")
+    for words, value in (
+        (("backup", "--to", str(tmp_path / "backup")), b"text"),
+        (("delete", "--match", "page*", "--yes"), None),
+        (("restore", "--from", str(tmp_path / "backup")), b"text"),
+    ):
+        done = grapevine(*words, "--port", str(door.port))
+        assert done.returncode == 0, done.stderr
+        assert door.inside.get("page") == value
 
 
 @pytest.mark.extended
