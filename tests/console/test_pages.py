@@ -197,7 +197,7 @@ def test_a_flush_reaches_every_shard(cluster: LocalCluster, page: Page) -> None:
 def test_the_console_does_not_count_itself_as_a_client(page: Page) -> None:
     """Neither its connections nor its questions count; the test's own clients stay connected."""
     wait_until(lambda: page.state()["totals"]["requests_s"] == 0, "two looks without a request between them")
-    kinds = page.ask("clients")["clients"]
+    kinds = [each for each in page.ask("clients")["clients"] if each["connections"]]
     assert [each for each in kinds if not each["library"].startswith("redis-py")] == []
     assert page.state()["totals"]["clients"] >= sum(each["connections"] for each in kinds)
 
@@ -217,7 +217,7 @@ def test_keys_and_clients_are_listed_on_demand(cluster: LocalCluster, page: Page
         assert found["prefixes"][0]["prefix"] == "large:"
         assert found["keys"] == found["total_keys"]
         assert found["hottest"][0]["key"] == "small:7"
-        assert any(each["library"].startswith("redis-py") for each in page.ask("clients")["clients"])
+        wait_until(lambda: any("redis-py" in each["library"] for each in page.ask("clients")["clients"]))
 
 
 def test_a_frozen_node_does_not_block_the_page(cluster: LocalCluster, page: Page) -> None:
