@@ -95,7 +95,7 @@ async def _write_harms(found: Survey) -> list[str]:
 def _other_harms(found: Survey) -> Iterator[str]:
     # A member before 0.8 does not say whether it votes.
     votes = sum(int(each.info.get("grapevine_is_voter", 1)) for each in found.elsewhere)
-    if 2 * votes <= (voters := max(each.voters for each in found.views)):
+    if 2 * votes <= (voters := max(each.number("grapevine_voters") or each.voters for each in found.views)):
         yield (
             f"{votes} of {voters} voters are no majority, unless its processes hand over their votes: stop"
             " them in order, and do not cut the power"

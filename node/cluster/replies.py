@@ -208,7 +208,7 @@ def info_fields(
     yield "cluster_stats_messages_received", messages_received
     yield "total_cluster_links_buffer_limit_exceeded", 0
     yield "cluster_id", topology.cluster_id
-    yield "cluster_voters", len(topology.voters)
+    yield "cluster_voters", len(topology.voter_set.voters)  # joining ones cannot stand in for these yet
     if topology.wish is not None:
         yield "cluster_shape_shards", topology.wish.shape.shards
         yield "cluster_shape_replicas", topology.wish.shape.replicas

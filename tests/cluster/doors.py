@@ -244,7 +244,7 @@ def running_site(
             ("member", "CLUSTER ADDSLOTSRANGE 0 16383", b"+OK"),
             ("alone", "PING", b"+PONG"),
             ("router", "CLUSTER INFO", b"cluster_state:ok"),
-            ("member", "INFO cluster", b"grapevine_voters:3\r\n"),  # new voters may interrupt the lease
+            ("member", "CLUSTER INFO", b"cluster_voters:3\r\n"),  # new voters may interrupt the lease
             ("member", "INFO cluster", b"grapevine_voters_down:\r\n"),
             ("member", "DEL none", b":0"),
             ("proxy", "DEL none", b":0"),

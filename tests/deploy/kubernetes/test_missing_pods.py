@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.long]
 
 
 def voters_at(pods, number):
-    return (pods.call(number, "INFO") or {}).get("grapevine_voters")
+    return int((pods.call(number, "CLUSTER INFO") or {}).get("cluster_voters", 0))
 
 
 def write_at(host, port):
@@ -25,7 +25,8 @@ def write_at(host, port):
 
 def test_a_replica_serves_after_its_primary_and_the_router_have_stopped(tmp_path):
     # The long lease keeps a member on a busy machine from being taken for gone.
-    with LoopbackPods(tmp_path, 1, "lease-ms=3000") as pods:
+    # It also gives the votes two leases to move, which takes some twenty writes to a disk that may be busy.
+    with LoopbackPods(tmp_path, 1, "lease-ms=10000", "shutdown-timeout=40") as pods:
 
         def start(*numbers):
             for number in numbers:

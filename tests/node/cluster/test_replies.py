@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 from gossip.topology import MemberView, ShardView, Topology
@@ -69,6 +70,12 @@ def test_a_router_shows_itself_and_nobody_else_shows_it() -> None:
     reported = rows(nodes_text(topology(), ROUTER, {}))
     assert list(reported) == [ROUTER, LONER, P, Q, R]
     assert reported[ROUTER][1:3] == ["myself,slave,nofailover", "-"]
+
+
+def test_joining_voters_do_not_count_yet() -> None:
+    """`up` waits for three, so that one may fail."""
+    seen = replace(topology(), voter_set=VoterSet(2, (P,), (P, Q, R)))
+    assert dict(info_fields(seen, Q, ok=True, messages_sent=1, messages_received=2))["cluster_voters"] == 1
 
 
 def test_no_value_of_cluster_info_has_a_colon() -> None:
