@@ -434,5 +434,6 @@ class Running:
         words += [self._expand(each, environment) for each in self.container.get("args", [])]
         start = f"chroot {root} {shlex.join(words)}"
         shared = self.item["spec"].get("shareProcessNamespace")
-        lines += [f"touch {self.begun}", f"{start} & wait $!" if shared else f"exec {start}"]
+        # Not `touch`: as a child of the shell, it could get the SIGTERM that is meant for the command.
+        lines += [f": >{self.begun}", f"{start} & wait $!" if shared else f"exec {start}"]
         return "\n".join(lines)
