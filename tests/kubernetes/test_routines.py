@@ -133,8 +133,8 @@ def wrong_image(release: FilledRelease) -> None:
 
 
 Routine = Callable[[FilledRelease], None]
-OF_GROUPS: list[Routine] = [too_small, too_small_by_kubectl, wrong_image, replicas, routers, drains]
-OF_CLUSTERS: list[Routine] = [shards, same_pods, *OF_GROUPS, memory, tiering, architecture]
+OF_GROUPS: list[Routine] = [too_small, wrong_image, replicas, routers, drains, too_small_by_kubectl]
+OF_CLUSTERS: list[Routine] = [shards, same_pods, memory, tiering, architecture, *OF_GROUPS]
 ROUTINES = {ONE_ZONE: OF_CLUSTERS, THREE_ZONES: OF_CLUSTERS, GROUP: OF_GROUPS}
 
 
@@ -164,7 +164,8 @@ class Site:
         self._sound, release.rows = None, []
         record_property("operations", release.rows)  # conftest.py prints them
         routine(release)
-        self._sound = release
+        if routine is not too_small_by_kubectl:  # Helm 4 refuses to change a field that kubectl has set
+            self._sound = release
 
     def close(self) -> None:
         self._sound = None
