@@ -218,6 +218,7 @@ class Namespace:
 
     def close(self) -> None:
         # Kubernetes looks again at a namespace with pods only after half of their longest grace period.
-        self.kubectl("delete", "statefulsets", "--all")
+        # Pods that may not read the API know of the removal by their Service.
+        self.kubectl("delete", "statefulsets,services", "--all")
         self.kubectl("delete", "pods", "--all", "--timeout=120s", within_s=130)
         self.kubectl("delete", "namespace", self.name, "--wait=false")

@@ -29,7 +29,7 @@ def test_from_an_empty_namespace_to_the_first_set(namespace: Namespace) -> None:
     namespace.apply()
     namespace.wait_ready()
     assert "OK" in namespace.kubectl(
-        "run", "-i", "--rm", "shell", "--image=redis", "--image-pull-policy=IfNotPresent", "--restart=Never",
+        "run", "-i", "--rm", "shell", "--image=redis:8", "--restart=Never",
         "--", "redis-cli", "-c", "-h", "grapevine-client", "set", "greeting", "hello",
     )  # fmt: skip
 
