@@ -138,7 +138,7 @@ def test_the_sum_has_replicas_and_is_reset_at_the_proxy(tenant):
     tenant.expect_traffic(connections=7, requests=7)
     wait_until(lambda: tenant.admin.config_resetstat() and tenant.figures() == UserFigures(connections=7))
     tenant.admin.acl_deluser(tenant.name)
-    assert tenant.figures() == UserFigures()
+    tenant.expect(**UserFigures()._asdict())
 
 
 @both_routes
@@ -173,11 +173,17 @@ def test_a_request_is_dropped_when_its_client_times_out_but_not_by_the_idle_time
     tenant.ask(patient, "MULTI|" + "INCR @|" * 600 + "EXEC|INCR @", b":600\r\n")
     tenant.send(impatient, "SET @ 0")
     tenant.expect(waiting_clients=2)
-    member = tenant.cluster.node(tenant.cluster.router_port if route == "proxy" else tenant.ports[route])
+    port = tenant.cluster.router_port if route == "proxy" else tenant.ports[route]
     idle = tenant.connect(route)
-    member.config_set("timeout", 1)
+    tenant.cluster.node(port).config_set("timeout", 1)
     assert idle.recv(1) == b""
-    member.config_set("timeout", 0)
+
+    def has_lifted_timeout():
+        with suppress(redis.ConnectionError):  # it closes the test's own connections too
+            return tenant.cluster.node(port).config_set("timeout", 0)
+
+    wait_until(has_lifted_timeout)
+    tenant.admin = tenant.cluster.node(tenant.cluster.proxy_port)
     impatient.close()
     tenant.expect(connections=1, waiting_clients=1)
     tenant.limit(0)
@@ -219,4 +225,5 @@ def test_a_stopping_router_answers_the_whole_pipeline(tenant):
             return tenant.cluster.pid(port) != pid and tenant.admin.ping()
 
     wait_until(has_restarted, "the router is back")
-    assert tenant.admin.info("local", "users")[f"user_{tenant.name}"]["rate_limit"] == 1
+    field = f"user_{tenant.name}"
+    wait_until(lambda: tenant.admin.info("local", "users").get(field, {}).get("rate_limit") == 1)

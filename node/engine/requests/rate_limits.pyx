@@ -22,10 +22,16 @@ from node.engine.requests.metering cimport is_own_traffic
 from node.engine.requests.registry cimport FLAG_ADMIN, FLAG_ASKING, FLAG_NO_AUTH, FLAG_READONLY, FLAG_WHILE_FAILING_OVER, FLAG_WRITE
 from node.engine.requests.replies cimport REPLIES_ON
 
+cdef extern from "sys/epoll.h":
+    enum:
+        EPOLLIN
+
 cdef enum:
     TOKEN = 1000  # a bucket counts thousandths, so a rate per second is also its gain per ms
     SERVE_MS = 10  # each serving delays other users' requests a little, so there are few
     BURST_MS = 50  # a bucket holds the tokens of this time, and a round through its queue aims to take no longer
+    CATCH_UP_MS = 250  # what it holds during a flood, which makes up for a stall of this process, a node or the client
+    REST_MS = 500  # a flood is over when nobody has waited for this long
     SUSPENDED_MS = 2000
     CONTROL_PER_S_MIN = 1000
     NEVER_WAITS = FLAG_NO_AUTH | FLAG_ADMIN | FLAG_WHILE_FAILING_OVER | FLAG_ASKING  # the last is MIGRATE's RESTORE-ASKING
@@ -39,6 +45,7 @@ cdef class LimitQueue:
     cdef int64_t per_s
     cdef int64_t balance  # in thousandths of a token; negative after requests on credit
     cdef int64_t filled_ms
+    cdef int64_t served_ms
     cdef int64_t open_until_ms  # until then, requests need no token
     cdef object waiting  # its keys are the sessions, the longest waiting first
     cdef bint is_listed  # in Engine.limit_queues
@@ -52,18 +59,19 @@ cdef class LimitQueue:
         del self.waiting[session]
         session.waits_for_limit = False
 
-    cdef int64_t tokens(self, int64_t now_ms) noexcept:
+    cdef int64_t tokens(self, int64_t now_ms, int64_t held_ms) noexcept:
         cdef double gained = <double> (now_ms - self.filled_ms) * self.per_s  # an integer could overflow after a long rest
-        self.balance += <int64_t> min(gained, <double> (TOKEN + self.per_s * BURST_MS - self.balance))
+        self.balance += <int64_t> min(gained, <double> (TOKEN + self.per_s * held_ms - self.balance))
         self.filled_ms = now_ms
         return self.balance // <int64_t> TOKEN
 
     cdef bint admits(self, Session session) except -1:
         cdef int64_t now_ms = session.engine.monotonic_ms
-        cdef int64_t tokens = self.tokens(now_ms)
+        cdef bint is_flood = self.is_listed or (session.limit_queue is self and now_ms - self.served_ms < REST_MS)
+        cdef int64_t tokens = self.tokens(now_ms, CATCH_UP_MS if is_flood else BURST_MS)
         if now_ms < self.open_until_ms:
             return True
-        if session.limit_queue is self and session.limit_share > 0:
+        if session.limit_queue is self and session.limit_share > 0 and tokens > 0:
             session.limit_share -= 1
         elif session.transaction is None and (tokens <= 0 or self.waiting):
             return False
@@ -83,19 +91,28 @@ cdef class LimitQueue:
         return 0
 
     cdef int serve(self, int64_t now_ms) except -1:
-        """A share is paid as it is used, so what a client without a pipeline leaves goes to the next ones."""
+        """A share is paid as it is used, so what a client without a pipeline leaves goes to the next ones.
+
+        Only its first token is certain, and paid here. Otherwise old shares could add up to a long debt.
+        """
         cdef Session session
         cdef int64_t count = len(self.waiting)
-        cdef int64_t tokens = self.tokens(now_ms)
+        cdef int64_t tokens = self.tokens(now_ms, CATCH_UP_MS)
         cdef int64_t share = max(1, self.per_s * BURST_MS // (TOKEN * max(count, 1)))
-        if now_ms < self.open_until_ms:
+        cdef bint is_open = now_ms < self.open_until_ms
+        self.served_ms = now_ms
+        if is_open:
             tokens, share = count, 1
         while tokens > 0 and self.waiting:
             session = next(iter(self.waiting))
             self.forget(session)
-            session.limit_share = min(share, tokens)
+            session.has_token, session.limit_share = True, min(share, tokens) - 1
+            if not is_open:
+                self.balance -= TOKEN
             tokens -= share
             session.active_ms = now_ms  # it has not been idle
+            if not session.interest & EPOLLIN:
+                session.read_ms = now_ms  # a close that we could not see is no sign of a timeout
             session.resume()
         return 0
 

@@ -7,6 +7,7 @@ import struct
 import trio
 
 from client.ports import free_port
+from client.resp import encode_command
 from node.monitoring.user_figures import figures_by_user
 from tests.support.in_process import call, code_of, pipeline, start_node
 from tests.support.pumps import receive_exactly
@@ -35,6 +36,21 @@ async def test_memcached_requests_count_and_wait(nursery, tmp_path):
         await stream.send_all(miss + unknown)
         await until(lambda: figures_by_user(node)["default"].requests == 46)
     assert figures_by_user(node)["default"].errors == 2
+
+
+async def test_a_close_behind_a_full_buffer_is_no_timeout(nursery, tmp_path):
+    node, address = await start_node(nursery, tmp_path, "user-rate-limits=default=200")
+    await until(node.pump.measure_ticks)
+    padded = encode_command("SET", "k", "v" * 1_000)
+    ends_slice = encode_command("EVAL", "for i=1,500000 do end return {ok='OK'}", 0)
+
+    async def is_answered():
+        async with await trio.open_tcp_stream(address.host, address.port) as stream:
+            await stream.send_all(padded * 50 + (ends_slice + padded) * 5 + padded * 25)
+            await stream.send_eof()
+            return b"".join([each async for each in stream]).count(b"+OK") == 85
+
+    await until(is_answered)  # a stall of this process can look like a timeout
 
 
 async def test_hits_stay_with_the_user_that_wakes_another(nursery, tmp_path):

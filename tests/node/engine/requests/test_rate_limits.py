@@ -59,6 +59,35 @@ def test_any_crowd_gets_the_limit_and_nobody_starves(seed):
     assert figures_by_user(limited.node)["default"].requests == sum(answered.values()) + 1
 
 
+@pytest.mark.parametrize("depth", [1, 100, 1_000])
+def test_a_flood_makes_up_for_stalls_but_not_for_a_rest(depth):
+    limited, rng = Limited("default=2000"), Random(depth)
+    client, began_ms, sent, answered = limited.client(), limited.now_ms, 0, 0
+    for step in range(200):
+        limited.advance(150 if step % 10 == 3 else 10)
+        answered += client.feed(b"").count(OK)
+        while answered == sent and (step % 10 != 2 or rng.random() < 0.5):  # the client may stall too
+            sent += depth
+            answered += client.feed(SET * depth).count(OK)
+    assert answered == pytest.approx(2 * (limited.now_ms - began_ms), rel=0.02)
+    for _ in range(200):
+        limited.advance()
+        client.feed(b"")
+    assert client.feed(SET * 1_000).count(OK) == 101
+
+
+def test_what_is_left_of_a_turn_does_not_outlast_a_lower_limit():
+    limited = Limited("default=20000")
+    client = limited.client()
+    assert client.feed(SET * 1_002) == OK * 1_001
+    limited.advance()
+    assert client.feed(b"") == OK
+    assert limited.set("default=1") == OK
+    assert client.feed(SET * 500).count(OK) == 1
+    limited.advance(1_000)
+    assert client.feed(b"") == OK
+
+
 def test_a_transaction_runs_whole_and_the_next_request_pays():
     limited = Limited("default=10")
     client = limited.client()
