@@ -4,6 +4,7 @@ import random
 import socket
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager, suppress
+from functools import partial
 
 import pytest
 import trio
@@ -96,6 +97,21 @@ async def test_cuts_whom_it_is_told_and_nobody_else() -> None:
             await send_all(new[0], b"x")
             assert await new[1].recv(10) == b"x"
         assert carrier.load == {"new": 1}
+
+
+async def test_a_slow_server_learns_at_once_that_a_held_client_has_died() -> None:
+    async with carrying() as carrier, carried(carrier) as (client, server):
+        await send_all(server, b"x")
+        await client.recv(1, socket.MSG_PEEK)  # it stays unread, so the close is a reset
+        held_rounds = 0
+        while held_rounds < 10:
+            held_rounds += 1
+            with trio.move_on_after(0.02):
+                await client.send(bytes(100_000))
+                held_rounds = 0
+        client.close()
+        with pytest.raises(ConnectionError):
+            await until(partial(send_all, server, b"x"), "a reply fails")
 
 
 async def test_ends_the_client_when_the_server_dies() -> None:

@@ -14,6 +14,7 @@ from libc.errno cimport ECONNRESET, EPIPE, errno
 from libc.stdint cimport uint8_t
 
 from node.engine.memory.buf cimport buf_append
+from node.engine.requests.rate_limits cimport has_given_up
 from node.engine.requests.session cimport Session
 from node.engine.sockets.channels cimport channel_at, socket_end, socket_send
 from node.engine.sockets.poller cimport EPOLLIN
@@ -107,7 +108,9 @@ cdef class Carried(Session):
         self.other = None
         other.other = None
         other.on_drained = None
-        if other.out.used_bytes > other.out_sent:
+        # A client that is reset after a wait has timed out or died. A slow node must not go on with its requests.
+        is_abandoned = isinstance(other, CarriedNode) and not self.input_ended and has_given_up(self)
+        if other.out.used_bytes > other.out_sent and not is_abandoned:
             other.close_after_reply("the other side has gone")
         else:
             self.pump.close(other, "the other side has gone")
