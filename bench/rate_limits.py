@@ -24,6 +24,7 @@ ROUNDS: Final = 5
 PHASE_S: Final = 1.0
 SETTLE_S: Final = 0.15
 START_S_MAX: Final = 30.0
+USERS: Final = ("web", "batch", "free")
 PASSWORD: Final = "bench"
 PROBED_KEY: Final = "key:000000000000"
 
@@ -58,6 +59,21 @@ def _writes(primaries: Sequence[Client]) -> int:
     return sum(int(row.removeprefix("calls=").partition(",")[0]) for row in rows)
 
 
+def _await_settings(port: int) -> None:
+    """Returns when gossip has brought the users and the limit to this member. Raises LoadFailed."""
+    logins = [encode_command("AUTH", user, PASSWORD) for user in USERS]
+    deadline_s = time.monotonic() + START_S_MAX
+    with Client(port) as member:
+        while time.monotonic() < deadline_s:
+            (figures,) = member.ask([encode_command("INFO", "local", "users")])
+            if b"rate_limit=%d," % LIMIT_PER_S in (figures or b"") and set(member.lines(logins)) == {
+                b"+OK\r\n"
+            }:
+                return
+            time.sleep(0.01)
+    raise LoadFailed(f"the member at port {port} does not learn the users and the limit")
+
+
 @contextmanager
 def _flooding(route: Route, flood: Flood, primaries: Sequence[Client]) -> Iterator[None]:
     words = [PROGRAM, "-p", str(route.port), "--user", flood.user, "-a", PASSWORD, "-q", "-t", "set"]
@@ -90,7 +106,7 @@ def _phase(probe: Probe, route: Route, flood: Flood, primaries: Sequence[Client]
     """The flood's requests a second at each process, and the other user's p99 in us."""
     with _flooding(route, flood, primaries) if flood.user else nullcontext():
         time.sleep(SETTLE_S)
-        before, began_s = _writes(primaries), time.monotonic()
+        began_s, before = time.monotonic(), _writes(primaries)
         other = probe.run(
             route.port, user="web", password=PASSWORD, connections=1, keys=1, rate=OTHER_PER_S,
             count=int(OTHER_PER_S * PHASE_S),
@@ -114,11 +130,13 @@ def measure(directory: Path, rounds: int = ROUNDS) -> list[dict[str, Any]]:
     ]
     with launched(directory, [*words, "--set", f"router-proxy-port={proxy}"]), ExitStack() as stack:
         probe, primaries = Probe(directory), [stack.enter_context(Client(port)) for port in nodes]
-        for user in ("web", "batch", "free"):
+        for user in USERS:
             primaries[0].ask([encode_command("ACL", "SETUSER", user, "on", f">{PASSWORD}", "~*", "+@all")])
         primaries[0].ask(
             [encode_command("GRAPEVINE", "CONFIG", "SET", "user-rate-limits", f"batch={LIMIT_PER_S}")]
         )
+        for port in (*nodes, router):
+            _await_settings(port)
         stored = [each.lines([encode_command("SET", PROBED_KEY, "v" * 64)]) for each in primaries]
         owner = nodes[stored.index([b"+OK\r\n"])]
         routes = (Route("the proxy", proxy, 1), Route("a cluster client", owner, SHARDS))
