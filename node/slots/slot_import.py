@@ -177,7 +177,9 @@ class SlotImports:
             raise CommandError(
                 f"OOM this node has {limit_bytes} bytes for its keys (maxmemory), and they are full"
             )
+        before_bytes = engine.keyspace.memory()["used_bytes"]
         found.applier.feed(data)
+        engine.evictor.accept_growth(engine.keyspace.memory()["used_bytes"] - before_bytes)
         self._node.files.save_soon(QUIET_MS)
         if found.applier.applied_failure:
             text = found.applier.applied_failure

@@ -156,6 +156,10 @@ cdef class Evictor(WriteGuard):
         """Leaves what is above the limit now to the background, so that no writer waits for it."""
         self._backlog_bytes, self.is_behind = self._excess_bytes(), False
 
+    def accept_growth(self, int64_t grown_bytes):
+        """Like `accept_excess`, for this much that has just come from elsewhere. Writers still wait for their own excess."""
+        self._backlog_bytes = min(self._backlog_bytes + max(grown_bytes, <int64_t> 0), self._excess_bytes())
+
     def _choose_limit(self):
         cdef bint by_ceiling = self.ceiling_bytes > 0 and not 0 < self.maxmemory_bytes <= self.ceiling_bytes
         cdef int64_t excess_bytes = self._excess_bytes()

@@ -494,3 +494,18 @@ async def test_writers_wait_for_a_target_that_is_slower_than_they_are(
     await trio.sleep(1)
     assert int((shards.target if state == "success" else source).call("GET k").rstrip(".")) == acknowledged
     assert source.call("SET j new") == "+OK"
+
+
+async def test_no_writer_of_a_full_target_waits_for_the_room_of_arriving_keys(shards, autojump_clock):
+    keyspace, evictor = shards.target.engine.keyspace, shards.target.engine.evictor
+    await assert_moved(shards, await move(shards))
+    for number in range(40_000):
+        keyspace.set(0, b"{k}%d" % number, b"v")
+    evictor.set_policy("allkeys-lru")
+    evictor.set_limit(keyspace.memory()["used_bytes"])
+    shards.source.call("SET j " + "v" * 500_000)
+    shards.source.migrations.begin([OTHER_MOVE])
+    await trio.sleep(100)
+    assert shards.source.migrations.history[-1].state == "success"
+    assert shards.target.call("SET k new") == "+OK"
+    assert 0 < keyspace.evicted < 2_000
