@@ -24,7 +24,7 @@ from node.engine.namespaces.quotas cimport Quotas
 from node.engine.requests.call cimport EFFECTS_PENDING, EFFECTS_SINGLE
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.frame cimport Frame
-from node.engine.requests.key_positions cimport KeyPositions, find_keys
+from node.engine.requests.key_positions cimport KeyPositions, find_keys, listed_keys
 from node.engine.requests.registry cimport (
     DATABASES_COPY, DATABASES_MOVE, FLAG_ASKING, FLAG_DENYOOM, FLAG_HASHES, FLAG_PUSHES, FLAG_REPLACES, KEY_WRITE, Command, KeyRun,
 )
@@ -128,6 +128,7 @@ cdef class Namespaces(Quotas):
     cdef unsigned int _given_count
     cdef int64_t _backlog_bytes  # of all quotas (data/backlog.pxd)
     cdef int64_t _coming_bytes  # the arguments of the next write, while values are compressed
+    cdef bint _is_compressing  # `is_behind` for the keys that cannot be evicted
 
     def __dealloc__(self):
         buf_free(&self._owed)
@@ -135,7 +136,7 @@ cdef class Namespaces(Quotas):
     # --- admission ---------------------------------------------------------------------------------------
 
     cdef int make_room(self) except -1:
-        self.is_behind = False
+        self.is_behind = self._is_compressing = False
         if self.uncounted_count > 0:
             self._count(COUNTED_PER_WRITE)
         if self.keyspace.indexer is not None:
@@ -184,9 +185,24 @@ cdef class Namespaces(Quotas):
         if self.keyspace.compressor is not None:
             self._coming_bytes = max(_given_bytes(s.argv, 1, s.argc), self._coming_bytes if self.engine.waiting_for_room else 0)
         self.make_room()
-        if self.is_behind and waits_for_room(s, row, row.flags if s.transaction is None else FLAG_DENYOOM):
-            return b""
+        if self.is_behind and (self._is_compressing or self._may_add_to_excess(s, row)):
+            if waits_for_room(s, row, row.flags if s.transaction is None else FLAG_DENYOOM):
+                return b""
         return None if self._plainly_fits(s, row) else self.refusal(session, command, False)
+
+    # Whether it may write to a namespace above its quota. Others must not wait for that one's evictions.
+    cdef bint _may_add_to_excess(self, Session s, Command command) except -1:
+        cdef list positions
+        cdef Account account
+        cdef int index
+        if command.name == "exec":  # its commands have waited
+            return False
+        positions = listed_keys(command, s.argv, s.argc)
+        for index in positions:
+            account = <Account> account_of_name(self, _selected(s), s.argv[index])
+            if account.is_listed and account.tally.used_bytes > account.quota_bytes:
+                return True
+        return not positions or command.databases == DATABASES_COPY or command.databases == DATABASES_MOVE
 
     # The memory that no eviction can free.
     cdef inline int64_t _protected_bytes(self) noexcept:
@@ -203,7 +219,8 @@ cdef class Namespaces(Quotas):
             if excess_bytes > 0:
                 outcome = self.keyspace.compressor.make_room(<int64_t> self.keyspace.wanted_bytes() - excess_bytes, BEFORE_REFUSING)
                 # Further above, the limit was lowered, and nobody waits for that.
-                self.is_behind |= outcome == SPILL_LATER and limit_bytes // RESERVED_PARTS // 2 < excess_bytes <= in_reach_bytes
+                self._is_compressing = outcome == SPILL_LATER and limit_bytes // RESERVED_PARTS // 2 < excess_bytes <= in_reach_bytes
+                self.is_behind |= self._is_compressing
         return 0
 
     # The usual case of `refusal`, at a fraction of its cost: one key that stores its arguments, and has room.

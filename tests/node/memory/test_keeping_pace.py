@@ -9,7 +9,8 @@ import redis
 from client.ports import free_port
 from node.engine.namespaces.limits import Limits
 from node.engine.namespaces.namespaces import set_namespaces
-from tests.support.namespace_engine import settle, shared, write
+from tests.support.engines import answers
+from tests.support.namespace_engine import settle, shared, statistics, write
 from tests.support.oracle import NodeServer
 from tests.support.protocol import request
 from tests.support.records import record
@@ -93,3 +94,15 @@ def test_no_write_waits_for_a_lowered_limit_and_none_adds_to_the_excess(lowered)
     assert 0 < keyspace.evicted < 200
     write(ours, b"key", range(30), len_bytes=50_000)
     assert keyspace.memory()["used_bytes"] < used_bytes
+
+
+@pytest.mark.parametrize(
+    "line", ["SET {} 1", "MSET a 1 {} 1", "MULTI|LPUSH {} 1|EXEC", "EVAL return(1) 1 {}", "SORT a STORE {}"]
+)
+def test_only_the_writers_of_a_namespace_wait_for_its_quota(line):
+    ours = shared(Limits("k", 0, (b"k",), 400_000, True))
+    write(ours, b"k", range(20_000), len_bytes=1)
+    answers(ours, "SETRANGE k:large 200000 x|" + line.format("other"))
+    assert statistics(ours)["k"]["bytes"] > 500_000
+    answers(ours, line.format("k:own"))
+    assert statistics(ours)["k"]["bytes"] < 410_000
