@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from itertools import pairwise
 from statistics import fmean
 from typing import TYPE_CHECKING, Final, cast
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
     from deploy.advice.hit_ratio import Measured
 
 WORTHWHILE_FACTOR: Final = 1.1
+TRIAL_TIMEOUT_MS: Final = 30_000  # it has hundreds of steps, and a busy node serves its clients between them
 OBSTACLE_SHARE_MIN: Final = 0.1  # of the data: less is not named
 UNKNOWN_MISSES_MAX: Final = 0.01  # of all reads, in a namespace that would grow and has no curve
 OBSTACLES: Final = {
@@ -104,12 +106,13 @@ async def compression_advice(
 
 
 async def _trial(view: NodeView) -> Trial:
+    ask = partial(call_ok, view.address, "MEMORY", "COMPRESSION", timeout_ms=TRIAL_TIMEOUT_MS)
     try:
-        reply = await call_ok(view.address, "MEMORY", "COMPRESSION", "DETAILS")
+        reply = await ask("DETAILS")
     except Failed as error:
         if "wrong number of arguments" not in str(error):
             raise
-        reply = await call_ok(view.address, "MEMORY", "COMPRESSION")  # version 0.8
+        reply = await ask()  # version 0.8
     words = cast("list[bytes]", reply)
     return {name.decode(): int(value) for name, value in zip(words[::2], words[1::2], strict=True)}
 
