@@ -12,6 +12,8 @@ from node.network.background_jobs import BackgroundJobs
 from tests.support.in_process import start_scripted
 from tests.support.views import topology_of
 
+PROBE = "HELLO 2 SETNAME grapevine-shared SETNAME grapevine-router"
+
 
 class ScriptedCluster:
     """One shard: the primary a, the replicas b and c. A member answers unknown commands with its name.
@@ -27,8 +29,7 @@ class ScriptedCluster:
         self.service = self.health = self
         self.background_jobs, self._changed, self.received = BackgroundJobs(), trio.Event(), []
         self.replies = {
-            name: {"CLUSTER INFO": "cluster_state:ok", "HELLO 2 SETNAME grapevine-router": ["role", "master"]}
-            for name in "abcx"
+            name: {"CLUSTER INFO": "cluster_state:ok", PROBE: ["role", "master"]} for name in "abcx"
         }
         self._identity = {}
         self._view = {"shards": {"s": "abc"}, "ranges": ((0, 16383, "s"),), "voters": "abc", "version": 0}

@@ -16,7 +16,7 @@ from node.event_loop import drive_pump
 from router import endpoints as module
 from router.endpoints import Endpoints
 from tests.node.replication.parts import Client
-from tests.router.scripted_cluster import ScriptedCluster
+from tests.router.scripted_cluster import PROBE, ScriptedCluster
 from tests.support.in_process import HANG_UP, TIMEOUT_MS
 from tests.support.oracle import Ours
 from tests.support.waiting import until
@@ -98,8 +98,8 @@ async def test_maxclients_counts_both_endpoints_and_waiting_clients(router, monk
     "reply",
     [
         {"CLUSTER INFO": "cluster_state:fail"},
-        {"HELLO 2 SETNAME grapevine-router": ["role", "replica"]},
-        {"HELLO 2 SETNAME grapevine-router": ["role", "master", "cluster_id", "another"]},
+        {PROBE: ["role", "replica"]},
+        {PROBE: ["role", "master", "cluster_id", "another"]},
         {"CLUSTER INFO": HANG_UP},
     ],
 )
