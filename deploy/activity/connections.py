@@ -7,10 +7,10 @@ from typing import Final, NamedTuple
 
 from client.resp import Reply
 from node.engine.requests.reply import POLL_NAME, ROUTER_NAME
+from node.network.overflow import MEMBER_COMMANDS
 from node.recorders.closed_clients import NAME_BYTES_MAX
 
 _OWN_NAMES: Final = (POLL_NAME, ROUTER_NAME, b"grapevine-messages")
-_OWN_COMMANDS: Final = (b"ft._shard", b"invalidated", b"psync", b"replconf")
 
 
 class Client(NamedTuple):
@@ -60,7 +60,7 @@ def _is_application(fields: Mapping[bytes, bytes]) -> bool:
         bool(fields.get(b"laddr") or fields.get(b"relay-port"))  # the member itself has opened the others
         and set(b"MS").isdisjoint(fields.get(b"flags", b""))
         and fields.get(b"name") not in _OWN_NAMES
-        and fields.get(b"cmd") not in _OWN_COMMANDS
+        and fields.get(b"cmd", b"").decode("latin-1") not in MEMBER_COMMANDS
     )
 
 

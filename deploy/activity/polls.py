@@ -11,6 +11,7 @@ import trio
 
 from client.errors import Failed
 from client.inspection.node_view import POLLING, NodeView, Views, observe_all
+from client.login import present_login
 from client.resp import ErrorReply
 from client.topology import Address, parse_fields
 from client.user_figures import UserFigures
@@ -23,6 +24,8 @@ QUESTIONS: Final = (
     ("CLIENT", "LIST"),
     ("CLIENT", "LIST", "CLOSED"),
 )
+# With those of `observe`, by their names in INFO commandstats.
+CALLS_PER_POLL: Final = {"hello": 1, "info": 2, "cluster|info": 1, "cluster|nodes": 1, "client|list": 2}
 # MONITOR slows a node down. Several short looks see more different clients than a long one.
 LOOKS: Final = 4
 LOOK_BYTES_MAX: Final = 32 * 1024
@@ -39,6 +42,7 @@ class MemberCounts:
         calls, usec: by command.
         connections: the open and the last closed ones, by id.
         refusal: why it does not list them; '' if it does.
+        asker: the user that has asked.
     """
 
     role: str
@@ -49,6 +53,7 @@ class MemberCounts:
     usec: Mapping[str, int] = field(default_factory=dict)
     connections: Mapping[int, Listed] = field(default_factory=dict)
     refusal: str = ""
+    asker: str = "default"
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,12 +133,15 @@ def _counts(view: NodeView, connections: Iterable[Listed], relays: Relays) -> Me
         # Memcached's verbs have no statistics of their own.
         named = sum(int(each["calls"]) for each in commands.values())
         calls[MEMCACHED] = max(0, int(fields.get("total_commands_processed", 0)) - named)
+    else:
+        calls["get"] = calls.get("get", 0) + view.number("grapevine_hot_key_answers")  # no node sees these
     return MemberCounts(
         role=view.role,
         run_id=view.info.get("run_id", ""),
         at_s=view.number("server_time_usec") / 1e6,
         users=view.users,
         calls=calls,
+        asker=present_login().user or "default",
         usec={name: int(each["usec"]) for name, each in commands.items()},
         connections={each.id: each for each in connections if not each.relay_port},
         refusal=listing.text if isinstance(listing, ErrorReply) else "",

@@ -15,8 +15,9 @@ from client.text import escape, plain
 from client.topology import Address
 from client.user_figures import UserFigures
 from deploy.activity.connections import Client, Listed
-from deploy.activity.polls import MEMCACHED, KeySample, MemberCounts, Poll
+from deploy.activity.polls import CALLS_PER_POLL, MEMCACHED, KeySample, MemberCounts, Poll
 from node.commands import find_command
+from node.network.overflow import MEMBER_COMMANDS
 from node.slots.shape_planner import some
 
 # Members and tools send these all the time. They show only above this rate at one member.
@@ -132,10 +133,9 @@ def activity_between(before: Poll, now: Poll, samples: Mapping[Address, KeySampl
     spans = {}
     for address, counts in now.counts.items():
         old = before.counts.get(address, counts)
-        is_comparable = (old.run_id, old.refusal) == (
-            counts.run_id,
-            counts.refusal,
-        ) and old.at_s < counts.at_s
+        is_comparable = (
+            old.run_id == counts.run_id and old.refusal == counts.refusal and old.at_s < counts.at_s
+        )
         spans[address] = _Span(old if is_comparable else counts, counts)
     return Activity(
         members=len(spans),
@@ -156,6 +156,8 @@ def _users(spans: Sequence[_Span]) -> Iterator[UserRates]:
             user = escape(as_bytes(name))
             old = (span.before.users or {}).get(name, UserFigures())
             _add_figures(rows.setdefault(user, UserRates(user)), span, old, new)
+            if name == span.now.asker:  # our own questions are no load of an application
+                rows[user].usec_s -= min(span.rate(old.usec, new.usec), _poll_usec_s(span))
 
     # An older member has only its connections to go by. Newer nodes count for an older router.
     nodes_count = any(each.now.users is not None and each.now.role != "router" for each in spans)
@@ -167,6 +169,16 @@ def _users(spans: Sequence[_Span]) -> Iterator[UserRates]:
         row.input_bytes_s += client.input_bytes_s
         row.output_bytes_s += client.output_bytes_s
     return (each for each in rows.values() if each.connections or each.requests_s or each.rate_limit)
+
+
+def _poll_usec_s(span: _Span) -> float:
+    """One poll's share of its commands' time. An application may send the same ones."""
+    usec_s = 0.0
+    for name, count in CALLS_PER_POLL.items():
+        if calls_s := span.rate(span.before.calls.get(name, 0), span.now.calls.get(name, 0)):
+            share = min(1, span.rate(0, count) / calls_s)
+            usec_s += share * span.rate(span.before.usec.get(name, 0), span.now.usec.get(name, 0))
+    return usec_s
 
 
 def _add_figures(row: UserRates, span: _Span, old: UserFigures, new: UserFigures) -> None:
@@ -238,14 +250,14 @@ def _commands(spans: Iterable[_Span]) -> Iterable[CommandRates]:
 
 def _command_rate(span: _Span, name: str) -> float:
     """How often a member runs a command for applications; 0 if another member counts it."""
+    if name in MEMBER_COMMANDS or (name == "multi" and span.now.role == "router"):
+        return 0
     old, new = span.before.calls.get(name, 0), span.now.calls.get(name, 0)
     if name == MEMCACHED:  # a difference of counters, which dips during a long request
         return span.rate(min(old, new), new)
     requests_s = span.rate(old, new)
     if name.partition("|")[0] in HOUSEKEEPING:
         return requests_s if requests_s > HOUSEKEEPING_PER_S + span.rate(0, HOUSEKEEPING_PER_POLL) else 0
-    if name == "replconf" or (name == "multi" and span.now.role == "router"):
-        return 0
     if "replica" in (span.before.role, span.now.role):
         spec = find_command(as_bytes(name).split(b"|"))
         if spec is None or "write" in spec.flags or name in _IN_REPLICATION:

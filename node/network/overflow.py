@@ -33,7 +33,7 @@ IDLE_MS: Final = 100  # a connection that is setting itself up keeps its place f
 SHARED_NAME: Final = b"grapevine-shared"
 
 _NOTE: Final = "overflow"  # engine/requests/overflow.pxd looks for it
-_OF_MEMBERS: Final = frozenset(
+MEMBER_COMMANDS: Final = frozenset(
     {"replconf", "psync", "sync", "relay", "invalidated", "ft._shard", "cluster|syncslots", "follow|sync"}
 )
 _OF_APPLICATIONS: Final = frozenset({"read", "write", "pubsub", "scripting", "transaction", "blocking"})
@@ -66,7 +66,7 @@ def _rank_after(rank: int, command: Command, words: list[bytes]) -> int | None:
             return None
     elif command.name == "grapevine":
         pass  # ACT-AS is a router's login, on any of its connections
-    elif command.name in _OF_MEMBERS:
+    elif command.name in MEMBER_COMMANDS:
         return Rank.MEMBER
     elif command.name == "info" or "admin" in command.spec.flags:
         return Rank.ADMINISTRATOR

@@ -11,7 +11,7 @@ import sys
 import threading
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 
 import pytest
 import trio
@@ -132,6 +132,25 @@ def test_a_client_that_connects_for_each_request_is_found_among_default(cluster)
     )
 
 
+def test_reads_that_a_router_answers_itself_count_as_commands(cluster):
+    def router_counts_some():
+        before = trio.run(poll, [Address("127.0.0.1", cluster.router_port)])
+        pipeline = client.pipeline(transaction=False)
+        for _ in range(1_000):
+            pipeline.get("hot")
+        pipeline.execute()
+        found = activity_between(before, trio.run(poll, before.counts), {})
+        return "get" in [each.command for each in found.commands]
+
+    with logged_in(cluster.port), connect(cluster.proxy_port) as client:
+        client.set("hot", 1)
+        client.config_set("router-hot-key-ms", 1_000)
+        try:
+            wait_until(router_counts_some, within_s=60)
+        finally:
+            client.config_set("router-hot-key-ms", 0)
+
+
 @pytest.mark.parametrize(("user", "counts"), [("batch", False), ("viewer", True)])
 def test_the_name_of_a_poll_exempts_only_who_could_lift_a_limit(cluster, user, counts):
     with connect(cluster.port, username=user, password="secret", protocol=2) as client:
@@ -185,6 +204,27 @@ def test_clients_are_closed_on_all_members_and_the_members_links_stay(cluster, w
     assert links() == before != set()
 
 
+def test_a_name_selects_clients_together_with_the_other_options(cluster):
+    def named(port, name, login=f"default {PASSWORD}"):
+        connection = sockets.enter_context(open_socket(port))
+        for request in (f"AUTH {login}", f"CLIENT SETNAME {name}"):
+            connection.sendall(f"{request}\r\n".encode())
+            assert connection.recv(99) == b"+OK\r\n"
+        return connection
+
+    with ExitStack() as sockets:
+        batch = named(cluster.proxy_port, "[/b]job", "batch secret")
+        jobs = [named(port, "[/b]job") for port in (cluster.proxy_port, cluster.port)]
+        other = named(cluster.proxy_port, "[/b]job2", "batch secret")
+        line = "disconnect --client-name [/b]job"
+        assert "closed 1 connection." in run(cluster.port, f"{line} --client-user batch")
+        assert batch.recv(99) == b""
+        assert "2 connections with the name [/b]job" in run(cluster.port, line)
+        assert [each.recv(99) for each in jobs] == [b"", b""]
+        other.sendall(b"PING\r\n")
+        assert other.recv(99) == b"+PONG\r\n"
+
+
 def test_a_relayed_client_has_its_own_address(tmp_path):
     with (
         running_group(tmp_path, replicas=0) as group,
@@ -196,6 +236,15 @@ def test_a_relayed_client_has_its_own_address(tmp_path):
         assert [(each["name"], each["connections"]) for each in found] == [("far", 1)]
         assert "closed 1 connection." in run(group.primary, "disconnect --client-address 127.0.0.9")
         assert client.recv(99) == b""
+
+        # Scripts for 0.8 know all relayed clients by one address.
+        with socket.create_connection(("127.0.0.1", group.primary), 30) as other:
+            other.sendall(b"PING\r\n")
+            assert other.recv(99) == b"+PONG\r\n"
+            with group.client(group.router) as router:
+                assert sum("relay-port" in each for each in router.client_list()) >= 1
+                assert router.client_kill_filter(addr="carried") >= 1
+            assert other.recv(99) == b""
 
 
 def test_in_a_terminal_it_outlives_the_member_that_it_asked_first(tmp_path):

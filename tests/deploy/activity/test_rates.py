@@ -50,6 +50,12 @@ def test_each_request_of_lasting_new_and_closed_connections_counts_once():
     assert (client.address, client.requests_s, client.connections, client.connects_s) == ("::1", 1_111, 2, 1)
 
 
+@pytest.mark.parametrize("name", ["cluster|syncslots", "relay", "invalidated", "ft._shard", "replconf"])
+def test_what_members_send_to_each_other_is_no_client_and_no_command(name):
+    found = between(counts(1), counts(2, line(1, 99, f"cmd={name}"), calls={name: 99}))
+    assert (found.clients, found.commands) == ([], [])
+
+
 def test_the_last_closed_connections_stand_for_all():
     before = counts(10, line(1, 9_000), line(2, 3, "number=50"))
     now = counts(11, *(line(number, 3, f"number={number}") for number in range(952, 1_052)))
@@ -62,6 +68,13 @@ def test_a_reset_a_restart_or_a_clock_that_jumps_makes_no_false_rate(change, rat
     before = counts(10, users={"batch": UserFigures(1, 1_000)})
     found = between(before, replace(counts(12, users={"batch": UserFigures(1, 30)}), **change))
     assert (found.requests_s, bool(found.notes)) == (rate, bool(change))
+
+
+@pytest.mark.parametrize(("infos", "usec_s"), [(2, 50), (8, 725)])
+def test_the_time_of_a_poll_is_no_load_of_its_user(infos, usec_s):
+    users = {"default": UserFigures(1, usec=950), "batch": UserFigures(1, usec=70)}
+    now = counts(2, users=users, calls={"info": infos, "get": 9}, usec={"info": 900, "get": 120})
+    assert [each.usec_s for each in between(counts(1), now).users] == [70, usec_s]
 
 
 def test_an_older_member_counts_by_its_connections_and_a_silent_one_is_named():
