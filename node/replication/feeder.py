@@ -217,6 +217,7 @@ class Feeder:
         if replica.member_id and self.may_be_deposed():
             raise CommandError("MASTERDOWN this primary has no lease, so another one may have newer writes")
         if isinstance(decision, Continue):
+            self._older_compression.note([replica], self._clock_ms())
             return self._continue(session, replica, decision)
         if asked_id != "?":
             self.refused_partial_count += 1
@@ -228,8 +229,9 @@ class Feeder:
         if replica.functions_only:
             return self._send_functions(session, replica)
         self._check_capabilities(replica)
-        if (refusal := self._older_compression.refusal(replica)) is not None:
+        if (refusal := self._older_compression.refusal(replica, self._clock_ms())) is not None:
             self._refuse(replica, refusal)
+        self._older_compression.note([replica], self._clock_ms())
         if "eof" not in replica.capabilities and self.spool is None:
             raise CommandError(
                 "ERR this node sends its data without a length: announce REPLCONF capa eof first"
@@ -457,7 +459,6 @@ class Feeder:
             if feature not in self._unused_from:
                 self._watch(feature, self._engine.effects.offset)
             plain_from = max(plain_from, self._unused_from[feature])
-        self._older_compression.note([replica], self._clock_ms())
         return plain_from
 
     def _refuse(self, replica: Replica, text: str) -> NoReturn:

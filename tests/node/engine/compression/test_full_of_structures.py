@@ -103,15 +103,47 @@ def test_a_new_index_that_does_not_fit_stays_near_the_limit(is_replica):
 def test_an_older_replica_gets_only_what_it_can_hold(kind):
     node = fill(node_with(), kind)
     older, compressor = OlderCompression(node.engine), node.engine.keyspace.compressor
-    assert "Upgrade it" in older.refusal(replica())
-    assert older.refusal(replica(COMPRESSION_CAPABILITY)) is older.refusal(replica(port=0)) is None
-    older.note([replica()], 0)
+    assert "Upgrade it" in older.refusal(replica(), 0)
+    redis = Replica(1, "", 0, port=7000)
+    for other in (replica(COMPRESSION_CAPABILITY), replica(port=0), redis):
+        assert older.refusal(other, 0) is None
     older.note([], RETURN_MS - 1)
     while compressor.value_count:
         rest(node)
-    assert older.refusal(replica()) is None
+    assert older.refusal(replica(), 0) is None
     fill(node, kind)
     assert compressor.plain_bytes <= 1.01 * LIMIT
     older.note([replica(COMPRESSION_CAPABILITY)], RETURN_MS)
     fill(node, kind)
     assert compressor.plain_bytes > 2 * LIMIT
+
+
+def test_a_demoted_primary_compresses_all_that_its_successor_may_send():
+    node = node_with()
+    older, keyspace = OlderCompression(node.engine), node.engine.keyspace
+    older.note([replica()], 0)
+    for is_replica, compressed_count in ((False, 0), (True, 1)):
+        node.call(b"HSET", b"zeros", b"f", bytes(900))
+        keyspace.replica_mode = is_replica
+        older.note([], 1)
+        keyspace.compressor.compress_all()
+        assert keyspace.compressor.value_count == compressed_count
+
+
+@pytest.mark.parametrize("policy", ["noeviction", "volatile-lru"])
+def test_writes_go_on_beside_an_older_replica_that_can_never_fit(policy):
+    node = node_with(policy)
+    node.pipeline(list(map(KINDS["session"], range(1_500))))
+    older = OlderCompression(node.engine)
+
+    def is_admitted():
+        for _ in range(100):
+            if older.refusal(replica(), 0) is None:
+                return True
+            rest(node)
+        return False
+
+    assert not is_admitted()
+    assert node.call(*KINDS["session"](1_500)) == b":2\r\n"
+    node.engine.evictor.set_policy("allkeys-lru")
+    assert is_admitted()
