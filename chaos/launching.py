@@ -76,14 +76,18 @@ class ServerProcess(_Process[bytes]):
         deadline_s = time.monotonic() + within_s
         try:
             while not is_ready():
-                if self.poll() is not None:
-                    raise self._failure(describe_exit(self.returncode))
+                self.check_running()
                 if time.monotonic() > deadline_s:
                     raise self._failure(f"does not answer for {within_s:.0f} s")
                 time.sleep(POLL_INTERVAL_S)
         except BaseException:
             self.kill_and_wait()
             raise
+
+    def check_running(self) -> None:
+        """Raises ServerFailed if it has ended."""
+        if self.poll() is not None:
+            raise self._failure(describe_exit(self.returncode))
 
     def __exit__(self, *_: object) -> None:
         if not self.stop():

@@ -196,6 +196,10 @@ def running(kind: Kind, directory: Path, *, ready_s: float = READY_S) -> Iterato
     process = ServerProcess(kind.name, kind.argv(port, directory), directory / "server.log")
     try:
         process.wait_ready(lambda: answers(port, kind.greeting, kind.welcome), ready_s)
-        yield Server(kind.name, port, process.pid)
+        try:
+            yield Server(kind.name, port, process.pid)
+        except Exception:
+            process.check_running()  # a client sees only a closed connection, and the log is soon deleted
+            raise
     finally:
         process.stop(END_S)

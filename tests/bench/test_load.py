@@ -3,6 +3,7 @@
 import json
 import os
 import shutil
+import signal
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,7 @@ from bench.harness.load import Case, LoadFailed, Sample, arguments, parse, run
 from bench.harness.measure import cpu_ns, machine, resident_bytes
 from bench.harness.result_files import write_figures
 from bench.harness.servers import floor_kind, redis_kind, running
+from chaos.launching import ServerFailed
 
 CASE = Case("get", 50, 16)
 ANSWER = """====== GET ======
@@ -148,3 +150,15 @@ def test_a_real_server_is_measured(tmp_path: Path) -> None:
         measured = run(Case("set", 2, 4, keys=100), server.port, server.pid, 2_000)
     assert measured.requests_per_s > 0
     assert 0 < measured.cpu_us_per_request < 1_000
+
+
+@pytest.mark.slow
+def test_a_load_that_fails_names_the_server_that_has_died(tmp_path: Path) -> None:
+    def lose(pid: int) -> None:
+        os.kill(pid, signal.SIGKILL)
+        os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT)
+        raise LoadFailed("the server closed a connection")
+
+    kind = floor_kind(tmp_path)
+    with pytest.raises(ServerFailed, match=kind.name), running(kind, tmp_path) as server:
+        lose(server.pid)
