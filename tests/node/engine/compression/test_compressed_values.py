@@ -189,3 +189,17 @@ def test_an_index_that_is_made_later_finds_compressed_values(write, schema, size
     assert compressed == plain
     assert [reply[0] for reply in plain[-2:]] == [3, 5]
     assert decompressions(nodes[1]) == 10
+
+
+@pytest.mark.parametrize("size_bytes", [5_000, 70_000, 900_000])
+def test_long_hashes_and_documents_are_read_whole(size_bytes):
+    nodes = twins()
+    writes = [
+        [b"HSET", b"h", b"f", text(size_bytes), text(5_000), b"-7", b"last", b""],
+        [b"JSON.SET", b"j", b"$", b"[%b]" % b",".join([record(1)] * (size_bytes // len(record(1))))],
+    ]
+    reads = commands("HGET h f | JSON.GET j | HMGET h last f | JSON.MGET j j $[-1] | HGETALL h | JSON.GET h")
+    plain, compressed = (node.pipeline([*writes, *reads, *reversed(reads), [b"PING"]]) for node in nodes)
+    assert compressed == plain
+    assert nodes[1].engine.keyspace.compressor.value_count == 2
+    assert audit(nodes[1].engine.keyspace) == []
