@@ -111,6 +111,8 @@ def test_sources_are_packed_whole_and_the_wheel_has_what_runs(tmp_path: Path) ->
     extra = {
         ("bench", ".c"),
         ("bench", ".cjs"),
+        ("bench", ".java"),
+        ("bench", ".xml"),
         ("manage", ".json"),
         ("deploy", ".yaml"),
         ("deploy", ".conf"),
