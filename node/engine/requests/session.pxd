@@ -133,4 +133,6 @@ cdef class Session(Blocking):
 
 # Whether its next command will run without anybody's order, unlike one that a pause holds.
 cdef inline bint waits_briefly(Session session) noexcept:
-    return session.stalled and (session.disk_wait is not None or session.waits_for_halt or session.waits_for_limit or session.waits_for_room)
+    return session.stalled and (
+        session.disk_wait is not None or session.waits_for_halt or session.waits_for_limit or session.waits_for_room
+    )
