@@ -154,10 +154,12 @@ cdef class Evictor(WriteGuard):
 
     def accept_excess(self):
         """Leaves what is above the limit now to the background, so that no writer waits for it."""
+        require_open()
         self._backlog_bytes, self.is_behind = self._excess_bytes(), False
 
     def accept_growth(self, int64_t grown_bytes):
         """Like `accept_excess`, for this much that has just come from elsewhere. Writers still wait for their own excess."""
+        require_open()
         self._backlog_bytes = min(self._backlog_bytes + max(grown_bytes, <int64_t> 0), self._excess_bytes())
 
     def _choose_limit(self):
