@@ -72,6 +72,7 @@ def test_every_parameter_of_a_peer_is_obeyed_or_has_a_reason(peer: str, tmp_path
 @needs("valkey-9")
 def test_the_parameters_that_no_peer_has_say_so(tmp_path: Path) -> None:
     theirs = {"rename-command", *(each.name for each in MODULE_PARAMETERS)}  # CONFIG GET does not show these
+    theirs |= {"maxclients-reserved", "priority-subnets"}  # of Valkey 9.2, which is newer than this peer
     for peer in ("redis-8.8", "valkey-9"):
         (tmp_path / peer).mkdir()
         with peer_at(tmp_path / peer, peer) as client:
