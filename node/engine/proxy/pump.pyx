@@ -41,6 +41,12 @@ cdef inline bint _leads_to_node(Session session) noexcept:
     return isinstance(session, (Backend, CarriedNode))
 
 
+# Whether its rate limit keeps input in its socket. We cannot tell then how long it has waited for its replies.
+cdef bint _is_held_back(Client client) except -1:
+    cdef bint is_limited = client.limit_queue is not None and client.user.rate_limit is not None
+    return is_limited and not client.waits_unheard and not client.leaves and not client.interest & EPOLLIN
+
+
 cdef class ProxyPump(Pump):
     cdef public int64_t descriptors_max  # for clients, and for the node connections that each serve one of them
     cdef public object on_hang_up  # callable(fd) that takes over the socket of each closed client; None: it is closed
@@ -175,7 +181,7 @@ cdef class ProxyPump(Pump):
             return False
         if client.is_gone:
             return True
-        if self._departures.drops_client(client):
+        if self._departures.drops_client(client) or _is_held_back(client):
             return False
         while self._reads_clients and client.tls == NULL and client.waiting_bytes() < self.query_buffer_limit_bytes:
             got = socket_receive(client.fd, self._readbuf, REST_BYTES)
