@@ -10,9 +10,8 @@
     24      n   body: msgpack map {"member_id": ..., "cluster_id": ..., "incarnation": ..., ...}
 
 The file is replaced atomically: a temporary file is written, flushed and renamed over it, and the directory
-is flushed. After a crash either the old or the new file is there. The replaced file is kept as the next
-temporary file. Its disk space stays allocated, so even on a full disk a voter can persist its votes and a
-shard can fail over.
+is flushed. After a crash either the old or the new file is there. The next temporary file is allocated in
+advance, so even on a full disk a voter can persist its votes and a shard can fail over.
 
 A damaged file is refused, not repaired or ignored. It holds promises to other members, and voting without
 them could decide two different values. An operator can move the file away; the process then starts as a new
@@ -160,7 +159,8 @@ class StateDirectory:
 def replace_file(path: Path, content: bytes) -> None:
     """Replaces a file that one process writes; when this returns the new content survives a power loss.
 
-    A file with the suffix `.tmp` remains next to it, to reserve disk space for the next content.
+    A file with the suffix `.tmp` remains next to it, to reserve disk space for the next content. Only on
+    a full disk is that the replaced file itself, because another process may still be reading it.
 
     Raises:
         OSError: it could not be written; the old content is still there.
@@ -186,20 +186,29 @@ def replace_file(path: Path, content: bytes) -> None:
         os.fsync(directory)
     finally:
         os.close(directory)
-    with contextlib.suppress(OSError):  # no space to reserve; the next write reports a full disk
-        if replaced.exists():
+
+    spare_bytes = (len(content) // SPARE_BYTES + 2) * SPARE_BYTES
+    try:
+        _reserve(beside, spare_bytes)
+        replaced.unlink(missing_ok=True)
+    except OSError:
+        with contextlib.suppress(OSError):  # no space to reserve; the next write reports a full disk
             os.replace(replaced, beside)
-        descriptor = _open_private(beside)
-        try:
-            os.posix_fallocate(descriptor, 0, (len(content) // SPARE_BYTES + 2) * SPARE_BYTES)
-        finally:
-            os.close(descriptor)
+            _reserve(beside, spare_bytes)
+
+
+def _reserve(path: Path, size_bytes: int) -> None:
+    descriptor = _open_private(path)
+    try:
+        os.posix_fallocate(descriptor, 0, size_bytes)
+    finally:
+        os.close(descriptor)
 
 
 def _open_private(path: Path) -> int:
     """Opens a file for writing that only its owner may read: the state holds digests of passwords."""
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
-    # The two files alternate, so a file created by an older version would otherwise keep its open mode.
+    # A temporary file that an older version left would otherwise keep its open mode.
     with contextlib.suppress(OSError):  # a volume without modes, or with another owner
         os.fchmod(descriptor, 0o600)
     return descriptor

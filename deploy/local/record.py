@@ -158,7 +158,17 @@ def write_record(directory: Path, record: ClusterRecord) -> None:
     if not record.router_index:  # 0.7 refuses a field that it does not know
         del fields["router_index"]
     text = json.dumps({"format": FORMAT, **fields}, indent=1) + "\n"
-    replace_file(_path(directory), text.encode())
+    _replace_in_turn(_path(directory), text)
+
+
+def _replace_in_turn(path: Path, text: str) -> None:
+    """Locks the directory meanwhile, because the launcher and `scale` both write through cluster.tmp."""
+    directory = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        fcntl.flock(directory, fcntl.LOCK_EX)
+        replace_file(path, text.encode())
+    finally:
+        os.close(directory)
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,7 +187,7 @@ class WantedNodes:
 
 def write_wanted(directory: Path, wanted: WantedNodes) -> None:
     """Raises OSError: it could not be written."""
-    replace_file(_wanted_path(directory), json.dumps(asdict(wanted)).encode())
+    _replace_in_turn(_wanted_path(directory), json.dumps(asdict(wanted)))
 
 
 def take_wanted(directory: Path) -> WantedNodes | None:

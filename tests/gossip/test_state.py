@@ -6,11 +6,19 @@ import os
 import subprocess
 import sys
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
-from deploy.local.record import ClusterRecord, write_record
+from deploy.local.record import (
+    ClusterRecord,
+    WantedNodes,
+    read_record,
+    take_wanted,
+    write_record,
+    write_wanted,
+)
 from gossip.state import (
     FORMAT_VERSION,
     STATE_FILE,
@@ -125,6 +133,34 @@ def test_what_was_written_survives_a_power_loss(
     for number in range(4):
         name = write(tmp_path, number)
         assert disk.survived(name) == (tmp_path / name).read_bytes()
+
+
+@pytest.mark.parametrize("write", [write_state, write_cluster])
+@pytest.mark.parametrize("later_writes", [1, 2, 3])
+def test_a_slow_reader_gets_what_it_opened(tmp_path, write, later_writes):
+    path = tmp_path / write(tmp_path, 0)
+    content = path.read_bytes()
+    with path.open("rb") as reader:
+        for number in range(later_writes):
+            write(tmp_path, number + 1)
+        assert reader.read() == content
+
+
+def test_the_launcher_and_scale_write_side_by_side(tmp_path):
+    def launcher():
+        for number in range(100):
+            write_cluster(tmp_path, number)
+            assert read_record(tmp_path).shards == number + 1
+
+    def scale():
+        for number in range(100):
+            wanted = WantedNodes(number, 0, (7000,))
+            write_wanted(tmp_path, wanted)
+            assert take_wanted(tmp_path) == wanted
+
+    with ThreadPoolExecutor() as pool:
+        for each in [pool.submit(launcher), pool.submit(scale)]:
+            each.result()
 
 
 def test_a_crash_between_two_names_does_not_spoil_the_file_that_counts(tmp_path: Path) -> None:
