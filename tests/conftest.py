@@ -43,6 +43,16 @@ def pytest_configure(config: pytest.Config) -> None:
         os.setsid()
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Collecting makes millions of objects that stay, and the garbage collector would walk them in vain."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.enable()
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Tests that need AWS's clients or minutes of a Kubernetes run only when -m names their marker.
 
