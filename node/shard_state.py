@@ -14,7 +14,13 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from node.engine.data.rdb import SnapshotError
-from node.engine.data.tag_metadata import invalidated, learn_invalidated, replace_invalidated, replacing_word
+from node.engine.data.tag_metadata import (
+    has_tag_metadata,
+    invalidated,
+    learn_invalidated,
+    replace_invalidated,
+    replacing_word,
+)
 from node.engine.requests.reply import CommandError
 from node.engine.scripts.functions import flush_libraries, library_codes, load_library
 from node.engine.scripts.scripts import scripts_in
@@ -41,11 +47,24 @@ class Note:
 
 
 @dataclass(frozen=True, slots=True)
+class Target:
+    """The shard that slots move to.
+
+    Attributes:
+        is_new: it has no slots yet.
+        fetches_tags: its primary has yet to learn the invalidations that it missed while it did not serve.
+    """
+
+    is_new: bool
+    fetches_tags: bool
+
+
+@dataclass(frozen=True, slots=True)
 class SlotMove:
-    """Sends a kind ahead of migrating slots. The flag of `receive`: the target has no slots yet."""
+    """Sends a kind ahead of migrating slots."""
 
     send: Callable[[Engine], Sequence[bytes]]
-    receive: Callable[[Engine, Sequence[bytes], bool], None]
+    receive: Callable[[Engine, Sequence[bytes], Target], None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,17 +112,25 @@ def _set_tags_aside(engine: Engine) -> Callable[[], object]:
     return lambda: replace_invalidated(engine.keyspace, before)
 
 
-def learn_tags(engine: Engine, text: bytes) -> bool:
-    """Adopts the invalidations that another member remembers. Returns whether we had missed any."""
-    learned = learn_invalidated(engine.keyspace, text)
+def learn_tags(engine: Engine, text: bytes, *, was_absent: bool) -> bool:
+    """Adopts the invalidations that another member remembers. Returns whether any were new to us.
+
+    They get later versions only where a key or a lease of ours may need that. Such a version also removes
+    valid keys that move here, and the other shards take it for an invalidation that they have missed.
+
+    Args:
+        was_absent: some may have been acknowledged without us. Otherwise they are still on their way here.
+    """
+    count_as_new = was_absent and (has_tag_metadata(engine.keyspace) or bool(engine.leases))
+    learned = learn_invalidated(engine.keyspace, text, count_as_new)
     if learned:
         engine.effects.append(0, [b"PING", learned])
     return bool(learned)
 
 
-def _receive_tags(engine: Engine, texts: Sequence[bytes], _new: bool) -> None:
+def _receive_tags(engine: Engine, texts: Sequence[bytes], target: Target) -> None:
     for text in texts:
-        learn_tags(engine, text)
+        learn_tags(engine, text, was_absent=target.fetches_tags)
 
 
 def _follow_tags(engine: Engine, source: SourceCopy) -> Commands:
@@ -111,7 +138,7 @@ def _follow_tags(engine: Engine, source: SourceCopy) -> Commands:
     return [(b"PING", replacing_word(source.keyspace))] if used else []
 
 
-def _receive_scripts(engine: Engine, texts: Sequence[bytes], _new: bool) -> None:
+def _receive_scripts(engine: Engine, texts: Sequence[bytes], _target: Target) -> None:
     for text in texts:
         scripts_in(engine).keep(text)
 
@@ -123,16 +150,16 @@ def _load_functions(engine: Engine, decoder: Decoder, strict: bool) -> list[str]
     return troubles
 
 
-def _receive_functions(engine: Engine, codes: Sequence[bytes], new: bool) -> None:
+def _receive_functions(engine: Engine, codes: Sequence[bytes], target: Target) -> None:
     """A shard without slots replaces its libraries. Any other only adds those that it lacks."""
     ours = set(library_codes(engine))
     for code in codes:
         if code in ours:
             continue
         try:
-            load_library(engine, code, new, limited=False)
+            load_library(engine, code, target.is_new, limited=False)
         except CommandError as error:
-            if new:
+            if target.is_new:
                 raise
             text = error.text.decode("utf-8", "replace")
             log.warning("skipped a function library that came with migrating slots: %s", text)
@@ -354,18 +381,15 @@ def sent_with_slots(engine: Engine) -> Iterator[tuple[bytes, Sequence[bytes]]]:
             yield kind.name, kind.slot_move.send(engine)
 
 
-def receive_with_slots(engine: Engine, name: bytes, texts: Sequence[bytes], *, new: bool) -> None:
+def receive_with_slots(engine: Engine, name: bytes, texts: Sequence[bytes], target: Target) -> None:
     """Adopts another primary's state of one kind, and replicates it.
-
-    Args:
-        new: this shard has no slots yet.
 
     Raises:
         CommandError: the kind is unknown, or functions that our first slots need do not load.
     """
     for kind in KINDS:
         if kind.name == name and isinstance(kind.slot_move, SlotMove):
-            return kind.slot_move.receive(engine, texts, new)
+            return kind.slot_move.receive(engine, texts, target)
     raise CommandError(f"ERR this node does not know what {name[:40]!r} of a shard is")
 
 

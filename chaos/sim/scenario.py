@@ -25,6 +25,7 @@
     write_gap_ms_max = 2000         # and a shard that acknowledges no write for longer
     patience_ms = [300, 1500]       # the timeout of an operation
     tagged = true                   # they write keys with tags, and invalidate those
+    tagged_stay = true              # a tagged key that vanishes without an invalidation is a violation
     deletes = 0.5                   # the probability that they also delete, and the ledger checks them
     cache = 0.5                     # the probability of full nodes, expiry and reads at replicas
     lasts_ms = [500, 5000]          # the TTL of each client's own keys; no such keys when missing
@@ -138,6 +139,7 @@ class Options:
     value_bytes: int
     lasts_ms: tuple[int, int]
     tagged: bool
+    tagged_stay: bool
     moved_only: bool
     wait_ms_max: int
     write_gap_ms_max: int
@@ -228,6 +230,7 @@ def draw_from(name: str, content: Mapping[str, object], rng: Random) -> Options:
         value_bytes=clients.whole("value_bytes"),
         lasts_ms=clients.span("lasts_ms", (0, 0)),
         tagged=clients.flag("tagged"),
+        tagged_stay=clients.flag("tagged_stay"),
         moved_only=clients.flag("moved_only"),
         wait_ms_max=clients.whole("wait_ms_max", ANY_NUMBER),
         write_gap_ms_max=clients.whole("write_gap_ms_max", ANY_NUMBER),

@@ -68,6 +68,7 @@ class TagClient(Client):
         chosen = self._rng.sample(keys, KEYS)  # usually on several shards
         self._tagged = tuple(own_key(each, number) for each in chosen)
         self._tag = b"of client %d" % number
+        self._keys_stay = options.tagged_stay
 
     def _begin(self) -> None:
         if self._over:
@@ -93,7 +94,8 @@ class TagClient(Client):
             end.note = None  # any member may answer this, not only the key's primary
 
     def _note_unknown(self, operation: Operation) -> None:
-        """Records nothing: an operation with an unknown outcome allows no conclusion."""
+        """An invalidation with an unknown outcome may remove our keys at any later time."""
+        self._keys_stay &= operation.kind != "invalidate"
 
     def _note_answer(self, operation: Operation, address: Address, _end: End) -> None:
         reported, leaderships = self._cluster.invalidations, self._cluster.leaderships()
@@ -103,6 +105,8 @@ class TagClient(Client):
         self._owners[self._key.slot] = address
         if operation.kind == "read":
             reported.read(self._key.name, operation.value, leaderships)
+            if operation.value is None and self._keys_stay:
+                reported.missing(self._tag, self._key.name)
         else:
             assert operation.value is not None
             reported.wrote(self._tag, self._key.name, operation.value)

@@ -49,6 +49,9 @@ class SlotHost(Caller, Protocol):
     def has_lease(self) -> bool: ...
 
     @property
+    def fetches_tags(self) -> bool: ...
+
+    @property
     def handing_over(self) -> bool: ...
 
     @property

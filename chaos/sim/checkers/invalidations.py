@@ -39,6 +39,15 @@ class Invalidations:
         for value, key in self._there.pop(tag, {}).items():
             self._gone.setdefault(key, {})[value] = leaderships
 
+    def missing(self, tag: bytes, key: bytes) -> None:
+        """A read found nothing, and no fault or unanswered invalidation excuses a loss.
+
+        Raises:
+            Violation: the key was written after the last invalidation of its tag.
+        """
+        if key in self._there.get(tag, {}).values():
+            raise Violation(f"invalidated: key {key.decode()} is gone, but its tag was not invalidated")
+
     def read(self, key: bytes, value: bytes | None, leaderships: frozenset[Leadership]) -> None:
         """A read was answered, while `leaderships` are held.
 

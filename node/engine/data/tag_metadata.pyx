@@ -296,10 +296,12 @@ def invalidated_word(Entries entries not None, list tags not None):
     return as_word("invalidated", _span(b"".join(reported)))
 
 
-def learn_invalidated(Entries entries not None, bytes text not None):
+def learn_invalidated(Entries entries not None, bytes text not None, bint count_as_new=True):
     """Applies the invalidations from another member that we have missed.
 
-    They count as made now, because our keys may have been written under later versions since.
+    Args:
+        count_as_new: they count as made now, because older keys of ours may have got later versions since. Otherwise they keep
+            their versions.
 
     Returns:
         The PING argument for replicas and the AOF; empty if nothing was new.
@@ -309,6 +311,7 @@ def learn_invalidated(Entries entries not None, bytes text not None):
     cdef Invalidated found
     cdef Invalidated known
     cdef uint64_t now = entries.tags.version + 1, floor = 0, version = 0
+    cdef uint64_t earliest = now if count_as_new else 0
     cdef list missed = [], learned = []
     for at in range(count):
         memcpy(&found, records + at, sizeof(Invalidated))
@@ -328,8 +331,8 @@ def learn_invalidated(Entries entries not None, bytes text not None):
     for at in missed:
         memcpy(&found, records + at, sizeof(Invalidated))
         known = tags_find(&entries.tags, found.tag)
-        found.gone = max(found.gone, now) if found.gone > known.gone else known.gone
-        found.stale = max(found.stale, now) if found.stale > known.stale else known.stale
+        found.gone = max(found.gone, earliest) if found.gone > known.gone else known.gone
+        found.stale = max(found.stale, earliest) if found.stale > known.stale else known.stale
         _invalidate(entries, found.tag, found.gone, found.stale)
         learned.append(span_bytes(span_of(&found, sizeof(Invalidated))))
     return as_word("invalidated", _span(b"".join(learned))) if learned else b""
