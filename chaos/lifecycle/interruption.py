@@ -85,10 +85,10 @@ class _Steps:
         """Makes each call of a function that writes a file or sends a signal a step."""
         real: Callable[..., Any] = getattr(owner, name)
 
-        def step(*arguments: Any) -> Any:
+        def step(*arguments: Any, **options: Any) -> Any:
             if self.fails(name):
                 raise OSError(errno.EIO, os.strerror(errno.EIO))
-            return real(*arguments)
+            return real(*arguments, **options)
 
         setattr(owner, name, step)
 

@@ -158,17 +158,7 @@ def write_record(directory: Path, record: ClusterRecord) -> None:
     if not record.router_index:  # 0.7 refuses a field that it does not know
         del fields["router_index"]
     text = json.dumps({"format": FORMAT, **fields}, indent=1) + "\n"
-    _replace_in_turn(_path(directory), text)
-
-
-def _replace_in_turn(path: Path, text: str) -> None:
-    """Locks the directory meanwhile, because the launcher and `scale` both write through cluster.tmp."""
-    directory = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        fcntl.flock(directory, fcntl.LOCK_EX)
-        replace_file(path, text.encode())
-    finally:
-        os.close(directory)
+    replace_file(_path(directory), text.encode())
 
 
 @dataclass(frozen=True, slots=True)
@@ -187,7 +177,13 @@ class WantedNodes:
 
 def write_wanted(directory: Path, wanted: WantedNodes) -> None:
     """Raises OSError: it could not be written."""
-    _replace_in_turn(_wanted_path(directory), json.dumps(asdict(wanted)))
+    path, content = _wanted_path(directory), json.dumps(asdict(wanted)).encode()
+    try:
+        replace_file(path, content, beside=directory / "wanted.tmp")  # the launcher writes cluster.tmp
+    except OSError as error:
+        if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+            raise
+        replace_file(path, content)  # borrows the launcher's reserve, because a scale-in frees space
 
 
 def take_wanted(directory: Path) -> WantedNodes | None:

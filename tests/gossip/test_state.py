@@ -183,8 +183,10 @@ def test_a_crash_between_two_names_does_not_spoil_the_file_that_counts(tmp_path:
 FILL = """
 import os, sys
 from pathlib import Path
+from deploy.local.record import ClusterRecord, WantedNodes, write_record, write_wanted
 from gossip.state import StateDirectory
 place = Path(sys.argv[1])
+write_record(place, ClusterRecord(2, 0, 7000, 0))
 with StateDirectory(place / "member") as state:
     state.save({"n": 0})
     with (place / "filling").open("wb", buffering=0) as filling:
@@ -196,6 +198,7 @@ with StateDirectory(place / "member") as state:
     for n in range(1, 20):
         state.save({"n": n})
     print(state.load())
+write_wanted(place, WantedNodes(1, 0, (7000,)))
 with StateDirectory(place / "member"):  # a second life begins on the full disk, too
     print("again")
 """
