@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import os
 import shutil
-import time
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -177,16 +177,18 @@ def test_a_snapshot_is_the_beginning_of_a_log_and_so_is_an_old_one(tmp_path: Pat
 @pytest.mark.extended
 def test_it_is_written_anew_when_it_has_grown(tmp_path: Path) -> None:
     with Lasting(tmp_path / "a", *LOG, "auto-aof-rewrite-min-size=100kb").start() as node:
-        with node.wire() as wire:
-            for _ in range(10):
-                wire.pipeline([[b"SET", b"k", b"v" * 1000]] * 100)
-                time.sleep(0.05)
-        wait_until(lambda: int(node.info("aof_rewrites")) > 1)
-        wait_until(lambda: node.info("aof_rewrite_in_progress") == "0")
-        assert sum(each.stat().st_size for each in (tmp_path / "a" / "appendonlydir").iterdir()) < 500_000
+
+        def has_rewritten(count: int) -> bool:
+            return int(node.info("aof_rewrites")) == count and node.info("aof_rewrite_in_progress") == "0"
+
+        for count in range(1, 7):
+            # One write each, because writes during a rewrite raise the size at which the next one starts.
+            node.call(b"MSET", b"k", b"v" * 120_000, b"k", b"%d" % count)
+            wait_until(partial(has_rewritten, count), f"rewrite {count}")
+        assert sum(each.stat().st_size for each in (tmp_path / "a" / "appendonlydir").iterdir()) < 100_000
         node.kill()
         node.start()
-        assert node.call(b"STRLEN", b"k") == 1000
+        assert node.call(b"GET", b"k") == b"6"
 
 
 @pytest.mark.extended
