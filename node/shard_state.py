@@ -14,13 +14,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from node.engine.data.rdb import SnapshotError
-from node.engine.data.tag_metadata import (
-    has_tag_metadata,
-    invalidated,
-    learn_invalidated,
-    replace_invalidated,
-    replacing_word,
-)
+from node.engine.data.tag_metadata import invalidated, learn_invalidated, replace_invalidated, replacing_word
 from node.engine.requests.reply import CommandError
 from node.engine.scripts.functions import flush_libraries, library_codes, load_library
 from node.engine.scripts.scripts import scripts_in
@@ -47,24 +41,11 @@ class Note:
 
 
 @dataclass(frozen=True, slots=True)
-class Target:
-    """The shard that slots move to.
-
-    Attributes:
-        is_new: it has no slots yet.
-        fetches_tags: its primary has yet to learn the invalidations that it missed while it did not serve.
-    """
-
-    is_new: bool
-    fetches_tags: bool
-
-
-@dataclass(frozen=True, slots=True)
 class SlotMove:
-    """Sends a kind ahead of migrating slots."""
+    """Sends a kind ahead of migrating slots. The flag of `receive`: the target has no slots yet."""
 
     send: Callable[[Engine], Sequence[bytes]]
-    receive: Callable[[Engine, Sequence[bytes], Target], None]
+    receive: Callable[[Engine, Sequence[bytes], bool], None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,25 +93,17 @@ def _set_tags_aside(engine: Engine) -> Callable[[], object]:
     return lambda: replace_invalidated(engine.keyspace, before)
 
 
-def learn_tags(engine: Engine, text: bytes, *, was_absent: bool) -> bool:
-    """Adopts the invalidations that another member remembers. Returns whether any were new to us.
-
-    They get later versions only where a key or a lease of ours may need that. Such a version also removes
-    valid keys that move here, and the other shards take it for an invalidation that they have missed.
-
-    Args:
-        was_absent: some may have been acknowledged without us. Otherwise they are still on their way here.
-    """
-    count_as_new = was_absent and (has_tag_metadata(engine.keyspace) or bool(engine.leases))
-    learned = learn_invalidated(engine.keyspace, text, count_as_new)
+def learn_tags(engine: Engine, text: bytes) -> bool:
+    """Adopts the invalidations that another member remembers. Returns whether we had missed any."""
+    learned = learn_invalidated(engine.keyspace, text, has_leases=bool(engine.leases))
     if learned:
         engine.effects.append(0, [b"PING", learned])
     return bool(learned)
 
 
-def _receive_tags(engine: Engine, texts: Sequence[bytes], target: Target) -> None:
+def _receive_tags(engine: Engine, texts: Sequence[bytes], _new: bool) -> None:
     for text in texts:
-        learn_tags(engine, text, was_absent=target.fetches_tags)
+        learn_tags(engine, text)
 
 
 def _follow_tags(engine: Engine, source: SourceCopy) -> Commands:
@@ -138,7 +111,7 @@ def _follow_tags(engine: Engine, source: SourceCopy) -> Commands:
     return [(b"PING", replacing_word(source.keyspace))] if used else []
 
 
-def _receive_scripts(engine: Engine, texts: Sequence[bytes], _target: Target) -> None:
+def _receive_scripts(engine: Engine, texts: Sequence[bytes], _new: bool) -> None:
     for text in texts:
         scripts_in(engine).keep(text)
 
@@ -150,16 +123,16 @@ def _load_functions(engine: Engine, decoder: Decoder, strict: bool) -> list[str]
     return troubles
 
 
-def _receive_functions(engine: Engine, codes: Sequence[bytes], target: Target) -> None:
+def _receive_functions(engine: Engine, codes: Sequence[bytes], new: bool) -> None:
     """A shard without slots replaces its libraries. Any other only adds those that it lacks."""
     ours = set(library_codes(engine))
     for code in codes:
         if code in ours:
             continue
         try:
-            load_library(engine, code, target.is_new, limited=False)
+            load_library(engine, code, new, limited=False)
         except CommandError as error:
-            if target.is_new:
+            if new:
                 raise
             text = error.text.decode("utf-8", "replace")
             log.warning("skipped a function library that came with migrating slots: %s", text)
@@ -381,15 +354,18 @@ def sent_with_slots(engine: Engine) -> Iterator[tuple[bytes, Sequence[bytes]]]:
             yield kind.name, kind.slot_move.send(engine)
 
 
-def receive_with_slots(engine: Engine, name: bytes, texts: Sequence[bytes], target: Target) -> None:
+def receive_with_slots(engine: Engine, name: bytes, texts: Sequence[bytes], *, new: bool) -> None:
     """Adopts another primary's state of one kind, and replicates it.
+
+    Args:
+        new: this shard has no slots yet.
 
     Raises:
         CommandError: the kind is unknown, or functions that our first slots need do not load.
     """
     for kind in KINDS:
         if kind.name == name and isinstance(kind.slot_move, SlotMove):
-            return kind.slot_move.receive(engine, texts, target)
+            return kind.slot_move.receive(engine, texts, new)
     raise CommandError(f"ERR this node does not know what {name[:40]!r} of a shard is")
 
 

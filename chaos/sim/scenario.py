@@ -25,7 +25,7 @@
     write_gap_ms_max = 2000         # and a shard that acknowledges no write for longer
     patience_ms = [300, 1500]       # the timeout of an operation
     tagged = true                   # they write keys with tags, and invalidate those
-    tagged_stay = true              # a tagged key that vanishes without an invalidation is a violation
+    tagged_stay = true              # they invalidate in turn, and any other loss of a key is a violation
     deletes = 0.5                   # the probability that they also delete, and the ledger checks them
     cache = 0.5                     # the probability of full nodes, expiry and reads at replicas
     lasts_ms = [500, 5000]          # the TTL of each client's own keys; no such keys when missing

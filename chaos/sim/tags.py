@@ -69,6 +69,8 @@ class TagClient(Client):
         self._tagged = tuple(own_key(each, number) for each in chosen)
         self._tag = b"of client %d" % number
         self._keys_stay = options.tagged_stay
+        # Invalidations that overlap during a slot move may remove valid keys (docs/use/tags.md).
+        self._takes_turns = options.tagged_stay
 
     def _begin(self) -> None:
         if self._over:
@@ -77,7 +79,9 @@ class TagClient(Client):
         chance = self._rng.random()
         kind, value = "read", None
         self._request = encode_command(b"GET", self._key.name)
-        if chance > READS + WRITES:
+        running = self._cluster.invalidations.running
+        if chance > READS + WRITES and not (self._takes_turns and running):
+            running.add(self._tag)
             kind = "invalidate"
             self._request = encode_command(b"INVALIDATE", b"GONE", self._tag)
         elif chance > READS:
@@ -96,6 +100,7 @@ class TagClient(Client):
     def _note_unknown(self, operation: Operation) -> None:
         """An invalidation with an unknown outcome may remove our keys at any later time."""
         self._keys_stay &= operation.kind != "invalidate"
+        self._cluster.invalidations.running.discard(self._tag)
 
     def _note_answer(self, operation: Operation, address: Address, _end: End) -> None:
         reported, leaderships = self._cluster.invalidations, self._cluster.leaderships()

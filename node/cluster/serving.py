@@ -39,7 +39,6 @@ class Serving:
         awaits_replicas: we refuse clients, because a write would run and then not be confirmed.
         learn_missed: fetches the tag invalidations that we missed while not serving. Returns True if another
             shard answered.
-        fetches_tags: no shard has answered `learn_missed` since we began to serve.
     """
 
     def __init__(
@@ -58,7 +57,7 @@ class Serving:
         self._paused_until_ms = 0  # clients are paused until this time at the latest
         self._leaseless_since_ms = 0  # since when we have led without a lease; 0 otherwise
         self.learn_missed: Callable[[], Awaitable[bool]] | None = None
-        self.fetches_tags = self._holds_tags = False
+        self._learns = self._holds_tags = False
         self._served_until_ms = 0  # the end of our last lease
         self._late_lease_ms = 0  # the expiry of a lease whose late renewal clients are waiting for
         replication.pump.on_lease_check = self._wait_for_late_lease
@@ -205,9 +204,9 @@ class Serving:
 
         Returns True if clients wait for that, which they do if we have tagged keys.
         """
-        if self.learn_missed is None or self.fetches_tags or not self._engine.cluster:
+        if self.learn_missed is None or self._learns or not self._engine.cluster:
             return False
-        self.fetches_tags = self._jobs.start_own(partial(self._learn, self.learn_missed), urgent=True)
+        self._learns = self._jobs.start_own(partial(self._learn, self.learn_missed), urgent=True)
         self._holds_tags = self._must_learn
         if self._holds_tags:
             self.pause_clients(now_ms + 2 * LEARN_MS)  # `_learn` ends the pause earlier
@@ -233,4 +232,4 @@ class Serving:
             await learn()
             # Silent shards may be overloaded. Without tagged keys, nothing stale is served meanwhile.
             pause_ms = RELEARN_INTERVAL_MS if self._must_learn else min(2 * pause_ms, RELEARN_INTERVAL_MAX_MS)
-        self.fetches_tags = False
+        self._learns = False

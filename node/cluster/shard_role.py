@@ -173,11 +173,6 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         return self.serving.has_lease
 
     @property
-    def fetches_tags(self) -> bool:
-        """Whether we have yet to learn the tag invalidations that we missed while not serving."""
-        return self.serving.fetches_tags
-
-    @property
     def handing_over(self) -> bool:
         return self.serving.handing_over
 

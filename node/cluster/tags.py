@@ -173,7 +173,7 @@ class NodeTags(ClusterTags):
         if isinstance(answer, bytes):
             answered.append(shard_id)
             # We may have stepped down during the wait, and a replica must add nothing to its stream.
-            if self._role.election.leads and learn_tags(self._engine, answer, was_absent=True):
+            if self._role.election.leads and learn_tags(self._engine, answer):
                 log.info(
                     "tags were invalidated while this node did not serve (reported by shard %s)", shard_id
                 )

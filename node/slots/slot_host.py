@@ -49,9 +49,6 @@ class SlotHost(Caller, Protocol):
     def has_lease(self) -> bool: ...
 
     @property
-    def fetches_tags(self) -> bool: ...
-
-    @property
     def handing_over(self) -> bool: ...
 
     @property

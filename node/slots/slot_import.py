@@ -34,7 +34,7 @@ from node.engine.requests.slot_import import arriving_session
 from node.memory.compression import loaded_bytes
 from node.namespaces.statistics import unprotected_bytes
 from node.replication.source import SyncStage
-from node.shard_state import Target, receive_with_slots
+from node.shard_state import receive_with_slots
 from node.slot_databases import databases_of, filled_slots, shift_slots, used_databases
 from node.slots.import_pace import ImportPace
 from node.slots.move_rules import MIXED_DATABASES, NOT_NOW, check_import, may_import
@@ -153,9 +153,9 @@ class SlotImports:
             CommandError: the state cannot be adopted, which ends the import.
         """
         found, node = self._of(session, name), self._node
-        is_new = not node.topology.ranges_of(node.election.shard.id)
+        new = not node.topology.ranges_of(node.election.shard.id)
         try:
-            receive_with_slots(node.engine, kind, texts, Target(is_new, node.fetches_tags))
+            receive_with_slots(node.engine, kind, texts, new=new)
         except CommandError as error:
             self._end(found, error.text.decode("utf-8", "replace"))
             raise

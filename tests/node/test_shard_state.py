@@ -13,7 +13,7 @@ from node import shard_state
 from node.engine.data.rdb import Decoder
 from node.engine.requests.reply import CommandError
 from node.engine.scripts.functions import functions_snapshot, load_library
-from node.shard_state import KINDS, StateKind, Target, receive_with_slots, sent_with_slots
+from node.shard_state import KINDS, StateKind, receive_with_slots, sent_with_slots
 from tests.node.replication.parts import caught_up, clients, running
 from tests.support.oracle import Ours
 from tests.support.waiting import until
@@ -23,7 +23,7 @@ LIBRARY = b"#!lua name=%b\nredis.register_function('%b', function() return '%b' 
 
 def give(source: Ours, target: Ours, *, new: bool) -> None:
     for kind, texts in sent_with_slots(source.engine):
-        receive_with_slots(target.engine, kind, texts, Target(is_new=new, fetches_tags=False))
+        receive_with_slots(target.engine, kind, texts, new=new)
 
 
 def test_a_shard_without_slots_has_all_of_it_afterwards() -> None:
@@ -52,18 +52,11 @@ def test_functions_that_cannot_be_loaded_keep_the_first_slots_away() -> None:
     for new in (True, False):
         if new:
             with pytest.raises(CommandError, match="No functions"):
-                receive_with_slots(
-                    target.engine,
-                    b"FUNCTIONS",
-                    [b"#!lua name=empty\n"],
-                    Target(is_new=new, fetches_tags=False),
-                )
+                receive_with_slots(target.engine, b"FUNCTIONS", [b"#!lua name=empty\n"], new=new)
         else:
-            receive_with_slots(
-                target.engine, b"FUNCTIONS", [b"#!lua name=empty\n"], Target(is_new=new, fetches_tags=False)
-            )
+            receive_with_slots(target.engine, b"FUNCTIONS", [b"#!lua name=empty\n"], new=new)
     with pytest.raises(CommandError, match="does not know"):
-        receive_with_slots(target.engine, b"WISHES", [b"x"], Target(is_new=True, fetches_tags=False))
+        receive_with_slots(target.engine, b"WISHES", [b"x"], new=True)
 
 
 # The kind of the lifecycle test that covers each row, or the reason why none does.
@@ -130,7 +123,7 @@ def test_libraries_are_not_compared_each_with_each() -> None:
     node, codes = Ours(), [LIBRARY % ((b"l%d" % number,) * 3) for number in range(300)]
     node.pipeline([[b"FUNCTION", b"LOAD", code] for code in codes])
     theirs, Counted.comparisons = [Counted(code) for code in codes], 0
-    receive_with_slots(node.engine, b"FUNCTIONS", theirs, Target(is_new=False, fetches_tags=False))
+    receive_with_slots(node.engine, b"FUNCTIONS", theirs, new=False)
     (kind,) = (each for each in KINDS if each.name == b"FUNCTIONS")
     assert list(kind.follow(node.engine, Mock(sole=True, decoder=Mock(functions=theirs)))) == []
     assert Counted.comparisons <= 3 * len(codes)

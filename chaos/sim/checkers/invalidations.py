@@ -20,10 +20,12 @@ class Invalidations:
     Attributes:
         count: the number of operations.
         reads: the number of reads of keys that once had an invalidated value.
+        running: the tags whose INVALIDATE awaits its reply.
     """
 
     def __init__(self) -> None:
         self.count = self.reads = 0
+        self.running: set[bytes] = set()
         self._there: dict[bytes, dict[bytes, bytes]] = {}  # tag -> value -> key
         # Key -> value -> primaries at the time.
         self._gone: dict[bytes, dict[bytes, frozenset[Leadership]]] = {}
@@ -36,6 +38,7 @@ class Invalidations:
     def invalidated(self, tag: bytes, leaderships: frozenset[Leadership]) -> None:
         """An invalidation of this tag was acknowledged while `leaderships` were held."""
         self.count += 1
+        self.running.discard(tag)
         for value, key in self._there.pop(tag, {}).items():
             self._gone.setdefault(key, {})[value] = leaderships
 

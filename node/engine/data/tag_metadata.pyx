@@ -163,11 +163,9 @@ cdef inline bint _waits_for_sweep(Entries entries) noexcept:
 
 # Call it before a batch of invalidations. Within one, a sweep would renew keys that the rest of the batch applies to.
 cdef int _make_room(Entries entries, uint64_t tag_count) except -1:
-    cdef int64_t key_count = 0
-    cdef int number
+    cdef int64_t key_count
     if _waits_for_sweep(entries):
-        for number in range(entries.database_count):
-            key_count += _tagged_count(entries, number)
+        key_count = _all_tagged_count(entries)
         if entries.tag_sweep_target < entries.tags.former.last:
             entries.tag_sweep_target = 0  # begin again, with a version that suffices
         # At this pace the sweep ends before the present generation is full. Otherwise that generation grows a little more.
@@ -239,6 +237,15 @@ cdef inline int64_t _tagged_count(Entries entries, int number) noexcept:
     return 0 if database == NULL or database.tag_metadata == NULL else members_count(database.tag_metadata)
 
 
+# Includes the hidden keys of slots that are being imported.
+cdef int64_t _all_tagged_count(Entries entries) noexcept:
+    cdef int64_t key_count = 0
+    cdef int number
+    for number in range(entries.database_count):
+        key_count += _tagged_count(entries, number)
+    return key_count
+
+
 def has_tag_metadata(Entries entries not None):
     """Whether any key has tags or a freshness limit."""
     cdef int number
@@ -296,12 +303,14 @@ def invalidated_word(Entries entries not None, list tags not None):
     return as_word("invalidated", _span(b"".join(reported)))
 
 
-def learn_invalidated(Entries entries not None, bytes text not None, bint count_as_new=True):
+def learn_invalidated(Entries entries not None, bytes text not None, bint has_leases=False):
     """Applies the invalidations from another member that we have missed.
 
+    They count as made now, because our keys may have been written under later versions since. Without tagged keys or leases
+    they keep their versions: a later one would also remove valid keys that move here from other shards.
+
     Args:
-        count_as_new: they count as made now, because older keys of ours may have got later versions since. Otherwise they keep
-            their versions.
+        has_leases: clients hold leases, whose values will count as written when the lease began.
 
     Returns:
         The PING argument for replicas and the AOF; empty if nothing was new.
@@ -311,7 +320,7 @@ def learn_invalidated(Entries entries not None, bytes text not None, bint count_
     cdef Invalidated found
     cdef Invalidated known
     cdef uint64_t now = entries.tags.version + 1, floor = 0, version = 0
-    cdef uint64_t earliest = now if count_as_new else 0
+    cdef uint64_t earliest = now if has_leases or _all_tagged_count(entries) > 0 else 0
     cdef list missed = [], learned = []
     for at in range(count):
         memcpy(&found, records + at, sizeof(Invalidated))
