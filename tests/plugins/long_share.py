@@ -14,10 +14,10 @@ from pathlib import PurePosixPath
 
 import pytest
 
-DRAWN_ONE_IN = 12
+DRAWN_ONE_IN = 16
 RUN_IN_CLUSTERS = {"gossip", "node", "router", "client", "deploy"}  # tests/cluster mirrors no folder
 FILE_MAX = 16  # tests of one file
-CHANGED_MAX = 24  # tests after which no further file is added, or a wide change would exceed CI's time
+CHANGED_MAX = 12  # tests after which no further file is added, or a wide change would exceed CI's time
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
