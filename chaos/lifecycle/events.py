@@ -357,9 +357,15 @@ class ChangePersistence(Event):
         before = await region.call(region.nodes[0], "CONFIG", "GET", *names)
         for change in rng.sample(self.CHANGES, len(self.CHANGES)):
             for pair in change:
+                if pair == ("write-durability", "fsync"):
+                    await self._until_logs_are_complete(region)
                 await region.send_to(region.nodes, "CONFIG", "SET", *pair)
             await world.writers.progress(20)
+        await self._until_logs_are_complete(region)
         await region.send_to(region.nodes, "CONFIG", "SET", *before)
+
+    async def _until_logs_are_complete(self, region: Region) -> None:
+        """With `fsync`, a primary refuses writes until a log that was just turned on has its base."""
         for node in region.nodes:
             await _until_field(region, node, "grapevine_aof_complete", "1")
 

@@ -110,3 +110,19 @@ def test_the_scenario_refuses_a_cluster_that_promises_less(quorum_cluster: Local
             scenario(quorum_cluster, rounds=1)
     finally:
         assert raw(port, "CONFIG SET write-durability quorum") == ["+OK"]
+
+
+def test_fsync_refuses_writes_until_a_new_log_is_complete(tmp_path: Path) -> None:
+    settings = ("appendonly=no", "write-quorum=1")
+    with running_cluster(tmp_path, shards=1, replicas=0, settings=settings) as cluster:
+        node = cluster.node(cluster.primaries()[0].port)
+        node.set("key", "old")
+
+        pipeline = node.pipeline(transaction=False)
+        pipeline.config_set("appendonly", "yes", "write-durability", "fsync")
+        _, refusal = pipeline.set("key", "early").execute(raise_on_error=False)
+        assert "MISCONF write-durability fsync" in str(refusal)
+
+        wait_until(lambda: not node.info()["grapevine_writes_refused"])
+        assert node.info()["grapevine_aof_complete"]
+        assert node.append("key", "er") == len("older")
