@@ -125,7 +125,7 @@ class Router:
         self.service = service
         self.cluster = ClusterMember(
             service,
-            ClusterHealth(service),
+            ClusterHealth(service, config),
             BackgroundJobs(),
         )
         self.started_ms = boottime_ms()

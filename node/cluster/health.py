@@ -11,6 +11,7 @@ from typing import Final
 from gossip.membership import Membership
 from gossip.removal import was_removed
 from gossip.topology import SLOT_COUNT, Topology
+from node.config.config import Config
 
 # A member has lost contact with the majority after this many lease periods without news of it. In a quiet
 # cluster of 60 members, gossip takes up to 2 lease periods to carry a primary's contact to the last member.
@@ -25,9 +26,10 @@ class ClusterHealth:
             (cluster-require-full-coverage).
     """
 
-    def __init__(self, service: Membership, *, full_coverage: bool = True) -> None:
+    def __init__(self, service: Membership, config: Config, *, full_coverage: bool = True) -> None:
         self.service = service
         self.full_coverage = full_coverage
+        self._config = config
 
     @property
     def id(self) -> str:
@@ -42,6 +44,20 @@ class ClusterHealth:
         """Whether this member is in recent contact with a majority of the voters."""
         silence_ms = self.service.now_ms() - self.service.majority_heard_ms()
         return silence_ms <= MAJORITY_LEASES * self.service.config.lease_ms and not self.topology.replaced
+
+    @property
+    def node_timeout_ms(self) -> int:
+        """How long clients wait for the majority to come back."""
+        return self._config.integer("cluster-node-timeout")
+
+    @property
+    def is_cut_off(self) -> bool:
+        """Whether the majority has been away for longer than a hiccup, or was never reached."""
+        if self.reaches_majority:
+            return False
+        heard_ms = self.service.majority_heard_ms()
+        is_overdue = self.service.now_ms() - heard_ms > self.node_timeout_ms
+        return is_overdue or not heard_ms or bool(self.topology.replaced)
 
     @property
     def covered(self) -> bool:

@@ -107,7 +107,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         migrate: Callable[[str], Awaitable[None]],
         on_lease: Callable[[], None] = lambda: None,
     ) -> None:
-        super().__init__(service, full_coverage=config.flag("cluster-require-full-coverage"))
+        super().__init__(service, config, full_coverage=config.flag("cluster-require-full-coverage"))
         self.engine = engine
         self.replication = replication
         self.copy = replication.copy
@@ -129,7 +129,6 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self.background_jobs, self._migrate = background_jobs, migrate
         self._was_primary = False
         self._failover_log = FailoverLog(self.election, service)
-        self._config = config
         self._migration = ReplicaMigration()
         self._copy_search = CopySearch(self.election, service)
         self.serving = Serving(engine, replication, self.election, self, background_jobs, on_lease)

@@ -615,6 +615,11 @@ FAILOVER_PARAMETERS = (
         " `probe-interval-ms`.",
     ),
     Parameter(
+        "cluster-node-timeout", Integer(0, INT64_MAX), 15000, unit="ms", compared=False,
+        doc="How long clients wait at a member that has lost contact with a majority of the voters. Then they"
+        " get `CLUSTERDOWN`, or are disconnected. Unlike in Redis, it does not delay a failover.",
+    ),
+    Parameter(
         "missing-copy-timeout-ms", Integer(0), 60000, unit="ms", grapevine_only=True,
         doc="A primary that restarted without data waits this long for unreachable nodes that may have a"
         " copy. Then it serves empty, and their copies are lost (docs/operate/failover.md). 0: no limit.",

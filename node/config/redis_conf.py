@@ -227,9 +227,7 @@ MOOT: Final = (
         fixed=("io-threads", "io-threads-do-reads"),
     ),
     _moot(
-        "`lease-ms` and `probe-interval-ms` decide how soon a dead member is replaced: after about a second."
-        " Among replicas the one with the newest data is elected.",
-        ("cluster-node-timeout", _LONG, 15000),
+        "Among replicas the one with the newest data is elected.",
         ("cluster-replica-validity-factor cluster-slave-validity-factor", _COUNT, 10),
     ),
     _moot(
