@@ -7,6 +7,7 @@
     kill-many              just under half of the primaries die at once
     kill-voters            voters die one by one, until no majority is left
     partition              a minority of the machines is cut off
+    blip                   no machine reaches any other
     one-way                one machine cannot send, or cannot receive
     swizzle                half of the machines are cut off one by one, and return in another order
     cut-link               a cut between a primary and one of its replicas
@@ -387,6 +388,12 @@ class Faults:
         self._events.trace(f"machines {few} are cut off from {rest}")
         self._cluster.network.part(few, rest)
         self._until(fault, lambda: self._cluster.network.part(few, rest, mend=True))
+
+    def _blip(self, fault: Fault, _target: Machine) -> None:
+        numbers = range(len(self._cluster.machines))
+        self._events.trace("all links fail")
+        self._cluster.network.part(numbers, numbers)
+        self._until(fault, lambda: self._cluster.network.part(numbers, numbers, mend=True))
 
     def _one_way(self, fault: Fault, target: Machine) -> None:
         """Drops all packets to `target`, or all packets from it."""
@@ -821,6 +828,7 @@ BEGIN: Final[Mapping[str, Callable[[Faults, Fault, Machine], None]]] = {
     "kill": Faults._kill,
     "freeze": Faults._freeze,
     "partition": Faults._partition,
+    "blip": Faults._blip,
     "one-way": Faults._one_way,
     "old-disk": Faults._old_disk,
     "lost-fsync": Faults._lost_fsync,

@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
+from chaos.sim.aftermath import check_one_death
 from chaos.sim.cache_workload import CacheWorkload
 from chaos.sim.checkers import Violation
 from chaos.sim.cluster import Cluster
@@ -202,6 +203,8 @@ def _run(
             second.check_promotion()
         if switches is not None:
             switches.check_recovery()
+        if options.then_death:
+            check_one_death(cluster)
     except Violation as broken:
         violation = str(broken)
         events.trace(violation)

@@ -5,6 +5,7 @@
     liveness_ms = 15000             # how soon after healing everything must work
     durability = ["async", "quorum"]  # one is drawn; async when missing
     recovery = true                 # in the end a majority of the voters is lost, and the rest recovers
+    then_death = true               # after the healing, one process dies (aftermath.py)
     failovers_max = 0               # more failovers are a violation; no limit when missing
 
     [cluster]                       # any number may be a range to draw from
@@ -82,7 +83,7 @@ KINDS: Final = (
     "data-lies", "rot", "migrate", "reshape", "reshard", "cut", "restart-empty", "slow-processors",
     "setting", "save", "restart-changed", "restart-shard", "slow-feed", "durability", "flush", "backup",
     "reshard-partly", "reshard-undone", "fix", "take-slot", "freeze-in-catch-up", "overload",
-    "slow-link", "far-link", "restart-smaller",
+    "slow-link", "far-link", "restart-smaller", "blip",
 )  # fmt: skip
 MOVING: Final = frozenset({"migrate", "reshard", "reshape", "reshard-partly", "reshard-undone", "take-slot"})
 NEED_LEDGER: Final = MOVING | {"flush", "backup", "durability"}
@@ -152,6 +153,7 @@ class Options:
     followers: int = 0
     redis_source: bool = False
     recovery: bool = False
+    then_death: bool = False
     deletes: bool = False
     cache: bool = False
 
@@ -251,6 +253,7 @@ def draw_from(name: str, content: Mapping[str, object], rng: Random) -> Options:
         followers=followers,
         redis_source=bool(followers) and cluster.flag("redis_source", default=None),
         recovery=top.flag("recovery"),
+        then_death=top.flag("then_death"),
     )
     if clients.has("deletes"):
         deletes = rng.random() < clients.chance("deletes") or bool(options.kinds & NEED_LEDGER)
