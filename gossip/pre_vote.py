@@ -42,7 +42,7 @@ class PreVote:
     Attributes:
         verdict: reflects the newest replies, so it may change in any direction.
         due_ms: when to ask again.
-        proposal_id: the running proposal that followed a yes, if any.
+        proposal_id, proposed_ms: the running proposal that followed a yes, if any, and its start.
     """
 
     def __init__(self, shard_id: str, epoch: int, primary: str, lease_ms: int, now_ms: int) -> None:
@@ -50,6 +50,7 @@ class PreVote:
         self.verdict: Verdict = "open"
         self.due_ms = self._began_ms = now_ms
         self.proposal_id: int | None = None
+        self.proposed_ms = 0
         self._primary, self._lease_ms = primary, lease_ms
         self._pause_ms = FIRST_PAUSE_MS
         self._answers: dict[str, _Answer] = {}

@@ -39,7 +39,8 @@ BALLOTS_RESERVED: Final = 1024  # one disk write buys this many rounds; a restar
 PROPOSALS_MAX: Final = 256
 VALUE_BYTES_MAX: Final = (1 << 20) - 2048  # a frame of the bus, less the rest of a vote
 QUICK_ASKS: Final = 4  # requests to a silent voter in one round timeout
-SPARING_READ_ROUNDS: Final = 2  # the first may only teach us a ballot that is high enough
+READ_ROUNDS: Final = 2  # the first may only teach us a ballot that is high enough
+SLOWEST_VOTER_FACTOR: Final = 2
 DECLINED_FLOOR_MS: Final = 5
 COPIES_AT_ONCE: Final = 16  # registers rewritten at a time while the voter set changes
 
@@ -93,8 +94,8 @@ class Timing:
             of this period after each of its requests.
         declined_timeout_ms: the longest wait before a voter that declined is asked again. The first waits are
             shorter, so that a primary is replaced as soon as its lease ends; declining costs no disk write.
-            It is also how long a round waits for the remaining voters after a conflict, so that dead voters
-            do not stall it.
+            It is also the least that a round waits for the remaining voters after a conflict. It waits longer
+            if the first replies were slow.
         backoff_floor_ms, backoff_cap_ms: after a lost round the proposer waits a random part of the floor,
             which doubles with each attempt. The limit is the cap or 4/3 of a round, whichever is larger. The
             randomness separates duelling proposers.
@@ -258,7 +259,10 @@ class Proposal:
     replies: dict[str, Reply] = field(default_factory=dict)
     against: dict[str, None] = field(default_factory=dict)  # voters that reported a conflict this round
     declined: int = 0  # how many `Declined` replies this round got
+    decliners: set[str] = field(default_factory=set)  # the voters that sent them
     asks: int = 0  # how often the current request was sent
+    phase_began_ms: int = 0
+    delays_ms: dict[str, int] = field(default_factory=dict)  # until each voter's first reply in this phase
     round_ends_ms: int = 0
     contention: Contention = field(default_factory=Contention)
     gate: str = ""  # the voter that this round asked first
@@ -270,6 +274,14 @@ class Proposal:
     )
     adopted: bool = False  # `voters` only: we are first completing another member's change
     unknown: bool = False  # an accept was sent, so a failure can no longer report "not applied"
+    is_outbid: bool = False  # a voter has promised a higher ballot than that of this round
+    completes_leftover: bool = False  # this round found a leftover that it could not rule out
+
+    def await_others(self, least_ms: int, now_ms: int) -> None:
+        """Limits the wait for the silent voters, which may be dead, by the time that the others took."""
+        wait_ms = max(least_ms, SLOWEST_VOTER_FACTOR * max(self.delays_ms.values(), default=0))
+        self.round_ends_ms = min(self.round_ends_ms, now_ms + wait_ms)
+        self.wake_ms = min(self.wake_ms, self.round_ends_ms)
 
 
 @dataclass(slots=True)

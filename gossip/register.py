@@ -20,7 +20,12 @@ network.
 
 A round that changes nothing may skip the accept phase. But then a value that only a minority accepted can
 still be decided later. So the unchanged value is rewritten where a caller relies on a change having failed:
-after our own unconfirmed change, and for the slot map, which a primary reads after its predecessor.
+after our own unconfirmed change, for the slot map, which a primary reads after its predecessor, and in a
+repair read.
+
+**A leftover** is an undecided value that should not win any more: the promotion of a candidate that has given
+up. Paxos lets a proposer build on *any* quorum of its promises. So a round that finds a leftover waits for a
+quorum without it, which proves that it was not decided, and overwrites it. Only otherwise is it completed.
 
 **Changing the voters** uses joint consensus, as in Raft. While the register `voters` names both the old and
 the new set, every quorum needs a majority of each. The change has three steps. If the member that drives it
@@ -59,7 +64,7 @@ from gossip.proposal import (
     INVENTORY,
     PROPOSALS_MAX,
     QUICK_ASKS,
-    SPARING_READ_ROUNDS,
+    READ_ROUNDS,
     TABLE,
     VALUE_BYTES_MAX,
     Action,
@@ -131,6 +136,7 @@ class Registers:
         voter_set: the initial set: this member alone, or the set that it received on joining.
         random: seeded source for back-off.
         may_change: our voter calls it before it accepts a change; it enforces leases.
+        is_unwanted: given a register and undecided content, whether that is a leftover.
     """
 
     def __init__(
@@ -141,6 +147,7 @@ class Registers:
         *,
         timing: Timing | None = None,
         may_change: MayChange = always,
+        is_unwanted: Callable[[str, Plain], bool] = lambda _register, _data: False,
     ) -> None:
         self.member_id = member_id
         self.timing = timing or Timing()
@@ -153,9 +160,10 @@ class Registers:
         self.sparing = False
         """Set in a large cluster, where repetitions and repairs could keep busy voters from ever catching up.
 
-        A silent voter is then soon asked less often. One `read` runs at a time, and it gives way to rivals.
+        A silent voter is then soon asked less often. One `read` runs at a time, and it writes only if needed.
         """
         self._random = random
+        self._is_unwanted = is_unwanted
         self._counter = 0
         self._counter_reserved = 0
         self._next_id = 1
@@ -228,8 +236,16 @@ class Registers:
                     self._ask_to_accept(proposal, now_ms)
         return self._finish(now_ms)
 
+    def prolong(self, proposal_id: int, deadline_ms: int) -> None:
+        """Moves a running proposal's deadline to `deadline_ms`, if that is later."""
+        for proposal in self._active.values():
+            if proposal.id == proposal_id and deadline_ms > proposal.deadline_ms:
+                if proposal.round_ends_ms == proposal.deadline_ms:
+                    proposal.round_ends_ms = deadline_ms
+                proposal.deadline_ms = deadline_ms
+
     def read(self, register: str, now_ms: int) -> list[Action]:
-        """Reads the decided value. This also completes a value that was accepted but never learned.
+        """Reads the decided value. This completes or overwrites a value that was accepted but never learned.
 
         No caller waits for the read (see repair.py); it ends with `Decided` or `ProposalFailed` under its own
         id. It does nothing if a local proposal for the register is running, and a later proposal replaces it.
@@ -238,6 +254,7 @@ class Registers:
         if register not in self._active and not waits:
             proposal = self._new_proposal(register, lambda data: data, self._deadline(now_ms, None))
             proposal.gives_way = True
+            proposal.must_write = not self.sparing or register in self.undecided()
             self._enqueue(proposal, now_ms)
         return self._finish(now_ms)
 
@@ -378,6 +395,7 @@ class Registers:
             proposal.contention.lost_to(message.promised.member_id, sender, now_ms)
         if message.ballot != proposal.ballot:
             return  # an answer to a round that is over
+        proposal.delays_ms.setdefault(sender, now_ms - proposal.phase_began_ms)
         self._apply(proposal, EVENTS[type(message)], sender, message, now_ms)
 
     def _apply(self, proposal: Proposal, event: str, sender: str, reply: Reply | None, now_ms: int) -> None:
@@ -421,6 +439,7 @@ class Registers:
         proposal.ballot = Ballot(self._counter, self.member_id)
         proposal.voter_set = self.voter_set
         proposal.value, proposal.refusal, proposal.adopted = None, None, False
+        proposal.is_outbid = proposal.completes_leftover = False
         proposal.attempts += 1
         request: VoteRequest
         if proposal.register == INVENTORY:
@@ -468,7 +487,10 @@ class Registers:
     def _begin_phase(self, proposal: Proposal, request: VoteRequest, now_ms: int) -> None:
         proposal.request = request
         proposal.replies, proposal.against, proposal.declined = {}, {}, 0
+        proposal.decliners.clear()
+        proposal.delays_ms.clear()
         proposal.asks = 0
+        proposal.phase_began_ms = now_ms
         proposal.round_ends_ms = proposal.deadline_ms
         self._ask(proposal, now_ms)
 
@@ -487,16 +509,42 @@ class Registers:
                 self._send(member, proposal.request)
 
     def _on_ask_again(self, proposal: Proposal, sender: str, reply: Reply | None, now_ms: int) -> None:
-        if now_ms >= proposal.round_ends_ms:
-            self._on_rest(proposal, sender, reply, now_ms)
-        else:
+        is_promised = proposal.voter_set.has_quorum(proposal.replies) and not proposal.against
+        if now_ms < proposal.round_ends_ms:
             self._ask(proposal, now_ms)
+        elif is_promised and now_ms < proposal.deadline_ms:  # the silent voters may hold the leftover too
+            self._end_prepare(proposal, now_ms)
+        else:
+            self._on_rest(proposal, sender, reply, now_ms)
 
     def _on_count_promise(self, proposal: Proposal, sender: str, reply: Reply | None, now_ms: int) -> None:
         assert isinstance(reply, Promise)
         proposal.replies[sender] = reply
         if not proposal.voter_set.has_quorum(proposal.replies):
             return
+        voters, holders = proposal.voter_set, self._holders_of_leftovers(proposal)
+        others = {voter: promise for voter, promise in proposal.replies.items() if voter not in holders}
+        if holders and voters.has_quorum(others):
+            proposal.replies, proposal.must_write = others, True
+        proposal.completes_leftover = self._is_leftover(proposal.register, self._highest_accepted(proposal))
+        if proposal.completes_leftover and voters.has_quorum(set(voters.everyone()) - holders):
+            proposal.await_others(self.timing.round_timeout_ms, now_ms)
+        else:
+            self._end_prepare(proposal, now_ms)
+
+    def _holders_of_leftovers(self, proposal: Proposal) -> set[str]:
+        return {
+            voter
+            for voter, promise in proposal.replies.items()
+            if isinstance(promise, Promise) and self._is_leftover(proposal.register, promise.accepted)
+        }
+
+    def _is_leftover(self, register: str, value: Value | None) -> bool:
+        return (
+            value is not None and self._is_news(register, value) and self._is_unwanted(register, value.data)
+        )
+
+    def _end_prepare(self, proposal: Proposal, now_ms: int) -> None:
         if proposal.stops:
             proposal.state, proposal.wake_ms = "promised", proposal.deadline_ms
             self._actions.append(Promised(proposal.id))
@@ -508,8 +556,7 @@ class Registers:
         unconfirmed = self._unconfirmed.get(proposal.register, 0)
         outranks_ours = not proposal.gives_way and 0 < base.version < unconfirmed
         proposal.must_write |= outranks_ours
-        if proposal.register == SLOTS_REGISTER:  # a repair read only has to replace our voter's leftover
-            proposal.must_write |= not proposal.gives_way or SLOTS_REGISTER in self.undecided()
+        proposal.must_write |= proposal.register == SLOTS_REGISTER and not proposal.gives_way
         successor: Value | None
         try:
             successor = self._successor(proposal, base)
@@ -594,6 +641,10 @@ class Registers:
         if sender in proposal.replies:
             return  # it has already agreed; this reply is to a repeated request
         if isinstance(reply, Declined):
+            proposal.decliners.add(sender)
+            if proposal.completes_leftover and proposal.voter_set.has_quorum(proposal.decliners):
+                self._on_rest(proposal, sender, reply, now_ms)  # their promises will rule it out
+                return
             # The old primary still has a lease, which may expire at any moment: retry soon.
             wait_ms = min(self.timing.declined_timeout_ms, DECLINED_FLOOR_MS << min(proposal.declined, 8))
             proposal.declined += 1
@@ -605,13 +656,12 @@ class Registers:
             self._on_rest(proposal, sender, reply, now_ms)
             return
         # Live voters will answer soon. Later attempts wait longer, in case the network is slow.
-        wait_ms = self.timing.declined_timeout_ms * min(proposal.attempts, 8)
-        proposal.round_ends_ms = min(proposal.round_ends_ms, now_ms + wait_ms)
-        proposal.wake_ms = min(proposal.wake_ms, proposal.round_ends_ms)
+        proposal.await_others(self.timing.declined_timeout_ms * min(proposal.attempts, 8), now_ms)
 
     def _on_note_ballot(self, proposal: Proposal, sender: str, reply: Reply | None, _now_ms: int) -> None:
         if isinstance(reply, Conflict):
             self._counter = max(self._counter, reply.promised.counter)
+            proposal.is_outbid |= reply.promised > proposal.ballot
             proposal.reasons[sender] = f"promised to {reply.promised.member_id[:8]}"
         else:
             assert isinstance(reply, Declined)
@@ -637,7 +687,8 @@ class Registers:
             span_ms = min(span_ms, self.timing.round_timeout_ms // 3)
         if proposal.gate != self.member_id:
             self.acceptor.let_others_in(proposal.register, proposal.ballot)
-        if self.sparing and proposal.gives_way and proposal.attempts >= SPARING_READ_ROUNDS:
+        has_rival = self.sparing or proposal.is_outbid
+        if has_rival and proposal.gives_way and proposal.attempts >= READ_ROUNDS:
             self._next_in_queue(proposal, now_ms)  # the rival's round repairs the register too
             return
         proposal.state = "resting"

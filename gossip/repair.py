@@ -1,22 +1,25 @@
-"""Recovers register values that a majority accepted but no member has learned.
+"""Gives a change that some voters have accepted, and no member has learned, its one outcome.
 
 A change is decided as soon as a majority of the voters has accepted it, but only its proposer learns that. If
 the proposer is cut off at that moment and never retries, the cluster is stuck. Those voters refuse a lease to
 the primary that all members still believe in, and no member has a reason to propose. One round with the
 identity change (CASPaxos's read) fixes that: it finds the highest accepted value, has it accepted again, and
-learns it.
+learns it. A promotion that only a minority has accepted is overwritten instead (register.py).
 
 A register is in doubt for these reasons:
 
     accepted   our voter accepted a newer version than the one we know as decided
     unknown    one of our proposals ended with an unknown outcome
     leaseless  the register names us as primary, but no majority grants us the lease
+    lapsed     we have our lease back, but voters may have accepted a candidate while it was gone
 
 Each of these is normal for a few ms during a decision, so we wait for one lease. We add up to half a lease at
 random, because several voters notice at once and their rounds would conflict. The first to finish gossips the
 value, which settles the others' doubts. The wait doubles between attempts, because a read cannot fix every
-cause. A majority may be unreachable, or a minority may have accepted a new primary that the others rightly
-decline while the old lease runs.
+cause: a majority may be unreachable.
+
+With slow voters a decision takes longer than a lease, and a read would outbid it. So the wait begins again at
+each sign that another member is at work on the register, up to a limit: that member may never succeed.
 
 Rejected: telling the voters which accepted values are decided. That costs a message to each voter for every
 change. The same partition would lose it, so this repair would still be needed.
@@ -27,14 +30,16 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Final, Literal, TypeAlias
 
-Reason: TypeAlias = Literal["accepted", "unknown", "leaseless"]
+Reason: TypeAlias = Literal["accepted", "unknown", "leaseless", "lapsed"]
 
 DOUBLINGS_MAX: Final = 4
+GIVE_WAY_LEASES_MAX: Final = 10
 
 
 @dataclass(slots=True)
 class _Doubt:
     due_ms: int
+    postponed_ms: int = 0  # since the last read
     attempts: int = 0
     reasons: dict[Reason, None] = field(default_factory=dict)
 
@@ -55,9 +60,21 @@ class Repair:
         """Notes a reason to suspect an unlearned decision. Repeating the call is harmless."""
         doubt = self._doubts.get(register)
         if doubt is None:
-            jitter_ms = self._rng.randrange(self._delay_ms // 2 + 1)
-            doubt = self._doubts[register] = _Doubt(now_ms + self._delay_ms + jitter_ms)
+            doubt = self._doubts[register] = _Doubt(now_ms + self._first_wait_ms())
         doubt.reasons[reason] = None
+
+    def _first_wait_ms(self) -> int:
+        return self._delay_ms + self._rng.randrange(self._delay_ms // 2 + 1)
+
+    def give_way(self, register: str, now_ms: int) -> None:
+        """Postpones the read of a register on which another member is working."""
+        doubt = self._doubts.get(register)
+        if doubt is None or doubt.due_ms >= now_ms + self._delay_ms:
+            return
+        if doubt.postponed_ms < GIVE_WAY_LEASES_MAX * self._delay_ms:
+            due_ms = now_ms + self._first_wait_ms()
+            doubt.postponed_ms += due_ms - doubt.due_ms
+            doubt.due_ms = due_ms
 
     def settle(self, register: str, reasons: Iterable[Reason]) -> None:
         """Removes these reasons. A register without reasons needs no read."""
@@ -87,5 +104,6 @@ class Repair:
                 found.append(register)
                 span_ms = self._delay_ms << min(doubt.attempts, DOUBLINGS_MAX)
                 doubt.attempts += 1
+                doubt.postponed_ms = 0
                 doubt.due_ms = now_ms + span_ms + self._rng.randrange(span_ms + 1)
         return found

@@ -38,9 +38,10 @@ from gossip.repair import Repair
 from gossip.topology import SHARD_PREFIX, MemberView, ShardView, is_shard_register, shard_register
 from gossip.views import check_content
 from gossip.voters import VoterPolicy, next_voters
-from gossip.votes import VOTERS, Accept, Message, MessageError, Plain, Value, VoterSet, decode
+from gossip.votes import VOTERS, Accept, Message, MessageError, Plain, Value, VoteRequest, VoterSet, decode
 
 ACTIONS_MAX: Final = 16_384
+ELECTION_TIMEOUTS_MAX: Final = 6  # voters whose disks have failed say yes for ever, and never vote
 OURS: Final = 0
 """The incarnation in our lease requests to our own voter. It is constant: both end with this process."""
 
@@ -94,6 +95,7 @@ class Voting:
                 round_timeout_ms=config.round_timeout_ms, proposal_timeout_ms=config.propose_timeout_ms
             ),
             may_change=self.may_change,
+            is_unwanted=self._deposes_primary,
         )
         self.granted = LeaseVoter(config.lease_ms, forgot_until_ms)
         self._electorate = self.registers.voter_set.voters
@@ -144,7 +146,7 @@ class Voting:
     def track_lease(self, shard_id: str, epoch: int, now_ms: int) -> None:
         """Sets the shard that we lead and need a lease for; '' for none."""
         if self.held.shard_id != shard_id:
-            self.repair.settle(shard_register(self.held.shard_id), ("leaseless",))
+            self.repair.settle(shard_register(self.held.shard_id), ("leaseless", "lapsed"))
         if shard_id:
             self.pre_vote = self._release = None
         self.held.serve(shard_id, epoch, self.voter_set, now_ms)
@@ -166,7 +168,7 @@ class Voting:
         )
         vote = self.pre_vote
         if vote is not None and vote.verdict == "yes" and register == shard_register(vote.shard_id):
-            vote.proposal_id = proposal_id
+            vote.proposal_id, vote.proposed_ms = proposal_id, self._now_ms()
         self.queue(actions)
         return proposal_id
 
@@ -191,7 +193,10 @@ class Voting:
             PeerError: the payload is malformed.
         """
         try:
-            self.queue(self.registers.receive(sender, decode(payload), self._now_ms()))
+            message = decode(payload)
+            if isinstance(message, VoteRequest):
+                self.repair.give_way(message.register, self._now_ms())
+            self.queue(self.registers.receive(sender, message, self._now_ms()))
         except MessageError as error:
             raise PeerError("malformed", str(error)) from None
 
@@ -231,7 +236,7 @@ class Voting:
             if isinstance(action, PersistVotes | Learned):
                 self._review(action.register, now_ms)
             elif isinstance(action, Decided):
-                self.repair.settle(action.register, ("unknown",))
+                self.repair.settle(action.register, ("unknown", "lapsed"))
             elif (
                 isinstance(action, ProposalFailed)
                 and isinstance(action.error, NoMajority)
@@ -264,6 +269,18 @@ class Voting:
             self.repair.doubt(register, "accepted", now_ms)
         else:
             self.repair.settle(register, ("accepted",))
+
+    def _deposes_primary(self, register: str, data: Plain) -> bool:
+        """Whether `data` replaces a shard's decided primary, which we are not about to replace ourselves."""
+        decided, vote = self.decided.get(register), self.pre_vote
+        if decided is None or not is_shard_register(register):
+            return False
+        shard_id = register.removeprefix(SHARD_PREFIX)
+        if vote is not None and vote.shard_id == shard_id and vote.verdict == "yes":
+            return False
+        return (
+            ShardView.from_data(shard_id, data).primary != ShardView.from_data(shard_id, decided.data).primary
+        )
 
     def voters_due(
         self,
@@ -319,6 +336,8 @@ class Voting:
         self._note_electorate(now_ms)
         if request.lease_ms == 0:
             wait_ms = self._wait_ms(self.newest_shard(request.shard_id), sender, now_ms)
+            if wait_ms == 0:
+                self.repair.give_way(shard_register(request.shard_id), now_ms)
         elif self.registers.is_voter:
             shard = self.newest_shard(request.shard_id)
             asked = (incarnation, request.sent_ms)
@@ -336,10 +355,14 @@ class Voting:
             return
         self.held.answered(sender, grant.sent_ms, now_ms, demands_confirmation=grant.wait_ms >= 0)
         if grant.granted_ms > 0:
+            had_lapsed = 0 < self.held.valid_until_ms <= now_ms
             self.held.granted(sender, grant.shard_id, grant.epoch, grant.sent_ms, grant.granted_ms, now_ms)
             self._notify_lease()
             if self.held.valid_until_ms > now_ms:
-                self.repair.settle(shard_register(self.held.shard_id), ("leaseless",))
+                register = shard_register(self.held.shard_id)
+                self.repair.settle(register, ("leaseless",))
+                if had_lapsed and not self.registers.sparing:
+                    self.repair.doubt(register, "lapsed", now_ms)
 
     def renewals(self, now_ms: int, slack_ms: int) -> tuple[LeaseRequest, tuple[str, ...]] | None:
         """Returns the request that is due within `slack_ms`, and the other voters to send it to.
@@ -370,7 +393,12 @@ class Voting:
         return False
 
     def _count_pre_vote(self, vote: PreVote) -> None:
-        if not vote.count(self.voter_set):
+        has_changed = vote.count(self.voter_set)
+        if vote.verdict == "yes" and vote.proposal_id is not None:  # the voters are there, however slow
+            timeout_ms = self._config.propose_timeout_ms
+            latest_ms = vote.proposed_ms + ELECTION_TIMEOUTS_MAX * timeout_ms
+            self.registers.prolong(vote.proposal_id, min(self._now_ms() + timeout_ms, latest_ms))
+        if not has_changed:
             return
         if vote.verdict == "no" and vote.proposal_id is not None:  # the primary got its lease back first
             proposal_id, register = vote.proposal_id, shard_register(vote.shard_id)
@@ -379,6 +407,7 @@ class Voting:
                 register, self.voter_set, self.voter_set.everyone(), vote.objections, unknown=True
             )
             self.queue([ProposalFailed(proposal_id, register, error)])
+            self.queue(self.registers.read(register, self._now_ms()))  # takes our promotion back
         self._lease_moved()
 
     def release(self, now_ms: int) -> LeaseRelease | None:

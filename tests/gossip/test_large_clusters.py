@@ -112,4 +112,4 @@ def test_repairs_of_a_large_cluster_take_turns_and_give_way(sparing: bool) -> No
         for voter in VOTERS:
             registers.receive(voter, Conflict("shard/x", asked.ballot, Ballot(now_ms + 9, "rival")), now_ms)
         actions = registers.tick(now_ms + 50)
-    assert registers.proposal_count == (0 if sparing else 2)
+    assert registers.proposal_count == (0 if sparing else 1)

@@ -46,7 +46,7 @@ def test_a_no_ends_the_proposal_that_followed_a_yes() -> None:
     (failed,) = [action for action in house.voting.actions() if isinstance(action, ProposalFailed)]
     assert failed.proposal_id == proposal_id
     assert "renews its lease" in str(failed.error)
-    assert house.voting.registers.proposal_count == 0
+    assert house.voting.registers.proposal_count == 1  # the read that takes the promotion back
 
 
 def test_a_lease_is_extended_only_after_a_confirmation() -> None:

@@ -859,3 +859,14 @@ def test_two_proposers_that_block_each_others_voter_both_finish(round_timeout_ms
             world.up[voter].acceptor.handle(Prepare("r", Ballot(0, rival), world.voter_set), 0)
         keys = [world.propose(member, member[-1]) for member in world.ids]
         assert [type(each) for each in world.settle(*keys)] == [Decided, Decided], seed
+
+
+@pytest.mark.parametrize("seeds", [4, pytest.param(100, marks=pytest.mark.long)])
+def test_overwriting_leftovers_never_undoes_a_decision(seeds: int) -> None:
+    """Every other member treats all undecided values as leftovers. The rest complete them, as 0.9 does."""
+
+    def make(member: str, voters: VoterSet, rng: random.Random) -> Registers:
+        return Registers(member, voters, rng, is_unwanted=lambda _register, _data: int(member, 16) % 2 == 1)
+
+    for seed in range(seeds):
+        rough_weather(World(seed, 6, voters=5, make=make), 60, voter_changes=seed % 2 == 1)

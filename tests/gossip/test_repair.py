@@ -174,6 +174,7 @@ def test_a_proposal_that_ended_as_unknown_is_read_again() -> None:
     assert house.reading == 1
     ballot = registers.acceptor.ledgers["slots"].promised
     house.voting.on_message(P, Promise("slots", ballot, ballot, Value(1, ((0, 5, "s"),))).to_wire())
+    house.voting.on_message(P, Accepted("slots", ballot).to_wire())
     assert house.reading == 0
     assert house.voting.repair.next_due_ms() is None
     house.voting.on_message(P, Conflict("slots", ballot, ballot).to_wire())  # too late to matter

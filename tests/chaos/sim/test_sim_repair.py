@@ -6,7 +6,6 @@ from chaos.sim.cluster import Cluster
 from chaos.sim.events import Events
 from chaos.sim.network import Network, Weather
 from gossip.register import Registers
-from gossip.repair import Repair
 from gossip.topology import ShardView
 
 REGISTER = "shard/s0"
@@ -60,7 +59,7 @@ def test_a_change_that_nobody_heard_of_is_found(seed: int, monkeypatch: pytest.M
         monkeypatch.setattr("node.cluster.serving.LEASELESS_LEASES", 1_000)
         monkeypatch.setattr(Registers, "_is_news", lambda *_: False)
         if blind:
-            monkeypatch.setattr(Repair, "due", lambda self, now_ms: [])
+            monkeypatch.setattr(Registers, "read", lambda *_: [])
         trouble = fifteen_seconds_later(str(seed))
         if blind:
             assert "slot 0 is served by nobody" in trouble
