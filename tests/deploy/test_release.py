@@ -37,8 +37,9 @@ def release(checkout: Path, *words: str, repository: str = REPOSITORY) -> subpro
 
 
 @needs("actionlint")
-def test_the_workflow_is_valid() -> None:
-    done = subprocess.run(["actionlint", WORKFLOW], capture_output=True, text=True, check=False)
+@pytest.mark.parametrize("workflow", sorted(WORKFLOW.parent.iterdir()), ids=lambda path: path.name)
+def test_the_workflow_is_valid(workflow: Path) -> None:
+    done = subprocess.run(["actionlint", workflow], capture_output=True, text=True, check=False)
     assert (done.returncode, done.stdout) == (0, ""), done.stderr
 
 
