@@ -21,6 +21,11 @@ def takes_moving_slots(version: str) -> bool:
     return is_at_least(version, SLOTS_MOVE_SINCE)
 
 
+def numbers_of(version: str) -> tuple[int, ...]:
+    """The key that sorts versions. As text, 0.10 would come before 0.9."""
+    return tuple(int(each) for each in version.split(".") if each.isdecimal())
+
+
 def is_at_least(version: str, oldest: tuple[int, int]) -> bool:
     """Whether a member's version is `oldest` or newer. A malformed version counts as a newer one."""
     numbers = version.split(".")[: len(oldest)]

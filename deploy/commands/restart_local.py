@@ -60,7 +60,7 @@ from deploy.operations.rolling import (
 from deploy.operations.stopping import Unsaved, find_unsaved, refuse_data_loss
 from node.config.config import Config, ConfigError
 from node.slots.shape_planner import some
-from node.version import GRAPEVINE_VERSION
+from node.version import GRAPEVINE_VERSION, numbers_of
 
 if TYPE_CHECKING:
     from deploy.local.report import Reporter
@@ -215,7 +215,8 @@ class RollingRestart:
                 f"{error}. {await self._go_back(old_settings, touched, stop, force=force)}"
             ) from None
         if others := {view.version for view in views.values()} - {GRAPEVINE_VERSION}:
-            self._reporter.note(f"the launcher still starts version {min(others)}, not {GRAPEVINE_VERSION}")
+            oldest = min(others, key=numbers_of)
+            self._reporter.note(f"the launcher still starts version {oldest}, not {GRAPEVINE_VERSION}")
         if password := last_settings(changes).get("requirepass"):
             await require_password(list(views), WantedPassword(password, is_new=True, replaces=True))
         for text in await overridden(min(views), changes):

@@ -37,6 +37,7 @@ from deploy.operations.rolling import (
     wait_out_leases,
 )
 from deploy.operations.stopping import Unsaved, find_unsaved, refuse_data_loss
+from node.version import numbers_of
 
 if TYPE_CHECKING:
     from deploy.local.report import Reporter
@@ -105,7 +106,7 @@ async def _roll(
         upgraded = "" if version == view.version else f"; version {view.version} -> {version}"
         changes = describe_changes(before, await own_parameters(view))
         reporter.note(f"{view.address} restarted{upgraded}{changes}")
-    versions = " and ".join(sorted({view.version for view in views.values()}))
+    versions = " and ".join(sorted({view.version for view in views.values()}, key=numbers_of))
     reporter.note(
         f"all {len(views)} processes have restarted, and the cluster is healthy (version {versions})"
     )
