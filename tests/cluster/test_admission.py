@@ -12,6 +12,7 @@ from node.commands import all_commands
 from router.sentinel import OWN_CONNECTION
 from tests.cluster.group import Group, running_group
 from tests.cluster.local import process, raw
+from tests.support.live_files import read_files
 from tests.support.oracle import Wire
 from tests.support.waiting import wait_until
 
@@ -131,9 +132,9 @@ def test_the_proxy_looks_like_a_primary(group: Group) -> None:
 
 def test_no_other_user_can_read_data_or_state(group: Group) -> None:
     assert raw(group.nodes[0], LOGIN, "SAVE")[1] == "+OK"
-    files = [each for each in group.directory.rglob("*") if each.is_file()]
+    files = read_files(group.directory)
     assert {".rdb", ".aof", ".msgpack", ".json"} <= {each.suffix for each in files}
-    assert {each.suffix for each in files if each.stat().st_mode & 0o077} <= {".log", ".lock"}
+    assert {each.suffix for each in files if files[each].status.st_mode & 0o077} <= {".log", ".lock"}
 
 
 @pytest.mark.long

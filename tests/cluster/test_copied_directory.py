@@ -1,7 +1,6 @@
 """Somebody copies the directory of a running cluster and starts the copy."""
 
 import os
-import shutil
 import signal
 import subprocess
 import sys
@@ -14,6 +13,7 @@ from client.ports import BUS_OFFSET, free_ports
 from deploy.local.record import read_record
 from gossip.state import STATE_FILE, decode_state, encode_state
 from tests.cluster.local import HERE, grapevine, running_cluster
+from tests.support.live_files import copy_files
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended]
@@ -32,8 +32,7 @@ def live(tmp_path_factory):
 
 @pytest.fixture
 def copy(live, tmp_path):
-    passing = shutil.ignore_patterns("*.tmp", "*.old", "temp-*")
-    return shutil.copytree(live.directory, tmp_path / "copy", ignore=passing)
+    return copy_files(live.directory, tmp_path / "copy")
 
 
 def start(stack, kind, directory, port):
@@ -108,7 +107,7 @@ def test_a_stopped_member_may_move_and_then_its_old_directory_is_the_copy(live, 
     home = live.directory / f"node-{port}"
     wait_until(lambda: "fail" in nodes_line(live, member_id), "the member has gone")
     with ExitStack() as stack:
-        moved = start(stack, "node", shutil.copytree(home, tmp_path / "moved"), moved_port)
+        moved = start(stack, "node", copy_files(home, tmp_path / "moved"), moved_port)
         wait_until(lambda: f":{moved_port}@" in nodes_line(live, member_id), "the member has moved")
         assert_stops(start(stack, "node", home, port), moved_port)
         assert moved.poll() is None

@@ -15,6 +15,7 @@ from tests.cluster.group import running_group
 from tests.cluster.local import running_cluster
 from tests.cluster.long_requests import encode
 from tests.cluster.stall_figures import END, exchange, processor_ms
+from tests.support.live_files import copy_files
 from tests.support.long_commands import LONG, PATTERN, is_answered, peak_bytes, running
 from tests.support.oracle import NodeServer, Wire
 from tests.support.protocol import request
@@ -175,7 +176,7 @@ def test_a_snapshot_and_a_rewritten_log_have_whole_writes(cluster, tmp_path):
     assert info["sync_full"] == full_syncs
     primary.pipeline(False).set("{w}last", 1).execute_command("WAITAOF", 1, 0, 0).execute()
     shutil.copy(cluster.directory / f"node-{port}" / "dump.rdb", tmp_path)
-    shutil.copytree(cluster.directory / f"node-{port}" / "appendonlydir", tmp_path / "appendonlydir")
+    copy_files(cluster.directory / f"node-{port}" / "appendonlydir", tmp_path / "appendonlydir")
     for appendonly in ("no", "yes"):
         with (
             NodeServer("--dir", str(tmp_path), "--set", f"appendonly={appendonly}") as server,

@@ -10,6 +10,7 @@ import pytest
 from chaos.faults.processes import freeze, prove, thaw
 from client.topology import Address
 from tests.cluster.local import running_cluster
+from tests.support.live_files import read_files
 from tests.support.long_commands import LONG, PATTERN, running
 from tests.support.oracle import NodeServer, Wire
 from tests.support.protocol import request
@@ -131,7 +132,7 @@ def test_work_that_begins_during_a_script_leaves_the_log_whole(tmp_path, job):
             [[job], *transfer("script", 100), *transfer("exec", 100), [b"SET", b"k", b"1"]]
         )
         assert replies[-1] == b"+OK\r\n"
-        logs = b"".join(each.read_bytes() for each in sorted(tmp_path.glob("appendonlydir/*.incr.aof")))
+        logs = b"".join(file.data for path, file in read_files(tmp_path).items() if path.match("*.incr.aof"))
         os.kill(server.pid, signal.SIGKILL)
     assert all(b"\r\n#" not in each.partition(b"EXEC")[0] for each in logs.split(b"MULTI")[1:])
     with NodeServer(*options) as server, server.connect() as wire:

@@ -16,6 +16,7 @@ from node.config.parameter_kinds import BadValue, Choice, Parameter, YesNo
 from node.config.redis_conf import EFFECTIVE_PARAMETERS
 from tests.cluster.access import connect
 from tests.cluster.local import LocalCluster, grapevine, process, running_cluster, up
+from tests.support.live_files import read_files
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended]
@@ -293,14 +294,14 @@ def test_a_crash_after_the_log_is_turned_on_again_loads_the_newest_files(tmp_pat
         switch("yes")
         switch("no")
         assert answer("SET", "k", "in the snapshot") and answer("SAVE")  # noqa: PT018
-        before = {each: each.read_bytes() for each in files.iterdir()}
+        before = read_files(files)
         switch("yes")
         assert answer("SET", "k", "in the new log")
         wait_until(lambda: answer("WAITAOF", 1, 0, 100)[0])
         node.kill()
     if not log_is_replaced:  # as if the first rewrite had not ended
-        for each, data in before.items():
-            each.write_bytes(data)
+        for path, file in before.items():
+            path.write_bytes(file.data)
     for _ in range(2):
         with process(*words, log=tmp_path / "log") as node:
             found = wait_until(lambda: answer("GET", "k"), describe=(tmp_path / "log").read_text)

@@ -220,12 +220,16 @@ async def test_members_with_a_key_live_together_and_change_it(tmp_path: Path) ->
                 version = (await services[0].wait_changed(version)).version
                 suspicions.extend(other.id for other in services if status(services[0], other) != "alive")
 
+        async def hears_from_others(service) -> None:
+            count = service.statistics().datagrams_in
+            await until(lambda: service.statistics().datagrams_in >= count + 2)
+
         async with trio.open_nursery() as nursery:
             nursery.start_soon(watch)
             for ring in (Keyring((OLD, NEW)), Keyring((NEW, OLD)), Keyring((NEW,))):
                 for service in services:
                     service.use_keys(ring)
-                    await trio.sleep(0.1)  # members with different rings talk to each other meanwhile
+                    await hears_from_others(service)
                 await services[2].propose("slots", lambda old: old or ((0, 9, "s"),))
             nursery.cancel_scope.cancel()
         assert suspicions == []

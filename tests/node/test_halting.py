@@ -28,7 +28,13 @@ from tests.support.long_commands import LONG, PATTERN, running
 from tests.support.oracle import NodeServer, Ours, RedisServer
 from tests.support.protocol import request
 from tests.support.pumps import make
-from tests.support.waiting import wait_until
+from tests.support.waiting import until, wait_until
+
+
+async def let_others_run():
+    """The pump never blocks, so `wait_all_tasks_blocked` would not return."""
+    for _ in range(50):
+        await trio.lowlevel.checkpoint()
 
 
 @asynccontextmanager
@@ -48,7 +54,7 @@ async def halted(ours):
         leave.set()
         while not job.done:
             await trio.lowlevel.checkpoint()
-        await trio.sleep(0.01)
+        await let_others_run()
         nursery.cancel_scope.cancel()
 
 
@@ -82,12 +88,13 @@ async def test_only_tasks_that_ask_for_it_run_during_a_halt():
 
     async with trio.open_nursery() as nursery:
         await nursery.start(node)
-        await trio.sleep(0.01)
+        await until(lambda: go.statistics().tasks_waiting == 4)
         async with halted(Ours()):
             go.set()
             scope.cancel()
             when_open(lambda: ran.append(("callback", is_halted())))
-            await trio.sleep(0.05)
+            await until(lambda: ran)
+            await let_others_run()
             assert ran == [("free child", True)]
     assert ran[1] == ("callback", False)
     assert sorted(ran[2:]) == [(name, False) for name in ("cancelled", "held child", "root", "thread")]

@@ -16,6 +16,7 @@ from deploy.commands.screen import Screen
 from deploy.operations.namespaces import quota_harms
 from node.config.namespace_definitions import Definition
 from tests.support.in_process import start_node
+from tests.support.waiting import until
 
 KEYS = 400
 
@@ -44,9 +45,11 @@ async def test_the_foreseen_harm_is_the_real_one(address, values, harm):
     assert [each for each in ("evict", "refuse") if f"will {each}" in said] == [harm] * bool(harm)
     await call(address, "CONFIG", "SET", *(word for pair in values.items() for word in pair))
     is_refused = isinstance(await call(address, "SET", "k", "v"), ErrorReply)
-    with trio.fail_after(30):
-        while (await call(address, "DBSIZE") < 0.8 * KEYS) != (harm == "evict"):  # noqa: ASYNC110
-            await trio.sleep(0.01)
+
+    async def evicts_as_foreseen():
+        return (await call(address, "DBSIZE") < 0.8 * KEYS) == (harm == "evict")
+
+    await until(evicts_as_foreseen)
     assert is_refused == (harm == "refuse") or values["maxmemory"] == "512"
 
 

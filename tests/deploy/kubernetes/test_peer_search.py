@@ -47,8 +47,9 @@ async def pods(nursery, tmp_path, monkeypatch):
 
 async def test_the_search_for_a_pod_without_a_process_slows_down(pods):
     pods.search(await pods.start(0, founds=True), 2)
-    await trio.sleep(0.65)
-    assert pods.lookups <= 2 * 3  # at 0, 0.1 and 0.3 s
+    began_s = trio.current_time()
+    await until(lambda: pods.lookups > 2 * 3)  # those are at 0, 0.1 and 0.3 s
+    assert trio.current_time() - began_s > 0.65
 
 
 async def test_only_the_pod_with_a_foreign_volume_is_blamed_and_no_new_pod_joins_it(pods):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Iterator
 from itertools import product
 from pathlib import Path
@@ -14,6 +13,7 @@ from node.engine.data.digest import digest
 from node.engine.data.field_expiry import expire_fields
 from tests.node.persistence.parts import Lasting
 from tests.support.engines import Clocked
+from tests.support.live_files import copy_files
 from tests.support.waiting import wait_until
 
 BOTH = "FIELDS 2 x y"
@@ -87,7 +87,7 @@ def test_replica_and_log_agree_with_a_killed_primary(tmp_path: Path) -> None:
             assert wire.call(b"WAIT", b"1", b"20000") == b":1\r\n"
         # Neither gets the HDELs with which the primary removes the expired fields later.
         replica.call(b"REPLICAOF", b"NO", b"ONE")
-        shutil.copytree(primary.directory / "appendonlydir", restarted.directory / "appendonlydir")
+        copy_files(primary.directory / "appendonlydir", restarted.directory / "appendonlydir")
         restarted.start()
         primary.call(b"DEBUG", b"SET-ACTIVE-EXPIRE", b"1")
         wait_until(

@@ -19,6 +19,7 @@ from node.snapshots.paced_snapshot import take_functions
 from tests.support.long_commands import SANITIZED
 from tests.support.oracle import Ours
 from tests.support.protocol import Incomplete, request, split_replies
+from tests.support.waiting import until
 
 KILLED = b"-ERR Error running script: Script killed by user with SCRIPT KILL. script: "
 BUSY = b"-BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.\r\n"
@@ -70,15 +71,10 @@ class Served:
             await client.close()
 
     async def wait_halted(self) -> None:
-        await self._until(True)
+        await until(is_halted)
 
     async def wait_ended(self) -> None:
-        await self._until(False)
-
-    async def _until(self, halted: bool) -> None:
-        with trio.fail_after(10):
-            while is_halted() is not halted:  # noqa: ASYNC110 (nobody announces it)
-                await trio.sleep(0.001)
+        await until(lambda: not is_halted())
 
 
 @asynccontextmanager
@@ -188,11 +184,10 @@ async def test_a_script_that_has_written_is_not_killed(served: Served) -> None:
 async def test_nobody_sees_or_changes_half_of_a_script(served: Served) -> None:
     served.scripts.busy_after_ms = 20
     one, waits = await served.connect(), await served.connect()
-    await one.ask("SET", "short", "lived", "PX", "100")
     await waits.send("BLPOP", "list", "0")
-    await trio.sleep(0.02)
+    await until(lambda: any(each.blocked for each in served.ours.pump.sessions.values()))
     await one.send("MULTI")
-    await one.send("SET", "before", "1")
+    await one.send("SET", "short", "lived", "PX", "100")
     await one.send(
         "EVAL",
         "redis.call('RPUSH', 'list', 'x') " + SPIN % 0.3 + " return {redis.call('LLEN', 'list'),"

@@ -11,6 +11,7 @@ from tests.node.follow.clusters import LIBRARY, Peer, ask, run, start_ours, unti
 from tests.support.certificates import Authority
 from tests.support.foreign_module import foreign_module
 from tests.support.in_process import call, pipeline
+from tests.support.live_files import read_files
 from tests.support.peers import needs, peers
 from tests.support.waiting import until
 
@@ -205,6 +206,6 @@ async def test_tls_and_a_login_work_and_the_password_is_not_stored(nursery, tmp_
         assert await ask(new.address, *words, await trio.Path(authority.file).read_text()) == b"OK"
         await new.caught_up()
     assert await call(new.address, "GET k") == b"v"
-    stored = b"".join(path.read_bytes() for path in tmp_path.rglob("*") if path.is_file())
+    stored = b"".join(each.data for each in read_files(tmp_path).values())
     assert b"sealed_password" in stored
     assert b"s3cret" not in stored + await call(new.address, "FOLLOW STATUS")

@@ -4,7 +4,6 @@ misses the files."""
 import errno
 import itertools
 import os
-import shutil
 import tempfile
 import threading
 import time
@@ -22,6 +21,7 @@ from node.persistence.manifest import LogFile, LogManifest
 from node.snapshots.disk import Files
 from node.snapshots.saving import SaveCancelled
 from tests.support.in_process import TIMEOUT_MS, call, pipeline, start_node
+from tests.support.live_files import copy_files, read_files
 from tests.support.waiting import LIMIT_S, until
 
 MANIFEST = "appendonly.aof.manifest"
@@ -32,13 +32,12 @@ def info(node, name):
 
 
 def contents(directory: Path) -> set[bytes]:
-    return {each.read_bytes() for each in directory.iterdir()}
+    return {each.data for each in read_files(directory).values()}
 
 
 async def restarted(nursery, tmp_path, node, *settings):
     """A new node on a copy of the files as they are now, which is what a kill would leave."""
-    copy = Path(tempfile.mkdtemp(dir=tmp_path))
-    shutil.copytree(node.config.text("dir"), copy, dirs_exist_ok=True)
+    copy = copy_files(node.config.text("dir"), Path(tempfile.mkdtemp(dir=tmp_path)))
     return await start_node(nursery, tmp_path, f"dir={copy}", *settings)
 
 
@@ -124,7 +123,7 @@ async def test_failing_rewrites_add_one_increment_however_often_they_fail(nurser
     assert await call((await restarted(nursery, tmp_path, node, "appendonly=yes"))[1], "DBSIZE") == 12
     await call(address, "BGREWRITEAOF")
     await until(lambda: not log.rewriting)
-    assert {each.name for each in log.directory.iterdir()} == {
+    assert {each.name for each in read_files(log.directory)} == {
         MANIFEST,
         *(f.name for f in log.manifest.files()),
     }

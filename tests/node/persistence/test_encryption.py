@@ -12,6 +12,7 @@ import pytest
 
 from node.engine.requests.reply import Status
 from tests.node.persistence.parts import Lasting, write_everything
+from tests.support.live_files import read_files
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -32,8 +33,7 @@ def write_keys(path: Path, *keys: str) -> Path:
 
 def readable(directory: Path) -> list[str]:
     """Files that have the secret in them."""
-    found = [path for path in directory.rglob("*") if path.is_file() and SECRET in path.read_bytes()]
-    return sorted(path.name for path in found)
+    return sorted(path.name for path, file in read_files(directory).items() if SECRET in file.data)
 
 
 def rewrite(node: Lasting) -> None:

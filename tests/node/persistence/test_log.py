@@ -14,6 +14,7 @@ import pytest
 from node.engine.requests.reply import Status
 from node.persistence.manifest import LogManifest
 from tests.node.persistence.parts import Lasting, LastingRedis, installed, write_everything
+from tests.support.live_files import read_files
 from tests.support.protocol import request
 from tests.support.waiting import wait_until
 
@@ -57,7 +58,7 @@ def test_a_killed_process_loses_nothing(tmp_path: Path, policy: str) -> None:
         assert node.call(b"BGREWRITEAOF") == Status(b"Background append only file rewriting started")
         wait_until(lambda: node.info("aof_rewrite_in_progress") == "0")
         assert node.info("aof_last_bgrewrite_status") == "ok"
-        assert len(list((tmp_path / "a" / "appendonlydir").iterdir())) == 3
+        assert len(read_files(tmp_path / "a" / "appendonlydir")) == 3
         node.call(b"INCR", b"lives")
         assert node.terminate() == 0
         node.start()
@@ -185,7 +186,7 @@ def test_it_is_written_anew_when_it_has_grown(tmp_path: Path) -> None:
             # One write each, because writes during a rewrite raise the size at which the next one starts.
             node.call(b"MSET", b"k", b"v" * 120_000, b"k", b"%d" % count)
             wait_until(partial(has_rewritten, count), f"rewrite {count}")
-        assert sum(each.stat().st_size for each in (tmp_path / "a" / "appendonlydir").iterdir()) < 100_000
+        assert sum(len(each.data) for each in read_files(tmp_path / "a" / "appendonlydir").values()) < 100_000
         node.kill()
         node.start()
         assert node.call(b"GET", b"k") == b"6"

@@ -1,7 +1,7 @@
 """Only a leader, or its stream, changes data: the table of states, and snapshots above maxmemory."""
 
-import shutil
 import tempfile
+from pathlib import Path
 
 import pytest
 
@@ -9,6 +9,7 @@ from node.engine.data.digest import digest
 from node.replication.copy_states import MODES, TRANSITIONS, CopyEvent, CopyState, Reads, Writer
 from node.replication.data_set import OffsetMoved
 from tests.support.in_process import call, pipeline, start_node
+from tests.support.live_files import copy_files
 from tests.support.waiting import until
 
 KEYS = 2_000
@@ -75,8 +76,7 @@ async def restart(nursery, tmp_path, monkeypatch):
     monkeypatch.setattr(type(first.replication.data), "trim_if_full", with_a_beat)
 
     async def start(share, *settings, like=first):
-        directory = tempfile.mkdtemp(dir=tmp_path)
-        shutil.copytree(like.config.text("dir"), directory, dirs_exist_ok=True)
+        directory = copy_files(like.config.text("dir"), Path(tempfile.mkdtemp(dir=tmp_path)))
         limit = (f"maxmemory={int(share * used_bytes)}", "maxmemory-policy=allkeys-lru")
         return await start_node(nursery, tmp_path, f"dir={directory}", *limit, *settings)
 

@@ -24,6 +24,7 @@ from node.engine.memory.crc64 import crc64
 from tests.node.replication.parts import clients
 from tests.support.foreign_module import foreign_module
 from tests.support.in_process import call, pipeline, start_node
+from tests.support.live_files import copy_files
 from tests.support.oracle import Ours
 from tests.support.peers import needs, peers, program
 from tests.support.processes import ServerProcess, has_loaded
@@ -197,7 +198,7 @@ async def write_files(server: Address, peer: str, form: str, target: Path) -> Pa
     await do(server, f"CONFIG SET aof-use-rdb-preamble {preamble} appendfsync always appendonly yes")
     await shows(server, "aof_enabled:1", "aof_rewrite_in_progress:0", "aof_rewrite_scheduled:0")
     await do(server, *WRITES[peer], prefix="later:")
-    return shutil.copytree(directory / "appendonlydir", target / "appendonlydir")
+    return copy_files(directory / "appendonlydir", target / "appendonlydir")
 
 
 async def load(nursery: trio.Nursery, directory: Path, form: str) -> Address:

@@ -1,6 +1,5 @@
 """A node that loads a snapshot uses its HNSW graphs, as far as they suit the keys."""
 
-import shutil
 from random import Random
 
 import pytest
@@ -15,6 +14,7 @@ from node.search_hooks import search_service
 from node.server import Node
 from tests.node.engine.search.search_model import SearchNode, pack, search
 from tests.support.in_process import TIMEOUT_MS, call, start_node
+from tests.support.live_files import copy_files
 from tests.support.waiting import until
 
 COUNT = 600
@@ -131,7 +131,7 @@ async def test_a_restart_and_a_replica_get_the_graph(nursery, tmp_path, monkeypa
 
     monkeypatch.setattr(LocalIndex, "take_graph", note)
     assert await call(address, "SAVE") == b"OK"
-    directory = shutil.copytree(node.config.text("dir"), tmp_path / "copy")
+    directory = copy_files(node.config.text("dir"), tmp_path / "copy")
     restarted, _ = await start_node(nursery, tmp_path, f"dir={directory}")
     replica, replica_address = await start_node(nursery, tmp_path)
     await call(replica_address, f"REPLICAOF 127.0.0.1 {address.port}")

@@ -1,7 +1,6 @@
 """Index definitions on replicas, in files and in clusters, with real nodes in the test's process."""
 
 import base64
-import shutil
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -22,6 +21,7 @@ from node.search_hooks import search_service
 from node.server import Node
 from tests.node.follow.clusters import Peer, ask, refusal, run, start_ours
 from tests.support.in_process import call, code_of, pipeline, start_node
+from tests.support.live_files import copy_files
 from tests.support.peers import needs
 from tests.support.waiting import until
 
@@ -36,14 +36,13 @@ async def until_reply(address: Address, line: str, wanted: object) -> None:
 
     async def matches() -> bool:
         replies.append(await call(address, line))
-        await trio.sleep(0.02)
         return replies[-1] == wanted
 
     await until(matches, line, within_s=30, describe=lambda: replies[-1:])
 
 
 def copy_of(node: Node, target: Path) -> str:
-    return f"dir={shutil.copytree(node.config.text('dir'), target)}"
+    return f"dir={copy_files(node.config.text('dir'), target)}"
 
 
 async def test_a_replica_follows_every_change_of_the_definitions(nursery, tmp_path) -> None:
