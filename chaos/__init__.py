@@ -6,6 +6,8 @@
     scenarios/    the order of the faults; its TOML files are the simulator's scenarios
     launching     starts and stops servers, for bench/ and the tests too
     peers         a throw-away redis-server cluster to compare with
+    hosts         network namespaces on a bridge, for the tests too
+    hiccups/      compares with a Valkey Cluster under pauses, cuts and packet loss
     lifecycle/    takes every kind of data through every event of a cluster
     soak/         runs a cluster for a long time, and reports what grows
     sim/          the simulator

@@ -23,6 +23,7 @@ import trio
 from rich.console import Console
 
 from chaos.faults.processes import Refused
+from chaos.hiccups.cli import main as hiccups
 from chaos.lifecycle.cli import main as lifecycle
 from chaos.peers import PeerMissing, PeerOptions, redis_cluster
 from chaos.report import as_json, print_stutter, print_table, stutter_json
@@ -40,6 +41,7 @@ from node.config.argument_parser import Parser
 
 Plan = hurt_primary.Plan | stutter.Plan
 FREEZE_MS: Final = 3_000.0
+WITH_OWN_PARSER: Final = {"sim": simulate, "lifecycle": lifecycle, "hiccups": hiccups, "soak": soak}
 EXPECTED = (NotConnected, ConnectionLost, BadView, Refused, CannotBegin, PeerMissing, NotWhole)
 
 
@@ -51,6 +53,9 @@ def build_parser() -> Parser:
     )
     scenarios.add_parser(
         "lifecycle", help="take every kind of data through every event of a cluster (see lifecycle --help)"
+    )
+    scenarios.add_parser(
+        "hiccups", help="compare with Valkey under pauses, cuts and packet loss (see hiccups --help)"
     )
     scenarios.add_parser("soak", help="run a cluster for a long time and report what grows (see soak --help)")
     about_report = (
@@ -170,12 +175,8 @@ def _add_rounds(scenario: argparse.ArgumentParser) -> None:
 
 def main(argv: Sequence[str]) -> int:
     """Runs `grapevine chaos` with the words after `chaos`; returns the exit status."""
-    if argv and argv[0] == "sim":
-        return simulate(argv[1:])
-    if argv and argv[0] == "lifecycle":
-        return lifecycle(argv[1:])
-    if argv and argv[0] == "soak":
-        return soak(argv[1:])
+    if argv and argv[0] in WITH_OWN_PARSER:
+        return WITH_OWN_PARSER[argv[0]](argv[1:])
     parser = build_parser()
     options = parser.parse_args(argv)
     if bool(options.peer) == bool(options.dir or options.url or options.port is not None):

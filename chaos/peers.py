@@ -69,10 +69,20 @@ async def redis_cluster(directory: Path, options: PeerOptions) -> AsyncGenerator
     async with trio.open_nursery() as nursery:
         for address in addresses:
             await nursery.start(_supervise, program, directory, address, options)
-        await _form(addresses, options)
+        await form_peers(addresses, options)
         await wait_whole(addresses, Timeouts(whole_ms=30_000, restart_ms=30_000))
         yield addresses
         nursery.cancel_scope.cancel()
+
+
+def peer_command(program: str, address: Address, home: Path, options: PeerOptions) -> list[str]:
+    """The command line of one member, which keeps no data on disk."""
+    return [
+        program, "--port", str(address.port), "--bind", address.host, "--dir", str(home),
+        "--cluster-enabled", "yes",
+        "--cluster-node-timeout", str(options.node_timeout_ms), "--save", "", "--appendonly", "no",
+        "--repl-diskless-sync-delay", "0",
+    ]  # fmt: skip
 
 
 async def _supervise(
@@ -85,12 +95,7 @@ async def _supervise(
     """Runs one server until cancelled, with restarts. Reports that it has started once the server answers."""
     home = directory / str(address.port)
     home.mkdir(parents=True, exist_ok=True)
-    command = [
-        program, "--port", str(address.port), "--bind", address.host, "--dir", str(home),
-        "--cluster-enabled", "yes",
-        "--cluster-node-timeout", str(options.node_timeout_ms), "--save", "", "--appendonly", "no",
-        "--repl-diskless-sync-delay", "0",
-    ]  # fmt: skip
+    command = peer_command(program, address, home, options)
     first = True
     while True:
         process = ServerProcess(f"redis-server on {address}", command, home / "log")
@@ -112,7 +117,7 @@ async def _supervise(
         await trio.sleep(options.restart_after_ms / 1000)
 
 
-async def _form(addresses: Sequence[Address], options: PeerOptions) -> None:
+async def form_peers(addresses: Sequence[Address], options: PeerOptions) -> None:
     """Assigns slots to the first `shards` members, makes all members meet, then attaches the replicas."""
     primaries, replicas = addresses[: options.shards], addresses[options.shards :]
     for index, address in enumerate(primaries):

@@ -14,7 +14,7 @@ way that nobody waits for, so the connection is closed then: replies never shift
 import enum
 import re
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from types import TracebackType
 from typing import Final, Self
 
@@ -64,6 +64,7 @@ class WriteResult:
 
     outcome: WriteOutcome
     detail: str = ""
+    reply: Reply = field(default=None, compare=False)  # the last one, if any came
 
 
 class Connection:
@@ -313,13 +314,11 @@ class ClusterClient:
             if not isinstance(reply, ErrorReply):
                 if moved:  # other slots have moved too, and their old owner may be about to stop
                     await self._learn_from(address)
-                return WriteResult(WriteOutcome.ACKNOWLEDGED)
+                return WriteResult(WriteOutcome.ACKNOWLEDGED, reply=reply)
             if reply.code not in ("MOVED", "ASK"):
                 await self.refresh()
-                refused = reply.code in REFUSALS
-                return WriteResult(
-                    WriteOutcome.NOT_APPLIED if refused else WriteOutcome.UNKNOWN, f"{address}: {reply.text}"
-                )
+                outcome = WriteOutcome.NOT_APPLIED if reply.code in REFUSALS else WriteOutcome.UNKNOWN
+                return WriteResult(outcome, f"{address}: {reply.text}", reply)
             try:
                 slot, address = moved_target(reply.text, address)
             except BadView as error:
@@ -330,7 +329,7 @@ class ClusterClient:
                 moved = True
         await self.refresh()
         return WriteResult(
-            WriteOutcome.NOT_APPLIED, f"slot {slot}: still redirected after {REDIRECTS_MAX} attempts"
+            WriteOutcome.NOT_APPLIED, f"slot {slot}: still redirected after {REDIRECTS_MAX} attempts", reply
         )
 
     async def read_all(

@@ -10,7 +10,6 @@ import json
 import random
 import shlex
 import shutil
-import subprocess
 import sys
 import tempfile
 import time
@@ -27,10 +26,6 @@ from chaos.lifecycle.run import Plan, Result
 from deploy.local.spawn import grapevine_argv
 
 QUICK_RESTARTS = 8
-INNER = (
-    "import pathlib, sys; sys.path.insert(0, sys.argv[1]); from chaos.lifecycle.run import main;"
-    " main(pathlib.Path(sys.argv[2]))"
-)
 
 
 def _events(text: str) -> list[str]:
@@ -41,7 +36,8 @@ def _events(text: str) -> list[str]:
     return events
 
 
-def _program(text: str) -> list[str]:
+def program_argument(text: str) -> list[str]:
+    """The command line that starts this program from any directory."""
     found = shutil.which(text)
     if found is None:
         raise argparse.ArgumentTypeError(f"{text} is not a program")
@@ -78,12 +74,17 @@ def build_parser() -> argparse.ArgumentParser:
     )
     add(
         "--released",
-        type=_program,
+        type=program_argument,
         default=[],
         metavar="PROGRAM",
         help="start with this grapevine and upgrade",
     )
-    add("--program", type=_program, metavar="PROGRAM", help="test this grapevine (default: the running one)")
+    add(
+        "--program",
+        type=program_argument,
+        metavar="PROGRAM",
+        help="test this grapevine (default: the running one)",
+    )
     add(
         "--operator",
         action="store_true",
@@ -148,10 +149,7 @@ def _run(plan: Plan) -> Result:
     result = Result()
     try:
         (directory / "plan.json").write_text(json.dumps(asdict(plan)))
-        root = Path(__file__).resolve().parents[2]
-        words = machine.private([sys.executable, "-P", "-c", INNER, str(root), str(directory)])
-        if subprocess.run(words, check=False).returncode:
-            raise machine.Unavailable("the run ended without a result")
+        machine.run_privately("chaos.lifecycle.run", directory)
         result = Result(**json.loads((directory / "result.json").read_text()))
     finally:
         for each in directory.iterdir() if result.failure else [directory]:

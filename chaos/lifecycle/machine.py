@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -16,6 +17,7 @@ from typing import Final
 import trio
 
 CLIENT_HOST: Final = "127.0.0.2"  # the model's clients connect from here, so that rules can spare them
+NAMESPACE_NAMES: Final = Path("/run/netns")
 TOOLS: Final = ("unshare", "setpriv", "ip", "tc", "iptables", "mount")
 
 
@@ -28,6 +30,18 @@ def private(words: list[str]) -> list[str]:
     user = [] if os.geteuid() == 0 else ["--map-root-user"]
     spaces = ["--net", "--mount", "--pid", "--fork", "--mount-proc", "--kill-child"]
     return ["unshare", *user, *spaces, "sh", "-c", 'ip link set lo up && "$@"; exit $?', "sh", *words]
+
+
+def run_privately(module: str, directory: Path) -> None:
+    """Calls `main(directory)` of that module in new namespaces. Raises Unavailable if it fails."""
+    code = (
+        f"import pathlib, sys; sys.path.insert(0, sys.argv[1]); from {module} import main;"
+        " main(pathlib.Path(sys.argv[2]))"
+    )
+    root = Path(__file__).resolve().parents[2]
+    words = private([sys.executable, "-P", "-c", code, str(root), str(directory)])
+    if subprocess.run(words, check=False).returncode:
+        raise Unavailable("the run ended without a result")
 
 
 def check_available() -> None:
@@ -43,14 +57,24 @@ def _run(line: str) -> None:
     subprocess.run(line.split(), check=True)
 
 
+def _check_private() -> None:
+    if os.getppid() != 1 or b"ip link set lo up" not in Path("/proc/1/cmdline").read_bytes():
+        raise Unavailable("this process has no namespaces of its own: use grapevine chaos")
+
+
+def prepare_for_hosts() -> None:
+    """Keeps the names of network namespaces private, so that none outlives the run. Raises as `prepare`."""
+    _check_private()
+    _run(f"mount -t tmpfs names {NAMESPACE_NAMES if NAMESPACE_NAMES.is_dir() else NAMESPACE_NAMES.parent}")
+
+
 def prepare(disk: Path) -> None:
     """Mounts an empty disk, and lowers the loopback's MTU so that a slow link can pace its packets.
 
     Raises:
         Unavailable: the process does not run under `private`.
     """
-    if os.getppid() != 1 or b"ip link set lo up" not in Path("/proc/1/cmdline").read_bytes():
-        raise Unavailable("this process has no namespaces of its own: use grapevine chaos lifecycle")
+    _check_private()
     disk.mkdir()
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=256m", "disk", disk], check=True)
     _run("ip link set lo mtu 9000")

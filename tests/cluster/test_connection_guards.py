@@ -10,8 +10,9 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
+from chaos.hosts import HUB, host, inside
 from tests.cluster.doors import EXPIRED, FORGED, READS, UNIX_SOCKETS, Door, running_site, ways_at
-from tests.cluster.namespaces import HUB, host, inside, machines
+from tests.cluster.namespaces import machines
 from tests.support.memcached_packets import GET, packet, packets
 from tests.support.waiting import wait_until
 

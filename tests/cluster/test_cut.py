@@ -16,8 +16,9 @@ from typing import Final
 
 import pytest
 
+from chaos.hosts import HUB, host, inside, ip, name
 from tests.cluster.local import process
-from tests.cluster.namespaces import HUB, PORT, connect, holds, host, inside, ip, machines, name
+from tests.cluster.namespaces import PORT, connect, holds, machines
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.failure_detection

@@ -20,9 +20,10 @@ from typing import Final
 import pytest
 import redis
 
+from chaos.hosts import host, inside, ip, name
 from client.ports import BUS_OFFSET
 from tests.cluster.local import process
-from tests.cluster.namespaces import PORT, connect, holds, host, inside, ip, machines, name
+from tests.cluster.namespaces import PORT, connect, holds, machines
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.failure_detection]

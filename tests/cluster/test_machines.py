@@ -6,6 +6,7 @@ from contextlib import ExitStack
 import pytest
 from redis.cluster import RedisCluster
 
+from chaos import hosts
 from client.ports import free_ports
 from deploy.cli import main
 from tests.cluster import namespaces
@@ -63,8 +64,8 @@ def test_a_cluster_is_set_up_formed_and_restarted(tmp_path):
 def test_a_local_cluster_names_the_address_that_other_machines_use(tmp_path):
     (tmp_path / "password").write_bytes("secret\r\n".encode("utf-16"))
     up = ("up", "--detach", "--auth", "--shards", "1", "--replicas", "0", "--dir", str(tmp_path))
-    own = namespaces.host(1)
-    with namespaces.machines(1), namespaces.inside(1):
+    own = hosts.host(1)
+    with namespaces.machines(1), hosts.inside(1):
         try:
             assert f"'bind={own} 127.0.0.1'" in grapevine(*up, "--set", f"bind={own}").stderr
             started = grapevine(*up, "--set", "bind=0.0.0.0")

@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
+from chaos.hosts import HUB, inside, ip, name
 from chaos.launching import AttachedProcess
-from tests.cluster.namespaces import HUB, inside, ip, name
 from tests.support.waiting import wait_until
 
 HERE = Path(__file__).parent

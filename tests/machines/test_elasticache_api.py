@@ -7,7 +7,7 @@ from contextlib import ExitStack, closing, contextmanager
 import boto3
 import pytest
 
-from tests.cluster.namespaces import HUB, inside
+from chaos.hosts import HUB, inside
 from tests.machines.recipes import commands
 from tests.support import s3_store
 from tests.support.waiting import wait_until

@@ -12,7 +12,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.cluster.namespaces import HUB, inside
+from chaos.hosts import HUB, inside
 from tests.machines.recipes import blocks, commands
 from tests.support import s3_store
 from tests.support.certificates import Authority

@@ -14,8 +14,9 @@ from pathlib import Path
 
 import pytest
 
+from chaos.hosts import HUB, ip, name
 from deploy.packaging.wheel import build_wheel
-from tests.cluster.namespaces import HUB, ip, machines, name
+from tests.cluster.namespaces import machines
 from tests.machines.machine import HERE, ROOT, SCP, SSH, Machine, Workstation
 from tests.machines.recipes import blocks, listing
 from tests.support.waiting import wait_until

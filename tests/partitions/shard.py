@@ -16,8 +16,9 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from bench.harness.writer import Writer
+from chaos.hosts import host, inside, set_firewall
 from tests.cluster.local import process
-from tests.cluster.namespaces import PORT, connect, holds, host, inside
+from tests.cluster.namespaces import PORT, connect, holds
 from tests.support.waiting import wait_until
 
 PRIMARY: Final = 1
@@ -38,17 +39,11 @@ class Write(NamedTuple):
 @contextmanager
 def cut(machine: int, peers: Sequence[int], rules: Sequence[str]) -> Iterator[None]:
     """Firewall rules in the namespace of `machine`, each for every `{peer}`; set and removed in one step."""
-
-    def install(*lines: str) -> None:
-        table = "\n".join(("*filter", *lines, "COMMIT", ""))
-        with inside(machine):
-            subprocess.run(["iptables-restore"], input=table, text=True, check=True, timeout=10)
-
-    install(*(f"-A {rule.format(peer=host(peer))}" for rule in rules for peer in peers))
+    set_firewall(machine, (rule.format(peer=host(peer)) for rule in rules for peer in peers))
     try:
         yield
     finally:
-        install()
+        set_firewall(machine, ())
 
 
 class Shard:

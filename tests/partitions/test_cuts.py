@@ -14,7 +14,8 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.cluster.namespaces import HUB, inside, machines
+from chaos.hosts import HUB, inside
+from tests.cluster.namespaces import machines
 from tests.partitions.shard import PRIMARY, REPLICAS, ROUTERS, Shard, cut
 
 pytestmark = [pytest.mark.slow, pytest.mark.partitions, pytest.mark.failure_detection]

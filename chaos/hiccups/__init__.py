@@ -1,0 +1,1 @@
+"""`grapevine chaos hiccups`: Grapevine and a Valkey Cluster go through the same trouble, side by side."""
