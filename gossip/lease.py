@@ -89,10 +89,6 @@ That breaks a deadlock. Some voters may have accepted another primary while the 
 With one voter down, neither group is a majority, so the grants must expire before the rest can accept too.
 The pause is skipped if no majority answers and all voters require confirmations: their grants expire anyway.
 """
-GRACE_FACTOR: Final = 6
-"""A renewal waits for a processor several times, and each wait may exceed the longest delay seen."""
-GRACE_LEASES_MAX: Final = 3
-DELAY_MEMORY_LEASES: Final = 5
 
 
 def renewal_ms(lease_ms: int) -> int:
@@ -289,8 +285,7 @@ class LeaseHolder:
         self._attempts = 0
         self._valid_until_ms = 0
         self._answered_ms: dict[str, int] = {}  # by voter: the send time of the newest request it answered
-        self._demand_confirmation: set[str] = set()
-        self._delay_ms = self._delay_until_ms = 0  # the longest recent delay, and when to forget it
+        self._extend_unconfirmed: set[str] = set()  # voters of a version that demands no confirmations
 
     @property
     def shard_id(self) -> str:
@@ -316,24 +311,6 @@ class LeaseHolder:
         """The send time of our newest request that a majority has answered; 0 if there is none."""
         return self._of_majority(self._answered_ms)
 
-    def grace_ms(self, now_ms: int) -> int:
-        """How long after the lease's expiry a renewal may still arrive. We must not serve in that time.
-
-        It is 0 unless our timers or the voters' replies were slow recently. A partition causes no such
-        delays.
-        """
-        if not self._valid_until_ms:
-            return 0
-        self._note_delay(now_ms - self._due_ms, now_ms)
-        if now_ms >= self._delay_until_ms:
-            return 0
-        return min(GRACE_FACTOR * self._delay_ms, GRACE_LEASES_MAX * self._lease_ms)
-
-    def _note_delay(self, delay_ms: int, now_ms: int) -> None:
-        if delay_ms >= self._lease_ms // 10:
-            self._delay_ms = max(delay_ms, self._delay_ms if now_ms < self._delay_until_ms else 0)
-            self._delay_until_ms = now_ms + DELAY_MEMORY_LEASES * self._lease_ms
-
     def serve(self, shard_id: str, epoch: int, voters: VoterSet, now_ms: int) -> None:
         """Sets the shard, epoch and voters of the lease. A new shard or epoch discards all grants."""
         if (shard_id, epoch) != (self._shard_id, self._epoch):
@@ -348,7 +325,7 @@ class LeaseHolder:
             self._voters = voters
             self._order = _beginning_with(self._me, voters.everyone())
             self._answered_ms = {voter: at for voter, at in self._answered_ms.items() if voter in self._order}
-            self._demand_confirmation.intersection_update(self._order)
+            self._extend_unconfirmed.intersection_update(self._order)
         self._revalue()
 
     def give_back(self, now_ms: int) -> int:
@@ -375,13 +352,12 @@ class LeaseHolder:
             return ()  # the last test: a request in the same ms as the release would count as released
         granted_ms = self.majority_granted_ms()
         late = granted_ms == 0 or self._asked_ms > granted_ms
-        self._note_delay(now_ms - self._due_ms, now_ms)
         self._attempts += 1
         retry_ms = self._lease_ms // (10 if self._attempts <= RETRIES_SOON else 4)
         if self._attempts >= RETRIES_SOON + RETRIES_LATER:
             self._attempts = RETRIES_SOON
             answered = self.confirmed_ms > now_ms - self._lease_ms
-            if answered or not self._demand_confirmation.issuperset(self._order):
+            if answered or self._extend_unconfirmed:
                 retry_ms = 2 * self._lease_ms
         self._asked_ms = now_ms
         self._due_ms = now_ms + retry_ms
@@ -393,15 +369,15 @@ class LeaseHolder:
                 return tuple(ranked[:count])
         return self._order
 
-    def answered(self, voter: str, sent_ms: int, now_ms: int, *, demands_confirmation: bool) -> None:
+    def answered(self, voter: str, sent_ms: int, *, demands_confirmation: bool) -> None:
         """Notes that a voter granted or refused the request sent at `sent_ms`."""
         if voter not in self._order or not self._answered_ms.get(voter, 0) < sent_ms <= self._asked_ms:
             return
-        if sent_ms > self.confirmed_ms:  # ignore a slow voter that the majority did not need
-            self._note_delay(now_ms - sent_ms, now_ms)
         self._answered_ms[voter] = sent_ms
         if demands_confirmation:
-            self._demand_confirmation.add(voter)
+            self._extend_unconfirmed.discard(voter)
+        else:
+            self._extend_unconfirmed.add(voter)
 
     def granted(
         self, voter: str, shard_id: str, epoch: int, sent_ms: int, granted_ms: int, now_ms: int

@@ -189,10 +189,6 @@ class Membership(ABC):
         """
         return self.core.voting.held.valid_until_ms
 
-    def lease_grace_ms(self) -> int:
-        """How long after our lease's expiry a late renewal may still arrive; 0 while nothing is slow."""
-        return self.core.voting.held.grace_ms(self.now_ms())
-
     def act_as(self, role: MemberRole) -> None:
         """Sets the role that gossip queries and notifies."""
         self.core.role = role

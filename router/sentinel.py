@@ -301,7 +301,8 @@ class Sentinel:
     def _describe(self, group: MonitoredGroup) -> Reply:
         answered_ms = self._answered_ms().get(group.primary.id, 0)
         down_ms = 0 if self._down_since_s is None else 1000 * (trio.current_time() - self._down_since_s)
-        electing = self._cluster.health.reaches_majority and expects_successor(group, down_ms)
+        patience_ms = self.config.integer("failover-patience-ms")
+        electing = self._cluster.health.reaches_majority and expects_successor(group, down_ms, patience_ms)
         return _as_map(master_fields(group, answered_ms, electing=electing))
 
     def _replicas(self, _session: Session, args: list[bytes]) -> Reply:

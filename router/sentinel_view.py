@@ -110,10 +110,11 @@ def _common(instance: Instance, name: str, role: str, answered_ms: int) -> dict[
     }
 
 
-def expects_successor(group: MonitoredGroup, down_ms: float) -> bool:
-    """Whether a primary that has been down for `down_ms` is likely to be replaced soon."""
+def expects_successor(group: MonitoredGroup, down_ms: float, patience_ms: int = 0) -> bool:
+    """Whether a primary that has been down for `down_ms` is likely to be back, or replaced, soon."""
     candidates = any(not each.down for each in group.replicas.values())
-    return group.primary.down and candidates and down_ms < ELECTION_LEASES * group.down_after_ms
+    election_ms = ELECTION_LEASES * group.down_after_ms if candidates else 0
+    return group.primary.down and down_ms < patience_ms + election_ms
 
 
 def master_fields(

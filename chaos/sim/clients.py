@@ -264,7 +264,8 @@ class Client:
             return
         if not reply.startswith(REFUSALS):
             raise Violation(f"replies: {self._request!r} was answered with {reply[:120]!r}")
-        if self._moved_only and not reply.startswith(b"-MOVED"):
+        # The client of a group finds the primary by trying.
+        if self._moved_only and not reply.startswith((b"-MOVED", b"-READONLY")):
             raise Violation(f"calm: {self._request!r} was answered with {reply[:120]!r}")
         self._owners.pop(self._key.slot, None)
         words = reply.split()

@@ -4,6 +4,8 @@
     kill-in-turn           it dies after executing a command, after replicating it, or after the reply
     freeze-in-turn         it is paused between execution and reply
     freeze-in-catch-up     a primary is paused while a replica is far behind it, or restarts
+    freeze-all             all processes are paused together
+    hiccup                 a pause, cut or blip of a random kind (hiccups.py)
     kill-many              just under half of the primaries die at once
     kill-voters            voters die one by one, until no majority is left
     partition              a minority of the machines is cut off
@@ -70,6 +72,7 @@ from typing import Final
 
 from chaos.sim.cluster import Cluster, Machine
 from chaos.sim.cuts import Cut
+from chaos.sim.hiccups import begin_hiccup, pause
 from chaos.sim.network import Uplink
 from chaos.sim.operator import Operator
 from chaos.sim.process import Process
@@ -330,6 +333,12 @@ class Faults:
             return True
 
         self._strike(fault, target, strike)
+
+    def _freeze_all(self, fault: Fault, _target: Machine) -> None:
+        self._until(fault, pause(self._cluster, self._cluster.machines))
+
+    def _hiccup(self, fault: Fault, target: Machine) -> None:
+        self._until(fault, begin_hiccup(self._cluster, target, self._rng))
 
     def _freeze_in_catch_up(self, fault: Fault, _target: Machine) -> None:
         condition = self._rng.choice((self._has_replica_behind, self._has_replica_down))
@@ -827,6 +836,8 @@ OPERATIONS: Final[Mapping[str, Callable[[Operator], None]]] = {
 BEGIN: Final[Mapping[str, Callable[[Faults, Fault, Machine], None]]] = {
     "kill": Faults._kill,
     "freeze": Faults._freeze,
+    "freeze-all": Faults._freeze_all,
+    "hiccup": Faults._hiccup,
     "partition": Faults._partition,
     "blip": Faults._blip,
     "one-way": Faults._one_way,

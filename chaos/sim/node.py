@@ -25,6 +25,7 @@ from node.backups.backup_commands import BackupCommands
 from node.backups.manager import Backups
 from node.cluster.applied_settings import AppliedSettings
 from node.cluster.health import ClusterHealth
+from node.cluster.serving import State
 from node.cluster.shard_change import join_shard, leave_shard
 from node.cluster.shard_role import ShardRole
 from node.cluster.tags import NodeTags
@@ -94,7 +95,7 @@ class SimulatedWire:
         self._end: End | None = None
         self._attempt = 0
 
-    def dial(self, host: str, port: int, timeout_ms: int) -> None:
+    def dial(self, host: str, port: int, connect_timeout_ms: int, timeout_ms: int) -> None:
         self._attempt += 1
         attempt = self._attempt
 
@@ -120,8 +121,8 @@ class SimulatedWire:
             self._process.settle()
 
         self._process.dial(host, port, done)
-        if timeout_ms:
-            self._process.later(timeout_ms, time_out)
+        if connect_timeout_ms:
+            self._process.later(connect_timeout_ms, time_out)
 
     def send(self, data: bytes) -> None:
         if self._end is not None:
@@ -196,6 +197,7 @@ class Node:
         self._sent: dict[int, int] = {}  # the stream offset sent to each replica, by session id
         self._fed_ms: dict[int, int] = {}  # when each replica was last fed, while that is slow
         self._replies: list[tuple[Session, bytes]] = []
+        self._withheld: dict[Session, bytes] = {}  # replies that wait for the next lease
         self._errors: list[BaseException] = []
         self._cache: dict[bytes, tuple[int, bytes]] = {}
         self._rng = rng
@@ -342,10 +344,10 @@ class Node:
         if 0 < self.lease_check_ms <= now_ms and self.on_lease_check is not None and not self._replies:
             self.lease_check_ms = 0
             self.on_lease_check()
-        if 0 < engine.lease_until_ms <= now_ms and not engine.cluster and not engine.stale:
+        is_over = 0 < engine.lease_until_ms <= now_ms
+        if is_over and not (engine.cluster or engine.stale) and self.cluster.serving.state is State.CUT_OFF:
             engine.stale = True
-            if engine.lease_until_ms > 1:
-                self.end_clients("the lease of this primary ended")
+            self.end_clients("the lease of this primary ended")
 
     # -- time ------------------------------------------------------------------------------------------------
 
@@ -505,6 +507,17 @@ class Node:
             if session.is_client:
                 self.close(session, reason)
 
+    def release_replies(self) -> None:
+        """Sends the withheld replies, as the pump does."""
+        withheld, self._withheld = self._withheld, {}
+        for session, reply in withheld.items():
+            self._send_reply(session, reply)
+
+    def drop_replies(self) -> None:
+        """Closes their clients instead, so the outcome is *unknown* to them."""
+        while self._withheld:
+            self.close(self._withheld.popitem()[0], "the lease ended before the reply could leave")
+
     def resume_stalled(self) -> None:
         """Resumes the paused clients, as the pump does."""
         for session in list(self.sessions.values()):
@@ -610,8 +623,7 @@ class Node:
         return limit_bytes
 
     def let_replies_leave(self) -> None:
-        """Sends the replies. If the lease has expired meanwhile, it closes those connections instead, so the
-        outcome is *unknown* to their clients."""
+        """Sends the replies. If the lease has expired meanwhile, it withholds them."""
         for error in self._errors:
             if isinstance(error, OffsetMoved):
                 raise Violation(f"only-leader: {self._process.life}: {error}")
@@ -636,13 +648,15 @@ class Node:
         late = lease_ran and process.now_ms() >= engine.lease_until_ms and not process.careless
         replies, self._replies = self._replies, []
         for session, reply in replies:
-            end = self._ends.get(session.id)
-            if end is None:
-                continue
-            if late:
-                self.close(session, "the lease ended before the reply could leave")
-                continue
-            process.answers(end, reply, held=False)
+            if late or session in self._withheld:
+                self._withheld[session] = self._withheld.get(session, b"") + reply
+            else:
+                self._send_reply(session, reply)
+
+    def _send_reply(self, session: Session, reply: bytes) -> None:
+        end = self._ends.get(session.id)
+        if end is not None:
+            self._process.answers(end, reply, held=False)
             end.send(reply)
 
     def _say(self, session: Session, end: End) -> None:

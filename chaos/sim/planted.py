@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 
 from gossip.shape import Shape, Wish
 from gossip.topology import SLOTS_REGISTER, Topology
-from node.cluster.serving import Serving
+from node.cluster.serving import Held, Serving
 from node.cluster.shard_role import ShardRole
 from node.engine.data.hidden_databases import SERVED
 from node.engine.requests.reply import Reply
@@ -37,8 +37,8 @@ class _OldCheckpoint(LastCheckpoint):
 class _Hasty(Serving):
     """Planted: clients are not paused during a planned failover."""
 
-    def pause_clients(self, until_ms: int) -> None:
-        del until_ms
+    def _hold(self, held: Held) -> None:
+        del held
 
 
 class _Unheard(Serving):

@@ -173,6 +173,7 @@ def _run(
             cluster.start_clients(options)
         else:  # Switches has its own clients, which write to whichever side takes writes
             switches.start()
+        first_syncs = _full_syncs(cluster)
         faults.start()
         events.run_until(events.now_ms + options.safety_ms)
         faults.stop()
@@ -187,10 +188,7 @@ def _run(
         if not _works_within(events, cluster, options.liveness_ms):
             raise Violation(f"liveness: {options.liveness_ms} ms after healing: {cluster.trouble()}")
         converged_ms = events.now_ms - healed_ms
-        if cluster.failed_over > options.failovers_max:
-            raise Violation(
-                f"calm: {cluster.failed_over} failovers, at most {options.failovers_max} are needed"
-            )
+        _check_calm(options, cluster.failed_over, _full_syncs(cluster) - first_syncs)
         if cluster.operator is not None:
             cluster.operator.check_served(options.liveness_ms)
         cluster.stop_clients()
@@ -224,6 +222,17 @@ def _run(
         lost=cluster.terms.lost,
         write_gap_ms=cluster.write_gaps.longest_ms,
     )
+
+
+def _full_syncs(cluster: Cluster) -> int:
+    return sum(each.node.replication.feeder.full_sync_count for each in cluster.processes())
+
+
+def _check_calm(options: Options, failovers: int, full_syncs: int) -> None:
+    if failovers > options.failovers_max:
+        raise Violation(f"calm: {failovers} failovers, at most {options.failovers_max} are needed")
+    if full_syncs > options.full_syncs_max:
+        raise Violation(f"calm: {full_syncs} full syncs, at most {options.full_syncs_max} are needed")
 
 
 def _weakest_durability(options: Options) -> str:

@@ -7,6 +7,7 @@
     recovery = true                 # in the end a majority of the voters is lost, and the rest recovers
     then_death = true               # after the healing, one process dies (aftermath.py)
     failovers_max = 0               # more failovers are a violation; no limit when missing
+    full_syncs_max = 0              # the same for full syncs after the setup, in runs without restarts
 
     [cluster]                       # any number may be a range to draw from
     nodes = 6
@@ -83,7 +84,7 @@ KINDS: Final = (
     "data-lies", "rot", "migrate", "reshape", "reshard", "cut", "restart-empty", "slow-processors",
     "setting", "save", "restart-changed", "restart-shard", "slow-feed", "durability", "flush", "backup",
     "reshard-partly", "reshard-undone", "fix", "take-slot", "freeze-in-catch-up", "overload",
-    "slow-link", "far-link", "restart-smaller", "blip",
+    "slow-link", "far-link", "restart-smaller", "blip", "hiccup", "freeze-all",
 )  # fmt: skip
 MOVING: Final = frozenset({"migrate", "reshard", "reshape", "reshard-partly", "reshard-undone", "take-slot"})
 NEED_LEDGER: Final = MOVING | {"flush", "backup", "durability"}
@@ -149,6 +150,7 @@ class Options:
     clocks: tuple[tuple[int, int], ...]
     weather: Weather
     faults: tuple[Fault, ...]
+    full_syncs_max: int = ANY_NUMBER
     follower_shards: int = 0
     followers: int = 0
     redis_source: bool = False
@@ -226,6 +228,7 @@ def draw_from(name: str, content: Mapping[str, object], rng: Random) -> Options:
         liveness_ms=top.integer("liveness_ms", None),
         durability=rng.choice(top.words("durability", DURABILITIES, ("async",))),
         failovers_max=top.whole("failovers_max", ANY_NUMBER),
+        full_syncs_max=top.whole("full_syncs_max", ANY_NUMBER),
         one_machine=cluster.flag("one_machine", default=None),
         clients=clients.integer("count", 6),
         rest_ms=clients.span("rest_ms", (20, 80)),

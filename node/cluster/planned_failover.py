@@ -137,7 +137,7 @@ class PlannedFailover:
         node = self._node
         node.serving.handing_over = True
         self._paused_ms = self._paused_ms or node.service.now_ms()
-        node.serving.pause_clients(node.service.now_ms() + PAUSE_MS)
+        node.serving.serve_or_not()
 
     # -- while clients are held
 
@@ -248,7 +248,7 @@ class PlannedFailover:
         """Resumes clients, then withdraws the nomination."""
         log.warning("shard %s stays with this primary: %s", self._shard.id, why)
         self._node.serving.handing_over = False
-        self._node.serving.resume_clients()
+        self._node.serving.serve_or_not()
 
         async def propose() -> None:
             await self._node.service.propose(shard_register(self._shard.id), nomination("", self._shard))

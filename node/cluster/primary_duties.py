@@ -152,6 +152,7 @@ class PrimaryDuties:
 
     def _handed_over(self, decided: ShardView) -> None:
         """Called when the voters have made our successor the primary."""
+        self._node.replication.pump.release_replies()  # it follows us directly, and has all our writes
         self._node.serving.handing_over = False
         self._role.react(self._election.won(decided, self._service.now_ms()))
 
@@ -167,4 +168,4 @@ class PrimaryDuties:
         self._tending_until_ms = self._service.now_ms() + TEND_PAUSE_MS
         self._next_handover_ms = self._service.now_ms() + pause_ms
         self._role.observe()
-        self._node.serving.resume_clients()
+        self._node.serving.serve_or_not()

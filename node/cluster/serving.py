@@ -1,12 +1,15 @@
 """Tells the engine whether clients are served, held or refused. No I/O.
 
-A primary serves only under its lease. It holds its clients where a refusal would be brief: before its first
-lease, during a late renewal or a handover, and while it fetches the tag invalidations that it has missed.
+A primary serves only under its lease. When the lease lapses, the primary cannot know whether it is replaced,
+so it holds requests, blocked clients and unsent replies, and leaves its data as it is. A new lease in the
+same epoch proves that no other node has led, and releases them all. A higher epoch or `cluster-node-timeout`
+ends the wait: requests are redirected or refused, and clients with an unsent reply are closed.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+import enum
+from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from typing import Final
 
@@ -17,15 +20,52 @@ from node.engine.memory.checkpoints import stop_halted
 from node.engine.requests.engine import Engine
 from node.halting import STOP_AFTER_MS
 from node.network.background_jobs import BackgroundJobs
+from node.replication.failover_command import FOREVER_MS
 from node.replication.manager import ReplicationManager
 from node.replication.source import SyncStage
 
-FIRST_LEASE_MS: Final = 250  # a new primary holds clients this long for its first lease, then refuses them
 LEARN_MS: Final = 250  # how long a new primary holds clients while it fetches missed tag invalidations
 RELEARN_INTERVAL_MS: Final = 500
 RELEARN_INTERVAL_MAX_MS: Final = 8_000
-# After this many lease periods without a lease, a primary lets a replica take over.
-LEASELESS_LEASES: Final = 1
+
+
+class State(enum.Enum):
+    """What a node knows about its right to serve."""
+
+    LEADING = "a primary with a lease"
+    LEARNING = "a primary with a new lease, which fetches the tag invalidations that it has missed"
+    HANDING_OVER = "a primary in a planned failover"
+    LAPSED = "a primary that waits for its first or next lease"
+    FOLLOWING = "any other node, in contact with a majority of the voters"
+    OUT_OF_TOUCH = "such a node that waits for that contact"
+    CUT_OFF = "either wait has lasted for cluster-node-timeout, and clients are refused"
+
+
+class Held(enum.Enum):
+    """The requests that wait."""
+
+    NONE = enum.auto()
+    DATA = enum.auto()  # INFO, probes and the handshakes of replicas are answered
+    ALL = enum.auto()
+
+
+class Replies(enum.Enum):
+    """What becomes of the replies that had not left when a lease ended."""
+
+    SEND = enum.auto()
+    KEEP = enum.auto()
+    DROP = enum.auto()
+
+
+TABLE: Final[Mapping[State, tuple[Held, Replies]]] = {
+    State.LEADING: (Held.NONE, Replies.SEND),
+    State.LEARNING: (Held.ALL, Replies.SEND),
+    State.HANDING_OVER: (Held.ALL, Replies.KEEP),
+    State.LAPSED: (Held.DATA, Replies.KEEP),
+    State.FOLLOWING: (Held.NONE, Replies.DROP),
+    State.OUT_OF_TOUCH: (Held.DATA, Replies.DROP),
+    State.CUT_OFF: (Held.NONE, Replies.DROP),
+}
 
 
 class Serving:
@@ -35,7 +75,9 @@ class Serving:
         on_lease: called when the lease expiry in the engine has changed.
 
     Attributes:
+        state: as of the last `serve_or_not`.
         handing_over: a planned failover is holding our clients. Topology changes are ignored until it ends.
+            Call `serve_or_not` after a change.
         awaits_replicas: we refuse clients, because a write would run and then not be confirmed.
         learn_missed: fetches the tag invalidations that we missed while not serving. Returns True if another
             shard answered.
@@ -54,29 +96,26 @@ class Serving:
         self._health, self._service = health, health.service
         self._jobs, self._on_lease = jobs, on_lease
         self.handing_over = self.awaits_replicas = False
-        self._paused_until_ms = 0  # clients are paused until this time at the latest
-        self._leaseless_since_ms = 0  # since when we have led without a lease; 0 otherwise
+        self.state = State.FOLLOWING
+        self._held = Held.NONE
+        self._epoch = 0  # of the replies that the pump may withhold
+        self._leaseless_since_ms = 0  # when we noticed that we lead without a lease; 0 otherwise
         self.learn_missed: Callable[[], Awaitable[bool]] | None = None
         self._learns = self._holds_tags = False
         self._served_until_ms = 0  # the end of our last lease
-        self._late_lease_ms = 0  # the expiry of a lease whose late renewal clients are waiting for
-        replication.pump.on_lease_check = self._wait_for_late_lease
+        replication.pump.on_lease_check = self.serve_or_not
         # See invariant 4 in election.py.
         replication.feeder.may_be_deposed = lambda: election.shard.quorum and not self.has_lease
 
     @property
     def has_lease(self) -> bool:
         """Whether the engine has a valid lease. The engine's view is the one that affects clients."""
-        return not self._paused_until_ms and self._service.now_ms() < self._engine.lease_until_ms
+        return self.state is State.LEADING and self._service.now_ms() < self._engine.lease_until_ms
 
     @property
     def clients_paused(self) -> bool:
-        return self._paused_until_ms > 0
-
-    def await_first_lease(self) -> None:
-        """Holds a new primary's clients for a moment, if it has no lease yet."""
-        if self._service.lease_valid_until_ms() <= self._service.now_ms():
-            self.pause_clients(self._service.now_ms() + FIRST_LEASE_MS)
+        """Whether clients wait for a step of our own, and not for the voters."""
+        return self._held is Held.ALL
 
     def await_replicas(self) -> None:
         """With `quorum`, lets a primary that has restarted serve only once its in-sync set is back."""
@@ -94,91 +133,98 @@ class Serving:
         present = {shard.primary, *(each.member_id for each in replicas if each.stage is SyncStage.ONLINE)}
         return self._election.leads and shard.quorum and not present.issuperset(shard.in_sync)
 
-    def pause_clients(self, until_ms: int) -> None:
-        """Holds commands that would otherwise be refused briefly: during a handover, or without a lease.
-
-        The engine's lease is set to the end of the pause. That is safe because no command runs until then.
-        """
-        self._paused_until_ms = until_ms
-        self._engine.pause(until_ms, True)
-        self.serve_or_not()
-
-    def resume_clients(self) -> None:
-        """Resumes paused clients. They are served or redirected, as our role requires."""
-        if self._paused_until_ms:
-            self._paused_until_ms = self._late_lease_ms = 0
-            self.serve_or_not()
-            self._engine.unpause()
-            self._replication.pump.resume_stalled()
-
-    def _wait_for_late_lease(self) -> None:
-        """Called around the expiry of our lease. On a slow machine, holds clients until it is renewed."""
-        if not self._election.leads or self.handing_over:
-            return
-        now_ms, lease_ms = self._service.now_ms(), self._service.lease_valid_until_ms()
-        until_ms = lease_ms + self._service.lease_grace_ms()
-        if until_ms > max(now_ms, lease_ms):
-            self._late_lease_ms = lease_ms
-            self.pause_clients(max(until_ms, self._paused_until_ms))
-        elif now_ms < lease_ms:
-            self._replication.pump.lease_check_ms = lease_ms
-
     def serve_or_not(self) -> None:
-        """Gives the engine our lease, and the reason why the cluster is down, if it is."""
-        engine, now_ms = self._engine, self._service.now_ms()
+        """Works out the state, and applies its row of TABLE."""
+        now_ms = self._service.now_ms()
         lease_ms = self._service.lease_valid_until_ms() if self._election.leads else 0
         begins = lease_ms > now_ms >= self._served_until_ms
         self._note_lease(lease_ms, now_ms)
-        if begins and self._begin_to_serve(now_ms):
-            return
-        served = lease_ms > max(now_ms, self._late_lease_ms) and not self._holds_tags
-        enough = served or now_ms >= self._paused_until_ms or not self._election.leads
-        if self._paused_until_ms and enough and not self.handing_over:
-            self.resume_clients()
-            return
-        if lease_ms > now_ms or not self._election.leads:
+        if begins:
+            self._begin_to_learn()
+
+        self.state = self._state_at(lease_ms, now_ms)
+        held, replies = TABLE[self.state]
+        self._give_lease(lease_ms, now_ms)
+        if why := self._why_down():
+            self._engine.set_serving(False, b"The cluster is down: " + why)
+        else:
+            self._engine.set_serving(True)
+        self._replication.feeder.awaits_lease = self.state is State.LAPSED
+        self._settle(replies)
+        self._hold(held)
+
+    def _note_lease(self, lease_ms: int, now_ms: int) -> None:
+        self._served_until_ms = lease_ms
+        self._replication.pump.lease_check_ms = lease_ms if lease_ms > now_ms else 0
+        if lease_ms > now_ms or not self._election.leads or self.handing_over:
             self._leaseless_since_ms, self._replication.feeder.no_lease = 0, ""
+        elif not self._leaseless_since_ms:  # not the lease's end: after a pause we have not asked yet
+            self._leaseless_since_ms = now_ms
+
+    def _state_at(self, lease_ms: int, now_ms: int) -> State:
+        health = self._health
+        if self.handing_over:
+            return State.HANDING_OVER
+        if lease_ms > now_ms:
+            return State.LEARNING if self._holds_tags else State.LEADING
+        if self._election.leads:
+            is_overdue = now_ms - self._leaseless_since_ms >= health.node_timeout_ms
+            return State.CUT_OFF if is_overdue or health.topology.replaced else State.LAPSED
+        # The replicas of a group serve reads without the voters, as those of a stand-alone Redis do.
+        if health.reaches_majority or not self._engine.cluster:
+            return State.FOLLOWING
+        return State.CUT_OFF if health.is_cut_off else State.OUT_OF_TOUCH
+
+    def _give_lease(self, lease_ms: int, now_ms: int) -> None:
+        engine = self._engine
         # 0 would turn the lease check off. A primary without a lease gets 1, which has expired.
-        until_ms = self._paused_until_ms or (max(1, lease_ms) if self._election.leads else 0)
+        until_ms = max(1, lease_ms) if self._election.leads else 0
         if until_ms != engine.lease_until_ms:
             engine.lease_until_ms = until_ms
             if not engine.cluster and until_ms > now_ms:
-                engine.stale = False  # the pump set it when the last lease expired
+                engine.stale = False  # the pump set it when we were cut off
             self._on_lease()
+
+    def _why_down(self) -> bytes:
+        """Why every request for data is refused; b'' if that is not so. The engine itself checks a lease."""
         if self._health.topology.replaced:
-            engine.set_serving(False, b"The cluster is down: a recovery has replaced it with another one")
-        elif self._election.is_returning:
-            engine.set_serving(
-                False, b"The cluster is down: this primary came back and looks for its newest data"
-            )
-        elif self.awaits_replicas:
-            engine.set_serving(False, b"The cluster is down: this primary came back and awaits its replicas")
-        elif not self._health.covered and not self._health.only_redirects:
-            engine.set_serving(False, b"The cluster is down: some slots have no owner")
-        elif not self._election.leads and not self._health.reaches_majority:
-            engine.set_serving(False, b"The cluster is down: this node reaches no majority of voters")
-        else:
-            engine.set_serving(True)
+            return b"a recovery has replaced it with another one"
+        if self._election.is_returning:
+            return b"this primary came back and looks for its newest data"
+        if self.awaits_replicas:
+            return b"this primary came back and awaits its replicas"
+        if not self._health.covered and not self._health.only_redirects:
+            return b"some slots have no owner"
+        if not self._election.leads and not self._health.reaches_majority:
+            return b"this node reaches no majority of voters"
+        return b""
 
-    def _note_lease(self, lease_ms: int, now_ms: int) -> None:
-        if lease_ms != self._served_until_ms:
-            # Check early: a lease that ends in the middle of a turn closes that turn's connections.
-            early_ms = lease_ms - self._service.config.lease_ms // 5
-            self._replication.pump.lease_check_ms = early_ms if early_ms > now_ms else lease_ms
-        self._served_until_ms = lease_ms
+    def _settle(self, replies: Replies) -> None:
+        made_in, self._epoch = self._epoch, self._election.shard.epoch
+        if replies is Replies.DROP or made_in != self._epoch:
+            self._replication.pump.drop_replies()
+        elif replies is Replies.SEND:
+            self._replication.pump.release_replies()
 
-    def mind_lease(self, now_ms: int) -> None:
-        """Lets a replica take over if this primary has had no lease for a while.
+    def _hold(self, held: Held) -> None:
+        before, self._held = self._held, held
+        if held is before:
+            return
+        self._engine.unpause()
+        if held is not Held.NONE:
+            self._engine.pause(FOREVER_MS, held is Held.ALL)
+        if before is not Held.NONE:
+            self._replication.pump.resume_stalled()
+
+    def mind_lease(self, now_ms: int, patience_ms: int) -> None:
+        """Lets a replica take over if this primary has had no lease for `patience_ms`, or one lease at least.
 
         A primary that cannot reach the voters may still look alive, because gossip reaches it through its
-        replicas. So it disconnects them with NOLEASE, and one that reaches the voters campaigns. The voters'
-        grants have expired by then, so they accept at once.
+        replicas. So it disconnects them with NOLEASE, and one that reaches the voters campaigns.
         """
-        if not self._election.leads or self.handing_over or self.has_lease:
+        if not self._leaseless_since_ms or self._replication.feeder.no_lease:
             return
-        self._leaseless_since_ms = self._leaseless_since_ms or self._served_until_ms or now_ms
-        timeout_ms = max(LEASELESS_LEASES * self._service.config.lease_ms, self._service.lease_grace_ms())
-        if now_ms - self._leaseless_since_ms >= timeout_ms and not self._replication.feeder.no_lease:
+        if now_ms - self._leaseless_since_ms >= max(self._service.config.lease_ms, patience_ms):
             self._replication.feeder.send_away(
                 "this primary has no lease: it cannot reach a majority of the voters"
             )
@@ -199,18 +245,15 @@ class Serving:
         if shard.epoch != ours.epoch or primary is None or not primary.usable:
             stop_halted(b"TRYAGAIN the request was stopped: its shard changes its primary", STOP_AFTER_MS)
 
-    def _begin_to_serve(self, now_ms: int) -> bool:
+    def _begin_to_learn(self) -> None:
         """Starts to fetch the tag invalidations that we missed, so that we do not serve invalidated keys.
 
-        Returns True if clients wait for that, which they do if we have tagged keys.
+        Clients wait for that if we have tagged keys.
         """
         if self.learn_missed is None or self._learns or not self._engine.cluster:
-            return False
+            return
         self._learns = self._jobs.start_own(partial(self._learn, self.learn_missed), urgent=True)
-        self._holds_tags = self._must_learn
-        if self._holds_tags:
-            self.pause_clients(now_ms + 2 * LEARN_MS)  # `_learn` ends the pause earlier
-        return self._holds_tags
+        self._holds_tags = self._learns and self._must_learn
 
     @property
     def _must_learn(self) -> bool:

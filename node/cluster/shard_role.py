@@ -28,6 +28,7 @@ from typing import TYPE_CHECKING
 
 from gossip.member_role import MemberRole
 from gossip.membership import Membership
+from gossip.pre_vote import Verdict
 from gossip.register import ChangeRefused, NoMajority
 from gossip.slots import slot_ranges
 from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
@@ -48,6 +49,7 @@ from node.cluster.failover_log import FailoverLog
 from node.cluster.failover_record import UNKNOWN
 from node.cluster.fitness import Fitness
 from node.cluster.health import ClusterHealth
+from node.cluster.patience import Evidence, Patience, patience_ms
 from node.cluster.primary_duties import PrimaryDuties
 from node.cluster.primary_parts import PrimaryParts
 from node.cluster.replica_migration import ReplicaMigration
@@ -129,6 +131,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self.background_jobs, self._migrate = background_jobs, migrate
         self._was_primary = False
         self._failover_log = FailoverLog(self.election, service)
+        self._patience = Patience(service.config.lease_ms)
         self._migration = ReplicaMigration()
         self._copy_search = CopySearch(self.election, service)
         self.serving = Serving(engine, replication, self.election, self, background_jobs, on_lease)
@@ -238,8 +241,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             self.route()
         self.fitness.tick(self.files, now_ms)
         self.election.refresh(self.service.topology)
-        verdict = self.service.pre_vote(self.election.shard if self.election.is_candidate else None)
-        self._act(self.election.pre_voted(verdict, now_ms))
+        self._act(self.election.pre_voted(self._pre_vote(now_ms), now_ms))
         self._act(self.election.tick(now_ms))
         if not self.election.is_candidate:
             self.service.pre_vote(None)
@@ -252,20 +254,27 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self._failover_log.update(now_ms, self.engine.now_ms, serves=self.election.leads and self.has_lease)
         self.duties.tick(now_ms)
         self.serving.mind_replicas(refuses_writes=self.durability.write_refusal is not None)
-        self.serving.mind_lease(now_ms)
+        self.serving.mind_lease(now_ms, patience_ms(self._config, self.election.shard))
         self._consider_moving(now_ms)
         if self.engine.cluster and self.election.leads and self.has_lease:
             self.migrations.imports.tend(now_ms)
-        wake_ms = self.election.wake_ms
         due_ms = next_beat_ms(now_ms, IDLE_BEAT_MS)
-        if wake_ms is not None:
-            due_ms = min(due_ms, wake_ms)
-        shape_ms = self.reconciler.tick(now_ms)
-        if shape_ms is not None:
-            due_ms = min(due_ms, shape_ms)
+        for wake_ms in (self.election.wake_ms, self._patience.wake_ms, self.reconciler.tick(now_ms)):
+            if wake_ms is not None:
+                due_ms = min(due_ms, wake_ms)
         if (tick_ms := self.durability.tick_ms) is not None:
             due_ms = min(due_ms, now_ms + tick_ms)
         return due_ms
+
+    def _pre_vote(self, now_ms: int) -> Verdict:
+        """Runs the pre-vote while we are a candidate. Its yes counts once our patience has ended."""
+        if not self.election.is_candidate:
+            return self.service.pre_vote(None)
+        shard = self.election.shard
+        primary = self.topology.members.get(shard.primary)
+        if primary is None or primary.status == "left":
+            self._patience.evidence = Evidence.DEATH
+        return self._patience.judge(self.service.pre_vote(shard), patience_ms(self._config, shard), now_ms)
 
     def observe(self) -> None:
         """Acts on the current topology."""
@@ -299,6 +308,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         }.get(report.cause, "")
         if why and target.epoch == self.election.shard.epoch:
             self.note_data()
+            self._patience.evidence = Evidence.NO_LEASE if report.cause is Cause.LEASELESS else Evidence.DEATH
             self.react(self.election.link_refused(self.service.now_ms(), why))
         self.wake()
 
@@ -366,6 +376,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
     # -- actions of the election
 
     def _act(self, actions: Sequence[Action]) -> None:
+        self._patience.note_candidacy(self.election.shard.epoch if self.election.is_candidate else None)
         for action in actions:
             if isinstance(action, Replicate):
                 self.replicate(action)
@@ -432,7 +443,6 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self._lead_data()
         self.service.update_self(shard_id=action.shard_id)
         self.serving.await_replicas()
-        self.serving.await_first_lease()
         self.durability.lead(self.election.shard, self.election.deposed)
         self.note_data()
         self.route()

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("grapevine.tags")
 
-INVALIDATE_TIMEOUT_MS: Final = 5_000
+INVALIDATE_TIMEOUT_MS: Final = 8_000  # longer than the failover from a silent primary
 ANSWER_MS: Final = 1_000
 PAUSE_MS: Final = 50
 ASKED: Final = 3  # how many other shards `learn_missed` asks

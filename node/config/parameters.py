@@ -607,12 +607,18 @@ FAILOVER_PARAMETERS = (
     ),
     Parameter(
         "lease-ms", Integer(100, 600000), 1000, unit="ms", runtime=False, grapevine_only=True, compared=True,
-        doc="A primary stops serving after this long without contact with a majority of the voters. A frozen"
+        doc="A primary holds clients after this long without contact with a majority of the voters. A frozen"
         " or partitioned primary is replaced only when its lease has expired, so a short lease gives fast"
         " failover and a long one tolerates a bad network. The lease is renewed after two fifths of this"
         " time; below 1000, a pause of half a second may stop a primary for one round trip. Members may"
         " have different values, for example during a rolling change. Must be at least 2 x"
         " `probe-interval-ms`.",
+    ),
+    Parameter(
+        "failover-patience-ms", Integer(0, 600000), 3000, unit="ms", grapevine_only=True,
+        doc="A pause or cut of up to this length causes no failover and no full sync. A silent primary is"
+        " replaced this much later than `lease-ms` allows. There is no such wait for a process that has"
+        " ended, or with `write-durability quorum` or `fsync`, where a failover loses nothing.",
     ),
     Parameter(
         "cluster-node-timeout", Integer(0, INT64_MAX), 15000, unit="ms", compared=False,

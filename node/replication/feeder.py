@@ -113,6 +113,7 @@ class Feeder:
     Attributes:
         source: the state of each attached replica.
         full_sync_count, partial_sync_count, refused_partial_count: for INFO.
+        awaits_lease: we may have a successor, so a PING could fork the stream and cost us a full sync.
         no_lease: the reason to refuse Grapevine replicas (`send_away`); '' while they are served.
         may_be_deposed: returns True while a member must not copy our data, because a newer primary may exist.
         watch_acknowledgements: if set, every acknowledgement calls `wake`.
@@ -156,6 +157,7 @@ class Feeder:
         self._work_us = work_us
         self._stream_database = stream_database
         self.no_lease = ""
+        self.awaits_lease = False
         self.may_be_deposed: Callable[[], bool] = lambda: False
         self.watch_acknowledgements = False
         self.listener = ReplicationListener()
@@ -367,7 +369,7 @@ class Feeder:
         self.check_ring()
         self._older_compression.note(self.source.attached(), now_ms)
         is_due = self._pinged_ms is None or now_ms >= self._pinged_ms + settings.ping_period_ms
-        if pings and is_due and any(True for _ in self.source.attached()):
+        if pings and is_due and not self.awaits_lease and any(True for _ in self.source.attached()):
             self._pinged_ms = now_ms
             self.append([b"PING"])
             for replica in self.source.waiting() if self._round is not None else []:  # they may wait long
@@ -387,7 +389,11 @@ class Feeder:
         missed_ms = replica.heard_ms + settings.ack_period_ms
         if now_ms <= missed_ms:
             return next_beat_ms(missed_ms, IDLE_BEAT_MS)
-        if replica.stage is SyncStage.ONLINE and replica.probed_ms <= replica.heard_ms:
+        if (
+            replica.stage is SyncStage.ONLINE
+            and replica.probed_ms <= replica.heard_ms
+            and not self.awaits_lease
+        ):
             replica.probed_ms = now_ms
             self.append([b"PING"])
         cut_ms = missed_ms + settings.cut_timeout_ms

@@ -138,6 +138,11 @@ class Link:
         """See ReplicationSettings. 0 outside a cluster, where only repl-timeout applies, as in Redis."""
         return self.settings.cut_timeout_ms if self.target is not None and self.target.epoch >= 0 else 0
 
+    @property
+    def connect_timeout_ms(self) -> int:
+        """See ReplicationSettings. 0 outside a cluster."""
+        return min(self.settings.connect_timeout_ms, self.cut_timeout_ms)
+
     # --- events -------------------------------------------------------------------------------------------
     def announce(self, myself: Myself) -> None:
         """Updates our identity for the handshake of the next connection."""
@@ -244,7 +249,7 @@ class Link:
         report = Report(cause, f"primary {self.target.address} {text}")
         self.refused = report
         hang_up: list[Action] = [HangUp(), report]
-        timed_out = cause is Cause.UNREACHABLE and 0 < self.cut_timeout_ms // 2 <= now_ms - self.since_ms
+        timed_out = cause is Cause.UNREACHABLE and 0 < self.connect_timeout_ms // 2 <= now_ms - self.since_ms
         if was_online or timed_out:  # retry at once: the primary may be back already
             return hang_up + self._dial(now_ms)
         self._enter(LinkState.RESTING, now_ms, self._rest_ms())

@@ -41,10 +41,11 @@ STREAM_DATABASE = b"repl-stream-db"  # Redis's name for this auxiliary field of 
 class Wire(Protocol):
     """One connection to a primary at a time."""
 
-    def dial(self, host: str, port: int, timeout_ms: int) -> None:
+    def dial(self, host: str, port: int, connect_timeout_ms: int, timeout_ms: int) -> None:
         """Connects, and then calls `Replicator.connected` or `broken`, unless `hang_up` comes first.
 
         Args:
+            connect_timeout_ms: the attempt fails after this long; 0 for TCP's default.
             timeout_ms: the connection breaks if packets stay unacknowledged this long; 0 for TCP's default.
         """
         ...
@@ -234,7 +235,7 @@ class Replicator:
         for action in sorted(actions, key=lambda action: isinstance(action, Report)):
             match action:
                 case Dial(host, port):
-                    self._wire.dial(host, port, self.link.cut_timeout_ms)
+                    self._wire.dial(host, port, self.link.connect_timeout_ms, self.link.cut_timeout_ms)
                 case SendToPrimary(data):
                     self._wire.send(data)
                 case Load() | Stream():

@@ -30,6 +30,14 @@ class Sessions(Protocol):
         """Closes all connections except those of replicas."""
         ...
 
+    def release_replies(self) -> None:
+        """Sends the replies that were withheld because the lease had ended."""
+        ...
+
+    def drop_replies(self) -> None:
+        """Closes the clients of those replies instead."""
+        ...
+
     def resume_stalled(self) -> None:
         """Resumes the clients that a pause held back."""
         ...

@@ -18,6 +18,7 @@ PARAMETERS: Final = (
     "min-replicas-to-write",
     "write-durability",
     "write-quorum",
+    "failover-patience-ms",
     "masteruser",
     "masterauth",
     "replica-announced",
@@ -38,8 +39,9 @@ class ReplicationSettings:
             period makes the lag in INFO more current, and costs one small packet each time.
         dial_timeout_ms: the timeout of the TCP connect. It is shorter than `timeout_ms`, because a host that
             does not answer a SYN should not delay the next attempt.
-        cut_timeout_ms: a link between cluster members ends if packets stay unacknowledged this long
-            [lease-ms].
+        cut_timeout_ms: a link between cluster members ends if packets stay unacknowledged this long. It
+            outlasts a hiccup, because the bytes on their way may have left the backlog.
+        connect_timeout_ms: the same for the packets that open such a link [lease-ms].
         rest_first_ms, rest_max_ms: the backoff between attempts doubles from the first value to the second.
             It is multiplied by a random factor in 0.5..1, so that replicas do not all reconnect at once. The
             first attempt after a broken link is immediate.
@@ -67,6 +69,7 @@ class ReplicationSettings:
     ack_period_ms: int = 1_000
     dial_timeout_ms: int = 5_000
     cut_timeout_ms: int = 1_000
+    connect_timeout_ms: int = 1_000
     rest_first_ms: int = 100
     rest_max_ms: int = 1_000
     differs_rest_ms: int = 60_000
@@ -117,13 +120,17 @@ def settings_of(config: Config, window_bytes_max: int = 0) -> ReplicationSetting
     limit_bytes = config.output_limits()["slave"].hard_bytes or 1 << 30
     timeout_ms = config.integer("repl-timeout") * 1000
     ping_period_ms = config.integer("repl-ping-replica-period") * 1000
-    copies_min = 1 if config.text("write-durability") == "async" else config.integer("write-quorum")
+    is_async = config.text("write-durability") == "async"
+    copies_min = 1 if is_async else config.integer("write-quorum")
+    # TCP doubles its pauses, so its first packet after a cut may come as late again.
+    hiccup_ms = 2 * config.integer("failover-patience-ms") if is_async else 0
     # Redis accepts any pair, and then drops idle links. Here both sides speak often enough to keep them.
     return ReplicationSettings(
         timeout_ms=timeout_ms,
         ping_period_ms=ping_period_ms if ping_period_ms < timeout_ms else timeout_ms // 3,
         ack_period_ms=min(1_000, timeout_ms // 2),
-        cut_timeout_ms=config.integer("lease-ms"),
+        cut_timeout_ms=config.integer("lease-ms") + hiccup_ms,
+        connect_timeout_ms=config.integer("lease-ms"),
         user=config.text("masteruser"),
         password=config.text("masterauth"),
         assumed_rdb_version={"7.2": 11, "7.4": 12, "8.6": 13}[config.text("repl-assumed-version")],

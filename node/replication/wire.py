@@ -41,14 +41,14 @@ class Sockets:
     def __init__(self, pump: Pump, tls: Callable[[], TlsContext | None] = lambda: None) -> None:
         self._pump = pump
         self._tls = tls
-        self._wanted: tuple[str, int, int] | None = None
+        self._wanted: tuple[str, int, int, int] | None = None
         self._woken = trio.Event()
         self._scope: trio.CancelScope | None = None  # cancels the current connection
         self._connection: MemberConnection | None = None
         self._outgoing = b""
 
-    def dial(self, host: str, port: int, timeout_ms: int) -> None:
-        self._wanted = (host, port, timeout_ms)
+    def dial(self, host: str, port: int, connect_timeout_ms: int, timeout_ms: int) -> None:
+        self._wanted = (host, port, connect_timeout_ms, timeout_ms)
         self._woken.set()
 
     def send(self, data: bytes) -> None:
@@ -82,7 +82,7 @@ class Sockets:
                 await self._converse(wanted, events)
             self._scope = None
 
-    async def _converse(self, wanted: tuple[str, int, int], events: WireEvents) -> None:
+    async def _converse(self, wanted: tuple[str, int, int, int], events: WireEvents) -> None:
         # An await may return normally even though `hang_up` was called meanwhile. Its result must then be
         # ignored, so each await is followed by checkpoint_if_cancelled.
         try:
@@ -125,7 +125,12 @@ class Sockets:
                 return
 
 
-async def _connect(host: str, port: int, timeout_ms: int) -> trio.socket.SocketType:
+def _set_timeout(connection: trio.socket.SocketType, timeout_ms: int) -> None:
+    for option in link_timeout_options(timeout_ms) if timeout_ms else ():
+        connection.setsockopt(*option)
+
+
+async def _connect(host: str, port: int, connect_timeout_ms: int, timeout_ms: int) -> trio.socket.SocketType:
     """A connected socket to the first address of `host` that answers.
 
     Raises:
@@ -137,9 +142,9 @@ async def _connect(host: str, port: int, timeout_ms: int) -> trio.socket.SocketT
     for family, kind, protocol, _, address in addresses:
         connection = trio.socket.socket(family, kind, protocol)
         try:
-            for option in link_timeout_options(timeout_ms) if timeout_ms else ():
-                connection.setsockopt(*option)
+            _set_timeout(connection, connect_timeout_ms)
             await connection.connect(address)
+            _set_timeout(connection, timeout_ms)
             connection.setsockopt(trio.socket.IPPROTO_TCP, trio.socket.TCP_NODELAY, 1)
         except OSError as error:
             connection.close()

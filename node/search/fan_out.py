@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 Finish: TypeAlias = Callable[[list[Gathering]], Steps[Reply]]
 
-RETRY_FOR_S: Final = 5.0  # longer than a failover
+RETRY_FOR_S: Final = 8.0  # longer than the failover from a silent primary
 PAUSE_S: Final = 0.02
 UNREADABLE: Final = "ERR this node cannot read the search request"
 TEMPORARY: Final = (b"TRYAGAIN ", b"CLUSTERDOWN ", b"LOADING ", b"BUSY ", b"MASTERDOWN ")

@@ -2,7 +2,7 @@
 
 import pytest
 
-from gossip.lease import GRACE_FACTOR, GRACE_LEASES_MAX, RETRIES_LATER, RETRIES_SOON, LeaseHolder, LeaseVoter
+from gossip.lease import RETRIES_LATER, RETRIES_SOON, LeaseHolder, LeaseVoter
 from gossip.topology import ShardView
 from gossip.votes import VoterSet
 
@@ -56,6 +56,8 @@ def test_a_lease_is_never_longer_than_asked_and_ends_with_its_epoch(holder):
 def test_retries_slow_down_and_pause_so_that_a_minoritys_grants_run_out(holder):
     gaps_ms, now_ms = [], NOW_MS
     for _ in range(RETRIES_SOON + 2 * RETRIES_LATER):
+        for voter in "ab":
+            holder.answered(voter, now_ms, demands_confirmation=True)
         gaps_ms.append(holder.next_due_ms() - now_ms)
         now_ms += gaps_ms[-1]
         assert (holder.renewals(now_ms - 2, 1), holder.renewals(now_ms)) == ((), VOTERS.voters)
@@ -133,7 +135,7 @@ def test_only_answers_of_voters_to_real_requests_confirm_them(holder):
         ("b", NOW_MS, NOW_MS),
         ("b", 1, NOW_MS),
     ):
-        holder.answered(voter, sent_ms, NOW_MS, demands_confirmation=True)
+        holder.answered(voter, sent_ms, demands_confirmation=True)
         assert holder.confirmed_ms == confirmed_ms
     for voters in (VoterSet(2, ("a", "c", "d")), VOTERS):
         holder.serve("s", 2, voters, NOW_MS)
@@ -147,36 +149,9 @@ def test_a_cut_off_primary_needs_no_pause_if_all_grants_run_out_anyway(holder, d
     now_ms = NOW_MS
     for _ in range(RETRIES_SOON + RETRIES_LATER - 1):
         for voter in "abc" if answers or now_ms == NOW_MS else "":
-            holder.answered(voter, now_ms, now_ms, demands_confirmation=voter in demanding)
+            holder.answered(voter, now_ms, demands_confirmation=voter in demanding)
         holder.renewals(now_ms := holder.next_due_ms())
     assert holder.next_due_ms() - now_ms == gap_ms
-
-
-def renew(holder, late_ms=0, answer_ms=0):
-    """One renewal that a and b grant. Returns the grace after it."""
-    sent_ms = holder.next_due_ms() + late_ms
-    now_ms = sent_ms + answer_ms
-    holder.renewals(sent_ms)
-    for voter in "ab":
-        holder.answered(voter, sent_ms, now_ms, demands_confirmation=True)
-        holder.granted(voter, "s", 2, sent_ms, LEASE_MS, now_ms)
-    holder.answered("c", sent_ms, now_ms + 300, demands_confirmation=True)  # slow, and not needed
-    return holder.grace_ms(now_ms)
-
-
-@pytest.mark.parametrize("kind", ["late_ms", "answer_ms"])
-def test_grace_follows_the_longest_recent_delay(holder, kind):
-    assert holder.grace_ms(NOW_MS + LEASE_MS) == 0
-    longest_ms = GRACE_LEASES_MAX * LEASE_MS
-    assert [renew(holder, **{kind: each}) for each in (99, 100, 900, 100)] == [
-        0,
-        100 * GRACE_FACTOR,
-        longest_ms,
-        longest_ms,
-    ]
-    assert [renew(holder) for _ in range(13)] == [longest_ms] * 12 + [0]
-    assert renew(holder, **{kind: 100}) == 100 * GRACE_FACTOR
-    assert holder.grace_ms(holder.next_due_ms() + 200) == 200 * GRACE_FACTOR
 
 
 def test_a_late_release_does_not_revive_requests_that_were_given_back():

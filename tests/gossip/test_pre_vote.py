@@ -1,6 +1,5 @@
-"""Pre-votes, confirmed lease renewals and the grace for late ones; also beside members that know none."""
+"""Pre-votes and confirmed lease renewals; also beside members that know neither."""
 
-from gossip.lease import LeaseHolder
 from gossip.messages import LeaseGrant, LeaseRequest
 from gossip.register import PersistVotes, ProposalFailed
 from gossip.topology import ShardView
@@ -60,16 +59,3 @@ def test_a_lease_is_extended_only_after_a_confirmation() -> None:
 
     assert [granted_ms(confirmed) for confirmed in (5, 5, 5, 5, 5, 6)] == [1_000, 600, 200, 0, 0, 1_000]
     assert [granted_ms(-1), granted_ms(-1)] == [1_000, 1_000], "a primary that cannot confirm"
-
-
-def test_slowness_earns_a_grace_and_a_cut_earns_none() -> None:
-    for answered_after_ms, grace_ms in ((2, 0), (200, 1_200), (900, 3_000)):
-        holder = LeaseHolder(P, 1_000, 10)
-        holder.serve("s", 1, VoterSet(1, (Q,)), 1_000)
-        holder.renewals(1_000)
-        answered_ms = 1_000 + answered_after_ms
-        holder.answered(Q, 1_000, answered_ms, demands_confirmation=True)
-        holder.granted(Q, "s", 1, 1_000, 1_000, answered_ms)
-        for now_ms in range(answered_ms, 2_000):
-            holder.renewals(now_ms)
-        assert (holder.valid_until_ms, holder.grace_ms(2_000)) == (1_990, grace_ms)

@@ -29,6 +29,7 @@ from node.engine.requests.registry cimport (
     FLAG_MOVABLEKEYS,
     FLAG_NOT_QUEUED,
     FLAG_NO_MULTI,
+    FLAG_PUBSUB,
     FLAG_READONLY,
     FLAG_STALE,
     FLAG_WHILE_FAILING_OVER,
@@ -49,6 +50,7 @@ import re
 
 cdef enum:
     RUNS_SCRIPT = FLAG_MAY_REPLICATE | FLAG_MOVABLEKEYS  # EVAL, EVALSHA and FCALL have both
+    USES_DATA = FLAG_WRITE | FLAG_READONLY | FLAG_MOVABLEKEYS
     WHILE_HALTED_BYTES_MAX = 4096  # a larger request could be long work itself
     MEMCACHED_LINE_BYTES = 1024  # enough for an `mg` with all its flags
 
@@ -82,6 +84,8 @@ cdef int dispatch_command(Session session, Command command, bint has_modes) exce
         if _waits_for_disk(session, command):
             return STALLED
         flags = _request_flags(session, command)
+        if session.engine.pauses[PAUSED_BY_FAILOVER].mode != PAUSE_NONE and _waits_for_role(session, command, flags):
+            return STALLED
         if _ends_transaction(session, command):
             refusal = _route_refusal_of_exec(session)  # it comes before other refusals, because another node may accept it
             if refusal is not None:
@@ -165,6 +169,17 @@ cdef bint _authorize_by_rules(Session session, Command command) except -1:
 
 cdef inline bint _waits_for_disk(Session session, Command command) except -1:
     return session.keyspace.tier is not None and session.keyspace.tier.parks(session, command)
+
+
+# The node holds its clients until it knows that it may serve (node/cluster/serving.py). Only then is a route or a refusal final.
+cdef bint _waits_for_role(Session session, Command command, uint32_t flags) except -1:
+    if not is_client(session) or session.running_script_or_multi or flags & (FLAG_PUBSUB | FLAG_WHILE_FAILING_OVER):
+        return False
+    if session.engine.review_pauses() == PAUSE_NONE:
+        return False
+    if session.engine.reads_when_down and session.engine.cluster and flags & (FLAG_READONLY | FLAG_WRITE) == FLAG_READONLY:
+        return False
+    return flags & USES_DATA != 0 or command.first_key > 0 or _ends_transaction(session, command)
 
 
 # A script and an EXEC are judged by what they contain.

@@ -38,7 +38,7 @@ log = logging.getLogger("grapevine.engine")
 cdef enum:
     HTTP_LOGGED_EVERY_MS = 60_000
 
-# Sources of a client pause: a primary during a failover or without its first lease, CLIENT PAUSE, FAILOVER of a stand-alone node
+# Sources of a client pause: a member in a failover or without a majority, CLIENT PAUSE, FAILOVER of a stand-alone node
 # or a member's handover of slots, a shutdown, and the start of a backup. PAUSED_BY_FAILOVER is the index of the first.
 PAUSE_OWNERS_BY_NAME = ("leadership", "client", "failover", "shutdown", "backup")
 
@@ -510,6 +510,8 @@ cdef class Engine:
         """Unblocks clients that wait for keys which this node no longer serves. Called a few times a second."""
         cdef bint lease_over = self.lease_until_ms != 0 and self.monotonic_ms >= self.lease_until_ms
         require_open()
+        if self.pauses[PAUSED_BY_FAILOVER].mode != PAUSE_NONE:
+            return  # it is not known yet who serves them
         if not self.waiters.pair_count or not (
             self.routes_changed
             or lease_over

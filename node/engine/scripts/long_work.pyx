@@ -10,7 +10,6 @@ other keys meanwhile, which made every part of the node reckon with half a comma
 
 import contextvars
 import select
-import time
 
 cimport cython
 from cpython.object cimport PyObject
@@ -20,10 +19,10 @@ from libc.stdint cimport int64_t, uint32_t, uint64_t
 from node.engine.memory.checkpoints cimport Supervisor, begin_work, end_work, progress, supervise
 from node.engine.memory.span cimport span_of
 from node.engine.memory.stack_switch cimport before_stack_switch
-from node.engine.requests.call cimport NOTHING_RUNS
+from node.engine.requests.call cimport NOTHING_RUNS, is_client
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.held cimport Hold
-from node.engine.requests.registry cimport FLAG_MOVABLEKEYS, FLAG_PUBSUB, FLAG_READONLY, FLAG_STOPPABLE, FLAG_WRITE, Command
+from node.engine.requests.registry cimport FLAG_MOVABLEKEYS, FLAG_READONLY, FLAG_STOPPABLE, FLAG_WRITE, Command
 from node.engine.requests.resp cimport resp_line
 from node.engine.requests.session cimport Session
 from node.engine.scripts.scripts cimport Scripts, scripts_of
@@ -38,9 +37,7 @@ from node.engine.requests.reply import ROUTER_NAME
 cdef enum:
     FIRST_SLICE_US = 20000  # nearly all commands end within it
     SLICE_US = 5000
-    LATE_LEASE_MS = 1000  # a reply waits this long beyond the end of the lease for its renewal
 
-cdef double REST_S = 0.0005  # the sleep between two halts of that wait
 cdef bytes CLIENT_LEFT = b"ERR the command was stopped: its connection is closed"
 cdef bytes OUTCOME_UNKNOWN = b"UNKNOWN applied here, and whether it stays is unknown: the primary's lease ended while the request ran"
 cdef bytes MAY_BE_STALE = b"TRYAGAIN not answered: the primary's lease ended while the request ran"
@@ -182,7 +179,7 @@ cdef class LongWork(Supervisor):
             if session is not None:
                 session.in_halt = in_halt
                 session.slice_end_ticks = 0  # the rest of its pipeline waits for another turn
-                if session.fd >= 0:  # if the lease has ended already, its earlier replies are dropped with all others
+                if session.fd >= 0:  # if the lease has ended already, its earlier replies are withheld with all others
                     self.pump._queue_replies(session)
         return 0
 
@@ -277,8 +274,8 @@ cdef class LongWork(Supervisor):
                 session.flooded = self._too_large(session) is None and session.fd >= 0
                 session.evicted &= session.flooded
                 _replace_reply(session, self._too_large(session), self.dropped)
-            elif self.session is not None and _has_data_reply(session) and self._has_lost_lease():
-                _replace_reply(session, _lease_error(session), "the lease ended while its request ran")
+            elif self.session is not None and self.began_ms < self.engine.lease_until_ms <= _now_ms() and _has_one_reply(session):
+                self.pump._withheld[session] = b"-%b\r\n" % (MAY_BE_STALE if session.command.flags & FLAG_READONLY else OUTCOME_UNKNOWN)
         finally:
             self.stop_error = self.dropped = None
             if self.session is not None:
@@ -296,16 +293,6 @@ cdef class LongWork(Supervisor):
         self.pump._is_overtime = self.pump._others_due = True
         return 0
 
-    # Whether the request was admitted under a lease that has ended. A late renewal is waited for.
-    cdef bint _has_lost_lease(self) except -1:
-        cdef Engine engine = self.engine
-        if self.began_ms >= engine.lease_until_ms:
-            return False
-        while engine.lease_until_ms <= _now_ms() < engine.lease_until_ms + LATE_LEASE_MS:
-            time.sleep(REST_S)
-            self._halt()
-        return _now_ms() >= engine.lease_until_ms
-
     # The error that takes the place of a dropped reply. None: the connection is closed instead.
     cdef bytes _too_large(self, Session session):
         if session.fd < 0 or session.name != ROUTER_NAME or session.subscriptions is not None or session.blocked:
@@ -313,18 +300,11 @@ cdef class LongWork(Supervisor):
         return b"ERR the reply is too large: %b" % self.dropped.encode()
 
 
-cdef bint _has_data_reply(Session session) except -1:
-    cdef Command command = session.command
-    if session.fd < 0 or session.apply_stream or session.out.used_bytes == progress.reply_mark or command.flags & FLAG_PUBSUB:
+# Whether the request's reply is the next that a RESP client reads, so that an error can stand for it.
+cdef bint _has_one_reply(Session session) except -1:
+    if session.fd < 0 or session.protocol is not None or not is_client(session):
         return False
-    return command.flags & (FLAG_WRITE | FLAG_READONLY | FLAG_MOVABLEKEYS) or command.first_key > 0 or command.name == "exec"
-
-
-# None: the protocol has no such error.
-cdef bytes _lease_error(Session session):
-    if session.protocol is not None:
-        return None
-    return MAY_BE_STALE if session.command.flags & FLAG_READONLY else OUTCOME_UNKNOWN
+    return session.out_sent == progress.reply_mark < session.out.used_bytes
 
 
 # Puts an error in the place of the request's reply. Without one, it closes the connection for this reason.

@@ -3,6 +3,7 @@ from libc.stdint cimport int64_t
 
 from node.engine.memory.buf cimport Buf
 from node.engine.sockets.connections cimport Connections
+from node.engine.requests.engine cimport PAUSE_NONE, PAUSED_BY_FAILOVER
 from node.engine.requests.session cimport Session, waits_briefly
 
 
@@ -31,13 +32,14 @@ cdef class Outflow(Connections):
     cdef int64_t _next_warning_ms  # the earliest time for the next warning about a client over a buffer limit
     cdef int64_t _skipped_warnings
     cdef public bint throttled  # writers wait for a replica (node/replication/throttling.py)
-    cdef dict _waiting_writers  # session -> its `command_count` when it stalled while `throttled`; the longest waiting first
+    cdef dict _waiting_writers  # session -> its `command_count` when it began to wait in line; the longest waiting first
+    cdef dict _withheld  # client whose replies wait for the next lease -> the error that it gets if none comes, or None
 
     cdef int _lend(self, Session session) noexcept
     cdef int _take_back(self, Session session) noexcept
     cdef int _after(self, Session session) except -1
     cdef int _send_replies(self) except -1
-    cdef int _drop_replies(self) except -1
+    cdef int _withhold_replies(self) except -1
     cdef int _send(self, Session session) except -1
     cdef ssize_t _send_pieces(self, Session session, Py_ssize_t limit_bytes, Py_ssize_t budget_bytes) noexcept
     cdef int _go_on(self, Session session) except -1
@@ -55,6 +57,16 @@ cdef class Outflow(Connections):
     cdef int _send_feed(self, Session session) except -1
 
 
+# Whether clients wait until this node knows that it may serve them (node/cluster/serving.py).
+cdef inline bint holds_clients(Outflow outflow) noexcept:
+    return outflow.engine.pauses[PAUSED_BY_FAILOVER].mode != PAUSE_NONE
+
+
+# Whether the session waits with others, which go on in the order of their arrival.
+cdef inline bint waits_in_line(Outflow outflow, Session session) noexcept:
+    return session.stalled and (outflow.throttled or holds_clients(outflow))
+
+
 # Whether the session's next command waits, but not for long. Its further input stays in the socket, and survives its end.
 cdef inline bint goes_on_soon(Outflow outflow, Session session) noexcept:
-    return waits_briefly(session) or (session.stalled and outflow.throttled)
+    return waits_briefly(session) or waits_in_line(outflow, session)

@@ -112,6 +112,7 @@ cdef inline bint _worth_compacting(Session session) noexcept:
 cdef class Outflow(Connections):
     def __cinit__(self):
         self._waiting_writers = {}
+        self._withheld = {}
 
     def __dealloc__(self):
         cdef int index
@@ -147,7 +148,7 @@ cdef class Outflow(Connections):
         if session.fd < 0:
             return 0
         self.census.note(session)
-        if self.throttled and session.stalled and self._waiting_writers.get(session) != session.command_count:
+        if waits_in_line(self, session) and self._waiting_writers.get(session) != session.command_count:
             self._waiting_writers.pop(session, None)
             self._waiting_writers[session] = session.command_count
         if (
@@ -183,6 +184,8 @@ cdef class Outflow(Connections):
             is_large = _unread_bytes(session) > SMALL_OUTPUT_BYTES
             if session.in_halt or (is_large and left_bytes <= 0 and session.fd >= 0):
                 self._queue_replies(session)  # ahead of those that are served now
+            elif self._withheld and session.fd >= 0 and session in self._withheld:
+                self._want(session, EPOLLIN)  # `release_replies` queues it again
             elif session.fd >= 0 and not session.waits_for_halt:  # a failed send would discard its waiting commands
                 before_bytes = session.output_bytes
                 self._send(session)
@@ -402,17 +405,32 @@ cdef class Outflow(Connections):
         self.close(session, reason, b"".join(pieces))
         return 0
 
-    cdef int _drop_replies(self) except -1:
-        """Closes the clients with unsent replies.
+    cdef int _withhold_replies(self) except -1:
+        """Keeps the unsent replies of clients until `release_replies` or `drop_replies`.
 
-        The process was paused past the end of its lease after it executed these commands. Another primary may exist by now, so
-        the replies may be wrong. A closed connection correctly tells the clients that the outcome is unknown.
+        The lease has ended since their commands were admitted. Another primary may exist by now, so the replies may be wrong.
         """
         cdef Session session
         for session in self._unsent:
-            if not session.is_feed and not session.apply_stream:
-                self.close(session, "the lease ended before the reply could leave")
+            if is_client(session):
+                self._withheld.setdefault(session)
         return 0
+
+    def release_replies(self):
+        """Sends the withheld replies. Call it once it is proven that no other node has led since they were made."""
+        cdef Session session
+        if self._withheld:
+            self.interrupt()
+        while self._withheld:
+            session, _ = self._withheld.popitem()
+            if session.fd >= 0:
+                self._queue_replies(session)
+
+    def drop_replies(self):
+        """Closes the clients with withheld replies, which tells them that the outcome is unknown."""
+        while self._withheld:
+            session, error = self._withheld.popitem()
+            self.close(session, "the lease ended before the reply could leave", error)
 
     # ------------------------------------------------------------------------- the memory of all clients
 

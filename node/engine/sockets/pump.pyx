@@ -46,7 +46,7 @@ from node.engine.sockets.poller cimport (
     epoll_event,
 )
 from node.engine.sockets.inflow cimport READ_BYTES
-from node.engine.sockets.outflow cimport why_broken
+from node.engine.sockets.outflow cimport holds_clients, why_broken
 from node.engine.requests.rate_limits cimport serve_limit_queues
 from node.engine.requests.room cimport serve_waiting_writers
 from node.engine.requests.routers cimport is_router
@@ -92,6 +92,18 @@ cdef int _poll_failed() except -1:
     return 0
 
 
+# Call it after each reading of the clock that commands will see, so that they wait for a lapsed lease and are not refused.
+cdef inline int _check_lease(Pump pump) except -1:
+    cdef Engine engine = pump.engine
+    if 0 < pump.lease_check_ms <= engine.monotonic_ms:
+        pump.lease_check_ms = 0
+        pump.on_lease_check()
+    if 0 < engine.lease_until_ms <= engine.monotonic_ms and not (engine.cluster or engine.stale or holds_clients(pump)):
+        engine.stale = True  # without slots, no routing checks the lease; renewing the lease resets this
+        pump.end_clients("the lease of this primary ended")
+    return 0
+
+
 # Feeds the log and the replicas, and then sends the replies.
 cdef int _send_all(Pump pump) except -1:
     cdef Engine engine = pump.engine
@@ -113,7 +125,7 @@ cdef int _send_all(Pump pump) except -1:
             if session.fd >= 0:
                 pump._queue_replies(session)
     if pump._lease_ran and clock_us(CLOCK_BOOTTIME) // 1000 >= engine.lease_until_ms:
-        pump._drop_replies()
+        pump._withhold_replies()
     pump._lease_ran = False
     if engine.observer.due and whole:
         engine.observer.end_turn()
@@ -129,7 +141,7 @@ cdef inline int64_t _unread_ms(Engine engine, Session session) noexcept:
     return engine.last_halt_ms if engine.halt_ended_ms > session.active_ms else 0
 
 
-# Throttled writers go first, in the order in which they stalled. The next pause may begin before all of them have run,
+# Throttled writers and held clients go first, in the order in which they stalled. The next pause may begin before all of them have run,
 # so a writer keeps its place until it has run a command.
 cdef int _resume_in_turn(Pump pump) except -1:
     cdef Session session
@@ -301,7 +313,7 @@ cdef class Pump(Inflow):
         """A turn during a halt. It sends what is ready to send. With `serves`, it also accepts clients and reads their requests."""
         cdef epoll_event events[2 * EVENTS_PER_TURN]
         cdef Py_ssize_t buried = len(self._graveyard)  # the events of the halted turn may point to these
-        cdef bint running = self._running
+        cdef bint running = self._running, lease_ran = self._lease_ran
         cdef void *reader = self._reader
         cdef int count
         self._running = True
@@ -316,7 +328,7 @@ cdef class Pump(Inflow):
                 self._serve_events(events, count if count >= 0 else _poll_failed(), clock_us(CLOCK_BOOTTIME) + TURN_US)
                 _send_all(self)
         finally:
-            self._running, self._reader = running, reader
+            self._running, self._reader, self._lease_ran = running, reader, lease_ran
             self._readbuf -= READ_BYTES
         del self._graveyard[buried:]
         return 0
@@ -393,14 +405,8 @@ cdef class Pump(Inflow):
             return 0
         deadline_us = self._read_clocks() + TURN_US
         self._reader = NULL
-        if 0 < self.lease_check_ms <= engine.monotonic_ms:
-            self.lease_check_ms = 0
-            self.on_lease_check()
-        self._lease_ran = engine.lease_until_ms != 0 and engine.monotonic_ms < engine.lease_until_ms
-        if engine.lease_until_ms != 0 and not self._lease_ran and not engine.cluster and not engine.stale:
-            engine.stale = True  # without slots, no routing checks the lease; renewing the lease resets this
-            if engine.lease_until_ms > 1:  # 1 means that there never was a lease
-                self.end_clients("the lease of this primary ended")
+        _check_lease(self)
+        self._lease_ran = engine.monotonic_ms < engine.lease_until_ms
         handled = count
         if engine.waiters.count and engine.waiters.due:  # keys that changed outside of client commands
             engine.serve_waiters()
@@ -415,6 +421,7 @@ cdef class Pump(Inflow):
             handled += self._run_ready(self._ready, WOKEN_US)
             if self._unfinished and self._catch_up_until_ms == 0:
                 self._read_clocks()
+                _check_lease(self)
                 handled += self._run_ready(self._unfinished, LONG_WORK_US)
                 self._turn_is_long = True
                 for index in range(count):
@@ -425,6 +432,7 @@ cdef class Pump(Inflow):
                 if count < 0:
                     count = _poll_failed()
             deadline_us = self._read_clocks() + TURN_US  # a pipeline of slow commands must not use up the others' time
+            _check_lease(self)
         handled += self._serve_events(events, count, deadline_us)
         if self._catch_up_until_ms != 0:
             if engine.monotonic_ms >= self._catch_up_until_ms or not (self._ready or self._deferred or count == EVENTS_PER_TURN):
@@ -603,6 +611,7 @@ cdef class Pump(Inflow):
         cdef Session session
         require_open()
         self._read_clocks()
+        _check_lease(self)
         self._measure_ticks()
         self._resume_listening()
         self._lingering.expire(self.engine.monotonic_ms)
@@ -627,6 +636,7 @@ cdef class Pump(Inflow):
                 and self.engine.monotonic_ms - session.active_ms > idle_ms + _unread_ms(self.engine, session)
                 and not session.blocked
                 and not session.stalled
+                and session not in self._withheld
                 and not session.in_ready  # it was just woken, and its reply is pending
                 and is_client(session)
                 and not self.may_idle(session)

@@ -56,7 +56,7 @@ def test_a_change_that_nobody_heard_of_is_found(seed: int, monkeypatch: pytest.M
     way, and who is refused for a change that it did not know of makes it known."""
     for blind in (True, False):
         monkeypatch.undo()
-        monkeypatch.setattr("node.cluster.serving.LEASELESS_LEASES", 1_000)
+        monkeypatch.setattr("node.cluster.serving.Serving.mind_lease", lambda *_: None)
         monkeypatch.setattr(Registers, "_is_news", lambda *_: False)
         if blind:
             monkeypatch.setattr(Registers, "read", lambda *_: [])

@@ -234,7 +234,7 @@ async def test_a_forced_failover_of_which_nobody_told_in_time_changes_nothing_th
 @pytest.mark.extended
 @pytest.mark.failure_detection
 async def test_primary_without_a_majority_stops(tmp_path: Path) -> None:
-    async with members(tmp_path) as cluster:
+    async with members(tmp_path, "cluster-node-timeout=300") as cluster:
         primary, first, second = await cluster.shard(2)
         assert await primary.call("SET", "k", "v") == b"OK"
         await first.kill()

@@ -40,7 +40,7 @@ async def test_a_client_does_not_end_the_pause_of_an_office(tmp_path: Path) -> N
         (alone,) = await cluster.shard(0)
         shard_role = alone.cluster.shard_role
         shard_role.serving.handing_over = True
-        shard_role.serving.pause_clients(shard_role.service.now_ms() + 10_000)
+        shard_role.serving.serve_or_not()
         async with await trio.open_tcp_stream("127.0.0.1", alone.port) as stream:
             writer = Client(stream)
             await writer.send(b"SET", b"k", b"v")
@@ -48,5 +48,5 @@ async def test_a_client_does_not_end_the_pause_of_an_office(tmp_path: Path) -> N
             assert await alone.call("CLIENT", "UNPAUSE") == b"OK"
             await until(lambda: stalled(alone) == 1)
             shard_role.serving.handing_over = False
-            shard_role.serving.resume_clients()
+            shard_role.serving.serve_or_not()
             assert await writer.reply() == b"OK"

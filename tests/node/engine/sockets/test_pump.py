@@ -810,10 +810,12 @@ async def test_a_feed_that_falls_behind_the_ring_is_closed(served: Served) -> No
     assert served.engine.statistics()["output_limit_disconnections"] == 1
 
 
-async def test_an_expired_lease_drops_replies(served: Served) -> None:
+@pytest.mark.parametrize(("end", "received"), [("release_replies", b":1\r\n"), ("drop_replies", b"")])
+async def test_an_expired_lease_withholds_replies(served: Served, end: str, received: bytes) -> None:
     def stall(session: Session, _args: list[bytes]) -> Reply:
         # As if the process had been frozen here: the lease is over when the reply should leave.
         served.engine.lease_until_ms = served.engine.monotonic_now_ms
+        served.engine.pause(1 << 60, False)
         return 1
 
     served.engine.add_command(make("stall", 1, stall))
@@ -821,7 +823,10 @@ async def test_an_expired_lease_drops_replies(served: Served) -> None:
     served.engine.lease_until_ms = served.engine.monotonic_now_ms + 100_000
     stream = await served.connect()
     await stream.send_all(encode_command(b"STALL"))
-    assert await receive_all(stream) == b""
+    await stream.send_eof()
+    await until(lambda: served.engine.paused)
+    getattr(served.pump, end)()
+    assert await receive_all(stream) == received
 
 
 async def test_close_all_ends_everything(served: Served) -> None:

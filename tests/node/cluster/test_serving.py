@@ -1,0 +1,119 @@
+"""Clients of a primary whose lease has lapsed wait for the next lease, a successor or the timeout."""
+
+from contextlib import AsyncExitStack, asynccontextmanager
+
+import pytest
+import trio
+
+from node.cluster.serving import TABLE, State
+from node.command_table import command
+from tests.node.cluster.parts import error, fields, members
+from tests.node.replication.parts import Client
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.slow
+READS = {"GET k": b"v", "MGET k": [b"v"], "WATCH k": b"OK", "EVAL_RO return(redis.call('get','k')) 0": b"v"}
+WRITES = {"INCR n": 1, "FUNCTION FLUSH": b"OK", "PUBLISH c m": 0}
+
+
+class Scene:
+    def __init__(self, primary, stack):
+        self.primary, self.node, self._stack = primary, primary.node, stack
+
+    async def connect(self):
+        stream = await trio.open_tcp_stream("127.0.0.1", self.primary.port)
+        return await self._stack.enter_async_context(stream)
+
+    def waiting(self):
+        return sum(each.stalled or each.blocked for each in self.node.pump.sessions.values())
+
+    async def held(self, line, stream=None):
+        """Sends a request, and returns its stream once the node holds it."""
+        stream, before = stream or await self.connect(), self.waiting()
+        await Client(stream).send(*line.encode().split())
+        await until(lambda: self.waiting() == before + 1)
+        return stream
+
+    async def lapse(self):
+        """Ends the lease between a command and its reply. Returns that client's stream."""
+
+        def give_up(_session, _args):
+            self.primary.cluster.service.release_lease()
+            return 1
+
+        row = command("lapse", 1, "readonly", group="test", summary="-", since="1.0.0", handler=give_up)
+        self.node.engine.add_command(row)
+        stream = await self.connect()
+        await Client(stream).send(b"LAPSE")
+        await until(lambda: self.primary.cluster.shard_role.serving.state is State.LAPSED)
+        return stream
+
+
+@asynccontextmanager
+async def scene_of(directory, *settings, replicas=0):
+    async with members(directory, *settings) as cluster, AsyncExitStack() as stack:
+        primary, *others = await cluster.shard(replicas)
+        assert await primary.call("SET", "k", "v") == b"OK"
+        yield Scene(primary, stack), *others
+
+
+def test_every_state_has_a_row():
+    assert set(TABLE) == set(State)
+
+
+async def test_a_new_lease_releases_every_kind_of_client(tmp_path):
+    async with scene_of(tmp_path) as (scene,):
+        worker, reader = await scene.held("BRPOP jobs 0"), await scene.connect()
+        assert [await Client(reader)(*words) for words in ([b"MULTI"], [b"GET", b"k"])] == [b"OK", b"QUEUED"]
+        unanswered = await scene.lapse()
+        changes = scene.node.engine.keyspace.changes
+
+        expected = {await scene.held(line): reply for line, reply in (READS | WRITES).items()}
+        expected |= {await scene.held("EXEC", reader): [b"v"], await scene.held("LPUSH jobs j"): 1}
+        memcached, before = Client(await scene.connect()), scene.waiting()
+        await memcached.send(b"MEMCACHED", b"get k\r\n", b"k")  # as a router passes it on
+        await until(lambda: scene.waiting() > before)
+        scene.node.pump.tick()
+        assert await scene.primary.call("PING") == b"PONG"
+        assert fields(await scene.primary.call("INFO", "cluster"))["grapevine_has_lease"] == "0"
+        assert scene.node.engine.keyspace.changes == changes
+
+        scene.primary.cluster.service.lease_wanted = True
+        for stream, reply in (expected | {worker: [b"jobs", b"j"], unanswered: 1}).items():
+            assert await Client(stream).reply() == reply
+        assert await memcached.reply() == b"VALUE k 0 1\r\nv\r\nEND\r\n"
+
+
+async def test_held_writes_run_in_their_order_even_if_their_clients_have_closed(tmp_path):
+    async with scene_of(tmp_path) as (scene,):
+        streams = [await scene.connect() for _ in range(5)]
+        await scene.lapse()
+        for number, stream in enumerate(reversed(streams)):
+            await scene.held(f"APPEND k {number}", stream)
+            await stream.aclose()
+        reader = await scene.held("GET k")
+        scene.primary.cluster.service.lease_wanted = True
+        assert await Client(reader).reply() == b"v01234"
+
+
+@pytest.mark.parametrize(("end", "code"), [("timeout", "CLUSTERDOWN"), ("successor", "MOVED")])
+async def test_without_a_new_lease_nothing_runs_and_no_reply_leaves(tmp_path, end, code):
+    async with scene_of(tmp_path, replicas=int(end == "successor")) as (scene, *replicas):
+        worker = await scene.held("BRPOP jobs 0")
+        unanswered = await scene.lapse()
+        streams = [worker, await scene.held("GET k"), await scene.held("SET k w")]
+        if end == "timeout":
+            assert await scene.primary.call("CONFIG", "SET", "cluster-node-timeout", "1") == b"OK"
+        else:
+            assert await replicas[0].call("CLUSTER", "FAILOVER", "FORCE", "RELEASED") == b"OK"
+        for stream in streams:
+            assert error(await Client(stream).reply()).startswith(code)
+        assert await unanswered.receive_some() == b""
+        assert scene.node.engine.keyspace.get(0, b"k") == b"v"
+
+
+async def test_reads_need_not_wait_if_the_operator_allows_them_when_down(tmp_path):
+    async with scene_of(tmp_path, "cluster-allow-reads-when-down=yes") as (scene,):
+        await scene.lapse()
+        await scene.held("SET k w")
+        assert await scene.primary.call("GET", "k") == b"v"
