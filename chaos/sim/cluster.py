@@ -160,6 +160,7 @@ class Cluster:
         """When a fault last began or ended."""
         self._settings = (
             f"missing-copy-timeout-ms={MISSING_COPY_TIMEOUT_MS}",
+            "failover-patience-ms=0",  # short faults must cause elections, or they would test no safety rule
             *settings,
             f"write-durability={durability}",
         )

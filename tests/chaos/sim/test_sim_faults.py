@@ -154,6 +154,8 @@ class Scene:
 EFFECTS: Mapping[str, Callable[[Scene], bool]] = {
     "kill": lambda scene: scene.down() > 0,
     "freeze": lambda scene: any(machine.paused for machine in scene.cluster.machines),
+    "freeze-all": lambda scene: all(machine.paused for machine in scene.cluster.machines),
+    "hiccup": lambda scene: bool(scene.pairs_cut()) or any(each.paused for each in scene.cluster.machines),
     "kill-in-turn": lambda scene: scene.down() > 0,
     "freeze-in-turn": lambda scene: any(machine.paused for machine in scene.cluster.machines),
     "kill-many": lambda scene: scene.down() > 0,

@@ -58,6 +58,7 @@ def test_stalled_disks_make_clients_wait_and_refuse_none(seed: int) -> None:
         return reply.startswith(b"-MOVED ")
 
     assert events.run_until(events.now_ms + 10_000, done), set(replies)
-    assert process_of(successor).serves("s0")
+    assert reported(successor, key)[:2] in (b"$-", b""), "it may await its first lease"
+    assert events.run_until(events.now_ms + 250, lambda: process_of(successor).serves("s0"))
     assert {reply[:2] for reply in replies[:-1]} == {b"$-", b""}, set(replies)
     assert STALL_MS <= held_ms[-1] - held_ms[0] <= 2 * STALL_MS

@@ -28,7 +28,8 @@ def patience():
 
 @pytest.mark.parametrize("limit_ms", [0, 1, LIMIT_MS])
 @pytest.mark.parametrize(
-    ("evidence", "most_ms"), [(Evidence.SILENCE, LIMIT_MS), (Evidence.NO_LEASE, LEASE_MS), (Evidence.DEATH, 0)]
+    ("evidence", "most_ms"),
+    [(Evidence.SILENCE, LIMIT_MS), (Evidence.NO_LEASE, LEASE_MS), (Evidence.DEATH, 0)],
 )
 def test_the_wait_follows_from_the_evidence(evidence, most_ms, limit_ms):
     patience = Patience(LEASE_MS)

@@ -11,7 +11,6 @@ from tests.node.cluster.parts import error, fields, members
 from tests.node.replication.parts import Client
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.slow
 READS = {"GET k": b"v", "MGET k": [b"v"], "WATCH k": b"OK", "EVAL_RO return(redis.call('get','k')) 0": b"v"}
 WRITES = {"INCR n": 1, "FUNCTION FLUSH": b"OK", "PUBLISH c m": 0}
 
