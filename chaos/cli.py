@@ -40,7 +40,7 @@ from deploy.commands.common_options import PASSWORD_WARNING, command_parsers
 from node.config.argument_parser import Parser
 
 Plan = hurt_primary.Plan | stutter.Plan
-FREEZE_MS: Final = 3_000.0
+FREEZE_MS: Final = 6_000.0  # longer than the default patience, so that a replica takes over
 WITH_OWN_PARSER: Final = {"sim": simulate, "lifecycle": lifecycle, "hiccups": hiccups, "soak": soak}
 EXPECTED = (NotConnected, ConnectionLost, BadView, Refused, CannotBegin, PeerMissing, NotWhole)
 

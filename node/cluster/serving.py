@@ -168,7 +168,8 @@ class Serving:
         if lease_ms > now_ms:
             return State.LEARNING if self._holds_tags else State.LEADING
         if self._election.leads:
-            is_overdue = now_ms - self._leaseless_since_ms >= health.node_timeout_ms
+            limit_ms = max(health.node_timeout_ms, self._service.config.lease_ms)  # a first lease takes time
+            is_overdue = now_ms - self._leaseless_since_ms >= limit_ms
             return State.CUT_OFF if is_overdue or health.topology.replaced else State.LAPSED
         # The replicas of a group serve reads without the voters, as those of a stand-alone Redis do.
         if health.reaches_majority or not self._engine.cluster:

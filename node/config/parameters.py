@@ -623,7 +623,8 @@ FAILOVER_PARAMETERS = (
     Parameter(
         "cluster-node-timeout", Integer(0, INT64_MAX), 15000, unit="ms", compared=False,
         doc="How long clients wait at a member that has lost contact with a majority of the voters. Then they"
-        " get `CLUSTERDOWN`, or are disconnected. Unlike in Redis, it does not delay a failover.",
+        " get `CLUSTERDOWN`, or are disconnected. At a primary they wait for `lease-ms` at least. Unlike in"
+        " Redis, it does not delay a failover.",
     ),
     Parameter(
         "missing-copy-timeout-ms", Integer(0), 60000, unit="ms", grapevine_only=True,

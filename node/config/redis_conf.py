@@ -249,7 +249,7 @@ MOOT: Final = (
         ("rdb-del-sync-files", _YES_NO, False),
     ),
     _moot(
-        "Shard channels are served while the cluster is down.",
+        "Shard channels are served while the cluster is down. Publishers wait while other clients do.",
         ("cluster-allow-pubsubshard-when-down", _YES_NO, True),
     ),
     _moot(

@@ -25,7 +25,7 @@ pytestmark = pytest.mark.failure_detection
 
 PRIMARY, REPLICA, *VOTERS = range(1, 6)
 NOBODYS_ADDRESS: Final = "02:00:00:00:00:fe"
-TAKEOVER_LIMIT_S: Final = 4.0
+TAKEOVER_LIMIT_S: Final = 4.0 + 3.0  # and failover-patience-ms
 
 
 @pytest.fixture

@@ -44,6 +44,7 @@ def test_a_primary_that_lost_the_voters_stops(tmp_path: Path) -> None:
         key = own_key(cluster, 0)
         survivor = cluster.primaries()[0]
         assert raw(survivor.port, f"SET {key} x") == ["+OK"]
+        assert raw(survivor.port, "CONFIG SET cluster-node-timeout 0") == ["+OK"]
         for port in cluster.ports:
             if port != survivor.port:  # and not the router: two of seven are a majority of nothing
                 kill(prove(Address("127.0.0.1", port), cluster.pid(port)))

@@ -51,6 +51,7 @@ def cluster(tmp_path_factory):
     settings = (
         "router-mode=proxy", "router-timeout-ms=60000", "write-durability=quorum", "write-quorum=1",
         f"write-quorum-timeout-ms={TIMEOUT_MS}", "busy-reply-threshold=0", "appendonly=yes",
+        "cluster-node-timeout=3000",
     )  # fmt: skip
     directory = tmp_path_factory.mktemp("cluster")
     with running_cluster(directory, shards=1, replicas=2, settings=settings, secured=False) as found:

@@ -74,7 +74,7 @@ def test_quorum_writes_go_on_in_time(start: Start, record_property: Record, name
 
 @pytest.mark.parametrize("load", ["idle", "busy"])
 def test_both_ends_notice_a_silent_cut(start: Start, record_property: Record, load: str) -> None:
-    shard = start()
+    shard = start("failover-patience-ms=0")
     with shard.writing() if load == "busy" else ExitStack():
         with cut(PRIMARY, REPLICAS, [f"{rule} -p tcp" for rule in DROP]):
             noticed_s = shard.wait(

@@ -70,6 +70,7 @@ cdef class LongWork(Supervisor):
     cdef Session waker  # the client whose command has woken it, and whose pipeline is on the same stack; or None
     cdef bint had_socket
     cdef int64_t began_ms
+    cdef bint halted_in_lease  # so the replies before its own were made under the lease
     cdef bytes stop_error  # its reads end with this
     cdef str dropped  # why its reply is dropped
 
@@ -157,6 +158,7 @@ cdef class LongWork(Supervisor):
             self.session = <Session> <PyObject *> progress.session
             self.waker = None if self.pump._reader == NULL else <Session> <PyObject *> self.pump._reader
             self.had_socket, self.began_ms = self.session.fd >= 0, engine.monotonic_ms
+            self.halted_in_lease = _now_ms() < engine.lease_until_ms
             self._mark_in_halt(True)
             self.pump._halt_session_id = engine.next_session_id
             self.pump._is_overtime = False
@@ -274,8 +276,8 @@ cdef class LongWork(Supervisor):
                 session.flooded = self._too_large(session) is None and session.fd >= 0
                 session.evicted &= session.flooded
                 _replace_reply(session, self._too_large(session), self.dropped)
-            elif self.session is not None and self.began_ms < self.engine.lease_until_ms <= _now_ms() and _has_one_reply(session):
-                self.pump._withheld[session] = b"-%b\r\n" % (MAY_BE_STALE if session.command.flags & FLAG_READONLY else OUTCOME_UNKNOWN)
+            elif self.session is not None and self.halted_in_lease and self.engine.lease_until_ms <= _now_ms() and is_client(session):
+                self.pump._withheld[session] = _output_without_lease(session)
         finally:
             self.stop_error = self.dropped = None
             if self.session is not None:
@@ -300,11 +302,15 @@ cdef class LongWork(Supervisor):
         return b"ERR the reply is too large: %b" % self.dropped.encode()
 
 
-# Whether the request's reply is the next that a RESP client reads, so that an error can stand for it.
-cdef bint _has_one_reply(Session session) except -1:
-    if session.fd < 0 or session.protocol is not None or not is_client(session):
-        return False
-    return session.out_sent == progress.reply_mark < session.out.used_bytes
+# What the client gets if no new lease comes: its earlier replies, and an error in the place of this request's. None: nothing.
+cdef bytes _output_without_lease(Session session):
+    cdef Py_ssize_t mark = progress.reply_mark
+    cdef bytes error = MAY_BE_STALE if session.command.flags & FLAG_READONLY else OUTCOME_UNKNOWN
+    if session.fd < 0 or session.protocol is not None or mark == session.out.used_bytes:
+        return None
+    if session.sendable_bytes() < mark or session.pinned_before(mark) > 0:
+        return None
+    return b"%b-%b\r\n" % (session.out.data[session.out_sent:mark], error)
 
 
 # Puts an error in the place of the request's reply. Without one, it closes the connection for this reason.

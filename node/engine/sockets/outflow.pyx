@@ -411,8 +411,8 @@ cdef class Outflow(Connections):
         The lease has ended since their commands were admitted. Another primary may exist by now, so the replies may be wrong.
         """
         cdef Session session
-        for session in self._unsent:
-            if is_client(session):
+        for session in (*self._unsent, *self._ready):  # a woken client's reply is queued only in the next turn
+            if is_client(session) and _unread_bytes(session) > 0:
                 self._withheld.setdefault(session)
         return 0
 

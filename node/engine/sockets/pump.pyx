@@ -92,7 +92,7 @@ cdef int _poll_failed() except -1:
     return 0
 
 
-# Call it after each reading of the clock that commands will see, so that they wait for a lapsed lease and are not refused.
+# Part of each reading of the clock. So no command, new or woken, meets a lapsed lease before the node holds its clients.
 cdef inline int _check_lease(Pump pump) except -1:
     cdef Engine engine = pump.engine
     if 0 < pump.lease_check_ms <= engine.monotonic_ms:
@@ -405,7 +405,6 @@ cdef class Pump(Inflow):
             return 0
         deadline_us = self._read_clocks() + TURN_US
         self._reader = NULL
-        _check_lease(self)
         self._lease_ran = engine.monotonic_ms < engine.lease_until_ms
         handled = count
         if engine.waiters.count and engine.waiters.due:  # keys that changed outside of client commands
@@ -421,7 +420,6 @@ cdef class Pump(Inflow):
             handled += self._run_ready(self._ready, WOKEN_US)
             if self._unfinished and self._catch_up_until_ms == 0:
                 self._read_clocks()
-                _check_lease(self)
                 handled += self._run_ready(self._unfinished, LONG_WORK_US)
                 self._turn_is_long = True
                 for index in range(count):
@@ -432,7 +430,6 @@ cdef class Pump(Inflow):
                 if count < 0:
                     count = _poll_failed()
             deadline_us = self._read_clocks() + TURN_US  # a pipeline of slow commands must not use up the others' time
-            _check_lease(self)
         handled += self._serve_events(events, count, deadline_us)
         if self._catch_up_until_ms != 0:
             if engine.monotonic_ms >= self._catch_up_until_ms or not (self._ready or self._deferred or count == EVENTS_PER_TURN):
@@ -462,6 +459,7 @@ cdef class Pump(Inflow):
         cdef int64_t now_us = clock_us(CLOCK_BOOTTIME)
         self.engine.keyspace.set_clock_ms(self._steady.now_ms(clock_us(CLOCK_REALTIME) // 1000, now_us // 1000))
         self.engine.monotonic_ms = now_us // 1000
+        _check_lease(self)
         return now_us
 
     cdef int _serve_events(self, epoll_event *events, int count, int64_t deadline_us) except -1:
@@ -611,7 +609,6 @@ cdef class Pump(Inflow):
         cdef Session session
         require_open()
         self._read_clocks()
-        _check_lease(self)
         self._measure_ticks()
         self._resume_listening()
         self._lingering.expire(self.engine.monotonic_ms)

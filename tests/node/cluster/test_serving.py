@@ -33,8 +33,8 @@ class Scene:
         await until(lambda: self.waiting() == before + 1)
         return stream
 
-    async def lapse(self):
-        """Ends the lease between a command and its reply. Returns that client's stream."""
+    async def lapse(self, pipeline=b""):
+        """Ends the lease before the replies of a pipeline leave. Returns that client's stream."""
 
         def give_up(_session, _args):
             self.primary.cluster.service.release_lease()
@@ -43,7 +43,7 @@ class Scene:
         row = command("lapse", 1, "readonly", group="test", summary="-", since="1.0.0", handler=give_up)
         self.node.engine.add_command(row)
         stream = await self.connect()
-        await Client(stream).send(b"LAPSE")
+        await stream.send_all(pipeline + b"LAPSE\r\n")
         await until(lambda: self.primary.cluster.shard_role.serving.state is State.LAPSED)
         return stream
 
@@ -97,9 +97,13 @@ async def test_held_writes_run_in_their_order_even_if_their_clients_have_closed(
 
 @pytest.mark.parametrize(("end", "code"), [("timeout", "CLUSTERDOWN"), ("successor", "MOVED")])
 async def test_without_a_new_lease_nothing_runs_and_no_reply_leaves(tmp_path, end, code):
-    async with scene_of(tmp_path, replicas=int(end == "successor")) as (scene, *replicas):
+    short_lease = (
+        ("lease-ms=1000", "probe-interval-ms=400", "probe-timeout-ms=100") if end == "timeout" else ()
+    )
+    async with scene_of(tmp_path, *short_lease, replicas=int(end == "successor")) as (scene, *replicas):
         worker = await scene.held("BRPOP jobs 0")
-        unanswered = await scene.lapse()
+        woken = await scene.held("BRPOP others 0")
+        unanswered = await scene.lapse(b"LPUSH others j\r\n")
         streams = [worker, await scene.held("GET k"), await scene.held("SET k w")]
         if end == "timeout":
             assert await scene.primary.call("CONFIG", "SET", "cluster-node-timeout", "1") == b"OK"
@@ -107,7 +111,7 @@ async def test_without_a_new_lease_nothing_runs_and_no_reply_leaves(tmp_path, en
             assert await replicas[0].call("CLUSTER", "FAILOVER", "FORCE", "RELEASED") == b"OK"
         for stream in streams:
             assert error(await Client(stream).reply()).startswith(code)
-        assert await unanswered.receive_some() == b""
+        assert await unanswered.receive_some() == await woken.receive_some() == b""
         assert scene.node.engine.keyspace.get(0, b"k") == b"v"
 
 
@@ -116,3 +120,20 @@ async def test_reads_need_not_wait_if_the_operator_allows_them_when_down(tmp_pat
         await scene.lapse()
         await scene.held("SET k w")
         assert await scene.primary.call("GET", "k") == b"v"
+
+
+async def test_a_script_that_outlasts_the_lease_wakes_no_client_before_the_next(tmp_path, monkeypatch):
+    script = b"""local function now() local t = redis.call('TIME') return t[1] * 1e3 + t[2] / 1e3 end
+        local stop = now() + 200 while now() < stop do end return redis.call('LPUSH', KEYS[1], 'j')"""
+    async with scene_of(tmp_path) as (scene,):
+        role = scene.primary.cluster.shard_role
+        worker, pusher = await scene.held("BRPOP jobs 0"), Client(await scene.connect())
+        with monkeypatch.context() as patch:
+            end_ms = role.service.now_ms() + 100
+            patch.setattr(role.service, "lease_valid_until_ms", lambda: end_ms)
+            role.serving.serve_or_not()
+            await pusher.send(b"EVAL", script, b"1", b"jobs")
+            await until(lambda: role.serving.state is State.LAPSED)
+            assert scene.node.engine.waiters.count == 1
+        assert await pusher.reply() == 1
+        assert await Client(worker).reply() == [b"jobs", b"j"]
