@@ -176,6 +176,7 @@ class MemberCore:
         self._after_disk: list[RegisterAction] | None = None
         """The actions that wait for the running write of the state file; None if no write is running."""
         self._disk_asked_ms = now_ms
+        self.last_write_ms = 0  # how long the last write of the state file took
         self._serial_asked = self.voting.registers.serial  # the serial of the newest requested write
         self.detector.serial = self._serial_asked
         self.rolled_back = False
@@ -350,6 +351,7 @@ class MemberCore:
             self._maintain(now_ms)
 
     def _tick_voting(self, now_ms: int) -> None:
+        self.voting.repair.note_write(self.disk_wait_ms(now_ms), now_ms)
         self.voting.tick(now_ms)
         for primary in self.voting.granted.silences(now_ms):
             self.detector.report_silent(primary, now_ms)
@@ -367,6 +369,8 @@ class MemberCore:
     def persisted(self, now_ms: int) -> None:
         """Called when the state for `Persist` is on disk. Releases the actions that waited for it."""
         self._see(now_ms)
+        self.last_write_ms = self.disk_wait_ms(now_ms)
+        self.voting.repair.note_write(self.last_write_ms, now_ms)
         batch, self._after_disk = self._after_disk or [], None
         self.detector.serial = self._serial_asked
         self._finish(batch)

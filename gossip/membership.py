@@ -130,7 +130,7 @@ class Membership(ABC):
                 keys, tuples or lists, str, int, bool, None). It must be pure. It may run several times, also
                 on a value that already has its effect, which it must recognise and return unchanged. To
                 decline, it raises `ChangeRefused`.
-            timeout_ms: the timeout over all attempts; None for propose_timeout_ms.
+            timeout_ms: the timeout over all attempts; None for propose_timeout_ms. Slow replies prolong it.
             half_way: awaited once, after a majority has promised and before anything can be decided. It suits
                 a costly precondition, such as holding clients, because only the accept phase remains unless
                 another proposal competes. If it raises, the change is not applied and the exception
@@ -320,7 +320,7 @@ class Membership(ABC):
 
     @property
     def may_stop(self) -> bool:
-        """False after `set_stopping` while the majority depends on us, for up to propose_timeout_ms."""
+        """False after `set_stopping` while the majority depends on us, up to a limit (vote_handover.py)."""
         return self.core.roll_call is None or self.core.roll_call.may_stop
 
     def report_broken(self, member_id: str, refused: bool = False) -> None:

@@ -41,6 +41,8 @@ VALUE_BYTES_MAX: Final = (1 << 20) - 2048  # a frame of the bus, less the rest o
 QUICK_ASKS: Final = 4  # requests to a silent voter in one round timeout
 READ_ROUNDS: Final = 2  # the first may only teach us a ballot that is high enough
 SLOWEST_VOTER_FACTOR: Final = 2
+PROLONGED_ROUNDS_MAX: Final = 2  # so that a duel still has an end
+DELAY_MS_MAX: Final = 2_500  # a reply that is later earns no more time
 DECLINED_FLOOR_MS: Final = 5
 COPIES_AT_ONCE: Final = 16  # registers rewritten at a time while the voter set changes
 
@@ -100,7 +102,7 @@ class Timing:
             which doubles with each attempt. The limit is the cap or 4/3 of a round, whichever is larger. The
             randomness separates duelling proposers.
         proposal_timeout_ms: when to give up. It is longer than a lease, so that one proposal can outlast the
-            old primary's lease.
+            old primary's lease. Slow replies prolong it, and silence does not.
     """
 
     round_timeout_ms: int = 300
@@ -276,6 +278,20 @@ class Proposal:
     unknown: bool = False  # an accept was sent, so a failure can no longer report "not applied"
     is_outbid: bool = False  # a voter has promised a higher ballot than that of this round
     completes_leftover: bool = False  # this round found a leftover that it could not rule out
+
+    def note_delay(self, voter: str, now_ms: int) -> None:
+        """Notes a reply. A slow one leaves time for the other voters and the next phase."""
+        if voter not in self.delays_ms:
+            delay_ms = self.delays_ms[voter] = now_ms - self.phase_began_ms
+            if self.attempts <= PROLONGED_ROUNDS_MAX:
+                self.prolong(now_ms + 2 * SLOWEST_VOTER_FACTOR * min(delay_ms, DELAY_MS_MAX))
+
+    def prolong(self, deadline_ms: int) -> None:
+        """Moves the deadline to `deadline_ms`, if that is later."""
+        if deadline_ms > self.deadline_ms:
+            if self.round_ends_ms == self.deadline_ms:
+                self.round_ends_ms = deadline_ms
+            self.deadline_ms = deadline_ms
 
     def await_others(self, least_ms: int, now_ms: int) -> None:
         """Limits the wait for the silent voters, which may be dead, by the time that the others took."""

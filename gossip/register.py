@@ -157,6 +157,8 @@ class Registers:
         """How often a vote or a reservation of ballots was persisted, across all restarts."""
         self.accepted_by: dict[str, tuple[str, ...]] = {}
         """By register: the voters that accepted our last change, for reports."""
+        self.answer_count = 0
+        """How many requests of our proposals were answered, without repetitions. It shows progress."""
         self.sparing = False
         """Set in a large cluster, where repetitions and repairs could keep busy voters from ever catching up.
 
@@ -239,10 +241,8 @@ class Registers:
     def prolong(self, proposal_id: int, deadline_ms: int) -> None:
         """Moves a running proposal's deadline to `deadline_ms`, if that is later."""
         for proposal in self._active.values():
-            if proposal.id == proposal_id and deadline_ms > proposal.deadline_ms:
-                if proposal.round_ends_ms == proposal.deadline_ms:
-                    proposal.round_ends_ms = deadline_ms
-                proposal.deadline_ms = deadline_ms
+            if proposal.id == proposal_id:
+                proposal.prolong(deadline_ms)
 
     def read(self, register: str, now_ms: int) -> list[Action]:
         """Reads the decided value. This completes or overwrites a value that was accepted but never learned.
@@ -395,7 +395,8 @@ class Registers:
             proposal.contention.lost_to(message.promised.member_id, sender, now_ms)
         if message.ballot != proposal.ballot:
             return  # an answer to a round that is over
-        proposal.delays_ms.setdefault(sender, now_ms - proposal.phase_began_ms)
+        self.answer_count += sender not in proposal.delays_ms
+        proposal.note_delay(sender, now_ms)
         self._apply(proposal, EVENTS[type(message)], sender, message, now_ms)
 
     def _apply(self, proposal: Proposal, event: str, sender: str, reply: Reply | None, now_ms: int) -> None:
@@ -453,6 +454,7 @@ class Registers:
         )
         if proposal.gate:
             proposal.state, proposal.request, proposal.replies = "queueing", request, {}
+            proposal.phase_began_ms = now_ms
             proposal.round_ends_ms = min(now_ms + self.timing.round_timeout_ms, proposal.deadline_ms)
             self._on_ask_gate(proposal, self.member_id, None, now_ms)
         else:

@@ -11,7 +11,7 @@ A register is in doubt for these reasons:
     accepted   our voter accepted a newer version than the one we know as decided
     unknown    one of our proposals ended with an unknown outcome
     leaseless  the register names us as primary, but no majority grants us the lease
-    lapsed     we have our lease back, but voters may have accepted a candidate while it was gone
+    lapsed     our lease is back after a lease period or more, in which voters may have accepted a candidate
 
 Each of these is normal for a few ms during a decision, so we wait for one lease. We add up to half a lease at
 random, because several voters notice at once and their rounds would conflict. The first to finish gossips the
@@ -19,7 +19,8 @@ value, which settles the others' doubts. The wait doubles between attempts, beca
 cause: a majority may be unreachable.
 
 With slow voters a decision takes longer than a lease, and a read would outbid it. So the wait begins again at
-each sign that another member is at work on the register, up to a limit: that member may never succeed.
+each sign that another member is at work on the register, and grows with the time of our own disk writes.
+Both have a limit, because that member may never succeed.
 
 Rejected: telling the voters which accepted values are decided. That costs a message to each voter for every
 change. The same partition would lose it, so this repair would still be needed.
@@ -33,7 +34,9 @@ from typing import Final, Literal, TypeAlias
 Reason: TypeAlias = Literal["accepted", "unknown", "leaseless", "lapsed"]
 
 DOUBLINGS_MAX: Final = 4
-GIVE_WAY_LEASES_MAX: Final = 10
+GIVE_WAY_LEASES_MAX: Final = 20
+WRITES_PER_ROUND: Final = 3  # a promise and an acceptance, behind a write that was running
+SLOW_LEASES_MAX: Final = 5
 
 
 @dataclass(slots=True)
@@ -54,6 +57,7 @@ class Repair:
     def __init__(self, delay_ms: int, rng: Random) -> None:
         self._delay_ms = delay_ms
         self._rng = rng
+        self._slow_until_ms = 0
         self._doubts: dict[str, _Doubt] = {}
 
     def doubt(self, register: str, reason: Reason, now_ms: int) -> None:
@@ -69,10 +73,16 @@ class Repair:
     def give_way(self, register: str, now_ms: int) -> None:
         """Postpones the read of a register on which another member is working."""
         doubt = self._doubts.get(register)
-        if doubt is None or doubt.due_ms >= now_ms + self._delay_ms:
-            return
+        if doubt is not None and doubt.due_ms < now_ms + self._delay_ms:
+            self._postpone(doubt, now_ms + self._first_wait_ms())
+
+    def note_write(self, took_ms: int, now_ms: int) -> None:
+        """Notes how long a write of our state file has taken, or has taken so far."""
+        if took_ms >= self._delay_ms // 2:
+            self._slow_until_ms = now_ms + min(WRITES_PER_ROUND * took_ms, SLOW_LEASES_MAX * self._delay_ms)
+
+    def _postpone(self, doubt: _Doubt, due_ms: int) -> None:
         if doubt.postponed_ms < GIVE_WAY_LEASES_MAX * self._delay_ms:
-            due_ms = now_ms + self._first_wait_ms()
             doubt.postponed_ms += due_ms - doubt.due_ms
             doubt.due_ms = due_ms
 
@@ -100,6 +110,8 @@ class Repair:
         """The registers to read now. Each is due again later, unless its doubts are settled."""
         found: list[str] = []
         for register, doubt in self._doubts.items():
+            if doubt.due_ms <= now_ms < self._slow_until_ms:
+                self._postpone(doubt, self._slow_until_ms + self._rng.randrange(self._delay_ms))
             if doubt.due_ms <= now_ms:
                 found.append(register)
                 span_ms = self._delay_ms << min(doubt.attempts, DOUBLINGS_MAX)

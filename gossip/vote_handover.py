@@ -32,6 +32,8 @@ from gossip.voters import choose_voters
 
 REMEMBERED_LEASES: Final = 5
 """A member counts as stopping for this long after it last said so. By then it is dead, or has stayed."""
+DELAYS_PER_ANSWER: Final = 6
+"""An answer waits for a processor several times, and each wait may exceed the delay seen."""
 
 
 def spare_votes(voters: Collection[str], staying: Collection[str]) -> int:
@@ -100,6 +102,7 @@ class RollCall:
         self._needed_since_ms = now_ms
         self._sequence = INTEGER_MAX - now_ms  # far above those of probes
         self._voters_version = 0
+        self._delay_ms = 0  # the most that our own timer was late
         self._called: set[str] = set()
         self._silent_since_ms: dict[str, int] = {}  # by member: its first ping without an answer
         self._answers: dict[str, int] = {}  # by member: its sum of register versions
@@ -118,6 +121,7 @@ class RollCall:
             stopping: the other members that stop.
             registers_sum: ours. A member with a higher one may know of a newer voter set.
         """
+        self._delay_ms = max(self._delay_ms, now_ms - self.due_ms)
         current, members = topology.voter_set, topology.members
         if current.version != self._voters_version:  # those that stay must know the new set before we go
             self._voters_version, self._sequence = current.version, self._sequence - 1
@@ -142,15 +146,21 @@ class RollCall:
             is_needed = not is_certain and spare_votes(current.voters, confirmed) <= 0
         if not is_needed:
             self._needed_since_ms = now_ms
-        self.may_stop = not is_needed or now_ms - self._needed_since_ms >= self._config.propose_timeout_ms
+        limit_ms = self._config.propose_timeout_ms * self._answer_ms // (self._config.lease_ms // 2)
+        self.may_stop = not is_needed or now_ms - self._needed_since_ms >= limit_ms
 
         # In a large cluster all may be stopping, so only the voters look for members that stay.
         others = members if len(members) <= SMALL_CLUSTER else target if self._me in proposers else ()
         return self._call({*current.everyone(), *others} - {self._me}, now_ms)
 
+    @property
+    def _answer_ms(self) -> int:
+        """The silence after which a member counts as gone. The limit of the whole wait grows with it."""
+        return max(self._config.lease_ms // 2, DELAYS_PER_ANSWER * self._delay_ms)
+
     def _runs(self, member: MemberView, now_ms: int) -> bool:
         silent_ms = now_ms - self._silent_since_ms.get(member.id, now_ms)
-        return member.usable and silent_ms < self._config.lease_ms // 2
+        return member.usable and silent_ms < self._answer_ms
 
     def _has_turn(self, proposers: list[str], now_ms: int) -> bool:
         """Even the first proposer waits, because signals that were sent together arrive one by one."""

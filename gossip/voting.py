@@ -355,7 +355,7 @@ class Voting:
             return
         self.held.answered(sender, grant.sent_ms, demands_confirmation=grant.wait_ms >= 0)
         if grant.granted_ms > 0:
-            had_lapsed = 0 < self.held.valid_until_ms <= now_ms
+            had_lapsed = 0 < self.held.valid_until_ms <= now_ms - self._config.lease_ms
             self.held.granted(sender, grant.shard_id, grant.epoch, grant.sent_ms, grant.granted_ms, now_ms)
             self._notify_lease()
             if self.held.valid_until_ms > now_ms:

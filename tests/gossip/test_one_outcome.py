@@ -101,7 +101,7 @@ def test_a_primary_whose_lease_had_lapsed_overwrites_what_it_never_heard_of() ->
     voters.voting.track_lease("s", 1, voters.now_ms)
     voters.grant(1_000)
     assert voters.voting.repair.next_due_ms() is None
-    voters.run(1_100)
+    voters.now_ms += 2_000
     for _ in range(4):
         voters.grant(1_000)
         voters.run(500, (A, B, P, Q))
@@ -112,8 +112,8 @@ def test_a_primary_whose_lease_had_lapsed_overwrites_what_it_never_heard_of() ->
 @pytest.mark.parametrize("sign", ["pre-vote", "round"])
 def test_a_read_gives_way_to_a_candidate_but_not_for_ever(sign: str) -> None:
     voters = Voters(ME)
-    for step in range(30):
-        assert step > 20 or not voters.requests
+    for step in range(50):
+        assert step > 40 or not voters.requests
         if sign == "pre-vote":
             voters.voting.answer(LeaseRequest("s", 1, voters.now_ms, 0), Q, 1, voters.now_ms)
         else:
@@ -134,3 +134,21 @@ def test_a_candidate_keeps_its_round_while_the_voters_say_yes(delay_s: int, wins
     assert voters.requests[A].ballot == Ballot(1, ME)
     voters.run(20, (A, B))
     assert (voters.voting.decided[REGISTER].version == 2) == wins != voters.has_failed
+
+
+def test_a_voter_with_a_slow_disk_gives_the_proposer_more_time() -> None:
+    voters = Voters(ME)
+    voters.voting.repair.note_write(1_500, voters.now_ms)
+    voters.run(4_490)
+    assert not voters.requests
+    voters.run(1_020)
+    assert voters.requests
+
+
+def test_slow_promises_leave_time_for_slow_acceptances() -> None:
+    voters = Voters()
+    voters.voting.propose(REGISTER, lambda _data: shard(P, 2), None)
+    for _phase in range(2):
+        voters.run(4_000)
+        voters.run(10, (A, B))
+    assert voters.voting.decided[REGISTER].version == 2

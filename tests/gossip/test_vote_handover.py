@@ -24,7 +24,7 @@ def test_whoever_stays_is_a_majority_and_a_safe_set_is_left_alone(voters) -> Non
         assert voters_after_stop(MEMBERS, after, staying) == after
 
 
-def exit_ms(answering: str, stopping: str = "") -> int:
+def exit_ms(answering: str, stopping: str = "", turn_ms: int = 10) -> int:
     """When the first of three voters may exit, if none of its proposals succeeds."""
     members = {name: MEMBERS[name] for name in "abc"}
     topology = Topology.build(
@@ -35,9 +35,9 @@ def exit_ms(answering: str, stopping: str = "") -> int:
         ranges=(),
         voter_set=VoterSet(2, tuple(members)),
     )
-    call, now_ms = RollCall("a", CONFIG, 0), -10
+    call, now_ms = RollCall("a", CONFIG, 0), -turn_ms
     while not call.may_stop:
-        now_ms += 10
+        now_ms += turn_ms
         for ping in call.review(topology, stopping, 0, now_ms):
             if ping.target in answering:
                 call.on_ack(Ack(ping.sequence), ping.target, 0)
@@ -49,3 +49,8 @@ def test_a_member_waits_only_while_that_can_help() -> None:
     assert exit_ms("bc", stopping="bc") == 0
     assert exit_ms("") == CONFIG.lease_ms // 2
     assert exit_ms("bc", stopping="b") == exit_ms("c") == CONFIG.propose_timeout_ms
+
+
+def test_a_starved_member_waits_longer_for_answers_and_for_the_change() -> None:
+    assert exit_ms("", turn_ms=400) > 3 * 400
+    assert exit_ms("bc", stopping="b", turn_ms=400) > 2 * CONFIG.propose_timeout_ms
