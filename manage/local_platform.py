@@ -13,6 +13,7 @@ from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
+from typing import Final
 
 import trio
 
@@ -26,7 +27,6 @@ from deploy.local.plan import MEMCACHED, ClusterPlan, last_settings
 from deploy.local.processes import identify, send_signal
 from deploy.local.record import LAUNCHER_LOCK, RecordError, read_record
 from deploy.local.spawn import grapevine_argv
-from deploy.local.supervision import TERMINATE_MS
 from manage.certificate_authority import share_ca
 from manage.encryption import offer, offered, offered_settings, require, send_to_all
 from manage.groups import configuration
@@ -38,6 +38,8 @@ from manage.steps import Encrypt, Scale, Scaled, Start, StepOutcome, started
 from manage.tokens import renew_token_keys
 from node.config.config_file import replace_file
 from node.persistence.file_keys import PARAMETER as KEYS_PARAMETER
+
+END_S: Final = 60  # each step of a slow handover may take a whole shutdown-timeout
 
 
 class LocalPlatform:
@@ -191,7 +193,7 @@ class LocalPlatform:
         key = identify(restart.pid)
         if key is not None:
             send_signal(key, signal.SIGKILL if restart.kill else signal.SIGTERM)
-            with trio.move_on_after(TERMINATE_MS / 1000):  # another signal would cut its handover short
+            with trio.move_on_after(END_S):  # another signal would cut its handover short
                 await Adopted(key).wait()
 
     async def relaunch(self, plan: ClusterPlan) -> None:

@@ -9,7 +9,7 @@ from typing import Final
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import ShardView, shard_register
 from node.cluster.election import Replicate
-from node.cluster.planned_failover import PAUSE_MS, POLL_INTERVAL_MS, SEEN_MS
+from node.cluster.planned_failover import ATTEMPT_MS, POLL_INTERVAL_MS, SEEN_MS
 from node.cluster.shard_register import promotion, renewal
 from node.cluster.shard_role import ShardRole
 from node.engine.requests.reply import CommandError
@@ -98,7 +98,7 @@ async def _ask_to_hand_over(role: ShardRole) -> bool:
             await role.service.propose(shard_register(shard.id), nomination(role.id, shard))
             # The topology shows the nomination a moment later. The primary withdraws it if it gives up.
             await role.background_jobs.within(SEEN_MS, wait_while(lambda: not nominated()))
-            await role.background_jobs.within(PAUSE_MS, wait_while(nominated))
+            await role.background_jobs.within(ATTEMPT_MS, wait_while(nominated))
     if role.election.shard.id != shard_id or role.replication.ending:
         raise CommandError("ERR this node has left its shard meanwhile, or is shutting down")
     return role.election.leads

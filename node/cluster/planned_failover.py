@@ -11,6 +11,9 @@ does not know of its promotion. The successor's lease request overlaps with the 
 A primary that cannot write its state file cannot propose. It holds its clients and releases its lease in the
 same way, and then sends the successor CLUSTER FAILOVER FORCE RELEASED.
 
+A slow successor is waited for, and one that has disconnected or is dead by gossip is not. Once the lease is
+released, a vote without an outcome is repeated: writes that we took meanwhile would be lost if it had won.
+
 A failover waits for a long request, like every task. Another long request could then outlast the deadlines
 below, so the failover holds its clients from the start if the node has just run one.
 
@@ -39,15 +42,14 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("grapevine.cluster")
 
-CATCH_UP_MS: Final = 500  # the limit for each catch-up: one before clients are held, one after
-LONG_CATCH_UP_MS: Final = 4000  # the most that long requests add to the first one; within PAUSE_MS
-# The limit from the request for promises to the decision. It equals Redis's limit for a manual failover. A
-# voter's disk may stall for a second, and holding clients is better than refusing them.
-VOTES_MS: Final = 5000
-SUCCESSOR_LEADS_MS: Final = 250  # after this we redirect clients even if the successor does not lead yet
-PAUSE_MS: Final = VOTES_MS + SUCCESSOR_LEADS_MS  # the longest pause for clients; 20 - 30 ms is typical
+STEP_MS: Final = 5000  # for one step with a slow replica; Redis's limit for a manual failover
+VOTES_MS: Final = 5000  # for one vote. Disks may stall, and holding clients is better than refusing them
+VOTES_MAX: Final = 3
+SUCCESSOR_LEADS_MS: Final = 250  # the least that we wait for the successor to lead, before we redirect
+ATTEMPT_MS: Final = 3 * STEP_MS + VOTES_MAX * VOTES_MS  # a very slow attempt; 20 - 30 ms is typical
 SEEN_MS: Final = 500  # the limit for a decided nomination to show in the local topology
 DISK_MS: Final = 500  # a proposal that outlasts its own timeout by this much is waiting for our disk
+WRITES_PER_VOTE: Final = 4  # each of its two may wait for another one
 RETRY_WITHOUT_DISK_MS: Final = (
     30_000  # such a primary cannot withdraw a nomination, and each try holds clients
 )
@@ -95,7 +97,8 @@ class PlannedFailover:
             await self._approach()
             decided = await self._decide()
             decided_ms = self._node.service.now_ms()
-            await self._node.background_jobs.within(SUCCESSOR_LEADS_MS, self._until_it_leads())
+            limit_ms = min(STEP_MS, SUCCESSOR_LEADS_MS + decided_ms - self._began_ms)
+            await self._node.background_jobs.within(limit_ms, self._until_it_leads())
             self._notify_replicas()
             self._on_decided(decided)
             self._log(decided_ms)
@@ -118,20 +121,32 @@ class PlannedFailover:
         node = self._node
         if self._successor not in self._shard.in_sync:
             raise NotReady("it is not in sync")
-        halted_ms = recent_halt_ms(node.engine, self._began_ms)
-        if halted_ms:
+        if recent_halt_ms(node.engine, self._began_ms):
             self._hold_clients()
+        await self._catch_up()  # first, because a login at a frozen successor would take the whole limit
         try:
-            self._line = await dial_within(node, self._successor, CATCH_UP_MS)
+            self._line = await dial_within(node, self._successor, STEP_MS)
         except OSError as error:
             raise NotReady(f"it cannot be reached: {error}") from None
-        await self._catch_up(min(2 * halted_ms, LONG_CATCH_UP_MS))
 
-    async def _catch_up(self, more_ms: int = 0) -> None:
-        """`more_ms`: the time that the successor may need to apply long requests."""
-        drained = self._node.replication.catch_up(self._successor, pause=self._node.background_jobs.pause)
-        if not await self._node.background_jobs.within(CATCH_UP_MS + more_ms, drained):
-            raise NotReady(f"it did not catch up {'with a long request ' if more_ms else ''}in time")
+    async def _catch_up(self) -> None:
+        jobs = self._node.background_jobs
+
+        async def pause(pause_ms: int) -> None:
+            if not self._is_there(self._successor):
+                raise NotReady("it did not catch up: it has disconnected, or does not answer")
+            await jobs.pause(pause_ms)
+
+        if not await jobs.within(STEP_MS, self._node.replication.catch_up(self._successor, pause=pause)):
+            raise NotReady("it did not catch up in time")
+
+    def _is_usable(self, member_id: str) -> bool:
+        member = self._node.topology.members.get(member_id)
+        return member is not None and member.usable
+
+    def _is_there(self, replica_id: str) -> bool:
+        attached = self._node.replication.feeder.source.attached()
+        return self._is_usable(replica_id) and any(each.member_id == replica_id for each in attached)
 
     def _hold_clients(self) -> None:
         node = self._node
@@ -149,20 +164,31 @@ class PlannedFailover:
         decided: list[ShardView] = []
 
         async def propose() -> None:
+            half_way = None if self._drained_ms else self._let_go
             data = await node.service.propose(
-                shard_register(shard.id), change, timeout_ms=VOTES_MS, half_way=self._let_go
+                shard_register(shard.id), change, timeout_ms=VOTES_MS, half_way=half_way
             )
             decided.append(ShardView.from_data(shard.id, data))
 
-        if node.service.can_propose:
-            await node.background_jobs.within(VOTES_MS + DISK_MS, propose())
+        for votes_left in reversed(range(VOTES_MAX)):
+            if decided or not node.service.can_propose:
+                break
+            disk_ms = max(DISK_MS, min(WRITES_PER_VOTE * node.service.core.last_write_ms, 2 * VOTES_MS))
+            try:
+                await node.background_jobs.within(VOTES_MS + disk_ms, propose())
+            except NoMajority as error:
+                if not (votes_left and self._drained_ms and self._is_usable(self._successor)):
+                    raise
+                log.info("shard %s: asking the voters again: %s", shard.id, error)
+            if self._paused_ms and not self._drained_ms and node.service.can_propose:
+                raise NotReady("it did not get the last writes in time")
         return decided[0] if decided else await self._let_successor_propose()
 
     async def _let_successor_propose(self) -> ShardView:
         node = self._node
         self._retry_ms = RETRY_WITHOUT_DISK_MS
         await self._let_go()
-        if not await node.background_jobs.within(VOTES_MS - 2 * CATCH_UP_MS, self._until_forced()):
+        if not await node.background_jobs.within(VOTES_MAX * VOTES_MS, self._until_forced()):
             raise NotReady("this node cannot write its state file, and the successor was not elected in time")
         return node.topology.shards[self._shard.id]
 
@@ -196,14 +222,15 @@ class PlannedFailover:
             raise NotReady("this node does not lead it any more")
         self._hold_clients()
         await self._catch_up()
-        await node.background_jobs.within(CATCH_UP_MS, self._until_confirmed())
+        await node.background_jobs.within(STEP_MS, self._until_confirmed())
         self._drained_ms = node.service.now_ms()
         node.service.release_lease()
 
     async def _until_confirmed(self) -> None:
         """With `quorum`, waits until all executed writes are committed. Otherwise they would get UNKNOWN."""
         gate = self._node.engine.gate
-        while gate.closed and not gate.settled:
+        replicas = [each for each in self._shard.in_sync if each != self._node.id]
+        while gate.closed and not gate.settled and all(map(self._is_there, replicas)):
             await self._node.background_jobs.pause(POLL_INTERVAL_MS)
 
     async def _until_it_leads(self) -> None:

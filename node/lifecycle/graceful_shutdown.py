@@ -37,7 +37,8 @@ if TYPE_CHECKING:
 log = logging.getLogger("grapevine.cluster")
 
 POLL_INTERVAL_MS: Final = 2
-GIVE_AWAY_MS: Final = 3000  # after that, replicas only catch up, and elect a primary once we have exited
+GIVE_AWAY_MS: Final = 3000  # after that, writes wait: the shutdown may end before the handover does
+PROGRESS_MS: Final = 20_000  # later steps of a handover do not prolong the shutdown: they may be retries
 # Time for active clients to get MOVED. The others find their connection closed, and lose nothing.
 REDIRECT_MS: Final = 100
 NEAR_MS: Final = 250  # a replica that catches up in this time gets the shard without an earlier pause
@@ -49,7 +50,8 @@ class Departure:
 
     Args:
         shard_role: None for a stand-alone node.
-        on_progress: called when a replica has come closer to the last write, while none has it.
+        on_progress: called when a replica has come closer to the last write, while none has it, and
+            after each step of the handover.
 
     Attributes:
         loss: after `run`, why a failover may lose acknowledged writes of our shard; '' if it does not.
@@ -83,7 +85,9 @@ class Departure:
         service.set_stopping(True)
         await self._leave_data()
         self._replication.freeze()  # or our primary could hand the shard to us while we wait
+        progress = _VotingProgress(self._shard_role, self._on_progress)
         while not service.may_stop:
+            progress.check()
             await self._pause(POLL_INTERVAL_MS)
 
     async def _leave_data(self) -> None:
@@ -94,11 +98,23 @@ class Departure:
             if not is_near or self._expected():
                 log.info("no replica has the last writes: new ones wait until one has caught up")
                 await self._pass_writes_on()
-            await hand_over(role, self._resume_writes)
+            await self._hand_over(role)
         if not replication.is_replica:
             await self._drain()
             for member in self._absent():
                 log.warning("replica %s is not connected, and may lack the last writes", member.id)
+
+    async def _hand_over(self, role: ShardRole) -> None:
+        giving_away = _GivingAway(role, self._on_progress)
+        if not await role.background_jobs.within(GIVE_AWAY_MS, giving_away.run()):
+            if role.election.leads and not role.handing_over:
+                await self._pass_writes_on()
+            self._engine.pause(FOREVER_MS, False, "shutdown")
+            await giving_away.run(needs_voters=True)
+        if not role.election.leads:
+            self._on_progress()
+            self._resume_writes()
+            await role.background_jobs.pause(REDIRECT_MS)
 
     def _absent(self) -> list[MemberView]:
         """Our shard's replicas, if none is connected and none is known to have all acknowledged writes."""
@@ -181,31 +197,60 @@ class Departure:
                 log.warning("replica %s has not confirmed the last %d bytes", where, lacks)
 
 
-async def hand_over(shard_role: ShardRole, on_success: Callable[[], None] = lambda: None) -> None:
+async def hand_over(shard_role: ShardRole) -> None:
     """Hands this primary's shard to an in-sync replica, if one takes it within GIVE_AWAY_MS."""
     await shard_role.background_jobs.within(GIVE_AWAY_MS, _GivingAway(shard_role).run())
     if not shard_role.election.leads:
-        on_success()
         await shard_role.background_jobs.pause(REDIRECT_MS)
+
+
+class _VotingProgress:
+    """Reports each vote that we get or cast, and each step of a handover, for PROGRESS_MS."""
+
+    def __init__(self, role: ShardRole, on_progress: Callable[[], None]) -> None:
+        self._role, self._on_progress = role, on_progress
+        self._until_ms = role.service.now_ms() + PROGRESS_MS
+        self._seen = self._position()
+
+    def _position(self) -> tuple[int, int, str, bool]:
+        role, registers = self._role, self._role.service.core.voting.registers
+        return registers.answer_count, registers.serial, role.duties.successor, role.handing_over
+
+    def check(self) -> None:
+        position = self._position()
+        if position != self._seen and self._role.service.now_ms() < self._until_ms:
+            self._seen = position
+            self._on_progress()
 
 
 class _GivingAway:
     """Nominates successors until another member leads our shard, or no candidate is left."""
 
-    def __init__(self, shard_role: ShardRole) -> None:
+    def __init__(self, shard_role: ShardRole, on_progress: Callable[[], None] = lambda: None) -> None:
         self._shard_role = shard_role
+        self._progress = _VotingProgress(shard_role, on_progress)
         self._tried: set[str] = set()
         self._asking = False  # a nomination is being proposed to the voters
 
-    async def run(self) -> None:
+    async def run(self, *, needs_voters: bool = False) -> None:
+        """Can continue after a cancelled call. `needs_voters`: gives up if their majority is dead."""
         shard_role = self._shard_role
         while shard_role.election.leads:
+            self._progress.check()
+            if needs_voters and not (shard_role.reaches_majority or self._has_voters()):
+                log.info("shard %s: no majority is left for a handover", shard_role.election.shard.id)
+                return
             if not self._go_on(shard_role.election.shard):
                 log.info("shard %s: no copy in sync could take over", shard_role.election.shard.id)
                 return
             await shard_role.background_jobs.pause(POLL_INTERVAL_MS)
         while shard_role.serving.clients_paused:
             await shard_role.background_jobs.pause(POLL_INTERVAL_MS)
+
+    def _has_voters(self) -> bool:
+        topology = self._shard_role.topology
+        voters = (topology.members.get(each) for each in topology.voter_set.everyone())
+        return topology.voter_set.has_quorum([each.id for each in voters if each and each.usable])
 
     def _go_on(self, shard: ShardView) -> bool:
         """Nominates the next successor if needed. Returns False when no candidate is left."""
@@ -248,6 +293,8 @@ class _GivingAway:
             await self._shard_role.background_jobs.within(SEEN_MS, self._until_seen(successor))
         except (ChangeRefused, NoMajority) as error:
             log.info("shard %s: %s", shard.id, error)
+            if isinstance(error, NoMajority):  # that says nothing about this successor
+                self._tried.discard(successor)
         finally:
             self._asking = False
 

@@ -1,4 +1,4 @@
-"""A planned failover while the voters' disks stall: clients wait, nobody is refused."""
+"""A planned failover with slow disks or a starved successor: clients wait, nobody is refused."""
 
 from functools import partial
 
@@ -10,7 +10,7 @@ from chaos.sim.network import Network, Weather
 from client.resp import encode_command
 from node.cluster import manual_failover
 from node.engine.requests.session import Session
-from tests.chaos.sim.scenes import process_of
+from tests.chaos.sim.scenes import BusyShard, process_of, role_of
 
 STALL_MS = 1_300
 """Of all disks at once, as when they are one; it begins when clients are held."""
@@ -62,3 +62,65 @@ def test_stalled_disks_make_clients_wait_and_refuse_none(seed: int) -> None:
     assert events.run_until(events.now_ms + 250, lambda: process_of(successor).serves("s0"))
     assert {reply[:2] for reply in replies[:-1]} == {b"$-", b""}, set(replies)
     assert STALL_MS <= held_ms[-1] - held_ms[0] <= 2 * STALL_MS
+
+
+def slow_down(shard: BusyShard, write_ms: int) -> None:
+    for machine in shard.cluster.machines:
+        machine.slow_disk = (write_ms, write_ms)
+
+
+def ask_to_lead(shard: BusyShard) -> None:
+    role = role_of(shard.replicas[0])
+    assert role.background_jobs.start_own(partial(manual_failover.fail_over, role, ""))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("write_ms", "hands_over"), [(1_000, True), (1_800, True), (6_000, False)])
+def test_a_primary_that_stops_hands_over_while_slow_voters_answer(write_ms: int, hands_over: bool) -> None:
+    shard = BusyShard()
+    shard.start_clients(1)
+    slow_down(shard, write_ms)
+    assert not shard.shut_down(5_000).loss
+    assert role_of(shard.replicas[0]).election.leads == hands_over
+    slow_down(shard, 1)
+    assert shard.within(20_000, lambda: shard.takes_writes(shard.replicas[0]))
+    assert shard.cluster.terms.lost == 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("durability", ["async", "quorum"])
+def test_a_successor_that_stalls_for_a_moment_still_takes_over(durability: str) -> None:
+    shard = BusyShard(durability=durability)
+    shard.start_clients(1)
+    ask_to_lead(shard)
+    assert shard.within(1_000, lambda: role_of(shard.primary).handing_over)
+    shard.cluster.pause(shard.replicas[0])
+    shard.within(700)
+    shard.cluster.resume(shard.replicas[0])
+    assert shard.within(1_000, lambda: shard.takes_writes(shard.replicas[0]))
+    assert shard.cluster.terms.lost == 0
+
+
+@pytest.mark.slow
+def test_a_successor_that_dies_holds_no_client() -> None:
+    shard = BusyShard()
+    ask_to_lead(shard)
+    assert shard.within(1_000, lambda: role_of(shard.primary).handing_over)
+    shard.cluster.kill(shard.replicas[0])
+    assert shard.within(50, lambda: not role_of(shard.primary).handing_over)
+    assert shard.takes_writes(shard.primary)
+
+
+@pytest.mark.slow
+def test_a_vote_without_an_outcome_is_repeated_before_any_client_is_served() -> None:
+    shard = BusyShard()
+    shard.start_clients(1)
+    ask_to_lead(shard)
+    old = role_of(shard.primary)
+    assert shard.within(1_000, lambda: old.handing_over)
+    for machine in shard.cluster.machines:
+        shard.network.cut(shard.primary.number, machine.number, ["votes"])
+    assert not shard.within(7_000, lambda: old.election.leads and not old.handing_over)
+    shard.network.heal()
+    assert shard.within(1_000, lambda: shard.takes_writes(shard.replicas[0]))
+    assert shard.cluster.terms.lost == 0
