@@ -346,7 +346,7 @@ def _recovered(plan: ShardPlan, epoch: int) -> ShardView:
     leader, *others = plan.copies
     whole = [each for each in others if _has_all_acknowledged(plan.shard, each)]
     in_sync = (leader.id, *(each.id for each in whole if not copy_of(each).from_disk))
-    return replace(plan.shard, primary=leader.id, in_sync=in_sync, epoch=epoch, successor="")
+    return replace(plan.shard, primary=leader.id, in_sync=in_sync).in_epoch(epoch)
 
 
 def _reassigned(owners: list[str], plans: Sequence[ShardPlan]) -> list[str]:

@@ -111,6 +111,8 @@ class ShardView:
             <first>-<last> ...'. The next primary must confirm their owner before it serves them.
         emptied: slots that have left this shard with their keys (`write_emptied`). Keys of them in an older
             copy are outdated. Slots that left under version 0.7 are missing.
+        intact_since: the primary has every write that was acknowledged from this earlier epoch on, because
+            all later epochs began by plan; 0 if there is none. A member of 0.9 drops it, which is safe.
     """
 
     id: str
@@ -122,6 +124,16 @@ class ShardView:
     synced: bool = False
     giving: str = ""
     emptied: str = ""
+    intact_since: int = 0
+
+    def has_writes_of(self, epoch: int) -> bool:
+        """Whether the primary is sure to have all writes that were acknowledged in that epoch and since."""
+        return (self.intact_since or self.epoch) <= epoch
+
+    def in_epoch(self, epoch: int, *, intact: bool = False) -> ShardView:
+        """The shard in a later epoch. `intact`: its primary then has all writes of this one."""
+        intact_since = (self.intact_since or self.epoch) if intact else 0
+        return replace(self, epoch=epoch, successor="", intact_since=intact_since)
 
     def given_slots(self) -> list[int]:
         """The slots that may be about to leave this shard."""
@@ -143,6 +155,8 @@ class ShardView:
             data["giving"] = self.giving
         if self.emptied:
             data["emptied"] = self.emptied
+        if self.intact_since:
+            data["intact"] = self.intact_since
         return data
 
     @classmethod
@@ -181,7 +195,10 @@ class ShardView:
         emptied = data.get("emptied", "")
         if not isinstance(emptied, str):
             raise MessageError(f"register 'shard/{shard_id}' holds emptied slots that are no text")
-        return cls(shard_id, primary, members, epoch, successor, quorum, synced, giving, emptied)
+        intact = data.get("intact", 0)
+        if not isinstance(intact, int) or isinstance(intact, bool):
+            raise MessageError(f"register 'shard/{shard_id}' is intact since something that is no epoch")
+        return cls(shard_id, primary, members, epoch, successor, quorum, synced, giving, emptied, intact)
 
 
 def _slots_named(words: list[str]) -> list[int]:

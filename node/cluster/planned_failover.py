@@ -160,7 +160,7 @@ class PlannedFailover:
         """Runs the vote. Clients are held only after a majority of the voters has promised."""
         node, shard = self._node, self._shard
         floor, stays = node.topology.epoch, self._stays_in_set()
-        change = step_down_change(node.id, self._successor, shard, floor=floor, with_data=stays)
+        change = step_down_change(node.id, self._successor, shard, floor=floor, with_data=stays, drained=True)
         decided: list[ShardView] = []
 
         async def propose() -> None:

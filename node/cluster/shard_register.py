@@ -48,7 +48,7 @@ def promotion(
     return change
 
 
-def _under(shard: ShardView, primary: str, empty: str, floor: int) -> ShardView:
+def _under(shard: ShardView, primary: str, empty: str, floor: int, *, intact: bool = False) -> ShardView:
     """The shard with another primary in a new epoch.
 
     Args:
@@ -56,16 +56,24 @@ def _under(shard: ShardView, primary: str, empty: str, floor: int) -> ShardView:
     """
     others = shard.in_sync if shard.quorum and primary in shard.in_sync else ()
     in_sync = (primary, *(other for other in others if other not in (primary, empty)))
-    return replace(shard, primary=primary, in_sync=in_sync, epoch=max(shard.epoch, floor) + 1, successor="")
+    epoch = max(shard.epoch, floor) + 1
+    return replace(shard, primary=primary, in_sync=in_sync).in_epoch(epoch, intact=intact)
 
 
 def step_down_change(
-    member_id: str, successor: str, seen: ShardView, *, floor: int = 0, with_data: bool = False
+    member_id: str,
+    successor: str,
+    seen: ShardView,
+    *,
+    floor: int = 0,
+    with_data: bool = False,
+    drained: bool = False,
 ) -> Change:
     """The primary `member_id` hands over to `successor`, which must still be in sync.
 
     Args:
         with_data: the old primary still has all its data. Otherwise it leaves the in-sync set.
+        drained: the successor has all its writes.
     """
 
     def change(data: Plain) -> Plain:
@@ -74,7 +82,7 @@ def step_down_change(
             return data  # already replaced, so the empty primary no longer leads
         if successor not in shard.in_sync:
             raise ChangeRefused(f"member {successor[:8]} left the in-sync set of shard {seen.id}")
-        return _under(shard, successor, "" if with_data else member_id, floor).to_data()
+        return _under(shard, successor, "" if with_data else member_id, floor, intact=drained).to_data()
 
     return change
 
@@ -103,6 +111,6 @@ def renewal(member_id: str, seen: ShardView, *, successor: str = "", floor: int 
         others = shard.in_sync if shard.synced else ()
         in_sync = (leader, *(member for member in others if member != leader))
         epoch = max(shard.epoch, floor) + 1
-        return replace(shard, primary=leader, in_sync=in_sync, epoch=epoch, successor="").to_data()
+        return replace(shard, primary=leader, in_sync=in_sync).in_epoch(epoch).to_data()
 
     return change

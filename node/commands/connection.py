@@ -49,7 +49,7 @@ def hello(session: Session, args: list[bytes]) -> Reply:
     if args[1:] == [b"ROUTER"] and isinstance(process_of(session).cluster, ClusterNode):
         session.is_metered = False
         return OK
-    if args[1:] == [b"DATABASES"] and (session.authenticated or session.engine.default_user.open):
+    if args[1:] == [b"DATABASES"] and _has_login(session):
         layout = session.engine.database_layout
         return [session.database_number, layout.count, layout.text.encode() if layout.isolated else b""]
     if len(args) > 2 and session.name == ROUTER_NAME and args[1] == b"ROUTER":
@@ -57,10 +57,16 @@ def hello(session: Session, args: list[bytes]) -> Reply:
     return greet(session, args, unauthenticated=False)
 
 
-def _may_lift_limits(session: Session) -> bool:
-    command = session.engine.registry.get("config|set")
-    has_login = session.authenticated or session.engine.default_user.open
-    return has_login and command is not None and not session.user.check(command, [b"CONFIG", b"SET"])[0]
+def _has_login(session: Session) -> bool:
+    return session.authenticated or session.engine.default_user.open
+
+
+def _may_run(session: Session, name: str) -> bool:
+    """Whether the user has this command. Unlike a denial, the answer is not logged."""
+    command = session.engine.registry.get(name)
+    if command is None or not _has_login(session):
+        return False
+    return not session.user.check(command, name.encode().split(b"|"))[0]
 
 
 def _from_router(session: Session, words: list[bytes]) -> Reply:
@@ -72,6 +78,8 @@ def _from_router(session: Session, words: list[bytes]) -> Reply:
         for how many clients it subscribes. It first comes without arguments, which prepares the connection.
     FLUSH-COST
         about how many keys FLUSHDB of database 0 would have to delete one by one.
+    EPOCH
+        see `_standing`.
     """
     match words:
         case [b"RESUME"]:
@@ -87,6 +95,8 @@ def _from_router(session: Session, words: list[bytes]) -> Reply:
             session.engine.observer.pubsub.begin_sharing(session)
         case [b"SUBSCRIBERS", *rest]:
             session.engine.observer.pubsub.share(session, rest)
+        case [b"EPOCH"]:
+            return _standing(session)
         case [b"FLUSH-COST"]:
             spared = layout_for(session).for_flush(session.engine.database_layout)
             shares = count_whole_keys(session, spared.whole, 1)
@@ -94,6 +104,23 @@ def _from_router(session: Session, words: list[bytes]) -> Reply:
         case _:
             raise CommandError(SYNTAX_ERROR)
     return OK
+
+
+def _standing(session: Session) -> Reply:
+    """For which writes this node's WAIT speaks (router/proxy/confirmations.py). Null unless it leads.
+
+    Returns its epoch, the version of its slot map, and the slots that leave it key by key, with their shards.
+    """
+    cluster = process_of(session).cluster
+    if not (isinstance(cluster, ClusterNode) and _has_login(session) and cluster.election.leads):
+        return None
+    topology = cluster.service.topology
+    moves: list[Reply] = [
+        [slot, target.shard_id.encode()]
+        for slot, member_id in cluster.shard_role.routes.migrating.items()
+        if (target := topology.members.get(member_id)) is not None and target.shard_id
+    ]
+    return [cluster.election.shard.epoch, topology.slots_version, moves]
 
 
 def greet(session: Session, args: list[bytes], *, unauthenticated: bool) -> dict[bytes, Reply]:
@@ -128,7 +155,7 @@ def greet(session: Session, args: list[bytes], *, unauthenticated: bool) -> dict
         raise CommandError(_HELLO_NEEDS_AUTH)
     if name is not None:
         session.name = name
-    if name == POLL_NAME and _may_lift_limits(session):
+    if name == POLL_NAME and _may_run(session, "config|set"):
         session.is_metered = False  # or the tools would show their own questions as a user's traffic
     session.set_protocol(protocol)
     node = process_of(session)

@@ -213,6 +213,6 @@ def new_epoch(member_id: str, seen: ShardView, *, floor: int = 0) -> Change:
             raise ChangeRefused(f"member {member_id[:8]} is not the primary of shard {seen.id}")
         if shard.epoch > seen.epoch:
             return data
-        return replace(shard, epoch=max(shard.epoch, floor) + 1, successor="").to_data()
+        return shard.in_epoch(max(shard.epoch, floor) + 1, intact=True).to_data()
 
     return change

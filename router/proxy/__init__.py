@@ -7,6 +7,7 @@ batches                Splits a transaction of only reads, or only plain writes,
 client_state           Owns what a connection remembers: login, subscriptions, tracking and watches.
 client_tracking        Client-side caching (CLIENT TRACKING) through the proxy.
 command_routing        Builds the proxy's routing table from the command table.
+confirmations          WAIT and WAITAOF, through failovers and slot moves.
 connection_commands    The commands that read or change what node connections remember for a client.
 crossslot              Counts the requests that are refused for keys in several slots.
 databases              SELECT and numbered databases through the proxy.
@@ -41,6 +42,7 @@ state_changes          Keeps requests behind the subscriptions that have reached
 suspect_requests       Identifies the requests that may have crashed or stalled a node.
 tiering_connections    Several connections to a node with data tiering, each for one client at a time.
 transactions           WATCH and EXEC in the rare cases, and after a failed first attempt.
+unconfirmed_writes     Which writes WAIT speaks of, and whether a failure may have lost one.
 uplinks                The connection on which the proxy subscribes at one node.
 
 Ordinary requests take the compiled path: node/engine/proxy/forwarding.pyx.

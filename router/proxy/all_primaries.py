@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
 from client.resp import encode_command
+from node.commands import commands_by_name
 from node.context import process_of
 from node.engine.data.whole_databases import home_of
 from node.engine.proxy.forwarding import Client
@@ -61,6 +62,7 @@ class AllPrimaries:
             return scripts.answer(words, await self._ask_everybody(links, words))
         if name in ("flushall", "flushdb"):
             check_flush(words)
+        if "write" in commands_by_name()[name].flags:
             for slot in links.routes.slots:
                 client.wrote_to(slot)
         if name in WITHIN and (name == "flushdb" or links.identity.whole):

@@ -23,7 +23,7 @@ from node.engine.proxy.blocking_commands import block_without_task, receipt_for
 from node.engine.requests.reply import UNBLOCKED, CommandError
 from router.proxy.attempts import Attempts, timed_out
 from router.proxy.crossslot import CROSSSLOT
-from router.proxy.fan_out import all_succeeded, fewest, join_of
+from router.proxy.fan_out import all_succeeded, join_of
 from router.proxy.node_connections import BROKEN, LoginRefused, NodeConnections, send_and_wait
 from router.proxy.request import Request
 from router.proxy.retries import (
@@ -184,16 +184,6 @@ class DedicatedConnections:
         client.begin_wait(words)
         reads = words[0].lower() == b"xread"
         return await self._wait_at(client, links, slot, words, None if reads or not keys else keys[0])
-
-    async def count_copies(self, request: Request) -> bytes:
-        """WAIT and WAITAOF: the smallest number among the shards to which the client has written."""
-        client, links, _, words = request
-        ranges = links.routes.ranges
-        wrote = {owner for first, last, owner in ranges if client.has_written(first, last)}
-        slots = [slot for owner, slot in enumerate(links.routes.slots) if owner in wrote or not wrote]
-        client.begin_wait(words)
-        replies = await gather([partial(self._wait_at, client, links, slot, words) for slot in slots])
-        return fewest(replies) if replies else timed_out(0, 0)
 
     async def tell_all(self, links: NodeConnections, words: list[bytes]) -> bytes:
         """Sends a command to all primaries, on connections where no paused or running request is ahead."""

@@ -40,6 +40,7 @@ from router.proxy.audit import audited
 from router.proxy.batches import Batches
 from router.proxy.client_state import CHANGES, ClientStates
 from router.proxy.command_routing import needs_all_shards, routings_of, rule_of
+from router.proxy.confirmations import Confirmations, Doubtful, check_transaction
 from router.proxy.connection_commands import TRACKING_INFO, ConnectionCommands
 from router.proxy.crossslot import CROSSSLOT, CrossSlotErrors
 from router.proxy.dedicated_connections import DedicatedConnections, WaitsOn, waits
@@ -111,6 +112,7 @@ class Proxy:
         self.hot = Hot()
         self._scripts = Scripts()
         self.states = ClientStates(engine, pump, self._new_pool, self._begin_task, timeout_ms)
+        self._confirmations = Confirmations(pump, self.states.clients, timeout_ms)
         self._monitoring = Monitoring(
             process_with(engine), self.states, self._retries, self._begin_task, data_commands
         )
@@ -138,7 +140,7 @@ class Proxy:
             "select": connection.select,
             "split_in_python": partial(slot_commands.split_by_slot, self._retries),
             "watch": self._transactions.watch,
-            "written_shards": self._dedicated.count_copies,
+            "written_shards": self._confirmations.count_copies,
         }
         config.on_change("router-hot-key-ms", lambda _: self._keep_hot(config.integer("router-hot-key-ms")))
         config.on_change("hot-key-replica-ms", partial(setattr, self.hot, "replica_ms"))
@@ -206,6 +208,7 @@ class Proxy:
 
     def apply_topology(self, topology: Topology) -> None:
         """Updates the routes. Call it together with the engine's update, without awaiting in between."""
+        self._confirmations.apply_topology(topology)
         self.states.apply_routes(
             routes_of(topology, self._config.text("zone"), helped=self.hot.replica_ms > 0)
         )
@@ -376,6 +379,10 @@ class Proxy:
                 reply = b"-%b\r\n" % text
             except LoginRefused as error:
                 reply = error.reply
+            except Doubtful as error:
+                client.finish(error.reply)
+                client.close_after_reply(str(error))
+                return
             except WaitsOn:
                 return
             except Broken:
@@ -400,6 +407,7 @@ class Proxy:
     async def _execute(self, request: Request) -> bytes:
         """EXEC. A CONFIG SET in the transaction has changed one primary, so it follows for all members."""
         client, links, _, _ = request
+        check_transaction(client)
         queued = client.queued
         reply = await self._transactions.execute(client, links)
         for words in queued if reply.startswith(b"*") and reply != b"*-1\r\n" else ():

@@ -343,8 +343,8 @@ cdef class Client(Pipeline):
         """
         cdef Transaction transaction = self.transaction
         self.transaction = None
-        if transaction.slot >= 0:
-            self.wrote_to(transaction.slot)
+        if transaction.slot != SEVERAL_SLOTS:
+            self.wrote_to(max(transaction.slot, 0))
         return transaction.slot, transaction.queued
 
     @property

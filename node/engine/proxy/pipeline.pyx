@@ -287,13 +287,13 @@ cdef class Pipeline(Requester):
         """Records that the client wrote to this slot with a command that ran alone."""
         self.written[slot >> 12] |= <uint64_t> 1 << (slot // SLOT_GROUP & 63)
 
-    def has_written(self, int first, int last):
-        """Whether the client has written to any slot group that overlaps first..last."""
-        cdef int group
-        for group in range(first // SLOT_GROUP, last // SLOT_GROUP + 1):
-            if self.written[group >> 6] >> (group & 63) & 1:
-                return True
-        return False
+    def take_written(self):
+        """The slots that it has written to since the last call: a bitmap with one bit for each SLOT_GROUP slots."""
+        groups = 0
+        for index in reversed(range(4)):
+            groups = groups << 64 | self.written[index]
+            self.written[index] = 0
+        return groups
 
     # --------------------------------------------------------------------------- commands that run alone
 

@@ -60,8 +60,8 @@ def test_conflicting_slot_map_changes_are_refused(change: Change, reason: str) -
         (in_sync_set(P, SHARD, (P,)), SHARD, ShardView("a", P, (P,), 3)),
         (nomination(Q, SHARD), SHARD, ShardView("a", P, (P, Q), 3, Q)),
         (nomination("", SHARD), ShardView("a", P, (P, Q), 3, Q), SHARD),
-        (new_epoch(P, SHARD), SHARD, ShardView("a", P, (P, Q), 4)),
-        (new_epoch(P, SHARD, floor=9), SHARD, ShardView("a", P, (P, Q), 10)),
+        (new_epoch(P, SHARD), SHARD, ShardView("a", P, (P, Q), 4, intact_since=3)),
+        (new_epoch(P, SHARD, floor=9), SHARD, ShardView("a", P, (P, Q), 10, intact_since=3)),
     ],
 )
 def test_shard_changes_apply_and_are_idempotent(
