@@ -111,7 +111,7 @@ ProxyRule: TypeAlias = Literal[
 # How the proxy merges the replies of all primaries: a function of router/proxy/fan_out.py.
 # With `any_primary` it asks only one, because all would give the same reply.
 FanOut: TypeAlias = Literal[
-    "any_primary", "all_succeeded", "one_succeeded", "total", "concatenated", "all_true", "any_value",
+    "any_primary", "all_succeeded", "one_succeeded", "total", "concatenated", "any_true", "any_value",
     "fewest", "summed_pairs", "summed_namespaces", "running_function",
 ]  # fmt: skip
 

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 from node.engine.data.rdb import SnapshotError
 from node.engine.data.tag_metadata import invalidated, learn_invalidated, replace_invalidated, replacing_word
 from node.engine.requests.reply import CommandError
+from node.engine.scripts import shard_scripts
 from node.engine.scripts.functions import flush_libraries, library_codes, load_library
 from node.engine.scripts.scripts import scripts_in
 from node.namespaces.manager import NAMESPACES_FIELD, manager_of
@@ -29,6 +30,8 @@ if TYPE_CHECKING:
     from node.engine.requests.engine import Engine
 
 log = logging.getLogger("grapevine.cluster")
+
+EVAL_SCRIPTS: Final = b"EVAL-SCRIPTS"  # a kind that nodes of 0.9 refuse
 
 Commands = list[tuple[bytes, ...]]
 
@@ -111,9 +114,22 @@ def _follow_tags(engine: Engine, source: SourceCopy) -> Commands:
     return [(b"PING", replacing_word(source.keyspace))] if used else []
 
 
-def _receive_scripts(engine: Engine, texts: Sequence[bytes], _new: bool) -> None:
-    for text in texts:
-        scripts_in(engine).keep(text)
+def _move_of_scripts(kind: bytes) -> SlotMove:
+    def receive(engine: Engine, texts: Sequence[bytes], _new: bool) -> None:
+        ours = set(shard_scripts.texts_of(engine, kind))
+        for text in texts:
+            if text not in ours:
+                shard_scripts.adopt(engine, kind, text)
+                shard_scripts.replicate(engine, kind, text)
+
+    return SlotMove(lambda engine: shard_scripts.texts_of(engine, kind), receive)
+
+
+def _load_scripts(engine: Engine, decoder: Decoder, _strict: bool) -> list[str]:
+    field = decoder.aux.get(shard_scripts.SCRIPTS_FIELD)
+    if field is None or not engine.cluster or shard_scripts.load_field(engine, field):
+        return []
+    return ["cached scripts in a damaged field"]
 
 
 def _load_functions(engine: Engine, decoder: Decoder, strict: bool) -> list[str]:
@@ -200,6 +216,7 @@ def _discard_marks(engine: Engine) -> None:
 
 
 _KEPT: Final = Note("unchanged")
+_WITH_SCRIPTS: Final = Note("together with SCRIPTS")
 _IN_REGISTER: Final = Note("unchanged: the voters hold it, and gossip spreads it")
 
 KINDS: Final = (
@@ -241,14 +258,25 @@ KINDS: Final = (
         follow=_follow_functions,
     ),
     StateKind(
-        name=b"SCRIPTS",
+        name=b"SCRIPTS",  # of SCRIPT LOAD (engine/scripts/shard_scripts.pyx)
         flush=_KEPT,
-        snapshot=Note("left out: clients load scripts again after NOSCRIPT"),
-        log_replay=_KEPT,
-        load=_KEPT,
-        set_aside=_KEPT,
+        snapshot=Note("an aux field in cluster mode, except for backups and followers"),
+        log_replay=Note("changed by REPLCONF capa scripts-1"),
+        load=_load_scripts,
+        set_aside=Note("unchanged until `load`"),
         discard=_KEPT,
-        slot_move=SlotMove(lambda engine: scripts_in(engine).cache.kept(), _receive_scripts),
+        slot_move=_move_of_scripts(shard_scripts.KEPT),
+        follow=_KEPT,
+    ),
+    StateKind(
+        name=EVAL_SCRIPTS,
+        flush=_KEPT,
+        snapshot=_WITH_SCRIPTS,
+        log_replay=_WITH_SCRIPTS,
+        load=_WITH_SCRIPTS,
+        set_aside=_WITH_SCRIPTS,
+        discard=_KEPT,
+        slot_move=_move_of_scripts(shard_scripts.EVALED),
         follow=_KEPT,
     ),
     StateKind(

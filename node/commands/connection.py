@@ -18,9 +18,12 @@ from node.commands.secret_arguments import after_keywords, all_from
 from node.context import process_of
 from node.engine.commands.keys import count_whole_keys
 from node.engine.data.database_layout import DatabaseLayout
+from node.engine.memory.resident import is_above_limit
 from node.engine.requests.databases import layout_for
 from node.engine.requests.reply import OK, POLL_NAME, ROUTER_NAME, CommandError, Reply, Status
 from node.engine.requests.routers import resume
+from node.engine.scripts import shard_scripts
+from node.engine.scripts.scripts import Compiling, scripts_in
 from node.version import REDIS_VERSION
 
 if TYPE_CHECKING:
@@ -61,12 +64,12 @@ def _has_login(session: Session) -> bool:
     return session.authenticated or session.engine.default_user.open
 
 
-def _may_run(session: Session, name: str) -> bool:
+def _may_run(session: Session, name: str, *arguments: bytes) -> bool:
     """Whether the user has this command. Unlike a denial, the answer is not logged."""
     command = session.engine.registry.get(name)
     if command is None or not _has_login(session):
         return False
-    return not session.user.check(command, name.encode().split(b"|"))[0]
+    return not session.user.check(command, [*name.encode().split(b"|"), *arguments])[0]
 
 
 def _from_router(session: Session, words: list[bytes]) -> Reply:
@@ -80,6 +83,10 @@ def _from_router(session: Session, words: list[bytes]) -> Reply:
         about how many keys FLUSHDB of database 0 would have to delete one by one.
     EPOCH
         see `_standing`.
+    SCRIPT digest
+        the kind and the text of a cached script (engine/scripts/shard_scripts.pyx), or null.
+    OFFER flush-mark kind text
+        a script that the node may lack. It replies with its own flush mark.
     """
     match words:
         case [b"RESUME"]:
@@ -97,6 +104,10 @@ def _from_router(session: Session, words: list[bytes]) -> Reply:
             session.engine.observer.pubsub.share(session, rest)
         case [b"EPOCH"]:
             return _standing(session)
+        case [b"SCRIPT", digest]:
+            return _show_script(session, digest)
+        case [b"OFFER", mark, shard_scripts.KEPT | shard_scripts.EVALED as kind, text]:
+            return _take_script(session, integer(mark), kind, text)
         case [b"FLUSH-COST"]:
             spared = layout_for(session).for_flush(session.engine.database_layout)
             shares = count_whole_keys(session, spared.whole, 1)
@@ -104,6 +115,24 @@ def _from_router(session: Session, words: list[bytes]) -> Reply:
         case _:
             raise CommandError(SYNTAX_ERROR)
     return OK
+
+
+def _show_script(session: Session, digest: bytes) -> Reply:
+    if not _may_run(session, "script|show"):
+        raise CommandError("NOPERM the text of a script needs the permission for SCRIPT SHOW")
+    text = scripts_in(session.engine).cache.text(digest)
+    return None if text is None else [shard_scripts.kind_of(session.engine, digest.lower()), text]
+
+
+def _take_script(session: Session, mark: int, kind: bytes, text: bytes) -> int:
+    """Any client can call itself a router, so the user must be able to cache the script in another way."""
+    if session.engine.loading:
+        raise CommandError("LOADING Redis is loading the dataset in memory")
+    own_mark, may_load = scripts_in(session.engine).cache.flush_mark, _may_run(session, "script|load")
+    if mark >= own_mark and (may_load or _may_run(session, "eval", text, b"0")) and not is_above_limit():
+        with Compiling(session, function=False):
+            shard_scripts.adopt(session.engine, kind if may_load else shard_scripts.EVALED, text)
+    return own_mark
 
 
 def _standing(session: Session) -> Reply:
@@ -172,6 +201,7 @@ def greet(session: Session, args: list[bytes], *, unauthenticated: bool) -> dict
         greeting[b"availability_zone"] = zone.encode()
     if name == ROUTER_NAME:
         greeting[b"fences"] = 1  # it knows HELLO ROUTER
+        greeting[b"flush_mark"] = scripts_in(node.engine).cache.flush_mark
         if node.cluster is not None:  # see router/node_identity.py
             greeting[b"cluster_id"] = node.cluster.service.cluster_id.encode()
         if node.engine.keyspace.tier is not None:

@@ -13,6 +13,7 @@ from node.commands.arguments import SYNTAX_ERROR, integer, shown, timeout
 from node.context import node_of
 from node.engine.requests.basics import refusal_at_replica
 from node.engine.requests.reply import NO_REPLY, NOTED, OK, CommandError, Failure, Reply, Status
+from node.engine.scripts import shard_scripts
 from node.namespaces.manager import resend_namespaces
 from node.replication import way_back
 from node.replication.feeder import Feeder
@@ -257,6 +258,11 @@ def _on_namespaces(session: Session, args: list[bytes]) -> None:
     node_of(session).namespaces.receive(args[4])
 
 
+def _on_scripts(session: Session, args: list[bytes]) -> None:
+    if session.engine.cluster:
+        shard_scripts.adopt(session.engine, args[4][:1], args[4][1:])
+
+
 def _on_own_slots(session: Session, args: list[bytes]) -> None:
     """Our primary names the slots that its stream has reached (node/slots/replicated_slots.py)."""
     role = getattr(node_of(session).cluster, "shard_role", None)
@@ -279,6 +285,7 @@ _STREAM_MESSAGES: Final[dict[tuple[bytes, ...], StreamMessage]] = {
     (b"capa", b"follow-1"): StreamMessage(_on_follow_checkpoint, -5),
     (b"capa", b"search-1"): StreamMessage(_on_indexes, 5),
     (b"capa", b"namespaces-1"): StreamMessage(_on_namespaces, 5, while_loading=False),
+    (b"capa", b"scripts-1"): StreamMessage(_on_scripts, 5),
     (b"capa", b"slots-1"): StreamMessage(_on_own_slots, 5, while_loading=False),
     (b"slots",): StreamMessage(_on_slot_mark, 5),
 }

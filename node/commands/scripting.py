@@ -13,6 +13,7 @@ from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.memory.glob import matches
 from node.engine.memory.resident import is_above_limit
 from node.engine.requests.reply import OK, CommandError, Reply, SetReply, Status
+from node.engine.scripts import shard_scripts
 from node.engine.scripts.functions import (
     Library,
     delete_library,
@@ -34,7 +35,9 @@ def load(session: Session, args: list[bytes]) -> Reply:
     if not session.apply_stream and is_above_limit():
         raise CommandError("OOM 'memory-limit' leaves no room for scripts: see MEMORY DOCTOR")
     with Compiling(session, function=False):
-        return scripts_in(session.engine).keep(args[2])
+        digest = scripts_in(session.engine).keep(args[2])
+    shard_scripts.replicate(session.engine, shard_scripts.KEPT, args[2])
+    return digest
 
 
 def exists(session: Session, args: list[bytes]) -> Reply:
@@ -55,7 +58,8 @@ def flush(session: Session, args: list[bytes]) -> Reply:
     """SCRIPT FLUSH [ASYNC | SYNC]."""
     if len(args) > 3 or (len(args) == 3 and args[2].lower() not in (b"async", b"sync")):
         raise CommandError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
-    scripts_in(session.engine).cache.flush()
+    shard_scripts.flush(session.engine)
+    shard_scripts.replicate(session.engine, shard_scripts.FLUSHED)
     return OK
 
 
@@ -239,7 +243,7 @@ COMMANDS = (
                 complexity="O(N) in the number of digests",
                 tips="request_policy:all_shards response_policy:agg_logical_and",
                 arguments="sha1:string...",
-                fan_out="all_true",
+                fan_out="any_true",
                 summary="Checks which scripts are cached.",
             ),
             _scripting(

@@ -28,6 +28,7 @@ from node.engine.data.snapshot import SnapshotBusy
 from node.engine.requests.engine import Engine
 from node.engine.requests.reply import OK, CommandError, Failure, Reply, Status
 from node.engine.requests.session import Session
+from node.engine.scripts.shard_scripts import script_facts
 from node.engine.sockets.pump import boottime_ms
 from node.persistence.append_log import AppendLog, EffectsWriter
 from node.persistence.data_files import DataFiles
@@ -731,6 +732,7 @@ class Persistence(DataFiles):
                     self._engine,
                     {
                         **({} if stream_position is None else stream_position.facts()),
+                        **script_facts(self._engine),
                         b"ctime": b"%d" % self._now_s(),
                         b"used-mem": b"%d" % self._engine.keyspace.memory()["used_bytes"],
                     },

@@ -44,6 +44,7 @@ from node.engine.requests.reply import (
 )
 from node.engine.requests.session import Session
 from node.engine.scripts.functions import functions_snapshot
+from node.engine.scripts.shard_scripts import script_facts
 from node.replication.capabilities import FIELD_EXPIRY, IDEMPOTENCY, Capabilities, Feature, capabilities_of
 from node.replication.events import ReplicationListener
 from node.replication.history import Continue, Full, History, Ring
@@ -563,7 +564,7 @@ class Feeder:
         settings = self._settings()
         taking = self.source.waiting()
         newest = self._capabilities(taking[0]).newest_version
-        facts = {}
+        facts = script_facts(self._engine)
         if self.is_replica():  # a forwarded stream need not begin with SELECT, unlike our own
             facts[STREAM_DATABASE] = b"%d" % self._stream_database()
         try:

@@ -35,7 +35,7 @@ from node.engine.requests.slot_changes import SlotChanges
 from node.halting import recent_halt_ms
 from node.network.member_requests import LoginRefused, dial_within
 from node.replication.write_throttle import Lag
-from node.shard_state import sent_with_slots
+from node.shard_state import EVAL_SCRIPTS, sent_with_slots
 from node.slot_databases import spread_count
 from node.slots.move_rules import may_export, too_old
 from node.slots.slot_host import SlotHost
@@ -241,6 +241,8 @@ class SlotExport:
                         "%s runs an older version, which does not take over functions, scripts and tags"
                         " with slots: load them there yourself", self.target_id,
                     )  # fmt: skip
+                    break
+                if kind == EVAL_SCRIPTS and answer.startswith(b"-ERR this node does not know"):
                     break
                 if not answer.startswith(b"+"):
                     raise MigrationAborted(

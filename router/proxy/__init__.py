@@ -31,7 +31,8 @@ reports                Joins the reports of the router and the primaries: logs, 
 request                A command that the compiled path has handed to Python.
 retries                Resends requests after a redirect, a refusal or a broken connection.
 scratch                Runs a command on copies of keys that are on several nodes.
-scripts                Caches Lua scripts and loads them on nodes that lack them.
+script_search          Asks the nodes for the text of a digest that the router does not know.
+scripts                The router's copies of Lua scripts, for the nodes that lack them.
 search                 Forwards FT commands to one primary, which answers for all shards.
 silent_primaries       The primaries that MONITOR or CLIENT TRACKING has waited for in vain.
 slot_commands          The commands whose slots Python must find.

@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING
+from contextlib import suppress
+from functools import partial
+
+import trio
 
 from client.resp import encode_command
+from client.topology import Address
 from node.commands import commands_by_name
 from node.context import process_of
 from node.engine.data.whole_databases import home_of
 from node.engine.proxy.forwarding import Client
+from node.engine.scripts.shard_scripts import KEPT
 from node.engine.sockets.pump import Pump
 from router.proxy import config_set, fan_out, namespaces, search
 from router.proxy.attempts import timed_out
@@ -17,14 +22,15 @@ from router.proxy.client_state import ClientStates
 from router.proxy.databases import WITHIN, check_flush, flush_first, flush_whole
 from router.proxy.dedicated_connections import DedicatedConnections
 from router.proxy.node_connections import (
+    DIAL_S,
     Identity,
+    LoginRefused,
     NodeConnections,
+    send_and_wait,
 )
 from router.proxy.request import Request, run_here
-from router.proxy.retries import Retries
-
-if TYPE_CHECKING:
-    from router.proxy.scripts import Scripts
+from router.proxy.retries import Retries, gather
+from router.proxy.scripts import Script, Scripts
 
 
 class AllPrimaries:
@@ -58,8 +64,7 @@ class AllPrimaries:
             login = Identity(links.identity.name, links.identity.password, resp=links.identity.resp)
             return await self._dedicated.tell_all(self._states.links_for(login), words)
         if name.startswith("script|"):
-            scripts: Scripts = links.pool.scripts
-            return scripts.answer(words, await self._ask_everybody(links, words))
+            return await self._ask_of_scripts(links, name, words)
         if name in ("flushall", "flushdb"):
             check_flush(words)
         if "write" in commands_by_name()[name].flags:
@@ -70,6 +75,29 @@ class AllPrimaries:
         if name not in self._data_commands:
             links = self._states.for_no_database(links)
         return await self._ask_cluster(client, links, name, words)
+
+    async def _ask_of_scripts(self, links: NodeConnections, name: str, words: list[bytes]) -> bytes:
+        """A subcommand of SCRIPT, and what it means for the router's copies."""
+        scripts: Scripts = links.pool.scripts
+        if name in ("script|exists", "script|show"):
+            scripts.doubt(words[2:])
+        flush_count = scripts.flush_count
+        reply = await self._ask_everybody(links, words)
+        if name == "script|load" and reply.startswith(b"$") and flush_count == scripts.flush_count:
+            scripts.add(reply.split()[1], Script(words[2], KEPT))
+        elif name == "script|flush" and reply.startswith(b"+"):
+            await gather([partial(self._flush_scripts_at, links, each) for each in links.routes.slotless])
+            scripts.flush()
+        return reply
+
+    async def _flush_scripts_at(self, links: NodeConnections, address: Address) -> None:
+        """A node without slots may get some. It serves nobody yet, so its failure is not the client's."""
+        with trio.move_on_after(DIAL_S), suppress(LoginRefused):
+            if (backend := await links.open(address, needed=False)) is not None:
+                try:
+                    await send_and_wait(backend, encode_command("SCRIPT", "FLUSH"))
+                finally:
+                    self._pump.close(backend, "its node's scripts were flushed")
 
     async def _ask_cluster(
         self, client: Client, links: NodeConnections, name: str, words: list[bytes]

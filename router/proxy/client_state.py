@@ -79,7 +79,7 @@ class ClientStates:
         self._subscribers: dict[Client, SharedSubscriptions] = {}
         self._monitors: dict[Client, Monitor] = {}
         self._routes = SlotOwners()
-        self._silent = SilentPrimaries(start, lambda each: each in self._routes.owners, self._check_monitors)
+        self.silent = SilentPrimaries(start, lambda each: each in self._routes.owners, self._check_monitors)
         self._have_users_changed = False
 
     # --- node connections -----------------------------------------------------------------------------
@@ -231,8 +231,8 @@ class ClientStates:
     async def check_greeting(self, links: NodeConnections, identity: Identity) -> None:
         """Raises LoginRefused if a node refuses a connection with this identity."""
         for address in () if identity in self._joinable else links.owners[:1]:
-            if address not in self._silent and not await links.accepts(address, identity):
-                self._silent.add(address, links)
+            if address not in self.silent and not await links.accepts(address, identity):
+                self.silent.add(address, links)
 
     # --- logins ---------------------------------------------------------------------------------------
 
@@ -352,7 +352,7 @@ class ClientStates:
     async def monitor(self, client: Client) -> bytes:
         """MONITOR. Raises CommandError or LoginRefused."""
         self._stop_monitor(client)
-        self._monitors[client] = Monitor(client, self._links_to_listen(client), self._pump, self._silent)
+        self._monitors[client] = Monitor(client, self._links_to_listen(client), self._pump, self.silent)
         self._note_listening(client)
         try:
             return await self._monitors[client].begin(self._timeout_ms())
@@ -388,7 +388,7 @@ class ClientStates:
         said = client_tracking.tracked(links.identity.tracking, words, self._pump)
         await self.check_greeting(links, replace(links.identity, tracking=said, owner=client.id))
         self.change(client, tracking=client_tracking.still_valid(said), owner=client.id)
-        await self.of(client).begin_tracking(self._silent)
+        await self.of(client).begin_tracking(self.silent)
         if links.identity.broadcasts and links is not self.of(client):
             self.of(client).forget_copies()  # no node has announced the changes in between
 

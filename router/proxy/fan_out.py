@@ -46,7 +46,7 @@ def total(replies: Sequence[bytes]) -> bytes:
 def fewest(replies: Sequence[bytes]) -> bytes:
     """The smallest integer reply. For arrays of integers, the minimum at each position."""
     if replies[0].startswith(b"*"):
-        return all_true(replies)
+        return _by_position(min, replies)
     return first_error(replies) or b":%d\r\n" % min(int(reply[1:]) for reply in replies)
 
 
@@ -60,12 +60,16 @@ def concatenated(replies: Sequence[bytes]) -> bytes:
     return b"%b%d\r\n%b" % (arrays[0][:1], count, b"".join(items for _, _, items in heads))
 
 
-def all_true(replies: Sequence[bytes]) -> bytes:
-    """The minimum at each position of integer arrays. For 0 and 1 that is a logical AND."""
+def any_true(replies: Sequence[bytes]) -> bytes:
+    """A logical OR at each position of arrays of 0 and 1."""
+    return _by_position(max, replies)
+
+
+def _by_position(choose: Callable[[Sequence[int]], int], replies: Sequence[bytes]) -> bytes:
     if error := first_error(replies):
         return error
     rows = [[int(line[1:]) for line in reply.split(b"\r\n")[1:-1]] for reply in replies]
-    return encode_array([b":%d\r\n" % min(column) for column in zip(*rows, strict=True)])
+    return encode_array([b":%d\r\n" % choose(column) for column in zip(*rows, strict=True)])
 
 
 def any_value(replies: Sequence[bytes]) -> bytes:
@@ -93,7 +97,7 @@ JOINS: Final[dict[FanOut, Join | None]] = {
     "total": total,
     "fewest": fewest,
     "concatenated": concatenated,
-    "all_true": all_true,
+    "any_true": any_true,
     "any_value": any_value,
     "summed_pairs": summed_pairs,
     "summed_namespaces": lambda replies: first_error(replies) or summed_stats(replies),

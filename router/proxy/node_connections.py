@@ -198,6 +198,7 @@ class SlotOwners:
         nodes: all that live, also replicas and those without slots.
         shares_subscriptions: they all know HELLO ROUTER SUBSCRIBERS.
         cluster_id: '' before the first topology.
+        slotless: the live nodes whose shard has no slots, or that have no shard.
     """
 
     owners: tuple[Address, ...] = ()
@@ -209,6 +210,7 @@ class SlotOwners:
     nodes: frozenset[Address] = frozenset()
     shares_subscriptions: bool = True
     cluster_id: str = ""
+    slotless: frozenset[Address] = frozenset()
 
     def has_stranger_at(self, address: Address, hello: bytes) -> bool:
         """Whether the server that gave this reply to HELLO is not of our cluster."""
@@ -251,6 +253,7 @@ def routes_of(topology: Topology, zone: str, *, helped: bool = False) -> SlotOwn
         not all(is_at_least(each.version, SINCE) for each in topology.members.values() if each.shard_id),
         cluster_id=topology.cluster_id,
         nodes=frozenset(map(member_address, nodes)),
+        slotless=frozenset(member_address(each) for each in nodes if each.shard_id not in owners),
         shares_subscriptions=all(
             is_at_least(each.version, SHARES_SINCE) for each in (*nodes, *owners.values())
         ),
@@ -684,6 +687,8 @@ class NodeConnections:
             return None
         self._refusals.note_accepted(address)
         self.was_accepted |= not is_anonymous
+        if self.pool.scripts is not None:
+            self.pool.scripts.on_greeting(backend.address, replies[-3])
         if FENCES_FIELD in replies[-3] and not listens:
             backend.resume()
         if shared:

@@ -55,6 +55,7 @@ from router.proxy.node_connections import (
 from router.proxy.pubsub import ping
 from router.proxy.request import Request, run_here
 from router.proxy.retries import NODE_BROKE, Broken, Retries
+from router.proxy.script_search import ScriptSearch
 from router.proxy.scripts import Scripts
 from router.proxy.transactions import Transactions
 
@@ -112,6 +113,7 @@ class Proxy:
         self.hot = Hot()
         self._scripts = Scripts()
         self.states = ClientStates(engine, pump, self._new_pool, self._begin_task, timeout_ms)
+        self._scripts.holds = ScriptSearch(self._scripts, self.states, self._begin_task).holds
         self._confirmations = Confirmations(pump, self.states.clients, timeout_ms)
         self._monitoring = Monitoring(
             process_with(engine), self.states, self._retries, self._begin_task, data_commands
@@ -242,6 +244,7 @@ class Proxy:
             ticks = 0
             while True:
                 if not self.states.all_links():
+                    self._scripts.flush()  # no node could report a flush
                     self._needed = trio.Event()
                     await self._needed.wait()
                 await trio.sleep(TICK_S)

@@ -150,7 +150,7 @@ class Retries:
             backend = _backend_for(links, slot, request)
         else:
             try:
-                backend = await _backend_at(links, attempts.target)
+                backend = await backend_at(links, attempts.target)
             except LoginRefused as error:
                 return [error.reply]
             request, replies = with_asking(links, request), replies + 1
@@ -363,7 +363,7 @@ async def _attempt(
     return await send_and_wait(backend, request, replies)
 
 
-async def _backend_at(links: NodeConnections, address: Address) -> Backend | None:
+async def backend_at(links: NodeConnections, address: Address) -> Backend | None:
     """A shared connection to a node that may own no slot. Raises LoginRefused."""
     backend = links.known(address)
     if backend is None or backend.closing:

@@ -1,140 +1,145 @@
-"""Caches Lua scripts and loads them on nodes that lack them.
+"""The router's copies of Lua scripts, which it offers to the nodes that may lack them.
 
-A node knows a script's digest only after it has received the text. Clients treat the proxy as one server, and
-send each text only once. So the proxy remembers the texts. Before it first sends a digest on a connection, it
-sends SCRIPT LOAD on that connection.
+The shards hold the scripts (node/engine/scripts/shard_scripts.pyx). But EVAL reaches only one, and a shard
+can lose all its copies. So the router gets the text of each digest that its clients use (script_search.py),
+and offers it on a node connection before it first sends that digest there. It drops all copies when any node
+reports a flush, whichever router or client has asked for that.
 """
 
 from __future__ import annotations
 
-import hashlib
 import re
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from client.resp import encode_array, encode_bulk, encode_command
+from client.resp import encode_command
+from node.engine.scripts.shard_scripts import EVALED, KEPT
 
 if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
     from node.engine.proxy.backends import Backend
+    from node.engine.proxy.forwarding import Client
 
-EVALED_MAX: Final = 500  # as on the nodes, so that EVAL alone cannot fill the memory
-LOADED_BYTES_MAX: Final = 64 << 20
-DIGESTS: Final = re.compile(rb"\r\n\$40\r\n([0-9a-fA-F]{40})\r\n")
-RUN_TEXTS: Final = frozenset({b"eval", b"eval_ro"})
+EVALED_MAX: Final = 500  # as on the nodes
+BYTES_MAX: Final = 64 << 20
+DIGESTS: Final = re.compile(rb"\r\n\$40\r\n([0-9a-fA-F]{40})(?=\r\n)")
+FLUSH_MARK: Final = re.compile(rb"\r\nflush_mark\r\n:(\d+)\r\n")  # in a node's reply to HELLO
 
 
+@dataclass(slots=True, eq=False)
 class Script:
-    """A script's text. Connections track it by identity, so a new object is loaded again."""
+    """Connections track it by identity, so a new object is offered again.
 
-    __slots__ = ("text",)
+    Attributes:
+        text: None if the nodes do not show it to the router.
+        kind: KEPT or EVALED.
+    """
 
-    def __init__(self, text: bytes) -> None:
-        self.text = text
+    text: bytes | None
+    kind: bytes
+    may_publish: bool = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.may_publish = self.text is None or b"publish" in self.text.lower()
 
 
 class Scripts:
-    """The scripts that any client has sent through this proxy."""
+    """
+    Attributes:
+        copies: by digest in lower case, the oldest first.
+        flush_count: how often they were all dropped.
+        holds: called with a digest that is not in `copies`. Returns whether the client must wait.
+    """
 
     def __init__(self) -> None:
-        self._loaded: dict[bytes, Script] = {}  # by digest, the oldest first
-        self._evaled: dict[bytes, Script] = {}
-        self._loaded_bytes = 0
+        self.copies: dict[bytes, Script] = {}
+        self.flush_count = 0
+        self.holds: Callable[[Client, bytes], bool] = lambda _client, _digest: False
+        self._evaled: dict[bytes, None] = {}  # the digests of that kind, the oldest first
+        self._bytes = 0
+        self._flush_marks: dict[str, int] = {}  # by address. A node of 0.9 or older has none
 
-    def load(self, text: bytes) -> None:
-        """SCRIPT LOAD: keeps the text until SCRIPT FLUSH, or until LOADED_BYTES_MAX evicts it."""
-        digest = _digest(text)
-        if digest in self._loaded:
-            return
-        self._loaded[digest] = self._evaled.pop(digest) if digest in self._evaled else Script(text)
-        self._loaded_bytes += len(text)
-        while self._loaded_bytes > LOADED_BYTES_MAX:
-            oldest = next(iter(self._loaded))
-            self._loaded_bytes -= len(self._loaded.pop(oldest).text)
+    def add(self, digest: bytes, script: Script) -> None:
+        """Keeps a copy until a flush, or until newer ones need its room."""
+        self._drop(digest)
+        self.copies[digest] = script
+        self._bytes += len(script.text or b"")
+        if script.kind == EVALED:
+            self._evaled[digest] = None
+        while self._bytes > BYTES_MAX or len(self._evaled) > EVALED_MAX:
+            self._drop(next(iter(self._evaled or self.copies)))
 
-    def run(self, text: bytes) -> None:
-        """EVAL: keeps the text among the last EVALED_MAX such scripts."""
-        digest = _digest(text)
-        if digest in self._loaded or digest in self._evaled:
-            return
-        self._evaled[digest] = Script(text)
-        if len(self._evaled) > EVALED_MAX:
-            del self._evaled[next(iter(self._evaled))]
+    def _drop(self, digest: bytes) -> None:
+        if (script := self.copies.pop(digest, None)) is not None:
+            self._bytes -= len(script.text or b"")
+            self._evaled.pop(digest, None)
 
     def flush(self) -> None:
-        """SCRIPT FLUSH."""
-        self._loaded.clear()
+        """Drops all copies."""
+        self.copies.clear()
         self._evaled.clear()
-        self._loaded_bytes = 0
+        self._bytes = 0
+        self.flush_count += 1
 
-    def answer(self, words: list[bytes], reply: bytes) -> bytes:
-        """Updates the cache from the nodes' merged reply to SCRIPT, and returns the client's reply."""
-        match words[1].lower():
-            case b"load" if reply.startswith(b"$"):
-                self.load(words[2])
-            case b"flush" if reply.startswith(b"+"):
-                self.flush()
-            case b"show" if reply.startswith(b"-NOSCRIPT") and (script := self.find(words[2])):
-                return encode_bulk(script.text)
-            case b"exists" if reply.startswith(b"*"):
-                there = [line == b":1" for line in reply.split(b"\r\n")[1:-1]]
-                known = [
-                    self._exists(digest, there=each) for digest, each in zip(words[2:], there, strict=True)
-                ]
-                return encode_array([b":%d\r\n" % each for each in known])
-        return reply
+    def doubt(self, digests: Iterable[bytes]) -> None:
+        """Nodes may lack these scripts. A loaded one is offered again, but one of EVAL may be evicted."""
+        for digest in map(bytes.lower, digests):
+            script = self.copies.get(digest)
+            if script is not None and script.kind == KEPT:
+                self.copies[digest] = replace(script)
+            else:
+                self._drop(digest)
 
-    def _exists(self, digest: bytes, *, there: bool) -> bool:
-        """Whether the script exists for the proxy's clients.
+    # --- what nodes say -------------------------------------------------------------------------------
 
-        Args:
-            there: all nodes have it. A node that lacks it may be new, or may have lost it.
-        """
-        digest = digest.lower()
-        for known in (self._loaded, self._evaled):
-            if digest in known:
-                if not there:
-                    # A new object makes every connection reload it.
-                    known[digest] = Script(known[digest].text)
-                return True
-        return there
+    def on_greeting(self, address: str, hello: bytes) -> None:
+        """A node has answered HELLO on a new connection."""
+        if found := FLUSH_MARK.search(hello):
+            self.on_flush_mark(address, int(found[1]))
+        elif not hello.startswith(b"-"):
+            self._flush_marks.pop(address, None)
 
-    def find(self, digest: bytes) -> Script | None:
-        """The script with this digest, in upper or lower case."""
-        digest = digest.lower()
-        return self._loaded.get(digest) or self._evaled.get(digest)
+    def on_flush_mark(self, address: str, mark: int) -> None:
+        """A node has told its flush mark, as it does on each of its connections."""
+        if mark > self._flush_marks.setdefault(address, mark):
+            self._flush_marks[address] = mark
+            self.flush()
 
-    def asked_for(self, backend: Backend | None, name: str, word: bytes) -> None:
-        """Called before a client's EVAL or EVALSHA is sent to `backend`. Caches or loads the script.
+    def on_missing(self, request: bytes) -> None:
+        """A node has answered this encoded request with NOSCRIPT."""
+        self.doubt(DIGESTS.findall(request))
 
-        Args:
-            word: the script's text, or its digest.
-        """
-        if name.startswith("evalsha"):
-            self._ensure_script(backend, word)
-        else:
-            self.run(word)
+    def is_older(self, backend: Backend) -> bool:
+        """Whether its node knows only SCRIPT LOAD and SCRIPT SHOW."""
+        return backend.address not in self._flush_marks
+
+    # --- offers ---------------------------------------------------------------------------------------
 
     def ensure_scripts(self, backend: Backend | None, request: bytes) -> None:
-        """Loads on `backend` every cached script whose digest occurs in the encoded `request`."""
-        if self._loaded or self._evaled:
+        """`offer` for each digest that occurs in the encoded `request`."""
+        if self.copies:
             for digest in DIGESTS.findall(request):
-                self._ensure_script(backend, digest)
+                self.offer(backend, digest)
 
-    def _ensure_script(self, backend: Backend | None, digest: bytes) -> None:
-        script = self.find(digest)
-        if script is None or backend is None or script in backend.scripts:
+    def offer(self, backend: Backend | None, digest: bytes) -> None:
+        """Sends the script's text, unless this connection has had it. Call it before sending the digest."""
+        script = self.copies.get(digest.lower())
+        if script is None or backend is None or script in backend.scripts or script.text is None:
             return
-        if len(backend.scripts) > 2 * (len(self._loaded) + len(self._evaled)):  # most have been dropped
+        if len(backend.scripts) > 2 * len(self.copies):  # most have been dropped
             backend.scripts.clear()
         backend.scripts.add(script)
-        backend.ask(encode_command("SCRIPT", "LOAD", script.text), partial(self._on_load, backend, script))
+        if self.is_older(backend):
+            request = encode_command("SCRIPT", "LOAD", script.text)
+        else:
+            mark = self._flush_marks[backend.address]
+            request = encode_command("HELLO", "ROUTER", "OFFER", mark, script.kind, script.text)
+        backend.ask(request, partial(self._on_offered, backend, script))
 
-    def _on_load(self, backend: Backend, script: Script, reply: bytes) -> None:
-        if not reply.startswith(b"$"):  # the node may be loading, or refuse this user: retry next time
+    def _on_offered(self, backend: Backend, script: Script, reply: bytes) -> None:
+        if reply.startswith(b":"):
+            self.on_flush_mark(backend.address, int(reply[1:]))
+        elif not reply.startswith(b"$"):  # the node may be loading or busy
             backend.scripts.discard(script)
-        if reply.startswith(b"-ERR "):  # the text is invalid
-            self._evaled.pop(_digest(script.text), None)
-
-
-def _digest(text: bytes) -> bytes:
-    return hashlib.sha1(text, usedforsecurity=False).hexdigest().encode()

@@ -23,7 +23,6 @@ from router.proxy.retries import (
     refusal_among,
     with_asking,
 )
-from router.proxy.scripts import RUN_TEXTS
 from router.proxy.suspect_requests import suspect_error
 
 if TYPE_CHECKING:
@@ -126,7 +125,7 @@ class Transactions:
                     "EXECABORT Transaction discarded because of: the shard of its keys does not have the"
                     " router's subscribers; send PUBSUB on its own"
                 )
-            commands = _encoded(client, links, queued)
+            commands = _encoded(client, queued)
             tried, since_ms = ([], 0) if first is None else (first.replies, first.sent_ms)
             if watch is not None:
                 tried = tried or await self._send_watched(links, watch, queued, commands)
@@ -151,14 +150,9 @@ class Transactions:
         return await send_and_watch(self._pump, links, watch.backend, request, count)
 
 
-def _encoded(client: Client, links: NodeConnections, queued: list[list[bytes]]) -> list[bytes]:
-    """The commands that the node gets. The proxy remembers their scripts."""
+def _encoded(client: Client, queued: list[list[bytes]]) -> list[bytes]:
+    """The commands that the node gets."""
     commands = [encode_command(*words) for words in ([b"MULTI"], *queued, [b"EXEC"])]
-    for name, *arguments in queued:
-        if name.lower() in RUN_TEXTS:
-            links.pool.scripts.run(arguments[0])
-        elif name.lower() == b"script" and len(arguments) == 2 and arguments[0].lower() == b"load":
-            links.pool.scripts.run(arguments[1])  # for the other nodes
     if client.lead is not None:
         commands.insert(0, client.lead)
         client.lead = None

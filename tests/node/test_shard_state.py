@@ -64,7 +64,8 @@ COVERED_BY = {
     b"KEYS": "string",
     b"MOVING-SLOTS": None,  # the simulator's swarm takes them through restarts, flushes and backups
     b"FUNCTIONS": "function",
-    b"SCRIPTS": None,  # a cache: it may be empty after any event
+    b"SCRIPTS": None,  # tests/cluster/test_proxy_promises.py takes both through the events
+    b"EVAL-SCRIPTS": None,
     b"TAGS": "tagged",
     b"INDEXES": "index",
     b"USERS": "user",

@@ -129,7 +129,7 @@ VERSION_VALKEY = 80
 SLOTS_ARRIVING = b"slots-arriving"  # an aux field: the writer may have hidden databases
 # Replaces SLOTS_ARRIVING if clients see several databases, and holds their number. Older versions then refuse all but database 0.
 CLUSTER_DATABASES = b"cluster-databases"
-cdef tuple LARGE_FIELDS = (b"search-indexes", b"namespaces-1", b"slot-marks-1", b"users-1", b"settings-1")  # kept at any size
+cdef tuple LARGE_FIELDS = (b"search-indexes", b"namespaces-1", b"slot-marks-1", b"users-1", b"settings-1", b"scripts-1")  # kept at any size
 VERSIONS_READ = range(5, 17)  # newer versions add types, which are refused by name when they occur
 VALKEY_VERSIONS_READ = range(VERSION_VALKEY, 82)
 

@@ -27,7 +27,7 @@ from node.engine.requests.session cimport Session
 from node.engine.sockets.channels cimport socket_end
 from node.engine.sockets.pump cimport Pump
 
-from node.engine.requests.routers import AUDIT_NOTICE, NOTICE, THROTTLE_NOTICE
+from node.engine.requests.routers import AUDIT_NOTICE, FLUSH_NOTICE, NOTICE, THROTTLE_NOTICE
 
 cdef enum:
     QUEUE_BYTES_MAX = 8 * 1024 * 1024  # the limit on one backend's unsent requests
@@ -220,6 +220,9 @@ cdef class Backend(Session):
                 if self.pool is not None:
                     self.engine.python_calls += 1
                     self.pool.on_throttle_notice(self)
+            elif self.fences and begins(reply, FLUSH_NOTICE, len(FLUSH_NOTICE)):
+                if self.pool is not None:
+                    self.pool.scripts.on_flush_mark(self.address, int(span_bytes(reply)[len(FLUSH_NOTICE):]))
             elif self.on_push is not None:
                 self.engine.python_calls += 1
                 self.on_push(span_bytes(reply))

@@ -115,6 +115,8 @@ cdef inline int _take(Client client, Span raw) except -1:
         return WAITS
     if client.engine.pause_mode != PAUSE_NONE and _meets_pause(client, command):
         return WAITS
+    if _names_digest(client, command) and _waits_for_text(client):
+        return client._wait_for_replies(0)
     if client.transaction is not None and is_queued(command):
         return queue(client, command)
     if client.pool.changing and not command.flags & FLAG_READONLY and client.pool.holds(client, command.name, may_write(command)):
@@ -127,6 +129,18 @@ cdef inline int _take(Client client, Span raw) except -1:
     if routing in (ROUTING_IN_PYTHON, ROUTING_EXEC, ROUTING_WATCH, ROUTING_BLOCKING, ROUTING_SELECT):
         return _run_alone(client, command, routing)
     return _forward(client, command, routing, raw)
+
+
+cdef inline bint _names_digest(Client client, Command command) except -1:
+    return routing_of(client.pool, command) == ROUTING_SCRIPT and client.pool.scripts is not None and command.name.startswith("evalsha")
+
+
+# Whether the router must first look for the script of this EVALSHA. One of the client's earlier requests may bring it to a node.
+cdef bint _waits_for_text(Client client) except -1:
+    digest = span_bytes(client.argv[1]).lower()
+    if digest in client.pool.scripts.copies:
+        return False
+    return client.first != client.next or client.pool.scripts.holds(client, digest)
 
 
 # Permissions come first, because a request that passes may earn the connection its place.
@@ -173,8 +187,8 @@ cdef inline int _forward(Client client, Command command, int routing, Span raw) 
         slot = 0 if command.flags & FLAG_PUBSUB else <int> (client.id & 16383)
     if client.pool.bypasses is not None and client._choose_connection(slot, not reads or command.flags & FLAG_MAY_REPLICATE != 0) == WAITS:
         return WAITS
-    if routing == ROUTING_SCRIPT and client.pool.scripts is not None:
-        client.pool.scripts.asked_for(client.pool.find(slot, reads, client), command.name, span_bytes(client.argv[1]))
+    if _names_digest(client, command):
+        client.pool.scripts.offer(client.pool.find(slot, reads, client), span_bytes(client.argv[1]))
     if reads and client.pool.uses_hot and client.pool.hot is not None and not client.listens:
         outcome = send_read(client, command, slot, raw)
     else:

@@ -448,6 +448,8 @@ cdef class Pipeline(Requester):
                 self.pool.hot.wrote(request.slot)  # a later read on another connection may have overtaken the write
             if reply.at[0] == 45 and _is_script_crossslot(reply):
                 self._report_crossslot("eval")
+            elif reply.at[0] == 45 and begins(reply, b"-NOSCRIPT ", 10) and self.pool.scripts is not None:
+                self.pool.scripts.on_missing(_whole_request(self, request))
             self._settle(number, reply)
         return self._retry_if_settled()
 

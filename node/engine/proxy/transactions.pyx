@@ -119,8 +119,8 @@ cdef bint _prepare(Pipeline client, Backend backend, list queued) except -1:
         routing = routing_of(client.pool, command)
         if routing == ROUTING_IN_PYTHON or routing == ROUTING_SELECT:
             return False
-        if routing == ROUTING_SCRIPT and client.pool.scripts is not None:
-            client.pool.scripts.asked_for(backend, command.name, words[1])
+        if routing == ROUTING_SCRIPT and client.pool.scripts is not None and command.name.startswith("evalsha"):
+            client.pool.scripts.offer(backend, words[1])
     return True
 
 

@@ -10,7 +10,7 @@ that most requests do not meet, such as a transaction or a pause. Without `has_m
 
 from libc.stdint cimport uint32_t
 
-from node.engine.memory.span cimport span_bytes, span_of
+from node.engine.memory.span cimport span_bytes, span_is, span_of
 from node.engine.requests.call cimport is_client
 from node.engine.requests.admission cimport cannot_serve
 from node.engine.requests.authorization cimport forbids
@@ -327,6 +327,8 @@ cdef bint _must_wait(Session session, Command command) except -1:
     cdef Py_ssize_t request_bytes = 0
     cdef int index
     if not command.flags & FLAG_WHILE_HALTED or (session.engine.loading and not command.flags & FLAG_LOADING):
+        return True
+    if session.argc > 2 and span_is(session.argv[1], "ROUTER") and span_is(session.argv[2], "OFFER"):  # this HELLO compiles a script
         return True
     # The halted request may be sending to these clients.
     if session.subscriptions is not None or session.monitors or not is_client(session):

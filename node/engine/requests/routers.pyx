@@ -27,6 +27,7 @@ from node.engine.requests.reply import ROUTER_NAME
 NOTICE = b">3\r\n+logged\r\n"  # followed by the entry's token, and by how many replies came after the logged request's
 AUDIT_NOTICE = b">5\r\n+audited\r\n"  # followed by the command's name, the user in hexadecimal, the database and the text
 THROTTLE_NOTICE = b">1\r\n+throttles\r\n"
+FLUSH_NOTICE = b">2\r\n+flushed\r\n:"  # followed by the flush mark (scripts/shard_scripts.pyx)
 
 
 def resume(Session session not None):
@@ -64,6 +65,15 @@ def send_throttle_notices(sessions):
         if session.library_name == ROUTER_NAME and (session.tracking is None or session.proxy_layout is not None):
             if session.engine.has_room_to_push(len(notice)):
                 session.push(span_of(<const char *> notice, len(notice)))
+
+
+def send_flush_notices(sessions, long long mark):
+    """Tells the routers among these sessions of a SCRIPT FLUSH."""
+    cdef Session session
+    cdef bytes notice = b"%b%d\r\n" % (FLUSH_NOTICE, mark)
+    for session in sessions:
+        if session.library_name == ROUTER_NAME and session.tracking is None:  # a router of 0.9 would pass it on to a tracking client
+            _push(session, notice)
 
 
 cdef _push(Session session, bytes notice):

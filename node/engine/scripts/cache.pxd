@@ -24,6 +24,7 @@ cdef class ScriptCache:
     cdef size_t evaled_bytes  # the share of `evaled` in text_bytes
     cdef long long use_count
     cdef public long long evicted  # scripts dropped to make room for newer ones
+    cdef readonly long long flush_mark  # see shard_scripts.pyx
     cdef void *near_names[NEAR]  # a small cache of borrowed Scripts, checked before the dictionaries
     cdef void *near_bodies[NEAR]
 

@@ -184,11 +184,6 @@ cdef class ScriptCache:
     def __len__(self):
         return len(self.by_name)
 
-    def kept(self):
-        """The texts of scripts that stay until SCRIPT FLUSH."""
-        cdef Script script
-        return [script.body for script in self.by_name.values() if script.name not in self.evaled]
-
     def exists(self, bytes digest not None):
         return digest.lower() in self.by_name
 

@@ -4,12 +4,14 @@ from libc.stdint cimport int64_t
 
 from node.engine.memory.span cimport span_to_int64
 from node.engine.requests.registry cimport Registry
+from node.engine.requests.routers cimport is_router
 from node.engine.requests.session cimport Session
 from node.engine.scripts.cache cimport DIGEST_CHARS, Script
 from node.engine.scripts.scripts cimport Scripts, scripts_opened
 
 from node.engine.requests.reply import CommandError
 from node.engine.scripts.scripts import Compiling
+from node.engine.scripts.shard_scripts import EVALED, replicate
 
 cdef enum:
     QUICK_TEXT_BYTES = 8192  # a script of up to this size always compiles within one slice
@@ -36,6 +38,7 @@ cdef int _eval_text(Session s, bint read_only) except -1:
     cdef Scripts scripts = scripts_opened(s.engine)
     cdef Script script
     cdef int key_count = 0
+    cdef long long added_count = len(scripts.cache.by_name) + scripts.cache.evicted
     if not key_count_at(s, 2, &key_count, NOT_A_COUNT):
         return 0
     try:
@@ -46,6 +49,8 @@ cdef int _eval_text(Session s, bint read_only) except -1:
                 script = scripts.cache.script_of(s.argv[1])
     except CommandError as error:
         return s.reply_value(error.failure)
+    if len(scripts.cache.by_name) + scripts.cache.evicted != added_count and is_router(s):
+        replicate(s.engine, EVALED, script.body)
     return scripts.run(s, script, 3, key_count, read_only)
 
 

@@ -21,7 +21,7 @@ from router.proxy.slot_commands import AT_TARGET, scan_slot, scanned
         (b"FLUSHALL", [b"+OK\r\n", b"+OK\r\n"], b"+OK\r\n"),
         (b"RANDOMKEY", [b"$-1\r\n", b"$1\r\na\r\n", b"$-1\r\n"], b"$1\r\na\r\n"),
         (b"RANDOMKEY", [b"$-1\r\n", b"$-1\r\n"], b"$-1\r\n"),
-        (b"SCRIPT EXISTS a b", [b"*2\r\n:1\r\n:1\r\n", b"*2\r\n:1\r\n:0\r\n"], b"*2\r\n:1\r\n:0\r\n"),
+        (b"SCRIPT EXISTS a b", [b"*2\r\n:0\r\n:0\r\n", b"*2\r\n:1\r\n:0\r\n"], b"*2\r\n:1\r\n:0\r\n"),
         (b"SCRIPT KILL", [b"-NOTBUSY no\r\n", b"+OK\r\n"], b"+OK\r\n"),
         (b"SCRIPT KILL", [b"-NOTBUSY no\r\n", b"-UNKILLABLE no\r\n"], b"-UNKILLABLE no\r\n"),
         (
