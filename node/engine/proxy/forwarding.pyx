@@ -11,6 +11,9 @@
 
 Only a request's first attempt is compiled. Python takes over after a refusal or a broken connection.
 
+A request that may publish waits for the replies to the client's earlier writes, unless those have its slot: they may be on their way
+to another node, or be refused and sent again.
+
 While a client waits, at most RECEIVED_BYTES of its further requests are read.
 """
 
@@ -182,6 +185,8 @@ cdef inline int _forward(Client client, Command command, int routing, Span raw) 
     slot = slot_of_keys(client, command)
     if slot == SEVERAL_SLOTS:
         return _across_slots(client, command, routing)
+    if client.first != client.next and _would_overtake(client, command, routing, slot):
+        return client._wait_for_replies(0)
     if slot == NO_SLOT:
         # Any node can answer it. PUBLISH counts the subscribers of its node, and the proxy's are at the owner of slot 0.
         slot = 0 if command.flags & FLAG_PUBSUB else <int> (client.id & 16383)
@@ -193,14 +198,58 @@ cdef inline int _forward(Client client, Command command, int routing, Span raw) 
         outcome = send_read(client, command, slot, raw)
     else:
         outcome = client._send_one(slot, reads, raw)
-    return client._count(command) if outcome == TAKEN else outcome
+    if outcome != TAKEN:
+        return outcome
+    _note_write(client, command, slot)
+    return client._count(command)
+
+
+cdef inline int _note_write(Client client, Command command, int slot) except -1:
+    cdef Writes *writes = &client.writes
+    if not command.flags & (FLAG_WRITE | FLAG_MAY_REPLICATE) or command.flags & FLAG_PUBSUB:
+        return 0
+    if not command.flags & FLAG_WRITE and command.name == "fcall":
+        writes = &client.function_calls
+    writes.slot = SEVERAL_SLOTS if _are_elsewhere(client, writes, slot) else slot
+    writes.end = client.next
+    return 0
+
+
+cdef inline bint _are_elsewhere(Client client, Writes *writes, int slot) noexcept:
+    return writes.end > client.first and writes.slot != slot
+
+
+# Whether the request in argv may publish a message before an earlier write has run.
+cdef inline bint _would_overtake(Client client, Command command, int routing, int slot) except -1:
+    if not command.flags & (FLAG_PUBSUB | FLAG_MAY_REPLICATE):
+        return False
+    if command.name == "fcall":  # the router does not know its text, and a pipeline of them must not run one by one
+        return _are_elsewhere(client, &client.writes, slot)
+    if not _are_elsewhere(client, &client.writes, slot) and not _are_elsewhere(client, &client.function_calls, slot):
+        return False
+    return _script_may_publish(client, command) if routing == ROUTING_SCRIPT else command.flags & FLAG_PUBSUB != 0
+
+
+cdef bint _script_may_publish(Client client, Command command) except -1:
+    cdef int index
+    for index in range(3, client.argc):  # some libraries pass the command's name
+        if span_is(client.argv[index], "PUBLISH") or span_is(client.argv[index], "SPUBLISH"):
+            return True
+    word = span_bytes(client.argv[1]).lower()
+    if not _names_digest(client, command):
+        return b"publish" in word
+    script = client.pool.scripts.copies.get(word)
+    return script is None or script.may_publish
 
 
 cdef int _across_slots(Client client, Command command, int routing) except -1:
+    cdef int outcome
     if routing == ROUTING_MERGED:
         return _run_alone(client, command, ROUTING_IN_PYTHON)
     if routing != ROUTING_ONE and routing != ROUTING_SCRIPT:
-        return split(client, command, routing)
+        outcome = split(client, command, routing)
+        _note_write(client, command, SEVERAL_SLOTS)
+        return outcome
     if client.first != client.next:
         return client._wait_for_replies(0)
     command.rejected += 1
