@@ -21,7 +21,6 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from node.acl.users import DEFAULT
 from node.commands.arguments import shown
 from node.commands.pubsub import SUBSCRIBING, UNSUBSCRIBING
 from node.context import process_with
@@ -76,7 +75,7 @@ class ClientStates:
         self._of: dict[Pool, NodeConnections] = {}
         self._joinable: dict[Identity, NodeConnections] = {}  # the others only keep the clients they have
         self._shared: dict[NodeConnections, SharedSubscriptions] = {}
-        self._subscribers: dict[Client, SharedSubscriptions] = {}
+        self._subscribers: dict[Client, list[SharedSubscriptions]] = {}  # one for each user that it has been
         self._monitors: dict[Client, Monitor] = {}
         self._routes = SlotOwners()
         self.silent = SilentPrimaries(start, lambda each: each in self._routes.owners, self._check_monitors)
@@ -205,8 +204,9 @@ class ClientStates:
         users = defaultdict(list)
         for client in self.clients():
             users[client.pool].append(client)
-        for client, shared in self._subscribers.items():
-            users[shared.links.pool].append(client)
+        for client, used in self._subscribers.items():
+            for shared in used:
+                users[shared.links.pool].append(client)
         for client, monitor in self._monitors.items():
             users[monitor.links.pool].append(client)
         return users
@@ -277,7 +277,7 @@ class ClientStates:
                     self._pump.close(client, LOGIN_LOST)
                 continue
             del self._joinable[before]
-            links.identity = replace(before, name=before.name or DEFAULT.encode(), password=None)
+            links.identity = replace(before, name=before.user, password=None)
             self._joinable.setdefault(links.identity, links)
             for client in clients:
                 if client.authenticated:
@@ -311,17 +311,25 @@ class ClientStates:
 
     def subscribe(self, client: Client, name: str, words: list[bytes], unnamed_database: int) -> None:
         """Takes a command that subscribes or unsubscribes. The client stays blocked until its reply."""
-        shared = self._subscribers[client] = self._subscribers.get(client) or self._shared_for(client)
+        shared = self._shared_for(client)
+        former = [each for each in self._subscribers.get(client, ()) if each is not shared]
+        self._subscribers[client] = [*former, shared]
         client_tracking.drop_lead(client, words)
         kind, names = SUBSCRIBING.get(name), words[1:]
         if kind is None:
             self.changes.begin(client, hears_writes=False)
+            for each in former:
+                each.drop(client, UNSUBSCRIBING[name], names)
             shared.unsubscribe(client, UNSUBSCRIBING[name], names)
         else:
             self.changes.begin(client, hears_writes=any(gets_events(kind, each) for each in names))
-            shared.subscribe(client, kind, names, unnamed_database)
+            shared.subscribe(client, kind, names, unnamed_database, former)
 
     def _shared_for(self, client: Client) -> SharedSubscriptions:
+        """Where the client's present user subscribes. Earlier subscriptions cannot move without a gap."""
+        for shared in self._subscribers.get(client, ()):
+            if shared.links.identity.user == self.of(client).identity.user:
+                return shared
         links = self._links_to_listen(client)
         if links not in self._shared:
             self._shared[links] = SharedSubscriptions(
@@ -337,8 +345,11 @@ class ClientStates:
         )
 
     def _on_subscribed(self, client: Client) -> None:
-        if client.subscriptions is None:
-            self._subscribers.pop(client).forget(client)
+        for shared in self._subscribers.pop(client):
+            if shared.serves(client):
+                self._subscribers.setdefault(client, []).append(shared)
+            else:
+                shared.forget(client)
         self._note_listening(client)
         self.changes.end(client)
 
@@ -368,7 +379,8 @@ class ClientStates:
     def _stop_listening(self, client: Client) -> None:
         self._stop_monitor(client)
         if client in self._subscribers:
-            self._subscribers.pop(client).forget(client)
+            for shared in self._subscribers.pop(client):
+                shared.forget(client)
             self.changes.forget(client)
             self._note_listening(client)
 

@@ -152,6 +152,11 @@ class Identity:
         return [*commands, encode_command("HELLO", "ROUTER", *told), encode_command("HELLO")]
 
     @property
+    def user(self) -> bytes:
+        """The name of the user whose rules apply."""
+        return self.name or DEFAULT.encode()
+
+    @property
     def selection(self) -> list[bytes]:
         """The command that takes a node connection into the selected database."""
         if self.whole:

@@ -141,16 +141,24 @@ class SharedSubscriptions:
 
     # --- clients --------------------------------------------------------------------------------------
 
-    def subscribe(self, client: Client, kind: int, names: list[bytes], unnamed_database: int) -> None:
+    def subscribe(
+        self,
+        client: Client,
+        kind: int,
+        names: list[bytes],
+        unnamed_database: int,
+        former: list[SharedSubscriptions],
+    ) -> None:
         """Answers the blocked client when the subscriptions are in force at the nodes.
 
         Args:
             unnamed_database: the database that the client takes for 0, because it has never selected one.
+            former: those that have its subscriptions from before a login as another user.
         """
         change = Change(client, True, kind, names, self._engine.monotonic_now_ms)
-        known = self._confirmed.get(client, {})
+        known = [each._confirmed.get(client, {}) for each in (self, *former)]
         for own_name in dict.fromkeys(names):
-            if (kind, own_name) not in known:
+            if not any((kind, own_name) in each for each in known):
                 name = name_at_nodes(kind, own_name, unnamed_database)
                 subscription = Subscription(kind, name, own_name, partial(change.hold, name != own_name))
                 self._receivers[kind].setdefault(name, {})[subscription.receiver] = None
@@ -159,10 +167,21 @@ class SharedSubscriptions:
 
     def unsubscribe(self, client: Client, kind: int, names: list[bytes]) -> None:
         """Answers the blocked client after the earlier messages. Without names, it ends all of this kind."""
+        ended = self._take(client, kind, names)
+        self._begin(Change(client, False, kind, names, self._engine.monotonic_now_ms, ended))
+
+    def drop(self, client: Client, kind: int, names: list[bytes]) -> None:
+        """Like `unsubscribe`, at once and without a reply."""
+        self._withdraw(self._take(client, kind, names))
+
+    def _take(self, client: Client, kind: int, names: list[bytes]) -> list[Subscription]:
         known = self._confirmed.get(client, {})
         keys = {(kind, name) for name in names} or [key for key in known if key[0] == kind]
-        ended = [known.pop(key) for key in keys if key in known]
-        self._begin(Change(client, False, kind, names, self._engine.monotonic_now_ms, ended))
+        return [known.pop(key) for key in keys if key in known]
+
+    def serves(self, client: Client) -> bool:
+        """Whether it has a subscription of this client."""
+        return bool(self._confirmed.get(client))
 
     def forget(self, client: Client) -> None:
         """Ends all that a client has, without a reply."""

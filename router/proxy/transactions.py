@@ -77,6 +77,8 @@ class Transactions:
         if watch.slot != slot:
             raise CommandError(CROSSSLOT)
         watch.keys.update(words[1:])
+        if watch.pool.links.identity.user != links.identity.user:
+            self._pump.close(watch.backend, "its client has another user")  # so EXEC aborts
         if watch.backend.closing:
             return b"+OK\r\n"
         [reply] = first.replies if first else await self._send(links, watch.backend, [encode_command(*words)])
@@ -141,7 +143,7 @@ class Transactions:
     ) -> list[bytes]:
         before, now = watch.pool.links.identity, links.identity
         # The watching connection can change neither its user nor its protocol.
-        if watch.backend.closing or (before.name, before.resp) != (now.name, now.resp):
+        if watch.backend.closing or (before.user, before.resp) != (now.user, now.resp):
             return [UNSENT]
         request, count = b"".join(commands), len(commands)
         if watch.is_moved and watch.keys.issuperset(keys_of(queued)):  # any other may be at the source

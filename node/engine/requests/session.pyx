@@ -43,7 +43,7 @@ from node.engine.requests.resp cimport (
     resp_line,
 )
 from node.engine.requests.replies cimport REPLIES_OFF, REPLIES_ON
-from node.engine.requests.routers cimport fence
+from node.engine.requests.routers cimport fence, is_router
 from node.engine.requests.routing cimport ROUTE_SECURE
 from node.engine.memory.span cimport Span, int64_to_bytes, same_short, span_bytes, span_of
 from node.engine.structures.effects cimport READER_FEEDS
@@ -595,6 +595,8 @@ cdef class Session(Blocking):
                 self.command = command
                 self.engine.observer.ran(self)
             text = b"EXECABORT Transaction discarded because of: " + text.removeprefix(b"ERR ")
+        elif command.name == "multi" and self.transaction is None and is_router(self):
+            self.transaction = Transaction()  # its client was told OK, so the commands behind it must not run one by one
         return self._refuse(text)
 
     cdef int route_modes(self) noexcept:
