@@ -46,6 +46,13 @@ def test_the_nodes_random_commands(playing, family):
         playing.play_family(family, seed)
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(3))
+def test_logins_and_changes_of_users(playing, seed):
+    playing.set_spread({0, 2})
+    playing.play_logins(seed)
+
+
 def test_each_reason_to_leave_out_a_command_is_needed():
     names = [spec.name for spec in rows()]
     assert all(matching(names, pattern) for patterns in LEFT_OUT.values() for pattern in patterns.split())
@@ -81,7 +88,7 @@ def test_at_the_endpoints_of_a_group(tmp_path):
 @pytest.mark.long
 def test_what_a_connection_remembers_while_the_cluster_changes(playing):
     for seed in range(3):
-        for scene in ("cache", "events", "login"):
+        for scene in ("cache", "events", "login", "scripts"):
             playing.play_scene(scene, seed, CHANGES)
 
 

@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from client.resp import ReplyParser, encode_command
 from node.engine.requests.pubsub import HANDOVER_NOTICE
 from tests.cluster.access import open_socket
 from tests.cluster.crowd_figures import replica_of
+from tests.cluster.line_client import Connection
 from tests.cluster.local import grapevine, running_cluster
 from tests.support.oracle import NodeServer
 from tests.support.waiting import wait_until
@@ -26,32 +26,6 @@ SETTINGS = ("router-mode=proxy", "notify-keyspace-events=E$")
 CHANNELS = ("a", "b", "c", "__keyevent@0__:set", "__keyspace@0__:own")
 PATTERNS = ("*", "[ab]", "__key*")
 SCRIPT = "return(redis.call(unpack(ARGV)))"
-
-
-class Connection:
-    def __init__(self, socket):
-        self.socket, self._parser, self._replies = socket, ReplyParser(), []
-
-    def send(self, *lines):
-        self.socket.sendall(b"".join(encode_command(*line.split()) for line in lines))
-
-    def read(self):
-        while not self._replies:
-            data = self.socket.recv(1 << 16)
-            assert data, "the connection was closed"
-            self._replies = self._parser.feed(data)
-        return self._replies.pop(0)
-
-    def __call__(self, *lines):
-        self.send(*lines)
-        return [self.read() for _ in lines][-1]
-
-    def until_pong(self, *lines):
-        self.send(*lines, "PING end")
-        heard = []
-        while (reply := self.read()) not in (b"end", [b"pong", b"end"]):
-            heard.append(reply)
-        return heard
 
 
 @pytest.fixture(scope="module")

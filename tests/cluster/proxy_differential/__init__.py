@@ -7,6 +7,7 @@ clients   Sends each batch to both sides, and compares.
 databases One client that sees whole databases, and changes which are spread.
 families  The node's random commands of each data type, one at a time.
 table     Every row of the command table: alone, in a transaction and in a script.
+logins    One client changes its user, and the users their rules.
 setting   What a seed draws: endpoint, database, protocol, user, hot keys and faults.
 state     Tracking, subscriptions, watches and logins.
 faults    The cluster and the group, and what is done to them.

@@ -29,6 +29,7 @@ with (
         for playing, changes in ((proxy, CHANGES), (group, ())):
             for number, scene in enumerate(SCENES):
                 playing.play_scene(scene, 100 * seed + number, changes)
+            playing.play_logins(seed)
             for number, name in enumerate(FAMILIES):
                 playing.play_family(name, 100 * seed + number)
             for number in range(PARTS):

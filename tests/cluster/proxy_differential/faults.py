@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import secrets
 import selectors
 import signal
 import socket
@@ -27,7 +28,7 @@ from node.engine.data.whole_databases import home_of
 from node.engine.requests.reply import POLL_NAME
 from tests.cluster.group import running_group
 from tests.cluster.local import HERE, LocalCluster, running_cluster
-from tests.cluster.proxy_differential import families, table
+from tests.cluster.proxy_differential import families, logins, table
 from tests.cluster.proxy_differential.clients import DEADLINE_S, Client
 from tests.cluster.proxy_differential.databases import Explorer
 from tests.cluster.proxy_differential.dialects import DATABASES, SCRIPT, TAGS, USER, Binary, Resp, Text
@@ -77,6 +78,7 @@ class Wires:
             self._selector.register(listener, selectors.EVENT_READ, port)
         self._cut: tuple[bool, float] | None = None
         self.slow_ports: set[int] = set()  # these nodes' replies are held back
+        self.deaf_ports: set[int] = set()  # so are the requests to these
         self._port_of: dict[socket.socket, int] = {}
         self._is_open = True
         self._thread = threading.Thread(target=self._run)
@@ -99,7 +101,10 @@ class Wires:
             for key, _ in self._selector.select(0.1):
                 if isinstance(key.data, int):
                     self._accept(key.fileobj, key.data)
-                elif self._port_of.get(key.fileobj) in self.slow_ports:
+                elif (
+                    self._port_of.get(key.fileobj) in self.slow_ports
+                    or self._port_of.get(key.data[0]) in self.deaf_ports
+                ):
                     time.sleep(0.001)
                 elif key.fileobj.fileno() >= 0:
                     self._relay(key.fileobj, *key.data)
@@ -165,11 +170,19 @@ class Endpoints:
     def slow_replies(self, _chance: Random) -> AbstractContextManager[None]:
         return nullcontext()
 
+    def slow_requests(self, _chance: Random) -> AbstractContextManager[None]:
+        return nullcontext()
+
     def set_password(self, user: str, password: str) -> None:
-        """Returns when all members have only this password for the user."""
+        """Returns when all members have replaced the user's passwords."""
+        self.set_rules(user, f"on resetpass >{password} ~* &* +@all")
+
+    def set_rules(self, user: str, rules: str) -> None:
+        """Returns when all members have applied these rules. A further password shows that."""
+        witness = secrets.token_hex(8)
         with redis.Redis(port=self.port) as node:
-            _insist(node, f"ACL SETUSER {user} on resetpass >{password} ~* &* +@all")
-        digest = hashlib.sha256(password.encode()).hexdigest()
+            _insist(node, f"ACL SETUSER {user} {rules} >{witness}")
+        digest = hashlib.sha256(witness.encode()).hexdigest()
         for port in self._members:
             with redis.Redis(port=port) as node:
                 wait_until(lambda node=node: digest in str(node.execute_command("ACL LIST")), "the password")
@@ -207,7 +220,16 @@ class Endpoints:
         """One of state.SCENES."""
         with self._drawn(seed, faults) as setting:
             Scenes(setting).play(scene)
+            if scene == "scripts":
+                self._clean_up(self._peers.redis)
         self.counts[scene] += 1
+
+    def play_logins(self, seed: int, *, steps: int = 40) -> None:
+        """Logins and changes of users, beside Redis."""
+        with self._drawn(seed) as setting:
+            self.set_hot_keys(0)
+            logins.play(setting, self._peers.newest_redis, steps=steps)
+        self.counts["logins"] += 1
 
     def play_family(self, name: str, seed: int, *, length: int = 60) -> None:
         """One sequence of a family of commands, beside Redis."""
@@ -278,6 +300,17 @@ class Arena(Endpoints):
             time.sleep(0.01)  # gives the others time to overtake it
         finally:
             self._wires.slow_ports = set()
+
+    @contextmanager
+    def slow_requests(self, chance: Random) -> Iterator[None]:
+        """The router's requests reach some nodes 20 ms late."""
+        self._wires.deaf_ports = set(chance.sample(self.cluster.ports, 2))
+        timer = threading.Timer(0.02, self._wires.deaf_ports.clear)
+        timer.start()
+        try:
+            yield
+        finally:
+            timer.join()
 
     def set_spread(self, spread: set[int]) -> None:
         """Empties all databases, and makes these spread."""

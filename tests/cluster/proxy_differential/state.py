@@ -9,10 +9,13 @@ Each scene checks one promise that a single server keeps, so it needs no peer:
     counter     WATCH loses no update
     login       a connection works on when its password is replaced
     mixed       no kind of state ends another, in whatever order they come
+    news        whoever gets a message finds what its sender has written before it
+    scripts     every router and shard runs a script from its first mention until a flush, and no longer
 """
 
 from __future__ import annotations
 
+import hashlib
 import socket
 import time
 from contextlib import ExitStack, closing, nullcontext, suppress
@@ -27,7 +30,7 @@ from tests.support.waiting import wait_until
 if TYPE_CHECKING:
     from tests.cluster.proxy_differential.setting import Setting
 
-SCENES = ("cache", "refill", "messages", "events", "counter", "login", "mixed")
+SCENES = ("cache", "refill", "messages", "events", "counter", "login", "mixed", "news", "scripts")
 MODES = ("", "BCAST", "BCAST PREFIX k", "OPTIN", "OPTOUT", "REDIRECT")
 KEYS = [f"k{number}" for number in range(6)]
 LATE_S = 10  # for a push that the router owes
@@ -260,3 +263,48 @@ class Scenes:
             while not all(owed[line] in heard for line in lines):
                 heard += client.frame(LATE_S)
             client.close()
+
+    def _news(self) -> None:
+        chance, writer, listener = self._chance, self._connect(), self._connect(self._arena.other_port)
+        listener("SUBSCRIBE news", "SSUBSCRIBE news")
+        script = "return(redis.call('publish','news',1))"
+        messages = ("PUBLISH news 1", "SPUBLISH news 1", f"EVAL {script} 1 k")
+        messages += (f"EVALSHA {writer(f'SCRIPT LOAD {script}').decode()} 1 k",)
+        for turn in range(12):
+            key = chance.choice(KEYS)
+            writes = ("SET {} {}", "MSET k 1 {} {}", "EVAL redis.call('set',KEYS[1],ARGV[1]) 1 {} {}")
+            lines = (chance.choice(writes).format(key, turn), chance.choice(messages))
+            with self._arena.slow_requests(chance):
+                writer.send(*lines)
+                listener.reply(LATE_S)
+                seen = self._elsewhere(f"GET {key}")
+            assert seen == b"%d" % turn, (self._setting, lines)
+            for _ in lines:
+                writer.reply()
+
+    def _scripts(self) -> None:
+        chance, cached, history = self._chance, set(), []
+        clients = (self._other, self._elsewhere)
+        self._other("HELLO 3", "SCRIPT FLUSH")
+        for _ in range(60):
+            client, number, key = chance.choice(clients), chance.randrange(3), chance.choice(KEYS)
+            text = f"return({number})"
+            digest = hashlib.sha1(text.encode(), usedforsecurity=False).hexdigest()
+            opening = chance.choice(([], [], ["MULTI"], [f"WATCH {key}", "MULTI"]))
+            run, exists = f"EVALSHA {digest} 1 {key}", f"SCRIPT EXISTS {digest}"
+            lines = (f"SCRIPT LOAD {text}", f"EVAL {text} 1 {key}", "SCRIPT FLUSH", exists, run)
+            [line] = chance.choices(lines, (1, 2, 1, 2, 8))
+            sent = [*opening, line, "EXEC"] if opening and line not in (exists, "SCRIPT FLUSH") else [line]
+            client.send(*sent)
+            reply = [client.frame() for _ in sent][-1].removeprefix(b"*1\r\n")
+            history.append((clients.index(client), sent, reply))
+            if reply in (b"*-1\r\n", b"_\r\n"):  # the watched key's slot has moved
+                continue
+            if line == run:
+                assert reply.startswith(b":%d" % number if number in cached else b"-NOSCRIPT"), history
+            elif line == exists:
+                assert reply == b":%d\r\n" % (number in cached), history
+            else:
+                assert not reply.startswith(b"-"), history
+                cached = set() if line == "SCRIPT FLUSH" else {*cached, number}
+            self._setting.disturb(0.05)

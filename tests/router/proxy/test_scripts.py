@@ -1,4 +1,4 @@
-"""Clients tell a script to one server: whichever node they are led to has it before it is asked to run it."""
+"""Whichever node a client is led to has its script first, and no message overtakes a write."""
 
 from __future__ import annotations
 
@@ -7,20 +7,26 @@ import hashlib
 import pytest
 
 from client.resp import encode_command
+from node.engine.requests.routers import FLUSH_NOTICE
+from node.engine.scripts.shard_scripts import EVALED, KEPT
 from router.proxy import scripts
 from router.proxy.repeats import commands_of
-from router.proxy.scripts import Scripts
+from router.proxy.scripts import Script, Scripts
 from tests.support.proxy_nodes import OWNERS, Nodes, keys_of_all
 
 TEXT = b"return redis.call('GET', KEYS[1])"
 DIGEST = hashlib.sha1(TEXT, usedforsecurity=False).hexdigest().encode()
-LOAD = [b"SCRIPT", b"LOAD", TEXT]
+OFFER = [b"HELLO", b"ROUTER", b"OFFER", b"5", KEPT, TEXT]
+GREETING = b"*2\r\n$10\r\nflush_mark\r\n:%d\r\n"
+RUN = [b"EVALSHA", DIGEST, b"1", keys_of_all()[0]]
 
 
 @pytest.fixture
 def nodes() -> Nodes:
     made = Nodes()
     made.pool.scripts = Scripts()
+    made.pool.scripts.add(DIGEST, Script(TEXT, KEPT))
+    made.pool.scripts.on_greeting(made.backends[0].address, GREETING % 5)
     return made
 
 
@@ -32,68 +38,81 @@ def heard(nodes: Nodes, owner: int) -> list[list[bytes]]:
 @pytest.mark.parametrize("digest", [DIGEST, DIGEST.upper()])
 def test_each_node_receives_the_text_once_before_the_digest(nodes: Nodes, digest: bytes) -> None:
     client, keys = nodes.client(), keys_of_all()
-    client.feed(encode_command("EVAL", TEXT, 1, keys[0]))
-    heard(nodes, 0)
-    nodes.backends[0].feed(b"$-1\r\n")
     for owner in range(OWNERS):
         run = [b"EVALSHA", digest, b"1", keys[owner]]
         client.feed(encode_command(*run) * 2)
-        assert heard(nodes, owner) == [LOAD, run, run]
-        nodes.backends[owner].feed(b"$40\r\n%b\r\n$1\r\nx\r\n$1\r\ny\r\n" % DIGEST)
+        assert heard(nodes, owner) == [OFFER, run, run]
+        nodes.backends[owner].feed(b":5\r\n$1\r\nx\r\n$1\r\ny\r\n")
     assert client.take_output().endswith(b"$1\r\nx\r\n$1\r\ny\r\n")
 
 
-def test_a_node_that_refused_the_text_receives_it_again(nodes: Nodes) -> None:
-    client, key = nodes.client(), keys_of_all()[0]
-    nodes.pool.scripts.load(TEXT)
-    run = encode_command("EVALSHA", DIGEST, 1, key)
-    client.feed(run)
-    nodes.backends[0].feed(b"-LOADING wait\r\n-LOADING wait\r\n")
-    assert nodes.refused == [client]
+def test_an_older_node_gets_script_load(nodes: Nodes) -> None:
+    nodes.pool.scripts.on_greeting(nodes.backends[0].address, b"*0\r\n")
+    nodes.client().feed(encode_command(*RUN))
+    assert heard(nodes, 0) == [[b"SCRIPT", b"LOAD", TEXT], RUN]
+
+
+@pytest.mark.parametrize("replies", [b"-LOADING wait\r\n" * 2, b":5\r\n-NOSCRIPT none\r\n"])
+def test_a_node_that_lacks_the_text_receives_it_again(nodes: Nodes, replies: bytes) -> None:
+    nodes.client().feed(encode_command(*RUN))
     heard(nodes, 0)
-    nodes.pool.scripts.ensure_scripts(nodes.backends[0], run)
-    assert heard(nodes, 0) == [LOAD]
+    nodes.backends[0].feed(replies)
+    nodes.pool.scripts.ensure_scripts(nodes.backends[0], encode_command(*RUN))
+    assert heard(nodes, 0) == [OFFER]
 
 
-def test_an_unknown_digest_is_forwarded(nodes: Nodes) -> None:
-    client, key = nodes.client(), keys_of_all()[0]
-    client.feed(encode_command("EVALSHA", DIGEST, 1, key))
-    assert heard(nodes, 0) == [[b"EVALSHA", DIGEST, b"1", key]]
-
-
-def test_script_flush_forgets_who_has_it(nodes: Nodes) -> None:
-    known: Scripts = nodes.pool.scripts
-    run = encode_command("EVALSHA", DIGEST, 1, "k")
-    known.answer(LOAD, b"$40\r\n%b\r\n" % DIGEST)
-    known.ensure_scripts(nodes.backends[0], run)
-    assert (
-        known.answer([b"SCRIPT", b"EXISTS", DIGEST, b"0" * 40], b"*2\r\n:0\r\n:0\r\n")
-        == b"*2\r\n:1\r\n:0\r\n"
-    )
-    known.ensure_scripts(nodes.backends[0], run)  # somebody else had flushed them
-    known.answer([b"SCRIPT", b"FLUSH"], b"+OK\r\n")
-    assert known.answer([b"SCRIPT", b"EXISTS", DIGEST], b"*1\r\n:0\r\n") == b"*1\r\n:0\r\n"
-    known.ensure_scripts(nodes.backends[0], run)
-    known.load(TEXT)
-    known.ensure_scripts(nodes.backends[0], run)
-    assert heard(nodes, 0) == [LOAD] * 3
+@pytest.mark.parametrize("mark", [0, 5, 6])
+@pytest.mark.parametrize("way", ["notice", "greeting", "offer"])
+def test_only_a_higher_flush_mark_drops_the_copies(nodes: Nodes, way: str, mark: int) -> None:
+    backend, known = nodes.backends[0], nodes.pool.scripts
+    if way == "notice":
+        backend.resume()
+        backend.feed(b"%b%d\r\n" % (FLUSH_NOTICE, mark))
+    elif way == "greeting":
+        known.on_greeting(backend.address, GREETING % mark)
+    else:
+        known.offer(backend, DIGEST)
+        backend.feed(b":%d\r\n" % mark)
+    assert (DIGEST in known.copies) == (mark <= 5)
 
 
 def test_texts_do_not_fill_the_memory(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(scripts, "LOADED_BYTES_MAX", 100)
+    monkeypatch.setattr(scripts, "BYTES_MAX", 1_000)
     known = Scripts()
-    known.load(TEXT)
+    known.add(DIGEST, Script(TEXT, KEPT))
     for number in range(2 * scripts.EVALED_MAX):
-        known.run(b"return %d" % number)
-    assert known.find(DIGEST) is not None, "EVAL makes nobody forget what was loaded"
-    assert len(known._evaled) == scripts.EVALED_MAX
-    known.load(b"return '%b'" % (b"x" * 90))
-    assert known.find(DIGEST) is None
+        known.add(b"%d" % number, Script(b"x", EVALED))
+    assert DIGEST in known.copies, "EVAL makes nobody forget what was loaded"
+    assert len(known.copies) == 1 + scripts.EVALED_MAX
+    known.add(b"large", Script(b"x" * 990, KEPT))
+    assert list(known.copies) == [b"large"]
 
 
 def test_a_connection_does_not_keep_the_scripts_that_the_proxy_has_dropped(nodes: Nodes) -> None:
     for _ in range(10):
-        nodes.pool.scripts.flush()
-        nodes.pool.scripts.load(TEXT)
-        nodes.pool.scripts.asked_for(nodes.backends[0], "evalsha", DIGEST)
+        nodes.pool.scripts.doubt([DIGEST])
+        nodes.pool.scripts.offer(nodes.backends[0], DIGEST)
     assert len(nodes.backends[0].scripts) <= 3
+
+
+@pytest.mark.parametrize(
+    ("earlier", "line", "waits"),
+    [
+        ("SET a 1", "PUBLISH news 1", True),
+        ("MSET a 1 b 1", "SPUBLISH b 1", True),
+        ("FCALL f 1 a", "PUBLISH news 1", True),
+        ("SET a 1", "FCALL f 1 b", True),
+        ("SET a 1|SET b 1", "EVAL redis.call('Publish',1,1) 1 b", True),
+        ("SET a 1", "EVAL redis.call(unpack(ARGV)) 1 b publish news 1", True),
+        ("SET a 1", "EVAL_RO redis.call('GET',KEYS[1]) 1 b", False),
+        ("SET b 1", "EVAL redis.call('Publish',1,1) 1 b", False),
+        ("SET a 1", f"EVALSHA {DIGEST.decode()} 1 b", False),
+        ("FCALL f 1 a", "FCALL f 1 b", False),
+        ("GET a|PUBLISH news 0", "PUBLISH news 1", False),
+    ],
+)
+def test_only_what_may_publish_waits_for_writes_to_other_slots(
+    nodes: Nodes, earlier: str, line: str, waits: bool
+) -> None:
+    nodes.client().feed(b"".join(encode_command(*each.split()) for each in (*earlier.split("|"), line)))
+    assert (line.encode().split() not in heard(nodes, 0)) == waits
