@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
-from functools import partial
+from functools import cache, partial
 from typing import TYPE_CHECKING, TypeAlias
 
 from node.command_facts import (
@@ -55,6 +55,7 @@ _IMPLIED_CATEGORIES = {
 _NAMES_AFTER = {b"by": 1, b"get": 1, b"store": 1, b"storedist": 1, b"group": 2}
 
 
+@cache
 def _touches(access: str) -> int:
     words = access.split()
     return ("access" in words) | 2 * any(word in words for word in ("insert", "update", "delete"))

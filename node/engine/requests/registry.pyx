@@ -205,6 +205,15 @@ cdef inline uint32_t _spread(const uint8_t *at, Py_ssize_t len_bytes) noexcept:
     return value ^ (value >> 15)
 
 
+cdef int _insert(Cell *cells, uint32_t count, Command command) except -1:
+    cdef const uint8_t *word = <const uint8_t *> <const char *> command.word
+    cdef uint32_t index = _spread(word, len(command.word)) & (count - 1)
+    while cells[index].command != NULL:
+        index = (index + 1) & (count - 1)
+    cells[index] = Cell(<void *> <PyObject *> command, word, len(command.word))
+    return 0
+
+
 cdef inline bint _same_word(const uint8_t *sent, const uint8_t *lower, Py_ssize_t len_bytes) noexcept:
     cdef Py_ssize_t index
     cdef uint8_t byte
@@ -249,7 +258,10 @@ cdef class Registry:
         if len(made.word) > LONGEST_WORD:
             raise ValueError(f"command {made.name}: the name is too long")
         self._by_word[made.word] = made
-        self._rebuild()
+        if self._cell_count < 4 * len(self._by_word):
+            self._rebuild()
+        else:
+            _insert(self._cells, self._cell_count, made)
 
     def load(self, str engine_module):
         """Imports a module of commands and joins its functions with the specs that name it.
@@ -267,7 +279,6 @@ cdef class Registry:
 
     def _rebuild(self):
         cdef uint32_t count = 64
-        cdef uint32_t index
         cdef Cell *cells
         cdef Command command
         while count < 4 * <uint32_t> len(self._by_word):
@@ -276,10 +287,7 @@ cdef class Registry:
         if cells == NULL:
             raise MemoryError("no memory for the command table")
         for command in self._by_word.values():
-            index = _spread(<const uint8_t *> <const char *> command.word, len(command.word)) & (count - 1)
-            while cells[index].command != NULL:
-                index = (index + 1) & (count - 1)
-            cells[index] = Cell(<void *> <PyObject *> command, <const uint8_t *> <const char *> command.word, len(command.word))
+            _insert(cells, count, command)
         free(self._cells)
         self._cells = cells
         self._cell_count = count
