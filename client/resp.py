@@ -47,7 +47,11 @@ def encode_array(items: Sequence[bytes]) -> bytes:
 
 def encode_command(*words: bytes | str | int) -> bytes:
     """One command as an array of bulk strings."""
-    return encode_array([encode_bulk(word if isinstance(word, bytes) else as_bytes(word)) for word in words])
+    parts = [b"*%d\r\n" % len(words)]
+    for word in words:
+        data = word if isinstance(word, bytes) else as_bytes(word)
+        parts.append(b"$%d\r\n%b\r\n" % (len(data), data))
+    return b"".join(parts)
 
 
 def as_bytes(word: str | int) -> bytes:

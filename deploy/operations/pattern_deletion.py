@@ -15,6 +15,7 @@ from bisect import bisect_left
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from itertools import chain
 from typing import Final, TypeAlias, cast
 
 import trio
@@ -386,7 +387,7 @@ async def _own_line(node: Connection) -> tuple[NodeLine, NodeFields]:
 
 
 def _slots_in(ranges: Iterable[tuple[int, int]]) -> tuple[int, ...]:
-    return tuple(slot for first, last in sorted(ranges) for slot in range(first, last + 1))
+    return tuple(chain.from_iterable(range(first, last + 1) for first, last in sorted(ranges)))
 
 
 async def _hello(node: Connection) -> dict[Reply, Reply]:
