@@ -5,6 +5,8 @@
 ARGS ?=
 BIN := .venv/bin
 export PATH := $(PATH):$(CURDIR)/.venv/peers/bin
+# Some images set this. Each test process would then compile the tests again.
+unexport PYTHONDONTWRITEBYTECODE
 # Everything that exercises the engine and starts no other server.
 SANITIZED := tests/node/engine tests/fuzz
 # The markers of the tests that `make long` runs and `make test` does not.

@@ -11,23 +11,26 @@ from hypothesis.internal.conjecture import providers
 
 from client.ports import use_port_share
 
-pytest_plugins = [f"tests.plugins.{name}" for name in ("alone", "file_times", "long_share", "skips")]
+pytest_plugins = [
+    f"tests.plugins.{name}" for name in ("alone", "file_times", "long_share", "skips", "workers")
+]
 
 # A failed assert in a shared helper shows its values, as one in a test does.
 pytest.register_assert_rewrite("tests.support")
 
 # A busy machine takes far longer for an example than a quiet one: time proves nothing, and a test that
 # fails for it is noise. What must be quick is counted, not timed.
-settings.register_profile("house", deadline=None)
+# Outside of CI each run draws new examples, so half as many do.
+settings.register_profile("house", deadline=None, max_examples=100 if os.environ.get("CI") else 50)
 # mutmut runs the tests several times in one process, and needs no minimal example of a failure.
 settings.register_profile(
     "mutants", deadline=None, derandomize=True, max_examples=25, phases=(Phase.explicit, Phase.generate),
     suppress_health_check=list(HealthCheck),
 )  # fmt: skip
 settings.load_profile("mutants" if "MUTANT_UNDER_TEST" in os.environ else "house")
-# Hypothesis also draws the constants of our imported modules, and has no setting against that. In CI, the
+# Hypothesis also draws the constants of our imported modules, and has no setting against that. The
 # examples would then depend on which tests a worker has run before, and no run could be repeated.
-if os.environ.get("CI") and hasattr(providers, "_get_local_constants"):
+if hasattr(providers, "_get_local_constants"):
     providers._get_local_constants = lambda: providers._local_constants
 
 
@@ -50,6 +53,8 @@ def pytest_collection():
     try:
         return (yield)
     finally:
+        gc.freeze()
+        gc.set_threshold(10_000, 5)  # at the default of 700, most objects of a test are walked three times
         gc.enable()
 
 

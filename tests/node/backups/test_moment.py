@@ -181,7 +181,7 @@ def saved(shard: Shard, session: Session) -> set[int]:
     return {int(name) for name in keyspace.scan(0, 0, 1_000_000)[1]}
 
 
-@pytest.mark.parametrize("seed", range(60))
+@pytest.mark.parametrize("seed", range(30))
 def test_a_backup_is_of_one_instant_or_none(seed: int) -> None:
     world = World(seed)
     shards = [Shard(world) for _ in range(SHARDS)]

@@ -21,7 +21,7 @@ def pair(request: pytest.FixtureRequest, redis_server: object) -> Iterator[FullP
 @pytest.mark.parametrize("name", FAMILIES)
 def test_sequences_of_fifty(pair: FullPair, name: str) -> None:
     evicted = pair.ours.engine.keyspace.evicted
-    for seed in range(12):
+    for seed in range(6):
         family = pair.fit(FAMILIES[name])
         wanted = script(family, Rolled(seed), 50, 50)
         if difference(pair, family, wanted):

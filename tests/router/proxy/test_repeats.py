@@ -43,7 +43,7 @@ def data_of(node):
 
 def outcome(node, before, requests):
     """The replies to the requests, and the data afterwards."""
-    node.session.feed(b"".join(encode_command(*words) for words in [[b"FLUSHALL"], *before]))
+    node.session.feed(b"".join(encode_command(*words) for words in [[b"FLUSHDB"], *before]))
     return [node.session.feed(encode_command(*words)) for words in requests], data_of(node)
 
 
@@ -69,9 +69,10 @@ def test_a_repeatable_command_can_run_twice(node, spec):
     drawn = [words for turn in range(30) for words in samples(spec, fill, 1 + turn % 2)]
     requests = chance.sample(drawn, min(len(drawn), 80))
     requests += [words for words in commands(RARE) if words[0].decode() == spec.name]
+    requests = list(filter(is_repeatable, map(list, dict.fromkeys(map(tuple, requests)))))
     for before in map(filled, VALUES):
         untouched = outcome(node, before, [])[1]
-        for words in filter(is_repeatable, requests):
+        for words in requests:
             [first], once = outcome(node, before, [words])
             if once != untouched:
                 changes += 1
