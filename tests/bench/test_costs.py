@@ -23,6 +23,7 @@ def costs(output: str) -> dict[str, list[float]]:
     return {name: [float(each.rstrip("?")) for each in figures] for name, *figures in rows}
 
 
+@pytest.mark.extended
 def test_the_sweep_measures_a_command_or_says_why_not(capsys):
     assert main(["sweep", "--count", "16", "lpop", "config|get", "shutdown", "client|prefix"]) == 0
     output = capsys.readouterr().out

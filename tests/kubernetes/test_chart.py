@@ -225,6 +225,7 @@ def test_prometheus_accepts_the_alerts_of_a_release(tmp_path: Path) -> None:
     assert subprocess.run(["promtool", "check", "rules", file], check=False, timeout=60).returncode == 0
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("values", "message"),
     [

@@ -8,6 +8,6 @@ import pytest
 from tests.manage.sequences.machine import ApiSequences, run
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_the_decision_core():
     run(ApiSequences, examples=12, steps=12)

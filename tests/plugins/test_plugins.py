@@ -65,7 +65,7 @@ def test_a_wide_change_is_bounded_and_changed_tests_come_first() -> None:
     assert chosen >= {test for test in TESTS if test.startswith("tests/cluster/test_b.py")}
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_every_commit_of_a_change_draws_the_same_share(tmp_path: Path) -> None:
     def git(*words: str) -> None:
         subprocess.run(["git", "-c", "user.name=t", "-c", "user.email=t", *words], cwd=tmp_path, check=True)
@@ -114,7 +114,7 @@ def test_in_ci_a_missing_peer_or_namespace_fails(tmp_path: Path) -> None:
     assert "2 failed, 1 passed, 1 skipped, 1 error" in done.stdout
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_the_times_of_files_add_up_over_runs(tmp_path: Path) -> None:
     source = "import time\ndef test_a(): time.sleep(0.1)\ndef test_b(): time.sleep(0.1)"
     for name in ("test_a.py", "test_b.py"):

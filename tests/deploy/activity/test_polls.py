@@ -1,5 +1,6 @@
 """A real node's counters, closed connections and MONITOR, with exact counts."""
 
+import pytest
 import trio
 
 from client.call import call
@@ -17,6 +18,7 @@ def totals(before, now, rows):
     return [round(each.requests_s * (new.at_s - old.at_s)) for each in rows]
 
 
+@pytest.mark.extended
 async def test_more_brief_connections_than_a_node_keeps_all_count():
     with NodeServer() as server:
         before = await poll([address := Address("127.0.0.1", server.port)])
@@ -27,6 +29,7 @@ async def test_more_brief_connections_than_a_node_keeps_all_count():
     assert totals(before, now, [*found.users, *found.clients, *found.commands]) == [KEPT + 50] * 3
 
 
+@pytest.mark.extended
 async def test_memcached_requests_and_their_keys_count():
     async def watch():
         lines, rest = await read_monitor(address, 20, 2_000)

@@ -36,7 +36,7 @@ def test_bash_completes_commands_options_and_parameters(tmp_path) -> None:
     assert complete("up", "--cluster-mode", "") == ["enabled", "disabled"]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_zsh_knows_the_command() -> None:
     if shutil.which("zsh") is None:
         pytest.skip("zsh is not installed")

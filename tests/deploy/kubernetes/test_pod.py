@@ -95,6 +95,7 @@ async def test_maxmemory_follows_a_resize(tmp_path, autojump_clock, limit, fixed
     assert (config.integer("maxmemory"), found) == (maxmemory_mb * MB, reasons.split())
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("exists", [False, True])
 def test_an_empty_password_is_reported(tmp_path: Path, exists: bool) -> None:
     if exists:

@@ -42,7 +42,7 @@ async def test_a_replica_counts_only_without_its_primary(nursery, tmp_path):
     assert await find_unsaved(replica, is_orphan=True) is Unsaved.SERVING
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_log_that_the_clusters_setting_turns_off_is_not_found_again(tmp_path):
     with running_cluster(tmp_path, shards=1, replicas=0, secured=False) as cluster:
         node, address = cluster.node(cluster.port), Address("127.0.0.1", cluster.port)
@@ -52,7 +52,7 @@ def test_a_log_that_the_clusters_setting_turns_off_is_not_found_again(tmp_path):
             assert trio.run(finds_data_again, address) == (setting == "yes")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_settings_that_cannot_be_read_are_not_taken_for_none(tmp_path):
     with running_cluster(tmp_path, shards=1, replicas=0, secured=False) as cluster:
         node, address = cluster.node(cluster.port), Address("127.0.0.1", cluster.port)

@@ -497,6 +497,7 @@ def test_an_expression_halts_within_one_row(server, client):
         assert client.client_kill_filter(_id=slow_id) == 1
 
 
+@pytest.mark.extended
 def test_info_indexes_no_key_during_a_halt(server, client):
     client.eval("for n = 1, 50000 do redis.call('hset', n, 'n', n) end", 0)
     with sent(server, b"ft.create index schema n numeric".split(), ENDLESS_READ):

@@ -312,7 +312,7 @@ LONG_CALLS = {
 }
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("name", LONG_CALLS)
 async def test_a_long_library_call_lets_tasks_live_and_can_be_killed(served: Served, name: str) -> None:
     one = await served.connect()

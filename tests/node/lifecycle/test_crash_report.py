@@ -84,6 +84,7 @@ def test_the_report_names_the_command_and_status_shows_it(tmp_path: Path) -> Non
         assert "SIGSEGV" not in advice()
 
 
+@pytest.mark.extended
 def test_a_structured_log_gets_the_report_as_one_record(tmp_path: Path) -> None:
     log, port = tmp_path / "log", free_port()
     with running(tmp_path, port, "node", "--set", f"logfile={log}") as process:

@@ -44,6 +44,7 @@ def test_pymemcache_and_redis_py_share_a_node() -> None:
         cache.close()
 
 
+@pytest.mark.extended
 def test_a_member_of_a_cluster_has_no_such_port(tmp_path: Path) -> None:
     words = [sys.executable, "-m", "node", "--cluster", "--port", str(free_port()), "--dir", str(tmp_path)]
     done = subprocess.run(

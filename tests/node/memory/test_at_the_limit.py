@@ -20,14 +20,14 @@ def test_more_random_requests():
     assert [each for seed in range(100, 200) for each in problems(seed)] == []
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("compression", ["value", "debug"])
 @pytest.mark.parametrize("count", [2, pytest.param(12, marks=pytest.mark.long)])
 def test_random_requests_with_compression(count, compression):
     assert [each for seed in range(count) for each in problems(seed, compression=compression)] == []
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize(("seed", "compression"), [(15, ""), (17, "value"), (8, "debug")])
 def test_a_long_run_of_one_kind_of_write(seed, compression):
     assert run_problems(seed, compression) == []

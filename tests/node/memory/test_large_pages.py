@@ -58,6 +58,7 @@ def test_growing_sets_keep_their_members(client):
     assert [client.eval(each, 0, command) for command in ("sadd", "sismember")] == [60_000] * 2
 
 
+@pytest.mark.extended
 def test_a_large_value_is_unmapped_completely(client, tmp_path):
     client.setrange("key", 17_000_000, "x")
     client.delete("key")

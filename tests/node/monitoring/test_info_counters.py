@@ -221,7 +221,7 @@ class FewFiles(NodeServer):
         return ["prlimit", "--nofile=200:200", *super().command(directory)]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_more_clients_than_open_files() -> None:
     assert resource.getrlimit(resource.RLIMIT_NOFILE)[1] >= 200
     with FewFiles() as server, server.connect() as wire:

@@ -11,7 +11,7 @@ from bench.fairness import targets
 from bench.harness.servers import grapevine_kind
 from tests.support.protocol import request, split_replies
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.extended
 
 MB = 1 << 20
 TRANSPORTS = ["plain", "tls", "proxy"]
@@ -52,7 +52,6 @@ def until_closed(link):
     return b"".join(iter(lambda: link.recv(MB), b""))
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("transport", TRANSPORTS)
 @pytest.mark.parametrize("queued", [False, True], ids=["one command", "a transaction"])
 def test_a_client_that_sends_too_much_is_told(servers, directory, transport, queued):

@@ -102,7 +102,7 @@ async def fill(address: Address) -> Address:
     return address
 
 
-@pytest.fixture(params=[0, 3], ids=["server", "cluster"])
+@pytest.fixture(params=[0, pytest.param(3, marks=pytest.mark.extended)], ids=["server", "cluster"])
 async def address(nursery, tmp_path, request) -> Address:
     if request.param:
         return await fill((await start_ours(nursery, tmp_path, request.param)).address)

@@ -293,6 +293,7 @@ def test_a_second_node_leaves_the_directory_alone(node, tmp_path):
     assert not wrong_values(node.client, KEYS)
 
 
+@pytest.mark.extended
 def test_a_read_only_disk_is_refused_at_the_start(tmp_path):
     assert "Read-only file system" in refusal(OnOwnDisk(tmp_path, "ro"))
 
@@ -310,6 +311,7 @@ def test_parameters_that_do_not_fit_together_stop_the_start(tmp_path, settings, 
     assert text in refusal(Lasting(tmp_path, *settings.split()))
 
 
+@pytest.mark.extended
 def test_bad_parameters_change_nothing_while_running(node):
     before = node.client.config_get("*tiering*", "maxmemory")
     for change in (

@@ -9,7 +9,7 @@ from client.ports import free_port
 from tests.support.tiering import MB, fill, is_cold, tiered_node, tiering
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.extended
 COUNT = 1_000
 PAD = "x" * 20_000
 IDS = range(COUNT)
@@ -68,7 +68,6 @@ def test_nor_does_one_over_many_sketches(node, command):
 
 
 @pytest.mark.parametrize("kind", ["S", "Z"])
-@pytest.mark.extended
 def test_nor_does_a_union(node, kind):
     shared, names = [b"%d" % number * 100 for number in range(100, 150)], [f"part:{number}" for number in IDS]
     pipeline = node.pipeline(transaction=False)

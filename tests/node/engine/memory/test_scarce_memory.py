@@ -413,16 +413,17 @@ def _run(script: str) -> None:
     assert (done.returncode, done.stderr) == (0, "")
 
 
+@pytest.mark.extended
 def test_a_table_that_cannot_give_up_its_directory_keeps_it() -> None:
     _run(SHRINKING)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_no_collection_without_elements_is_left_when_the_first_finds_no_memory() -> None:
     _run(ADDING)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_what_cannot_be_made_shorter_for_lack_of_memory_stays_whole() -> None:
     _run(TAKING_OUT)
 
@@ -457,17 +458,17 @@ def test_an_element_stays_in_its_source_when_the_target_finds_no_memory() -> Non
     _run(MOVING)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_command_that_finds_no_memory_leaves_no_transaction_of_effects_open() -> None:
     _run(TAGGING)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_no_new_value_stays_without_its_tags() -> None:
     _run(UNTAGGED)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_replicas_do_not_apply_the_effect_of_a_change_that_found_no_memory() -> None:
     _run(POPPING)
 

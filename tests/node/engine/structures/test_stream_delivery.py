@@ -145,7 +145,7 @@ def test_a_stream_that_has_nothing_but_pending_entries_comes_in_pieces(clock: He
 )
 @pytest.mark.parametrize(
     "already_bytes",
-    [0, 60_000, *(pytest.param(bytes, marks=pytest.mark.slow) for bytes in (20_000, 120_000, 150_000))],
+    [0, 60_000, *(pytest.param(bytes, marks=pytest.mark.extended) for bytes in (20_000, 120_000, 150_000))],
 )
 def test_what_changes_was_as_it_was(clock: HeldClock, change: list[bytes], already_bytes: int) -> None:
     """The change comes before the delivery of the stream, among its nodes, its pending entries, its ids."""
