@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from gossip.config import GossipConfig
-from gossip.messages import Ack
+from gossip.messages import INTEGER_MAX, Ack
 from gossip.vote_handover import REMEMBERED_LEASES, RollCall, StoppingMembers, voters_after_stop
 from gossip.votes import VoterSet
 from tests.support.views import topology_of
@@ -34,6 +34,7 @@ class Stop:
     def answer(self, pings):
         for ping in pings:
             assert ping.stopping
+            assert ping.sequence <= INTEGER_MAX
             if ping.target in self.sums:
                 self.call.on_ack(Ack(ping.sequence), ping.target, self.sums[ping.target])
 
@@ -133,3 +134,22 @@ def test_a_member_counts_as_stopping_until_it_is_gone_or_has_stayed(end):
     assert list(stopping.among({"a": member}, last_ms)) == ["a"]
     changed = replace(member, **{"restart": {"started_ms": 99}, "death": DEAD}.get(end, {}))
     assert not stopping.among({} if end == "removal" else {"a": changed}, last_ms + (end == "time"))
+
+
+def test_it_does_not_wait_for_a_change_that_no_majority_can_decide():
+    assert Stop(b=DEAD, c=DEAD).exits_within(0)
+
+
+def test_a_member_without_a_vote_waits_while_the_voters_change():
+    stop = Stop("e")
+    stop.learn("abc", joining="bcd")
+    assert not stop.exits_within()
+
+
+def test_the_limit_of_the_wait_begins_when_the_need_does():
+    stop = Stop(members="abc")
+    while stop.now_ms < 2 * CONFIG.propose_timeout_ms:  # as a router that still drains
+        assert stop.exits_within()
+    stop.stopping = "b"
+    assert not stop.exits_within(CONFIG.propose_timeout_ms - 20)
+    assert stop.exits_within(0)

@@ -60,7 +60,7 @@ def test_each_slot_learns_that_the_client_caches():
 async def test_replies_of_any_form_return_to_their_commands():
     for reply in (
         *(b"$4\r\n*2\r\n\r\n", b"$0\r\n\r\n", b"$-1\r\n", b"=5\r\ntxt:a\r\n", b"_\r\n", b"-ERR no\r\n"),
-        *(b"*-1\r\n", b"*0\r\n", b"*2\r\n*2\r\n:1\r\n:2\r\n~1\r\n:3\r\n", b"*2\r\n%1\r\n:1\r\n:2\r\n:3\r\n"),
+        *(b"*-1\r\n", b"*0\r\n", b"*2\r\n*2\r\n:1\r\n:2\r\n~1\r\n:3\r\n", b"*2\r\n%2\r\n" + 5 * b":1\r\n"),
     ):
         joined = await plan_of("GET a|GET b|GET a").reply([b"*2\r\n%b:9\r\n" % reply, b":8\r\n"])
         assert joined == b"*3\r\n%b:8\r\n:9\r\n" % reply
