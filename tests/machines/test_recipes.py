@@ -10,6 +10,7 @@ ELSEWHERE = {
     ("monitoring", "Alarms"): "it needs a Kubernetes with the Prometheus Operator",
     ("one-machine", "systemd and containers"): "it compiles the engine; test_page.py starts the same units",
     ("chaos", "Fault injection"): "it takes over ten minutes; tests/chaos runs short rounds",
+    ("chaos", "Hiccups, beside Valkey"): "it takes five minutes; tests/chaos runs a short round",
     ("compression", "See whether it pays"): "tests/cluster/test_compression.py runs `advise`",
     ("compression", "Turn it on"): "tests/cluster/test_compression.py runs this command",
     (
@@ -17,6 +18,7 @@ ELSEWHERE = {
         "Turn it off",
     ): "its size depends on the data; test_full_node.py turns it off",
     ("failover", "Failover"): "an overview; test_one_machine.py runs both commands under other headings",
+    ("failover", "Pauses and cuts"): "one `config set`, which other sections run with other names",
     ("hit-ratio", "Hit ratio"): "an overview; test_tutorial.py runs `advise`",
     ("memory", "Memory"): "an overview; test_tutorial.py runs these commands with another size",
     ("monitoring", "Status"): "a synopsis",

@@ -169,6 +169,7 @@ EFFECTS: Mapping[str, Callable[[Scene], bool]] = {
     "rot": lambda scene: any(machine.rotten for machine in scene.cluster.machines),
     "partition": lambda scene: bool(scene.pairs_cut()),
     "one-way": Scene.one_way,
+    "blip": lambda scene: len(scene.pairs_cut()) == 6 * 5,
     "swizzle": lambda scene: len(scene.pairs_cut()) > 10,
     "cut-link": Scene.copy_apart,
     "cut-voters": Scene.voters_apart,

@@ -120,7 +120,7 @@ def test_refusals_are_in_memcacheds_words() -> None:
 def test_requests_wait_for_the_end_of_a_pause() -> None:
     ours = Ours()
     session = ours.connect()
-    ours.engine.pause(ours.engine.monotonic_now_ms + 1_000, False)
+    ours.engine.pause(ours.engine.monotonic_now_ms + 1_000, False, "client")
     assert session.feed(b"get k\r\nset k 0 0 1\r\nx\r\nget k\r\n") == b"END\r\n"
     ours.pass_time(2_000)
     session.resume()
