@@ -33,6 +33,12 @@ def text_of(data: bytes) -> str:
     return data.decode("utf-8", "surrogateescape")
 
 
+def without_blanks(text: str) -> str:
+    """The bytes around a blank may join to a character, even to another blank."""
+    joined = text_of("".join(text.split()).encode("utf-8", "surrogateescape"))
+    return text if joined == text else without_blanks(joined)
+
+
 def loaded(text: str) -> Config:
     with tempfile.TemporaryDirectory() as place:
         (file := Path(place, "node.conf")).write_text(text)
@@ -85,8 +91,9 @@ def test_a_rewrite_that_could_not_be_read_leaves_the_file(tmp_path, name, value)
 
 @settings(max_examples=40)
 @given(DATA.map(text_of).filter(bool))
+@example("\udcc2\t\udca1")  # without the tab, these bytes are one character
 def test_the_files_of_setup_up_and_the_manager_hold_any_password_and_pattern(value):
-    user = f"bob on ~{''.join(value.split())} +get"
+    user = f"bob on ~{without_blanks(value)} +get"
     member = Layout({"h": "z"}).members({"h": "10.0.0.1"})[1]
     texts = [
         member_config(member, [member.address], value, Config.load(None, [f"user={user}"])),
@@ -112,7 +119,7 @@ def test_users_of_any_bytes_are_the_same_after_a_restart(values, in_aclfile):
         (file := Path(place, "node.conf")).write_text(f"aclfile {users}" * in_aclfile)
         node = Ours(file=file)
         for value in values:
-            word = "".join(text_of(value).replace("\0", "").split()).encode("utf-8", "surrogateescape")
+            word = without_blanks(text_of(value).replace("\0", "")).encode("utf-8", "surrogateescape")
             for rule in (b">" + value, b"~" + value, b"&" + value, b"(~%b +get)" % value, b"+get|" + word):
                 node.call(b"ACL", b"SETUSER", b"u" + value, rule)
                 node.call(b"ACL", b"SETUSER", b"all", rule)
