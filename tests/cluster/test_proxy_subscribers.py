@@ -20,7 +20,7 @@ from tests.cluster.local import grapevine, running_cluster
 from tests.support.oracle import NodeServer
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.extended
 
 SETTINGS = ("router-mode=proxy", "notify-keyspace-events=E$")
 CHANNELS = ("a", "b", "c", "__keyevent@0__:set", "__keyspace@0__:own")

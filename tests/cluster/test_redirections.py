@@ -16,8 +16,7 @@ pytestmark = pytest.mark.slow
 
 def key_of(cluster: LocalCluster, shard: int) -> str:
     """A key in the slots of the shard, counted in slot order."""
-    first = cluster.primaries()[shard]
-    line = next(each for each in cluster.whole().primaries() if each.address == first)
+    line = cluster.whole().primaries()[shard]
     return next(
         f"k{n}" for n in range(10_000) if 0 <= slot_of(f"k{n}".encode()) - line.first_slot < line.slot_count
     )

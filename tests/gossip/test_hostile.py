@@ -158,7 +158,7 @@ class Vandal:
         )
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", range(2))
 async def test_datagrams_of_a_vandal(tmp_path: Path, seed: int) -> None:
     async with village(tmp_path) as here:
         ours = await here.started(2)

@@ -1,4 +1,4 @@
-"""One real redis-server for all tests of this folder that want to compare."""
+"""Servers that the tests of a file share. A start costs less than idling through the whole run."""
 
 from collections.abc import Iterator
 
@@ -7,7 +7,7 @@ import pytest
 from tests.support.oracle import NodeServer, Ours, RedisServer, Wire
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def redis_server() -> Iterator[RedisServer]:
     if not RedisServer.is_installed():
         pytest.skip("redis-server is not on PATH: install it to compare our replies with a real server's")
@@ -39,7 +39,7 @@ def theirs(redis_server: RedisServer) -> Iterator[Wire]:
         yield wire
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def node_server() -> Iterator[NodeServer]:
     """One node process for tests that leave it as they found it."""
     with NodeServer() as server:

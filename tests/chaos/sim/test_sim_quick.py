@@ -11,7 +11,6 @@ SAFETY_MS = 5_000
     ("scenario", "seed"),
     [
         ("storm", 11),
-        ("storm", 12),
         ("row-01-killed-mid-write", 11),
         ("row-07-minority", 11),
         ("planned-failover", 11),

@@ -18,10 +18,12 @@ def test_the_rest_serves_only_if_votes_are_handed_over(routine, shape) -> None:
         Rollouts(1, shape, keeps_votes=True).run([routine])
 
 
+@pytest.mark.extended
 def test_nodes_and_routers_roll_out_and_back_side_by_side() -> None:
     Rollouts(1, (1, 1, 2)).run(["rollback"])
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("routers", [2, 5])
 @pytest.mark.parametrize("routine", [Rollouts.return_last_node, Rollouts.return_without_last_router])
 def test_a_part_of_a_stopped_cluster_returns(routine, routers) -> None:

@@ -20,7 +20,14 @@ from tests.support.in_process import HANG_UP, call, pipeline, start_node, start_
 
 OLD = {f"old:{number}" for number in range(8)} | {f"old:{{tag}}{number}" for number in range(3)}
 KEPT = {"kept:1", "kept:2", "kept:{tag}"}
-FAULTS = ("restart", "failover", "move", "move and return", "key by key", "error", "hang up")
+FAULTS = (
+    "failover",
+    "key by key",
+    *(
+        pytest.param(each, marks=pytest.mark.extended)
+        for each in ("restart", "move", "move and return", "error", "hang up")
+    ),
+)
 
 
 @pytest.fixture(autouse=True)

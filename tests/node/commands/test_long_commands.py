@@ -23,6 +23,8 @@ from tests.support.oracle import NodeServer
 from tests.support.protocol import request
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.extended
+
 ENDLESS_READ = [b"sscan", b"long", b"0", b"match", PATTERN]
 
 
@@ -124,7 +126,6 @@ def long_requests(server, client, form):
             each.result()
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("form", ["command", "script"])
 def test_nobody_starves_beside_long_requests_that_take_turns(server, client, form):
     client.eval("for i = 1, 200000 do redis.call('SET', 'k' .. i, 1) end", 0)
@@ -216,7 +217,6 @@ def test_what_arrives_during_a_halt_stays_in_the_socket(server, client):
 
 
 @pytest.mark.parametrize("waits_in", ["socket", "pipeline", "block"])
-@pytest.mark.extended
 def test_a_request_behind_a_script_gets_the_time_after_it(server, client, waits_in):
     spin = (
         b"local stop = os.clock() + 0.3 while os.clock() < stop do end redis.call('xadd', 's', '*', 'f', 1)"
@@ -486,7 +486,6 @@ def test_an_aggregation_in_a_transaction_halts_in_its_stages(server, client):
         assert client.client_kill_filter(_id=running(client, "ft.aggregate")) == 1
 
 
-@pytest.mark.extended
 def test_an_expression_halts_within_one_row(server, client):
     client.execute_command("ft.create", "index", "schema", "t", "tag")
     client.hset("hash", "text", LONG * 20)
@@ -497,7 +496,6 @@ def test_an_expression_halts_within_one_row(server, client):
         assert client.client_kill_filter(_id=slow_id) == 1
 
 
-@pytest.mark.extended
 def test_info_indexes_no_key_during_a_halt(server, client):
     client.eval("for n = 1, 50000 do redis.call('hset', n, 'n', n) end", 0)
     with sent(server, b"ft.create index schema n numeric".split(), ENDLESS_READ):

@@ -48,6 +48,7 @@ def ranges_of(peer: str) -> dict[str, tuple[int, int]]:
     return found
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("peer", peers("redis-8.8", "valkey-9"))
 async def test_every_pair_of_ends_starts_and_serves(nursery, tmp_path, peer: str) -> None:
     """Two numbers differ in some bit, so choosing the ends by each bit gives every pair all four cases."""

@@ -257,6 +257,7 @@ async def test_we_start_from_their_files(nursery, other, peer, form, tmp_path):
     assert await contents(await load(nursery, tmp_path, form)) == await contents(other)
 
 
+@pytest.mark.extended
 @every_peer
 @pytest.mark.parametrize("form", ["rdb", "aof"])
 async def test_they_start_from_our_files(node, peer, form, tmp_path):

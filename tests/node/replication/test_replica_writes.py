@@ -20,9 +20,16 @@ def state(ours: Ours) -> object:
     return digest(ours.engine.keyspace), ours.call(b"FUNCTION", b"LIST")
 
 
-@pytest.fixture(params=[True, False], ids=["in a cluster", "stand-alone"])
-def ours(request: pytest.FixtureRequest) -> Ours:
+@pytest.fixture(scope="module", params=[True, False], ids=["in a cluster", "stand-alone"])
+def shared(request: pytest.FixtureRequest) -> Ours:
     return replica(cluster=request.param)
+
+
+@pytest.fixture
+def ours(shared: Ours) -> Ours:
+    """Each test checks that it has left the data as it was."""
+    shared.session = shared.connect()
+    return shared
 
 
 def refused(reply: bytes, *, has_keys: bool, cluster: bool) -> bool:

@@ -43,7 +43,10 @@ def data_of(node):
 
 def outcome(node, before, requests):
     """The replies to the requests, and the data afterwards."""
-    node.session.feed(b"".join(encode_command(*words) for words in [[b"FLUSHDB"], *before]))
+    node.session.feed(b"DEL a b s t\r\n")  # far cheaper than a flush, and mostly enough
+    if node.engine.keyspace.size(0):
+        node.call(b"FLUSHALL")
+    node.session.feed(b"".join(encode_command(*words) for words in before))
     return [node.session.feed(encode_command(*words)) for words in requests], data_of(node)
 
 

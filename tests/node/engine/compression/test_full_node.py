@@ -95,6 +95,7 @@ def test_it_holds_the_keys_that_the_trial_has_foreseen(policy):
     assert audit(node.engine.keyspace) == []
 
 
+@pytest.mark.extended
 def test_reads_cost_no_key():
     node = filled()
     names = node.value(b"KEYS", b"*")
@@ -226,6 +227,7 @@ def test_each_namespace_and_database_has_its_dictionary_until_it_is_flushed():
     assert (figure(node, "dictionaries"), figure(node, "dictionary_bytes")) == (0, 0)
 
 
+@pytest.mark.extended
 def test_a_new_format_gets_a_new_dictionary():
     node = filled("allkeys-lru")
     count = node.engine.keyspace.size(0)

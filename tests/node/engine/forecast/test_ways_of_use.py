@@ -18,6 +18,7 @@ def marked(names):
     return [pytest.param(name, marks=() if name in QUICK else pytest.mark.extended) for name in names]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", marked(WAYS))
 def test_a_way_hits_as_get_and_set_do_and_its_forecast_holds(name):
     assert measured(name)[0] == pytest.approx(measured("GET, SET")[0], abs=0.02)
