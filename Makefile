@@ -31,7 +31,7 @@ manage: ## build, and serve the Amazon ElastiCache API with clusters on this mac
 # Four workers suit two cores: the cluster tests mostly wait for timeouts.
 test: ## build and run the short tests, in four processes (ARGS="-n 0": in one)
 	$(PREPARE) test
-	@$(BIN)/python -m pytest -n 4 --dist loadfile --no-loadscope-reorder -m "not ($(LONG))" $(ARGS)
+	@$(BIN)/python -m pytest -n 4 --dist loadfile --no-loadscope-reorder --hypothesis-profile=repeatable -m "not ($(LONG))" $(ARGS)
 
 long: ## run the tests that make test leaves out: the costly ones, and those that depend on time
 	$(PREPARE) test

@@ -20,8 +20,14 @@ pytest.register_assert_rewrite("tests.support")
 
 # A busy machine takes far longer for an example than a quiet one: time proves nothing, and a test that
 # fails for it is noise. What must be quick is counted, not timed.
-# Outside of CI each run draws new examples, so half as many do.
-settings.register_profile("house", deadline=None, max_examples=100 if os.environ.get("CI") else 50)
+settings.register_profile("house", deadline=None, suppress_health_check=[HealthCheck.too_slow])
+# `make test` gives one verdict for one commit. `make quick`, `make long` and plain pytest draw new examples.
+settings.register_profile(
+    "repeatable",
+    settings.get_profile("house"),
+    derandomize=True,
+    max_examples=100 if os.environ.get("CI") else 50,
+)
 # mutmut runs the tests several times in one process, and needs no minimal example of a failure.
 settings.register_profile(
     "mutants", deadline=None, derandomize=True, max_examples=25, phases=(Phase.explicit, Phase.generate),
