@@ -64,7 +64,10 @@ class Cluster:
         """Starts a process that was added before."""
         with inside(next(number for number in MACHINES if host(number) == address.host)):
             log = self.home(address) / "log"
-            self.processes[address] = ServerProcess(str(address), self._commands[address], log)
+            # Linux shares the processors out by session, and the clients must not starve the servers.
+            self.processes[address] = ServerProcess(
+                str(address), self._commands[address], log, start_new_session=True
+            )
 
     async def wait_started(self) -> None:
         """Raises ServerFailed if a process ends or does not answer."""

@@ -86,9 +86,10 @@ async def _starved(
 @asynccontextmanager
 async def _killed(clusters: Sequence[Cluster]) -> AsyncIterator[None]:
     for cluster in clusters:
-        cluster.processes[cluster.victim].kill_and_wait()
+        cluster.processes[cluster.victim].kill()
     yield
     for cluster in clusters:
+        cluster.processes[cluster.victim].wait()
         cluster.start(cluster.victim)
 
 

@@ -33,7 +33,7 @@ def test_a_short_pause_costs_only_time() -> None:
         machine.check_available()
     except machine.Unavailable as error:
         pytest.skip(str(error))
-    run = grapevine("chaos", "hiccups", "--kinds", "pause-primary", "--set", "lease-ms=5000", timeout_s=300)
+    run = grapevine("chaos", "hiccups", "--kinds", "pause-primary", timeout_s=300)
     assert run.returncode == 0, run.stdout + run.stderr
     names, _, *rows = (
         [cell.strip() for cell in line.split("|")] for line in run.stdout.splitlines() if line.startswith("|")
