@@ -26,8 +26,8 @@ from gossip.errors import PeerError
 from gossip.member_core import MemberCore
 from gossip.messages import ID_BYTES, Ack, Address, Codec, Fetch, MemberRecord, ProbeFor
 from gossip.pacing import SMALL_CLUSTER
-from gossip.tcp_exchanges import connect, read_half
-from gossip.transport import FrameReader, family_of, resolve, send_frame
+from gossip.tcp_exchanges import read_half
+from gossip.transport import FrameReader, connect, family_of, resolve, send_frame
 
 MEMBERS_ASKED: Final = 5
 NEIGHBOURS_ASKED: Final = 3

@@ -79,6 +79,7 @@ class Statistics:
         awareness: our health score; 0 is healthy.
         news_waiting: the updates in the gossip queue.
         sealed: whether our messages are encrypted.
+        without_udp: the bus addresses whose datagrams reach us only over TCP at present.
     """
 
     datagrams_in: int
@@ -89,6 +90,7 @@ class Statistics:
     awareness: int
     news_waiting: int
     sealed: bool
+    without_udp: tuple[Address, ...] = ()
 
 
 class Membership(ABC):

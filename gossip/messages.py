@@ -334,9 +334,23 @@ class MeetAnswer:
     claim: MemberRecord
 
 
+@dataclass(frozen=True, slots=True)
+class TunnelHello:
+    """Begins a tunnel, and is repeated both in it and by UDP (tunnels.py). Since 0.10.
+
+    Attributes:
+        host, bus_port: the sender's bus, which a connection's own address does not tell.
+        misses_answers: the receiver should open a tunnel in return.
+    """
+
+    host: str
+    bus_port: int
+    misses_answers: bool
+
+
 Message: TypeAlias = (
     Ping | Ack | ProbeFor | Nack | News | PortRefused | Forgot | LeaseRequest | LeaseGrant
-    | LeaseRelease | RegisterRound | Exchange | Fetch | Meet | MeetAnswer
+    | LeaseRelease | RegisterRound | Exchange | Fetch | Meet | MeetAnswer | TunnelHello
 )  # fmt: skip
 
 
@@ -571,6 +585,7 @@ WIRE: Final[dict[int, tuple[type[Any], tuple[_Field, ...]]]] = {
     13: (Meet, (_RECORD, _FLAG, _FLAG, _FLAG)),
     14: (MeetAnswer, (_TEXT, _LONG_TEXT, _RECORD)),
     15: (Forgot, (_INTEGER,)),
+    16: (TunnelHello, (_TEXT, _PORT, _FLAG)),
 }
 """Type numbers: append only, never reuse one."""
 

@@ -2,6 +2,7 @@
 
     UDP socket --decode--> MemberCore --actions--> UDP socket, port checks, state exchanges
     TCP listener --------> TcpExchanges: meetings, exchanges, registers, rounds too big for a datagram
+                           Tunnels: datagrams, while UDP does not arrive
     state file <---------- Persist; the messages that waited for it are sent afterwards
 
 One task reads the UDP socket and then drives the timers, so a reply that waits in the socket never counts as
@@ -16,15 +17,11 @@ from __future__ import annotations
 
 import logging
 import secrets
-import select
-import socket
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import closing
 from dataclasses import dataclass, field, replace
-from functools import lru_cache
-from itertools import chain, islice
 from pathlib import Path
 from random import Random
 from typing import Final
@@ -68,6 +65,7 @@ from gossip.messages import (
     Meta,
     RegisterNews,
     RegisterRound,
+    TunnelHello,
 )
 from gossip.pacing import SMALL_CLUSTER, pause_ms, without_repeats
 from gossip.recovery_register import RECOVERY_REGISTER
@@ -79,7 +77,8 @@ from gossip.state import Encryption, StateError
 from gossip.state_writer import StateWriter
 from gossip.tcp_exchanges import ExchangeHost, MeetRefused, TcpExchanges
 from gossip.topology import Topology
-from gossip.transport import Datagrams, family_of, resolve
+from gossip.transport import DatagramSockets, family_of, resolve
+from gossip.tunnels import TunnelHost, Tunnels
 from gossip.votes import VOTERS, MessageError, Plain, Value, VoterSet
 
 __all__ = [
@@ -197,6 +196,7 @@ class Service(Membership):
             raise self._state_writer.unusable(str(error)) from error
         self._datagrams: DatagramSockets | None = None
         self._conversations: TcpExchanges | None = None
+        self._tunnels: Tunnels | None = None
         self._nap = trio.CancelScope()
         self._changed = trio.Event()
         self._to_write = trio.Event()
@@ -263,6 +263,7 @@ class Service(Membership):
             awareness=self.core.detector.awareness.score,
             news_waiting=len(self.core.detector.news),
             sealed=self._seal.seals,
+            without_udp=() if self._tunnels is None else self._tunnels.without_udp(),
         )
 
     # -- commands ---------------------------------------------------------------------------------------
@@ -420,8 +421,9 @@ class Service(Membership):
                 self.core.update_meta(replace(self.core.meta, host=host), boottime_ms())
                 await self._state_writer.save(self.core.saved_state)
                 async with trio.open_nursery() as nursery:
+                    self._tunnels = tunnels = Tunnels(self._tunnel_host(), nursery)
                     self._conversations = TcpExchanges(
-                        self.config, self._exchange_host(), Random(self._rng.getrandbits(64)), nursery
+                        self.config, self._exchange_host(tunnels), Random(self._rng.getrandbits(64)), nursery
                     )
                     nursery.start_soon(self._drive)
                     nursery.start_soon(self._write)
@@ -432,7 +434,7 @@ class Service(Membership):
                     self.carry_out()
                     task_status.started(self.bus_port)
             finally:
-                self._conversations = None
+                self._conversations = self._tunnels = None
                 if self._datagrams is not None:
                     self._datagrams.close()
                     self._datagrams = None
@@ -475,7 +477,18 @@ class Service(Membership):
             ) from error
         return listeners
 
-    def _exchange_host(self) -> ExchangeHost:
+    def _tunnel_host(self) -> TunnelHost:
+        return TunnelHost(
+            codec=self._codec,
+            detector=self.core.detector,
+            now_ms=boottime_ms,
+            post=self._post,
+            receive=self._on_tunnelled,
+            on_closed=self._on_tunnel_closed,
+            admit=self._admit,
+        )
+
+    def _exchange_host(self, tunnels: Tunnels) -> ExchangeHost:
         return ExchangeHost(
             codec=self._codec,
             speak=self.core.detector.envelope,
@@ -489,6 +502,7 @@ class Service(Membership):
             on_message=self._on_frame,
             drop=self._drop,
             admit=self._admit,
+            tunnels=tunnels,
         )
 
     async def _drive(self) -> None:
@@ -519,7 +533,8 @@ class Service(Membership):
         now_ms = boottime_ms()
         sent_before = self._counts["out"]
         for address in datagrams.take_unreachable():
-            self.core.datagram_refused(address, now_ms)
+            if self._tunnels is None or not self._tunnels.reaches(address):  # else a firewall has refused it
+                self.core.datagram_refused(address, now_ms)
         self.core.tick(now_ms)
         self.carry_out()
         return self._counts["out"] != sent_before
@@ -551,16 +566,35 @@ class Service(Membership):
 
     # -- receiving --------------------------------------------------------------------------------------
 
-    def _on_datagram(self, data: bytes, source: Address) -> None:
+    def _on_datagram(self, data: bytes, source: Address, *, by_udp: bool = True) -> Envelope | None:
+        """Returns None if the datagram is dropped."""
         self._counts["in"] += 1
         self._counts["bytes_in"] += len(data)
         try:
-            self._admit(source)
+            if by_udp:  # a tunnel is admitted by the address of its connection
+                self._admit(source)
             envelope = self._codec.decode(data, self.config.datagram_bytes_max)
-            self.core.on_message(envelope, source, boottime_ms())
+            if self._tunnels is not None:
+                self._tunnels.heard(envelope, source, by_udp=by_udp)
+            if not isinstance(envelope.message, TunnelHello):
+                self.core.on_message(envelope, source, boottime_ms())
         except PeerError as error:
             replaced = error.reason in ("cluster", "seal") and self._answer_predecessor(data, source)
             self._drop(error.reason, source, REPLACED if replaced else str(error))
+            return None
+        return envelope
+
+    def _on_tunnelled(self, data: bytes, source: Address) -> Envelope | None:
+        if self._left:
+            return None
+        envelope = self._on_datagram(data, source, by_udp=False)
+        self.carry_out()
+        return envelope
+
+    def _on_tunnel_closed(self, member_id: str) -> None:
+        """Its process may have ended, and the tunnel's last datagrams have then overridden our evidence."""
+        self.core.detector.check_port(member_id, boottime_ms())
+        self.carry_out()
 
     def _answer_predecessor(self, data: bytes, source: Address) -> bool:
         """Sends the notice of our recovery if the datagram comes from a cluster that it replaced."""
@@ -579,6 +613,8 @@ class Service(Membership):
             raise PeerError("network", NOT_ADMITTED)
 
     def _on_frame(self, envelope: Envelope, source: Address) -> None:
+        if self._tunnels is not None:
+            self._tunnels.heard(envelope, source, by_udp=False)
         self.core.on_message(envelope, (source[0], 0), boottime_ms())  # a connection's port is not its bus
         self.carry_out()
 
@@ -606,31 +642,34 @@ class Service(Membership):
 
     def carry_out(self) -> None:
         """Carries out the core's actions and reschedules the timer. Does nothing before `run`."""
-        conversations = self._conversations
-        if conversations is None:
+        conversations, tunnels = self._conversations, self._tunnels
+        if conversations is None or tunnels is None:
             return
         now_ms = boottime_ms()
         for action in self.core.actions(now_ms):
-            self._act(action, conversations)
+            self._act(action, conversations, tunnels)
         # The core may have set an earlier timer, so shorten the driving task's current sleep.
         due_s = trio.current_time() + (self.core.next_due_ms() - now_ms) / 1000
         self._nap.deadline = min(self._nap.deadline, due_s)
 
-    def _act(self, action: Action, conversations: TcpExchanges) -> None:  # noqa: C901 (a table)
-        if isinstance(action, Send):
-            data = self._codec.encode(action.envelope)
-            if len(data) <= self.config.datagram_bytes_max:
-                self._post(data, action.address)
-            else:
-                self._dropped["send"] += 1
-        elif isinstance(action, Deliver):
-            data = self._codec.encode(action.envelope)
-            if len(data) <= self.config.datagram_bytes_max:
-                self._post(data, action.address)
-            elif not self._is_early_repeat(action):
-                conversations.deliver_soon(self._codec.encode(action.envelope, frame=True), action.address)
+    def _send(self, action: Send | Deliver, conversations: TcpExchanges, tunnels: Tunnels) -> None:
+        data = self._codec.encode(action.envelope)
+        if len(data) <= self.config.datagram_bytes_max:
+            self._post(data, action.address)
+            tunnels.sent(action.envelope, action.address)
+        elif isinstance(action, Send):
+            self._dropped["send"] += 1
+        elif not self._is_early_repeat(action):
+            conversations.deliver_soon(self._codec.encode(action.envelope, frame=True), action.address)
+            tunnels.expect_answer(action.envelope, action.address)
+
+    def _act(self, action: Action, conversations: TcpExchanges, tunnels: Tunnels) -> None:
+        if isinstance(action, (Send, Deliver)):
+            self._send(action, conversations, tunnels)
         elif isinstance(action, SendNotice):
-            self._post(self._codec.of(action.cluster_id).encode(action.envelope), action.address)
+            notice = self._codec.of(action.cluster_id).encode(action.envelope)
+            if not tunnels.turn_away(notice, action.address):
+                self._post(notice, action.address)
         elif isinstance(action, Persist):
             self._persist_wanted = True
             self._to_write.set()
@@ -744,76 +783,3 @@ class Service(Membership):
             self.carry_out()
             self.core.role.removed()
             await self._move(secrets.token_hex(ID_BYTES), (), VoterSet(1, (self.id,)), {})
-
-
-class DatagramSockets:
-    """Combines a member's UDP sockets, one for each listening address. The caller must `close` it.
-
-    Raises (construction):
-        OSError: an address cannot be bound; nothing is left open.
-    """
-
-    def __init__(self, hosts: Sequence[str], port: int) -> None:
-        self._sockets: dict[str, Datagrams] = {}
-        self._any: select.epoll | None = None
-        try:
-            for host in dict.fromkeys(hosts):
-                self._sockets[host] = Datagrams(host, port)
-            if len(self._sockets) > 1:  # the epoll descriptor is readable when any socket is
-                self._any = select.epoll()
-                for each in self._sockets.values():
-                    self._any.register(each.fileno(), select.EPOLLIN)
-        except BaseException:
-            self.close()
-            raise
-        self._only = next(iter(self._sockets.values())) if len(self._sockets) == 1 else None
-
-    async def wait_readable(self) -> None:
-        """Returns when a datagram or an error report is there. A checkpoint."""
-        if self._any is None:
-            assert self._only is not None
-            await self._only.wait_readable()
-        else:
-            await trio.lowlevel.wait_readable(self._any.fileno())
-
-    def receive(self, bytes_max: int, count_max: int) -> Iterator[tuple[bytes, Address]]:
-        """As `Datagrams.receive`, across all sockets."""
-        if self._only is not None:
-            return self._only.receive(bytes_max, count_max)
-        waiting = (each.receive(bytes_max, count_max) for each in self._sockets.values())
-        return islice(chain.from_iterable(waiting), count_max)
-
-    def send(self, data: bytes, address: Address) -> bool:
-        """As `Datagrams.send`, from the address at which the receiver can answer."""
-        if self._only is not None:
-            return self._only.send(data, address)
-        best = self._sockets.get(_source_for(address[0]))
-        if best is not None:
-            return best.send(data, address)
-        return any(each.send(data, address) for each in self._sockets.values())
-
-    def take_unreachable(self) -> list[Address]:
-        """The addresses that caused an ICMP port unreachable since the last call, each once."""
-        gone: dict[Address, None] = {}
-        for each in self._sockets.values():
-            if each.unreachable:
-                gone.update(dict.fromkeys(each.unreachable))
-                each.unreachable = []
-        return list(gone)
-
-    def close(self) -> None:
-        if self._any is not None:
-            self._any.close()
-        for each in self._sockets.values():
-            each.close()
-
-
-@lru_cache(maxsize=4096)
-def _source_for(host: str) -> str:
-    """The local address that the kernel would use to reach `host`; '' without a route. Sends nothing."""
-    try:
-        with socket.socket(family_of(host), socket.SOCK_DGRAM) as asked:
-            asked.connect((host, 9))
-            return str(asked.getsockname()[0])
-    except (OSError, ValueError):
-        return ""

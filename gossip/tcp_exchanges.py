@@ -41,7 +41,8 @@ from gossip.messages import (
     RegisterNews,
     RegisterRound,
 )
-from gossip.transport import FrameReader, family_of, resolve, send_frame
+from gossip.transport import FrameReader, connect, resolve, send_frame
+from gossip.tunnels import Tunnels
 from gossip.views import check_content
 from gossip.votes import VOTERS, MessageError, Value, VoterSet
 
@@ -82,6 +83,7 @@ class ExchangeHost:
         on_message: handles any other message that arrives over TCP.
         drop: counts and logs a peer's invalid message.
         admit: raises PeerError for an address that may not connect.
+        tunnels: takes over a connection after an empty frame.
     """
 
     codec: Codec
@@ -96,6 +98,7 @@ class ExchangeHost:
     on_message: Callable[[Envelope, Address], None]
     drop: Callable[[str, Address, str], None]
     admit: Callable[[Address], None]
+    tunnels: Tunnels
 
 
 class TcpExchanges:
@@ -322,18 +325,28 @@ class TcpExchanges:
                 self._host.admit(source)
                 if self._connections.available_tokens < 1:
                     raise PeerError("size", f"more than {self._config.connections_max} connections")
+                reader = self._reader(stream)
                 async with self._connections:
-                    reader = self._reader(stream)
-                    while True:
-                        with trio.fail_after(self._config.frame_timeout_ms / 1000):
-                            frame = await reader.next()
-                            if frame is None:
-                                return
-                            await self._answer(stream, reader, frame, source, may_meet=True)
+                    first = await self._answer_all(stream, reader, source)
+                if first is not None:  # tunnels last, so they have a limit of their own
+                    await self._host.tunnels.serve(reader, first, source)
         except PeerError as error:
             self._host.drop(error.reason, source, str(error))
         except (OSError, trio.TooSlowError, trio.BrokenResourceError) as error:
             _log.debug("connection from %s:%s ended: %r", *source, error)
+
+    async def _answer_all(
+        self, stream: trio.SocketStream, reader: FrameReader, source: Address
+    ) -> Envelope | None:
+        """Returns None at the connection's end, or the first datagram if it becomes a tunnel."""
+        while True:
+            with trio.fail_after(self._config.frame_timeout_ms / 1000):
+                frame = await reader.next()
+                if frame is None:
+                    return None
+                if not frame:
+                    return await self._host.tunnels.accept(stream, reader, source)
+                await self._answer(stream, reader, frame, source, may_meet=True)
 
     async def _answer(
         self, stream: trio.SocketStream, reader: FrameReader, frame: bytes, source: Address, *, may_meet: bool
@@ -418,26 +431,6 @@ class TcpExchanges:
         await self._send_half(stream)
         sender, (records, registers) = await self._listen_half(reader, self._host.codec)
         self._host.take(sender, records, registers)
-
-
-async def connect(address: Address) -> trio.SocketStream:
-    """Opens a connection to a member's bus.
-
-    Raises:
-        OSError: the connection failed.
-        PeerError: the host is not an IP address.
-    """
-    try:
-        family = family_of(address[0])
-    except ValueError:  # the host came from a peer, and we resolve no names for peers
-        raise PeerError("malformed", f"{address[0]!r} is not an IP address") from None
-    connection = trio.socket.socket(family)
-    try:
-        await connection.connect(address)
-        return trio.SocketStream(connection)
-    except BaseException:
-        connection.close()
-        raise
 
 
 async def _read(reader: FrameReader, codec: Codec, frame_bytes_max: int) -> Envelope:

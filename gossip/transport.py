@@ -1,6 +1,6 @@
 """Sends and receives UDP datagrams and TCP frames. Part of the trio shell.
 
-Datagrams go through one non-blocking UDP socket on the bus port, frames through short TCP connections to the
+Datagrams go through one non-blocking UDP socket on the bus port, frames through TCP connections to the
 same port number. The UDP socket asks the kernel to report ICMP errors (IP_RECVERR): "port unreachable" from
 a peer's machine is the quickest sign that its process may have ended, and it costs nothing. A firewall can
 send the same, so proof needs kernel.py.
@@ -11,10 +11,12 @@ interrupts a frame, the connection is unusable and must be closed.
 
 import errno
 import ipaddress
+import select
 import socket
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import lru_cache
+from itertools import chain, islice
 from typing import Final
 
 import trio
@@ -154,9 +156,107 @@ class Datagrams:
                         self.unreachable.append((about[0], about[1]))
 
 
+class DatagramSockets:
+    """Combines a member's UDP sockets, one for each listening address. The caller must `close` it.
+
+    Raises (construction):
+        OSError: an address cannot be bound; nothing is left open.
+    """
+
+    def __init__(self, hosts: Sequence[str], port: int) -> None:
+        self._sockets: dict[str, Datagrams] = {}
+        self._any: select.epoll | None = None
+        try:
+            for host in dict.fromkeys(hosts):
+                self._sockets[host] = Datagrams(host, port)
+            if len(self._sockets) > 1:  # the epoll descriptor is readable when any socket is
+                self._any = select.epoll()
+                for each in self._sockets.values():
+                    self._any.register(each.fileno(), select.EPOLLIN)
+        except BaseException:
+            self.close()
+            raise
+        self._only = next(iter(self._sockets.values())) if len(self._sockets) == 1 else None
+
+    async def wait_readable(self) -> None:
+        """Returns when a datagram or an error report is there. A checkpoint."""
+        if self._any is None:
+            assert self._only is not None
+            await self._only.wait_readable()
+        else:
+            await trio.lowlevel.wait_readable(self._any.fileno())
+
+    def receive(self, bytes_max: int, count_max: int) -> Iterator[tuple[bytes, Address]]:
+        """As `Datagrams.receive`, across all sockets."""
+        if self._only is not None:
+            return self._only.receive(bytes_max, count_max)
+        waiting = (each.receive(bytes_max, count_max) for each in self._sockets.values())
+        return islice(chain.from_iterable(waiting), count_max)
+
+    def send(self, data: bytes, address: Address) -> bool:
+        """As `Datagrams.send`, from the address at which the receiver can answer."""
+        if self._only is not None:
+            return self._only.send(data, address)
+        best = self._sockets.get(_source_for(address[0]))
+        if best is not None:
+            return best.send(data, address)
+        return any(each.send(data, address) for each in self._sockets.values())
+
+    def take_unreachable(self) -> list[Address]:
+        """The addresses that caused an ICMP port unreachable since the last call, each once."""
+        gone: dict[Address, None] = {}
+        for each in self._sockets.values():
+            if each.unreachable:
+                gone.update(dict.fromkeys(each.unreachable))
+                each.unreachable = []
+        return list(gone)
+
+    def close(self) -> None:
+        if self._any is not None:
+            self._any.close()
+        for each in self._sockets.values():
+            each.close()
+
+
+@lru_cache(maxsize=4096)
+def _source_for(host: str) -> str:
+    """The local address that the kernel would use to reach `host`; '' without a route. Sends nothing."""
+    try:
+        with socket.socket(family_of(host), socket.SOCK_DGRAM) as asked:
+            asked.connect((host, 9))
+            return str(asked.getsockname()[0])
+    except (OSError, ValueError):
+        return ""
+
+
+async def connect(address: Address) -> trio.SocketStream:
+    """Opens a connection to a member's bus.
+
+    Raises:
+        OSError: the connection failed.
+        PeerError: the host is not an IP address.
+    """
+    try:
+        family = family_of(address[0])
+    except ValueError:  # the host came from a peer, and we resolve no names for peers
+        raise PeerError("malformed", f"{address[0]!r} is not an IP address") from None
+    connection = trio.socket.socket(family)
+    try:
+        await connection.connect(address)
+        return trio.SocketStream(connection)
+    except BaseException:
+        connection.close()
+        raise
+
+
+def framed(data: bytes) -> bytes:
+    """The frame with this content."""
+    return len(data).to_bytes(LENGTH_BYTES, "big") + data
+
+
 async def send_frame(stream: trio.abc.SendStream, data: bytes) -> None:
     """Sends one frame. If this is cancelled or fails, the caller must close the stream."""
-    await stream.send_all(len(data).to_bytes(LENGTH_BYTES, "big") + data)
+    await stream.send_all(framed(data))
 
 
 class FrameReader:

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from client.ports import free_port
-from gossip.service import DatagramSockets
+from gossip.transport import DatagramSockets
 
 
 async def received(sockets: DatagramSockets) -> list[tuple[bytes, str]]:

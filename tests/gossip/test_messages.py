@@ -145,6 +145,7 @@ def test_numbers_are_never_reassigned() -> None:
         13: "Meet",
         14: "MeetAnswer",
         15: "Forgot",
+        16: "TunnelHello",
     }
 
 

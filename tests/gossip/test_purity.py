@@ -14,6 +14,7 @@ SHELLS = (
     "service",
     "transport",
     "tcp_exchanges",
+    "tunnels",
     "duplicate_check",
     "kernel",
     "state_writer",

@@ -26,6 +26,7 @@ Record = Callable[[str, float], None]
 QUORUM = "write-durability=quorum"
 OTHERS = (*REPLICAS, *ROUTERS)
 DEAF = ("INPUT -s {peer} -j DROP",)
+DEAF_BUS = tuple(f"INPUT -s {{peer}} -p {each} --dport 17000 -j DROP" for each in ("udp", "tcp"))
 DROP = (*DEAF, "OUTPUT -d {peer} -j DROP")
 RESET = ("INPUT -s {peer} -p tcp -j REJECT --reject-with tcp-reset",)
 REJECT = (*RESET, "INPUT -s {peer} -j REJECT", "OUTPUT -d {peer} -p udp -j REJECT")
@@ -43,7 +44,7 @@ class Cut(NamedTuple):
 
 CUTS = {
     "short-reset": Cut(REPLICAS, RESET, 0.2, 0.7),
-    "hears-no-votes": Cut(OTHERS, ("INPUT -s {peer} -p udp -j DROP",), 6, 2),
+    "hears-no-votes": Cut(OTHERS, DEAF_BUS, 6, 2),
     "hears-nobody": Cut(OTHERS, DEAF, 6, 2.5),
     "isolated-drop": Cut(OTHERS, DROP, 6, 2),
     "isolated-reject": Cut(OTHERS, REJECT, 6, 2),
