@@ -7,7 +7,15 @@ from typing import Final
 from client.connection import NoAnswer
 from client.errors import Failed
 from client.inspection.cluster_view import ClusterView, timed_out
-from client.inspection.node_view import POLL_TIMEOUT_MS, NodeView, observe, observe_all
+from client.inspection.node_view import (
+    POLL_TIMEOUT_MS,
+    NodeView,
+    Views,
+    listed_addresses,
+    observe,
+    observe_all,
+)
+from client.inspection.problems import ProblemKind, majority_problem
 from client.login import PASSWORD_VARIABLE
 from client.tls import present_tls
 from client.topology import Address, BadView
@@ -42,10 +50,21 @@ async def discover(
                 seen[address] = view = newer
             alive = {*view.routers, *(line.address for line in view.lines if not line.failed)}
             found |= await observe_all(alive.intersection(slow), BUSY_TIMEOUT_MS)
+        if majority_problem(view.info) is ProblemKind.NO_MAJORITY:
+            found |= await _unheard_routers(view, found)
         if any(_is_same(view, other) for other in found.values()):
             return view, found
         seen |= found
     return view, seen
+
+
+async def _unheard_routers(view: NodeView, asked: Views) -> dict[Address, NodeView]:
+    """The voting routers that run, although the member takes them for dead and so does not list them."""
+    down = [each for each in listed_addresses(view.info, "grapevine_voters_down") if each not in asked]
+    answered = ClusterView.of(await observe_all(down)).nodes
+    return {
+        at: each for at, each in answered.items() if each.role == "router" and each.known_ids & view.known_ids
+    }
 
 
 async def members_at(address: Address) -> dict[Address, NodeView | str]:

@@ -139,12 +139,26 @@ def majority_trouble(views: Views) -> str:
     if not kinds or not set(kinds) <= {ProblemKind.NO_MAJORITY, ProblemKind.REPLACED}:
         return ""
     info = answered[0].info
-    down = sorted(filter(None, info["grapevine_voters_down"].split(",")))
+    running = [each for each in answered if each.number("grapevine_is_voter")]
+    if 2 * len(running) > answered[0].number("grapevine_voters"):
+        return (
+            f"no majority: {len(running)} of {info['grapevine_voters']} voters run, but do not hear each"
+            " other. Open their bus ports (by default the port + 10000) for UDP and TCP, and check their"
+            " gossip keys, cluster-allow and CPU load"
+        )
+    reached = {address for each in answered for address in _addresses_of(each)}
+    down = sorted(set(info["grapevine_voters_down"].split(",")) - {"", *reached})
     return (
         f"no majority: {len(down)} of {info['grapevine_voters']} voters are down ({', '.join(down)}), so no"
         " primary gets a lease and no replica can take over. Bring them back. If they are lost for good, run"
         " grapevine recover (docs/operate/recovery.md)"
     )
+
+
+def _addresses_of(view: NodeView) -> set[str]:
+    """Where we reach a member, and how others may name it: by its own address, or with its plain port."""
+    own = [view.address, *(line.address for line in view.lines if line.id == view.id)]
+    return {f"{each.host}:{port}" for each in own for port in (each.port, view.number("tcp_port"))}
 
 
 def follow_error(view: NodeView) -> str:

@@ -219,7 +219,7 @@ def parse_view(address: Address, info: dict[str, str], cluster: dict[str, str] |
         memory_bytes=int(info.get("used_memory_rss", 0)) or int(info.get("used_memory", 0)),
         uptime_s=int(info.get("uptime_in_seconds", 0)),
         version=info.get("grapevine_version", ""),
-        routers=_routers(info),
+        routers=listed_addresses(info, "grapevine_routers"),
         lines=lines,
         ranges=ranges,
         plain=cluster is not None and info.get("cluster_enabled") == "0",
@@ -268,10 +268,10 @@ def _shape(cluster: dict[str, str]) -> ShapeView | None:
     )
 
 
-def _routers(info: dict[str, str]) -> tuple[Address, ...]:
-    """The routers' addresses; their TLS ports if this task uses TLS."""
-    plain = info.get("grapevine_routers", "")
-    found = plain if present_tls() is None else info.get("grapevine_routers_tls", plain)
+def listed_addresses(info: Mapping[str, str], name: str) -> tuple[Address, ...]:
+    """The members in this field of INFO; with their TLS ports if this task uses TLS."""
+    plain = info.get(name, "")
+    found = plain if present_tls() is None else info.get(f"{name}_tls", plain)
     return tuple(parse_address(text) for text in found.split(",") if text)
 
 

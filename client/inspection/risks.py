@@ -74,6 +74,7 @@ def find_risks(members: Views) -> list[Risk]:
         *_settings(clustered),
         *_differences([each for each in clustered if has_settings(each)]),
         *_dead_routers(clustered),
+        *_blocked_udp(clustered),
         *_clocks(clustered),
         *_expiry_clocks(views),
         *_installations(views),
@@ -192,6 +193,16 @@ def _dead_routers(views: Sequence[NodeView]) -> Iterator[Risk]:
                 f"the router {address} is down",
                 f"Start it again. If it is gone for good, run CLUSTER FORGET {member_id} on any node.",
             )
+
+
+def _blocked_udp(views: Sequence[NodeView]) -> Iterator[Risk]:
+    field = "grapevine_gossip_no_udp_from"
+    if deaf := [each for each in views if field in each.info]:
+        senders = sorted({host for each in deaf for host in each.info[field].split(",")})
+        yield Risk(
+            f"no UDP from {_first_few(senders)} reaches {_named(deaf)}, so the cluster bus uses TCP",
+            "That is slower after a lost packet. Open the bus ports (by default the port + 10000) for UDP.",
+        )
 
 
 def _clocks(views: Sequence[NodeView]) -> Iterator[Risk]:
@@ -375,6 +386,10 @@ def _grouped(views: Sequence[NodeView], field: str) -> dict[str, list[NodeView]]
 
 
 def _named(views: Sequence[NodeView]) -> str:
-    more = len(views) - MEMBERS_NAMED
-    names = ", ".join(map(str, sorted(each.address for each in views)[:MEMBERS_NAMED]))
+    return _first_few(sorted(each.address for each in views))
+
+
+def _first_few(items: Sequence[object]) -> str:
+    more = len(items) - MEMBERS_NAMED
+    names = ", ".join(map(str, items[:MEMBERS_NAMED]))
     return f"{names} and {more} more" if more > 0 else names

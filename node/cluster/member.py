@@ -76,6 +76,11 @@ class ClusterMember:
         yield "grapevine_gossip_sealed", int(statistics.sealed)
         yield "grapevine_gossip_awareness", statistics.awareness
         yield "grapevine_gossip_bytes_sent", statistics.bytes_out
+        if statistics.without_udp:
+            yield (
+                "grapevine_gossip_no_udp_from",
+                ",".join(sorted({host for host, _ in statistics.without_udp})),
+            )
         if (topology := self.topology) is not self._described:  # these fields walk all members
             self._about_routers = list(self._router_fields())
             self._about_nodes = [*self._voter_fields(), *self._placement_fields()]
@@ -117,8 +122,11 @@ class ClusterMember:
         yield "grapevine_voters", len(topology.voters)
         yield "grapevine_is_voter", int(self.id in topology.voters)
         voters = (topology.members.get(each) for each in topology.voters)
-        down = (f"{each.host}:{each.port}" for each in voters if each is not None and each.status != "alive")
-        yield "grapevine_voters_down", ",".join(sorted(down))
+        down = [each for each in voters if each is not None and each.status != "alive"]
+        yield "grapevine_voters_down", ",".join(sorted(f"{each.host}:{each.port}" for each in down))
+        if any(each.tls_port for each in down):
+            named = sorted(f"{each.host}:{client_port(each, secure=True)}" for each in down)
+            yield "grapevine_voters_down_tls", ",".join(named)
         if topology.recovery is not None:
             name = "grapevine_replaced_at" if topology.replaced else "grapevine_recovered_at"
             yield name, topology.recovery.unix_ms // 1000
