@@ -43,6 +43,7 @@ from chaos.lifecycle.kinds import (
 )
 from chaos.lifecycle.model import Failure
 from chaos.lifecycle.region import Region, owns, until
+from chaos.lifecycle.second_router import second_router
 from chaos.lifecycle.world import MAXMEMORY, World
 from client.inspection.node_view import NodeView
 from client.inspection.survivors import survey_members
@@ -198,7 +199,7 @@ class FreezePrimary(Event):
 
 
 class FreezeRouter(Event):
-    name, harm = "freeze-router", Harm.FAILURE
+    name, harm = "freeze-router", Harm.FAILURE | Harm.STALL
 
     async def happen(self, world: World, _rng: Random) -> None:
         with _frozen(_router(world.region)):
@@ -470,6 +471,20 @@ class MoveSlots(Event):
             return f"slot {slot} stays at {owner.address}: {reply!r}"
 
         await until(not_moved)
+
+
+class TwoRouters(Event):
+    """The application's neighbours also use a second router, during planned operations and a failure."""
+
+    name, harm = "two-routers", None
+
+    async def happen(self, world: World, rng: Random) -> None:
+        async with second_router(world.region, _router(world.region)) as port:
+            for events in ((PlannedFailover(), MoveSlots()), (rng.choice((KillPrimary(), FreezePrimary())),)):
+                async with world.application(events[0].harm, rng, port):
+                    for event in events:
+                        await event.happen(world, rng)
+                        await world.region.healthy()
 
 
 class Backup(Event):
@@ -850,6 +865,7 @@ EVENTS: Final[dict[str, Event]] = {
         Backup(), Restore(), RestoreFromLogs(), Flush(), Eviction(), FullDisk(), Promote(), Switch(),
         Recover(), Tiering(), StopSeveral(), ChangePersistence(), Refused(), Interrupted(), LongRequest(),
         FreezePrimary(), FreezeRouter(), StopRouter(), KillRouter(), MoveSlots(), ClearCache(), Flood(),
+        TwoRouters(),
     )
 }  # fmt: skip
 WALKS: Final[dict[str, Event]] = {

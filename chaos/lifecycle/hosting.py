@@ -14,6 +14,7 @@ from chaos.lifecycle.application.terms import PAGES, PREFIX, Harm, Server
 from chaos.lifecycle.kinds import DATABASES
 from chaos.lifecycle.model import Words
 from chaos.lifecycle.region import Region
+from client.login import Login
 from deploy.local.password import read_password
 from deploy.local.plan import proxy_port_in
 from deploy.local.tls_files import ca_file
@@ -26,6 +27,7 @@ NAMESPACES: Final[dict[str, Words]] = {
     "queue": ("DB", QUEUE_DATABASE, "EVICT", "no"),
     PAGES_NAMESPACE: ("PREFIX", PAGES, "MAXMEMORY", "40kb"),  # keeps the cache full on up to four shards
 }
+NEIGHBOUR: Final = ("neighbour", "password-of-neighbour")
 BROKEN_IN_0_8: Final = ("cache", "records", "scans")
 
 
@@ -34,15 +36,27 @@ def has_redis_py() -> bool:
     return find_spec("redis") is not None
 
 
+async def _add_neighbour(region: Region) -> None:
+    """Returns when every member knows the neighbours' user."""
+    name, password = NEIGHBOUR
+    if not await region.call(region.nodes[0], "ACL", "GETUSER", name):
+        await region.send_to(
+            region.nodes[:1], "ACL", "SETUSER", name, "on", f">{password}", "~*", "&*", "+@all"
+        )
+    for address in (region.router, *region.other_routers, *(each.address for each in region.nodes)):
+        await region.until_admitted(address, Login(name, password))
+
+
 @asynccontextmanager
 async def application(
-    region: Region, harm: Harm | None, seed: int, *, is_old: bool = False
+    region: Region, harm: Harm | None, seed: int, *, is_old: bool = False, second_port: int = 0
 ) -> AsyncIterator[None]:
     """The application works during the block, and until the cluster is healthy again.
 
     Args:
         harm: what the block may cost it. With None, it does not run.
         is_old: the released program runs, whose known faults must not count.
+        second_port: the proxy port of another router.
     Raises:
         Failure: a promise to it is broken.
     """
@@ -56,11 +70,22 @@ async def application(
     for name, options in NAMESPACES.items():
         if name.encode() not in defined:
             await region.send_to(region.nodes[:1], "NAMESPACE", "SET", name, *options)
+    if not is_old:
+        await _add_neighbour(region)
     password, ca = read_password(region.directory), str(ca_file(region.directory))
-    server = Server(region.router.host, port, password, ca, queue_database=QUEUE_DATABASE)
+    server = Server(
+        region.router.host,
+        port,
+        password,
+        ca,
+        queue_database=QUEUE_DATABASE,
+        second_port=second_port,
+        users=(NEIGHBOUR,),
+    )
     if is_old:
         harm |= Harm.FAILURE  # its router does not drain
-    with Application(server, harm, seed, without=BROKEN_IN_0_8 if is_old else ()) as running:
+    without = BROKEN_IN_0_8 if is_old else ()
+    with Application(server, harm, seed, without, has_neighbours=not is_old) as running:
         await trio.to_thread.run_sync(running.start)
         yield
         await region.healthy()

@@ -63,6 +63,7 @@ class Region:
     program: the command line that operates it.
     running: the program of its oldest process. It differs from `program` during an upgrade.
     nodes: the views of the last `healthy`.
+    other_routers: those that the launcher does not know.
     interruptions: by command, the fault that its next run meets.
     hits: how many of those faults have happened.
     """
@@ -75,6 +76,7 @@ class Region:
         self.nodes: list[NodeView] = []
         self.interruptions: dict[str, Interruption] = {}
         self.hits = 0
+        self.other_routers: list[Address] = []
         self._tls: ssl.SSLContext | None = None
 
     @property
@@ -119,6 +121,14 @@ class Region:
         """Raises NotConnected."""
         with self.entered(login):
             return await Connection.open(address, PATIENCE_S * 1000)
+
+    async def until_admitted(self, address: Address, login: Login) -> None:
+        """Waits until the member listens, and accepts the login."""
+
+        async def refused() -> None:
+            (await self.connect(address, login)).abandon()
+
+        await until(refused)
 
     async def call(self, node: NodeView, *words: bytes | str | int) -> Any:
         """The reply to one command, which may be an error. Raises NoAnswer."""
@@ -197,8 +207,9 @@ class Region:
 
     async def _troubles(self) -> list[str]:
         plan = self.record.plan(self.directory)
+        addresses = [plan.address_of(each.port) for each in plan.processes()]
         with self.entered():
-            seen = await observe_all([plan.address_of(each.port) for each in plan.processes()], 10_000)
+            seen = await observe_all(addresses + self.other_routers, 10_000)
         if troubles := find_troubles(seen, STATUS | CONVERGENCE - {ProblemKind.REPLICA_LAG}):
             return troubles
         nodes = [view for view in seen.values() if isinstance(view, NodeView) and view.role != "router"]

@@ -6,6 +6,7 @@ import time
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final
 
 import redis
@@ -101,11 +102,33 @@ class Journal:
         self.faults: dict[str, str] = {}
         self.counts = Counter[str]()
         self._clients: list[Client] = []
+        self._connections: list[Any] = []
 
     def client(self, database: int) -> Client:
         """A new client, for one thread."""
         self._clients.append(Client(self.server, database))
         return self._clients[-1]
+
+    def connection(
+        self, database: int, timeout_s: float, port: int = 0, login: tuple[str, str] | None = None
+    ) -> Any:
+        """A bare connection of redis-py, which opens when it is used. It stays with the first server."""
+        server = self.server
+        username, password = login or (None, server.password)
+        kind: Any = (
+            partial(redis.SSLConnection, ssl_ca_certs=server.ca_file) if server.ca_file else redis.Connection
+        )
+        connection = kind(
+            host=server.host,
+            port=port or server.port,
+            db=database,
+            username=username,
+            password=password,
+            socket_timeout=timeout_s,
+            decode_responses=True,
+        )
+        self._connections.append(connection)
+        return connection
 
     def point_at(self, server: Server) -> None:
         """Moves all clients to a server with the same databases and TLS."""
@@ -117,6 +140,8 @@ class Journal:
         """Ends all connections."""
         for client in self._clients:
             client.close()
+        for connection in self._connections:
+            connection.disconnect()
 
     def may_lose_keys(self, database: int) -> bool:
         """Whether the event may delete keys of this database that have no TTL."""
@@ -132,9 +157,8 @@ class Journal:
 
         A busy machine can freeze a server during a planned operation, and that costs replies at any Redis.
         """
-        if harm in self.harm:
-            return list(mishaps)
-        timeouts_s = self.timeouts_s()
-        return [
-            each for each in mishaps if any(-TIMEOUT_S <= each.at_s - at_s <= STALL_S for at_s in timeouts_s)
-        ]
+        return [each for each in mishaps if harm in self.harm or self.is_in_stall(each.at_s)]
+
+    def is_in_stall(self, at_s: float) -> bool:
+        """Whether a client timed out around this time of the monotonic clock."""
+        return any(-TIMEOUT_S <= at_s - timeout_s <= STALL_S for timeout_s in self.timeouts_s())

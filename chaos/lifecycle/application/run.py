@@ -14,6 +14,7 @@ from typing import Final, Self
 import redis
 
 from chaos.lifecycle.application.journal import Journal, Mishap, is_fenced, is_temporary, is_unanswered
+from chaos.lifecycle.application.neighbours import NEIGHBOURS
 from chaos.lifecycle.application.parts import PARTS, Part, Step, delete_pattern
 from chaos.lifecycle.application.terms import PREFIX, Harm, Server
 from chaos.lifecycle.model import Failure
@@ -30,6 +31,7 @@ class Application:
         seed: chooses keys and requests, but not their timing.
         without: the names of the parts to leave out.
         pace: the share of the usual request rate, above 0.
+        has_neighbours: the clients of neighbours.py run too. They cannot `move`.
 
     Attributes:
         counts: what happened within the promises. `errors` are those that outlasted redis-py's retries.
@@ -37,12 +39,20 @@ class Application:
     """
 
     def __init__(
-        self, server: Server, harm: Harm, seed: int = 0, without: Collection[str] = (), pace: float = 1
+        self,
+        server: Server,
+        harm: Harm,
+        seed: int = 0,
+        without: Collection[str] = (),
+        pace: float = 1,
+        *,
+        has_neighbours: bool = False,
     ) -> None:
         self._journal, self._rng = Journal(server, harm), Random(seed)
         self.counts, self.longest_wait_s = self._journal.counts, 0.0
         self._pace = pace
-        self._parts = [each(self._journal, self._rng) for each in PARTS if each.name not in without]
+        kinds = PARTS + NEIGHBOURS if has_neighbours else PARTS
+        self._parts = [each(self._journal, self._rng) for each in kinds if each.name not in without]
         self._steps = {step: part for part in self._parts for step in part.steps()}
         self._successes = Counter[Step]()
         self._refusals: dict[Part, list[Mishap]] = {part: [] for part in self._parts}

@@ -18,6 +18,8 @@ class Server:
         ca_file: with it, connections use TLS.
         cache_database: may be spread.
         queue_database: must be whole, and safe from eviction.
+        second_port: another router of the same cluster, for the neighbours; 0: there is none.
+        users: names and passwords for the neighbours, besides the default user's.
     """
 
     host: str
@@ -26,6 +28,17 @@ class Server:
     ca_file: str | None = None
     cache_database: int = 0
     queue_database: int = 1
+    second_port: int = 0
+    users: tuple[tuple[str, str], ...] = ()
+
+    @property
+    def ports(self) -> tuple[int, ...]:
+        return (self.port, self.second_port) if self.second_port else (self.port,)
+
+    @property
+    def logins(self) -> tuple[tuple[str, str] | None, ...]:
+        """None stands for the default user."""
+        return None, *self.users
 
 
 class Harm(Flag):
@@ -36,4 +49,5 @@ class Harm(Flag):
     LOST_REPLIES = auto()  # a request in flight runs, and its client does not learn it
     LOST_CACHE = auto()  # any key of the cache's database disappears
     FENCE = auto()  # the server refuses all writes, because another one has taken them over
+    STALL = auto()  # only a router stands still, so every request that was sent runs
     FAILURE = REFUSALS | LOST_REPLIES
