@@ -5,7 +5,8 @@
 
 New connections wait until the primary confirms that it serves and holds a lease. So a client sees a failover
 as one closed connection and one slow reconnect. If no node is reachable in time, the client's first command
-gets an error with the reason.
+gets an error with the reason. A client that closes meanwhile is still relayed in its turn, unless the primary
+has failed: it may have written again through another router.
 
 TLS passes through: the client sees the node's certificate.
 """
@@ -17,7 +18,7 @@ import logging
 import re
 import socket
 from collections.abc import Awaitable, Callable, Container, Iterable
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from functools import partial
 from itertools import pairwise
@@ -29,12 +30,13 @@ from client.call import call, connect
 from client.connection import NoAnswer
 from client.tls import present_tls
 from client.topology import Address, BadView, parse_info
-from node.engine.proxy.departures import has_left_unread
+from node.engine.proxy.pump import has_closed, unread_bytes
 from node.engine.requests.reply import ROUTER_NAME
 from node.engine.sockets.connections import DENIED, NOT_ALLOWED
 from node.network.client_networks import ClientNetworks
 from node.network.listeners import listening
 from node.network.overflow import SHARED_NAME
+from router.failures import failed_shards
 from router.node_identity import is_stranger
 from router.relay_sockets import accept_clients, dial, keep_alive
 from router.single_shard import (
@@ -58,8 +60,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("grapevine.router")
 
-HOLD_S: Final = 10.0  # how long a new connection waits for a primary
-DEAF_S: Final = 2.0  # the same while this router reaches no majority; another router may
+HOLD_S: Final = 15.0  # how long a new connection waits for a primary
+FULL_SOCKET_BYTES: Final = 32 * 1024  # behind this much unread input, a close may not have arrived
 PROBE_TIMEOUT_MS: Final = 1_000  # short, because clients wait during a probe
 RETRY_INTERVAL_MS: Final = 10
 DIAL_S: Final = 2.0
@@ -70,6 +72,7 @@ TLS_BEGINS: Final = b"\x16"  # a TLS handshake record; no Redis request starts w
 PORT_AND_COMMAND: Final = re.compile(r" addr=\S*:(\d+) .* cmd=(\S+)")  # in a line of CLIENT LIST
 
 NodeEnd: TypeAlias = socket.socket | ChannelEnd
+Lead: TypeAlias = Callable[[bool], Awaitable[tuple["Upstream", NodeEnd]]]
 
 
 class NoUpstream(Exception):
@@ -136,7 +139,7 @@ class PrimaryWatch:
         Raises:
             NoUpstream: the cluster has several shards, or this router reaches no majority of the voters.
         """
-        received_s = trio.current_time()
+        has_waited = False  # a router that has just started, or stood still, has yet to hear the voters
         while True:
             shards = shard_count(self._cluster.topology)
             if shards > 1:
@@ -144,17 +147,16 @@ class PrimaryWatch:
                     f"ERR this port leads to the primary of a cluster with one shard, and this one has"
                     f" {shards}: use a client that knows clusters, with the router's own port"
                 )
-            if self._cluster.health.reaches_majority:
-                received_s = trio.current_time()
-                if self.primary is not None and self.serves:
-                    return self.primary
-            elif trio.current_time() - received_s >= DEAF_S:
+            if self._cluster.health.reaches_majority and self.primary is not None and self.serves:
+                return self.primary
+            if self._cluster.health.is_cut_off and has_waited:
                 raise NoUpstream(
                     "MASTERDOWN this router reaches no majority of voters and does not know the primary:"
                     " try another"
                 )
-            with trio.move_on_after(PROBE_TIMEOUT_MS / 1000):  # no event signals that the voters are back
+            with trio.move_on_after(PROBE_TIMEOUT_MS / 1000) as pause:  # no event tells of the voters
                 await self.changed.wait()
+            has_waited |= pause.cancelled_caught
 
 
 def _is_dead(node: PrimaryAddress, topology: Topology) -> bool:
@@ -212,7 +214,14 @@ class Endpoints:
         self._pump, self._users = pump, users
         self._accepting = trio.CancelScope()
         self._tunnels = NodeTunnels(pump)
+        self._listeners: list[socket.socket] = []
+        self._resumed: trio.Event | None = None  # while the ports are suspended
+        self._is_stopping = False
         self._held = 0
+        self._last_held: trio.Event | None = (
+            None  # set when the last client that waits for the primary is done
+        )
+        self._failure_count = 0
         self._next_eviction_s = 0.0
         self._networks = ClientNetworks(config, cluster.hosts)
 
@@ -233,7 +242,7 @@ class Endpoints:
             StartError: a port cannot be bound.
         """
         with ExitStack() as stack:
-            doors = []
+            doors: list[tuple[socket.socket, Lead]] = []
             for name, lead in (
                 ("router-primary-port", self._to_primary),
                 ("router-reader-port", self._to_replica),
@@ -246,16 +255,41 @@ class Endpoints:
                 if doors or self._config.integer("sentinel-port"):
                     nursery.start_soon(self.watch.run)
                     nursery.start_soon(self._watch_topology)
+                self._listeners = [listener for listener, _ in doors]
                 task_status.started()
-                with self._accepting:
-                    async with trio.open_nursery() as acceptors:
-                        for listener, lead in doors:
-                            acceptors.start_soon(accept_clients, listener, partial(self._welcome, lead))
+                while not self._is_stopping:
+                    await self._accept(doors)
                 stack.close()
+
+    async def _accept(self, doors: list[tuple[socket.socket, Lead]]) -> None:
+        """Accepts clients, once the ports are not suspended, until `_accepting` is cancelled."""
+        with trio.CancelScope() as self._accepting:
+            if self._resumed is not None:
+                await self._resumed.wait()
+            async with trio.open_nursery() as acceptors:
+                for listener, lead in doors:
+                    acceptors.start_soon(accept_clients, listener, partial(self._welcome, lead))
+                await trio.sleep_forever()
 
     def refuse_connections(self) -> None:
         """Closes the ports, and the clients that have no node yet. The relayed ones stay."""
+        self._is_stopping = True
         self._accepting.cancel()
+
+    def suspend(self) -> None:
+        """Closes all clients. The kernel refuses new ones until `resume`."""
+        self._resumed = trio.Event()
+        self._accepting.cancel()
+        for listener in self._listeners:
+            listener.shutdown(socket.SHUT_RDWR)
+        self.carrier.cut(lambda _: True)
+
+    def resume(self, backlog: int) -> None:
+        """Ends `suspend`. Raises OSError if another process has taken a port meanwhile."""
+        for listener in self._listeners:
+            listener.listen(backlog)
+        if self._resumed is not None:
+            self._resumed.set()
 
     async def clients_after(self, commands: Container[str]) -> set[Carried]:
         """The primary's clients whose running or last command is one of these. Only the primary knows."""
@@ -270,10 +304,11 @@ class Endpoints:
         return self.carrier.clients_at({int(port) for port, command in listed if command in commands})
 
     async def _watch_topology(self) -> None:
-        version = 0
+        version, before = 0, self._cluster.topology
         while True:
             topology = await self._cluster.service.wait_changed(version)
-            version = topology.version
+            self._failure_count += bool(failed_shards(before, topology))
+            version, before = topology.version, topology
             primary = current_primary(topology)
             if primary != self.watch.primary:
                 self.watch.decide(primary)
@@ -295,9 +330,7 @@ class Endpoints:
 
     # -- one client ------------------------------------------------------------------------------------------
 
-    async def _welcome(
-        self, lead: Callable[[bool], Awaitable[tuple[Upstream, NodeEnd]]], client: socket.socket
-    ) -> None:
+    async def _welcome(self, lead: Lead, client: socket.socket) -> None:
         """Relays a new client to its node, or refuses it with an error."""
         if self._users.local_only and not _is_local(client):
             await _refuse(client, DENIED)
@@ -314,13 +347,8 @@ class Endpoints:
         try:
             keep_alive(client, self._config.integer("tcp-keepalive"))
             secure = await self._speaks_tls(client)
-            begun_s = trio.current_time()
             with trio.move_on_after(HOLD_S):
-                led, server = await lead(secure)
-                if has_left_unread(client.fileno(), int((trio.current_time() - begun_s) * 1000)):
-                    server.close()  # its retry may have run already
-                else:
-                    self.carrier.carry(client, server, led)
+                await self._relay(lead, client, secure)
                 return
             await _refuse(client, b"-MASTERDOWN no primary serves just now\r\n")
         except NoUpstream as error:
@@ -330,10 +358,30 @@ class Endpoints:
         finally:
             self._held -= 1
 
+    async def _relay(self, lead: Lead, client: socket.socket, secure: bool) -> None:
+        failure_count, ahead, done = self._failure_count, None, trio.Event()
+        is_held = not (self.watch.serves and self._cluster.health.reaches_majority)
+        # Trio wakes tasks in any order, but a client's retry must not overtake its closed connection.
+        if lead == self._to_primary and (is_held or self._last_held is not None):
+            ahead, self._last_held = self._last_held, done
+        try:
+            led, server = await lead(secure)
+            with closing(server):
+                if ahead is not None:
+                    await ahead.wait()
+                is_outdated = not led.reads and led.to != self.watch.primary
+                if not is_outdated and (failure_count == self._failure_count or not _may_have_closed(client)):
+                    self.carrier.carry(client, server, led)
+        finally:
+            done.set()
+            if self._last_held is done:
+                self._last_held = None
+
     def _is_full(self) -> bool:
         if self._pump.spare_descriptors < 2 * (self._held + 1):  # for each client and its way to the node
             return True
-        return self._held + self.carrier.count >= self._config.integer("maxclients")
+        free = self._config.integer("maxclients") - self._held - self.carrier.count
+        return free <= 0 and free + min(self.carrier.closed_count, self._pump.uncounted_leavers_max) <= 0
 
     async def _evict_unauthenticated(self) -> None:
         """Frees capacity, as other client ports do. Only the nodes know which clients have logged in."""
@@ -396,6 +444,10 @@ def _misplaced(primary: PrimaryAddress, readers: frozenset[str], led: Upstream) 
 
 def _is_upstream(primary: PrimaryAddress, readers: frozenset[str], node: PrimaryAddress) -> bool:
     return node == primary or node.member_id in readers
+
+
+def _may_have_closed(client: socket.socket) -> bool:
+    return has_closed(client.fileno()) or unread_bytes(client.fileno()) >= FULL_SOCKET_BYTES
 
 
 def _address_of(client: socket.socket) -> str:

@@ -65,11 +65,12 @@ from node.network.background_jobs import BackgroundJobs
 from node.network.certificate_expiry import CertificateExpiry
 from node.network.client_networks import guard_bus
 from node.network.client_ports import ClientPorts
-from node.network.listeners import addresses_to_bind, allow_clients, listening
+from node.network.listeners import BACKLOG, addresses_to_bind, allow_clients, listening
 from node.network.member_tls import MemberTls, watch_tls_files
 from node.persistence.file_keys import watch_file_keys
 from node.recorders.audit_log import AuditLog
 from router.commands import router_commands
+from router.cut_off import CutOff
 from router.drain import STEP_S, Drain
 from router.endpoints import Endpoints
 from router.proxy.config_set import NOT_FOR_PROXIES, conflict_of
@@ -88,6 +89,7 @@ log = logging.getLogger("grapevine.router")
 PROXY_PORT: Final = "router-proxy-port"
 FREED_PER_STEP: Final = 2_000  # in entries: about 0.7 MB of pages
 DESCRIPTORS_MAX: Final = 1_000_000  # a client can need a connection to each primary
+CUT_OFF_LOOKS: Final = 5  # in a row: a router that has stood still needs a moment to hear the others again
 SPREAD_MAX: Final = 1_024  # a router stores nothing, so it has room to spread any database
 
 StartConsole: TypeAlias = Callable[
@@ -181,6 +183,8 @@ class Router:
         self._tags.on_invalidated = self.proxy.hot.forget
         self.pump.on_close = self._on_close
         self.ports = ClientPorts(config, self.pump)
+        self._cut_off = CutOff(self.pump, self.ports, self.endpoints)
+        self.proxy.on_client = self._cut_off.on_client
         for name in ("masteruser", "masterauth"):
             config.on_change(
                 name, lambda _: log_in_as(Login(config.text("masteruser"), config.text("masterauth")))
@@ -309,6 +313,7 @@ class Router:
                     nursery.start_soon(self._open_proxy_ports_as_member, stack)
                 if memcached.wanted:
                     memcached.open(MemcachedProxyPort(self.proxy, self.engine, self.config, self.users))
+                nursery.start_soon(self._watch_majority)
                 log.info("ready: port %d, process %d", self.ports.port, os.getpid())
                 task_status.started(self.ports.port)
                 report_ready(self.config)
@@ -397,6 +402,19 @@ class Router:
     async def _watch_topology(self) -> None:
         while True:
             await self.service.wait_changed(self._install_routes())
+
+    async def _watch_majority(self) -> None:
+        """Turns clients away while this router is cut off, until it stops."""
+        health, looks = self.cluster.health, 0
+        while not self._stop.is_set():
+            now_ms = boottime_ms()
+            is_starting = now_ms - self.started_ms < health.node_timeout_ms
+            serves_reads = self.config.flag("cluster-allow-reads-when-down")
+            is_cut_off = health.is_cut_off and not (is_starting or serves_reads)
+            looks = looks + 1 if is_cut_off else 0
+            backlog = self.config.integer("tcp-backlog") or BACKLOG
+            self._cut_off.review(is_cut_off=looks >= CUT_OFF_LOOKS, backlog=backlog)
+            await trio.sleep((next_beat_ms(now_ms, IDLE_BEAT_MS) - now_ms) / 1000)
 
     async def _tick(self) -> None:
         """Periodically closes idle clients, samples the counters for INFO's rates, and frees memory."""

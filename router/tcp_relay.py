@@ -49,6 +49,11 @@ class TcpRelay(Generic[Label]):
         """How many pairs are open."""
         return len(self._pairs)
 
+    @property
+    def closed_count(self) -> int:
+        """How many of their clients have closed, and are still being served by their node."""
+        return sum(client.input_ended for client in self._pairs)
+
     def carry(self, client: socket.socket, server: socket.socket | ChannelEnd, label: Label) -> None:
         """Starts to relay between two connections. The pump takes them over and closes them.
 

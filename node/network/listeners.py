@@ -15,6 +15,7 @@ log = logging.getLogger("grapevine.node")
 # Descriptors reserved for listeners, epoll, gossip, links and files. Redis reserves 32, but gossip connects
 # to many members at once.
 OWN_DESCRIPTORS: Final = 96
+BACKLOG: Final = 511  # for `tcp-backlog 0`
 
 
 @contextmanager
@@ -81,7 +82,7 @@ def _listen(address: str, port: int, backlog: int, parameter: str, *, shared: bo
             listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
         listener.setblocking(False)
         listener.bind((address, port))
-        listener.listen(backlog or 511)
+        listener.listen(backlog or BACKLOG)
     except OSError as error:
         listener.close()
         option = "--port" if parameter == "port" else parameter

@@ -10,6 +10,7 @@ ACL rules are checked first, and this grants no permission. A client that poses 
 from __future__ import annotations
 
 import enum
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from node.config.security_parameters import read_networks
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
 FULL: Final = b"ERR max number of clients reached"
 PLACES_MAX: Final = 256
 PLACES_MIN: Final = 16  # if the system allows no more open files, these come from the process's own reserve
+LEAVERS_MAX: Final = 4_000  # clients that have closed, and whose requests still wait, take no place either
 MEMBERS_SHARE: Final = 0.75  # members keep their places, so they must leave some to administrators
 SILENCE_MS: Final = 1_000  # some clients wait for the error before they send anything
 IDLE_MS: Final = 100  # a connection that is setting itself up keeps its place for so long between requests
@@ -115,7 +117,7 @@ class Overflow:
     def add(self, session: Session) -> None:
         """Puts a new connection on trial."""
         self._ranks[session] = Rank.UNKNOWN
-        session.notes = {**(session.notes or {}), _NOTE: self._refusal}
+        begin_trial(session, self._refusal)
 
     def review(self) -> None:
         """Gives free places within `maxclients` to these connections, and closes the silent ones."""
@@ -142,14 +144,14 @@ class Overflow:
             return FULL
         self._ranks[session] = rank
         if rank == Rank.MEMBER:
-            _end_trial(session)
+            end_trial(session)
         return None
 
     def _admits(self, session: Session) -> bool:
         if not self._pump.has_room(session.address):
             return False
         self._pump.admit(session)
-        _end_trial(session)
+        end_trial(session)
         return True
 
     def _turn_away(self, session: Session) -> None:
@@ -163,10 +165,24 @@ class Overflow:
         return sum(rank == Rank.MEMBER for rank in self._ranks.values()) < MEMBERS_SHARE * self._places
 
     def _count_places(self, max_clients: int) -> None:
-        self._places = max(PLACES_MIN, allow_clients(max_clients + PLACES_MAX, self._reserved) - max_clients)
+        spare = allow_clients(max_clients + PLACES_MAX + LEAVERS_MAX, self._reserved) - max_clients
+        self._places = max(PLACES_MIN, min(spare, PLACES_MAX))
+        self._pump.uncounted_leavers_max = max(spare - PLACES_MAX, 0)
 
 
-def _end_trial(session: Session) -> None:
+def is_for_operators(session: Session, command: Command, words: list[bytes]) -> bool:
+    """Whether the request is a tool's, or at least no application's PING or request for data."""
+    is_tool = session.name == POLL_NAME or _is_of_tool(command, words)
+    return is_tool or _rank_after(Rank.UNKNOWN, command, words) is not None
+
+
+def begin_trial(session: Session, refusal: Callable[[Session, Command, list[bytes]], bytes | None]) -> None:
+    """Makes the engine ask `refusal` before each request. An error from that ends the connection."""
+    session.notes = {**(session.notes or {}), _NOTE: refusal}
+
+
+def end_trial(session: Session) -> None:
+    """The opposite of `begin_trial`."""
     if session.notes is not None:
         session.notes.pop(_NOTE, None)
         session.notes = session.notes or None  # the hot path looks no further

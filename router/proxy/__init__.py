@@ -45,6 +45,7 @@ tiering_connections    Several connections to a node with data tiering, each for
 transactions           WATCH and EXEC in the rare cases, and after a failed first attempt.
 unconfirmed_writes     Which writes WAIT speaks of, and whether a failure may have lost one.
 uplinks                The connection on which the proxy subscribes at one node.
+wait_clock             Leaves pauses and the router's own standstill out of timeouts.
 
 Ordinary requests take the compiled path: node/engine/proxy/forwarding.pyx.
 """

@@ -1,7 +1,7 @@
 """The one rule by which the proxy tries again: for a request, a subscription or a connection.
 
 A first ASK is followed at once. After any other refusal the proxy pauses for a quarter of the time that has
-passed, or until the routes or connections change. It gives up at the timeout, but not during CLIENT PAUSE.
+passed, or until the routes or connections change. It gives up at the timeout (wait_clock.py).
 """
 
 from __future__ import annotations
@@ -9,8 +9,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from client.topology import Address, BadView, parse_address
-from node.engine.proxy.backends import UNSENT
-from node.engine.proxy.departures import HELD_S
 
 if TYPE_CHECKING:
     from router.proxy.node_connections import NodeConnections
@@ -30,6 +28,7 @@ class Attempts:
         pauses_ms: the shortest and the longest pause.
     Attributes:
         why: the last refusal, or the marker of a broken connection; empty before the first.
+        has_failed: an attempt has failed, or has found no connection.
         target: the node that an ASK has named for the next attempt; None: the slot's owner.
     """
 
@@ -44,24 +43,19 @@ class Attempts:
     ) -> None:
         self._links, self._engine = links, links.pool.engine
         self._timeout_ms, self._pauses_ms = timeout_ms, pauses_ms
-        self._begun_ms = self._since_ms = since_ms or self._engine.monotonic_now_ms
-        self._was_sent = why not in (b"", UNSENT)
+        self._since_ms = since_ms or self._engine.monotonic_now_ms
+        self.has_failed = bool(why)
         self.why, self.target = why, _asked(why)
 
     @property
     def passed_ms(self) -> int:
         """The part of the timeout that is used."""
-        return self._engine.monotonic_now_ms - self._since_ms
+        return self._links.clock.waited_ms(self._since_ms)
 
     @property
     def left_s(self) -> float:
         """The part of the timeout that is left."""
         return max(self._timeout_ms - self.passed_ms, 0) / 1000
-
-    @property
-    def is_late(self) -> bool:
-        """Whether the next attempt is a second one, or comes long after the request."""
-        return self._was_sent or self._engine.monotonic_now_ms - self._begun_ms >= HELD_S * 1000
 
     def restart(self) -> None:
         """Begins the timeout anew, because a node has served the request until now."""
@@ -77,11 +71,9 @@ class Attempts:
         Args:
             at_once: the next attempt goes to a node that has had none.
         """
-        self._was_sent |= why not in (b"", UNSENT)
+        self.has_failed = True
         was_redirected = self.target is not None
         self.why, self.target = why, _asked(why)
-        if self._engine.paused:  # so are the primaries
-            self.restart()
         if self.passed_ms >= self._timeout_ms or why.startswith(WRITES_ELSEWHERE):
             return False
         if not at_once and (was_redirected or self.target is None):
@@ -91,7 +83,8 @@ class Attempts:
     async def pause(self) -> None:
         """Waits until another attempt may succeed."""
         shortest_ms, longest_ms = self._pauses_ms
-        await self._links.wait_changed(min(max(shortest_ms, self.passed_ms / 4), longest_ms) / 1000)
+        passed_ms = self._engine.monotonic_now_ms - self._since_ms
+        await self._links.wait_changed(min(max(shortest_ms, passed_ms / 4), longest_ms) / 1000)
 
     def timed_out(self, slot: int) -> bytes:
         """The client's error after the last attempt."""

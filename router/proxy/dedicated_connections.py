@@ -6,7 +6,7 @@ If a connection is idle, the first attempt is compiled (node/engine/proxy/blocki
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -24,12 +24,13 @@ from node.engine.requests.reply import UNBLOCKED, CommandError
 from router.proxy.attempts import Attempts, timed_out
 from router.proxy.crossslot import CROSSSLOT
 from router.proxy.fan_out import all_succeeded, join_of
-from router.proxy.node_connections import BROKEN, LoginRefused, NodeConnections, send_and_wait
+from router.proxy.node_connections import BROKEN, TOO_LONG, LoginRefused, NodeConnections, send_and_wait
 from router.proxy.request import Request
 from router.proxy.retries import (
     ASKING,
     POLL_INTERVAL_S,
     REFUSALS,
+    SILENCE,
     Broken,
     Retries,
     gather,
@@ -37,7 +38,9 @@ from router.proxy.retries import (
 )
 
 if TYPE_CHECKING:
+    from node.engine.proxy.borrowed import NodeWait
     from node.engine.proxy.forwarding import Client
+    from node.engine.proxy.pump import ProxyPump
     from node.engine.sockets.pump import Pump
 
 WHOLE_NUMBER: Final = re.compile(rb"0|[1-9]\d*")
@@ -99,15 +102,29 @@ def _last_id(reply: bytes) -> bytes:
     return rest[int(key_bytes) :].partition(b"$")[2].split(b"\r\n", 2)[1] if rest else b"0-0"
 
 
-def shortened(words: list[bytes], passed_s: float) -> list[bytes]:
-    """The same command, with its timeout reduced by `passed_s`. With infinity, it times out at once."""
+def _timeout_place(words: Sequence[bytes]) -> tuple[int, int] | None:
+    """The position of a command's timeout, and its units in a second. None if the node must judge it."""
     timeout = _timeout_of(words)
     at = _block_at(words) if timeout == "block_ms" else 1 if timeout == "first_s" else len(words) - 1
-    if at is None:
-        return words
     unit = 1000 if timeout in ("block_ms", "last_ms") else 1
-    if not (WHOLE_NUMBER if unit > 1 else DECIMAL).fullmatch(words[at]):  # the node judges it
+    if at is None or not (WHOLE_NUMBER if unit > 1 else DECIMAL).fullmatch(words[at]):
+        return None
+    return at, unit
+
+
+def blocks_ms(words: Sequence[bytes]) -> float:
+    """How long a node may let this blocking command wait. It may be infinite."""
+    if (place := _timeout_place(words)) is None:
+        return inf
+    at, unit = place
+    return float(words[at]) * 1000 / unit or inf
+
+
+def shortened(words: list[bytes], passed_s: float) -> list[bytes]:
+    """The same command, with its timeout reduced by `passed_s`. With infinity, it times out at once."""
+    if (place := _timeout_place(words)) is None:
         return words
+    at, unit = place
     left = float(words[at])
     if left > TIMEOUT_MAX or (left == 0 and passed_s < inf):  # perhaps an error, or no timeout
         return words
@@ -169,9 +186,21 @@ class _Attempt(NamedTuple):
 class DedicatedConnections:
     """Lends node connections to single clients. Each public method returns the encoded reply."""
 
-    def __init__(self, pump: Pump, retries: Retries) -> None:
+    def __init__(self, pump: ProxyPump, retries: Retries) -> None:
         self._pump = pump
         self._retries = retries
+        self._blocks_ms: dict[NodeWait, float] = {}  # a crowd's timeouts are parsed only once
+
+    def end_overdue(self, all_links: Iterable[NodeConnections], clients: Iterable[Client]) -> None:
+        """Ends the borrowed connections whose reply is late by the router's timeout. Call it every second."""
+        timeout_ms, known = self._retries.timeout_ms(), self._blocks_ms
+        node_waits = (each.node_wait for each in clients if each.node_wait is not None)
+        self._blocks_ms = {wait: known.get(wait) or blocks_ms(wait.words) for wait in node_waits}
+        allowed_ms = {backend: ms for wait, ms in self._blocks_ms.items() for backend in wait.backends}
+        for links in all_links:
+            for backend, silent_ms in links.spares.silent_for(timeout_ms):
+                if silent_ms > timeout_ms + allowed_ms.get(backend, 0):
+                    links.spares.close_soon(backend, TOO_LONG)
 
     async def wait(self, request: Request) -> bytes:
         """Runs a blocking command such as BLPOP. After a failover it blocks on at the new primary."""
@@ -248,9 +277,11 @@ class DedicatedConnections:
                 links.give_back(backend)
             if reply not in BROKEN and not reply.startswith((*REFUSALS, b"-UNBLOCKED ")):
                 return reply
-            if reply in (UNKNOWN, SILENT) and client.leaves:
+            if reply == SILENT:
+                return SILENCE % (slot, self._retries.timeout_ms())
+            if reply == UNKNOWN and client.leaves:
                 raise Broken
-            if reply in (UNKNOWN, SILENT) and takes_from is not None:
+            if reply == UNKNOWN and takes_from is not None:
                 if receipts[0] in BROKEN or attempts.target is not None:
                     raise Broken
                 if not is_stopped and not await self._was_replaced(links, backend, takes_from, slot):
@@ -277,7 +308,7 @@ class DedicatedConnections:
         backend, wait = await borrow(links, slot, attempts), client.node_wait
         if isinstance(backend, bytes):
             return backend
-        if wait is None or (writes and self._retries.is_abandoned(attempts)):
+        if wait is None or (writes and attempts.has_failed and self._pump.has_left(client)):
             links.give_back(backend)
             raise Broken
         if wait.unblocked_with_error:

@@ -42,6 +42,7 @@ from router.proxy.pacer import Pacer
 from router.proxy.refusals import AT_ACCEPT, NO_DESCRIPTOR, NO_HANDSHAKE, Refusals
 from router.proxy.spare_connections import REPLACED, SpareConnections
 from router.proxy.tiering_connections import HELLO_FIELD, UNUSED, UNUSED_MS, Lanes
+from router.proxy.wait_clock import WaitClock
 from router.relay_sockets import dial
 from router.routes import owners_of
 from router.single_shard import nearest_first, readable
@@ -63,7 +64,7 @@ WRONG_LOGIN: Final = (b"-WRONGPASS ", b"-NOAUTH ")
 TOO_LONG: Final = "it did not answer in time"
 BROKEN: Final = frozenset({UNSENT, UNKNOWN, SILENT})  # markers that stand in for a missing reply
 SHARED_DESCRIPTORS: Final = 64  # reserved for the node connections that all clients share
-RETIRED_MS: Final = 250  # how long a node that lost its slots may take to answer pending requests
+RETIRED_MS: Final = 250  # how long a failed primary may take to answer pending requests
 THROTTLED_MS: Final = 10_000  # how long a node counts as throttling after its last notice
 SHARES_SINCE: Final = (0, 9)
 FENCES_FIELD: Final = b"$6\r\nfences\r\n:1\r\n"  # in a node's reply to HELLO
@@ -199,6 +200,7 @@ class SlotOwners:
         helpers: for each owner, the replicas that may serve hot keys.
         slots: for each owner, one of its slots.
         ranges: (first slot, last slot, owner index).
+        relieved: the former primaries that have handed over by plan, and so will answer what they got.
         has_older_nodes: a node's FLUSHDB would not spare the whole databases.
         nodes: all that live, also replicas and those without slots.
         shares_subscriptions: they all know HELLO ROUTER SUBSCRIBERS.
@@ -216,6 +218,7 @@ class SlotOwners:
     shares_subscriptions: bool = True
     cluster_id: str = ""
     slotless: frozenset[Address] = frozenset()
+    relieved: frozenset[Address] = frozenset()
 
     def has_stranger_at(self, address: Address, hello: bytes) -> bool:
         """Whether the server that gave this reply to HELLO is not of our cluster."""
@@ -337,6 +340,7 @@ class NodeConnections:
     ) -> None:
         self.identity = identity
         self.pool = pool
+        self.clock = WaitClock(pool.engine)
         self.pacer = Pacer(start)
         self.spares = SpareConnections(self, pump)
         self.refusal = b""
@@ -361,7 +365,6 @@ class NodeConnections:
         self._tied: dict[
             Backend, Backend
         ] = {}  # a tracked connection <-> its invalidation connection; they close together
-        self._paused_ms = 0  # when CLIENT PAUSE was last in force
         self._ended = False
         self._is_beginning = False  # CLIENT TRACKING waits for the connections
 
@@ -793,12 +796,11 @@ class NodeConnections:
 
         A replica gets half of that time, so that its primary can still answer.
         """
-        if self.pool.engine.paused:  # so are the primaries
-            self._paused_ms = now_ms
+        self.clock.tick()
         self._given_up = {
             address
             for (address, use), since_ms in self._dialing.items()
-            if use == "any" and now_ms - max(since_ms, self._paused_ms) > timeout_ms
+            if use == "any" and self.clock.waited_ms(since_ms) > timeout_ms
         }
         self._unavailable_reason()
         self.spares.tick(now_ms)
@@ -809,16 +811,15 @@ class NodeConnections:
         for lanes in list(self._lanes.values()):
             lanes.close_idle(until_ms=now_ms - UNUSED_MS)
         for backend in [*self._in_routes(), *self._passing.values(), *self._retired]:
-            silent_ms = now_ms - max(backend.heard_ms, self._paused_ms) if backend.owed else 0
+            silent_ms = self.clock.waited_ms(backend.heard_ms) if backend.owed else 0
             if silent_ms > timeout_ms or (silent_ms > timeout_ms // 2 and self._is_replica(backend)):
                 self._pump.close(backend, TOO_LONG)
         for backend, since_ms in list(self._retired.items()):
             if not backend.owed:
                 self._pump.close(backend, UNUSED)
-            elif (
-                now_ms - max(since_ms, backend.heard_ms) > RETIRED_MS
-                and parse_address(backend.address) not in self._routes.owners
-            ):
+            elif self.clock.waited_ms(max(since_ms, backend.heard_ms)) > RETIRED_MS and parse_address(
+                backend.address
+            ) not in (*self._routes.owners, *self._routes.relieved):
                 self._pump.close(backend, REPLACED)
 
     def _is_replica(self, backend: Backend) -> bool:

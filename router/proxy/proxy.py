@@ -29,6 +29,8 @@ from node.engine.proxy.pump import ProxyPump
 from node.engine.requests.engine import Engine
 from node.engine.requests.reply import CommandError, Failure
 from node.network.boundary import boundary
+from node.network.endpoints import member_address
+from router.failures import failed_shards
 from router.proxy import (
     client_tracking,
     config_set,
@@ -60,6 +62,7 @@ from router.proxy.scripts import Scripts
 from router.proxy.transactions import Transactions
 
 if TYPE_CHECKING:
+    from client.topology import Address
     from gossip.topology import Topology
     from node.config.config import Config
     from node.engine.memcached.conversation import Memcached
@@ -68,6 +71,7 @@ log = logging.getLogger("grapevine.router")
 
 TICK_S: Final = 0.1
 LOGIN_TICKS: Final = 10
+OVERDUE_TICKS: Final = 10
 IDLE_TICKS: Final = 300  # node connections without clients are closed at this interval
 
 RULES: Final = {name: rule_of(spec) for name, spec in commands_by_name().items()}
@@ -102,6 +106,8 @@ class Proxy:
             if each.databases and each.name != "select"
         }
         self._first_identity = cache(self._find_first_identity)
+        self._topology: Topology | None = None
+        self._relieved: frozenset[Address] = frozenset()
         self._crossslot = CrossSlotErrors()
         self._needed = trio.Event()  # set when the first node connections are created
         self._start: Callable[..., None] = _not_running
@@ -110,6 +116,7 @@ class Proxy:
         self._batches = Batches(config, self._retries)
         self._dedicated = DedicatedConnections(pump, self._retries)
         self._transactions = Transactions(pump, self._retries, self._batches)
+        self.on_client: Callable[[Client], None] = lambda _: None
         self.hot = Hot()
         self._scripts = Scripts()
         self.states = ClientStates(engine, pump, self._new_pool, self._begin_task, timeout_ms)
@@ -186,6 +193,7 @@ class Proxy:
         if conflict := config_set.conflict_of(self._config, "router-proxy-port"):
             client.write(b"-ERR %b\r\n" % conflict.encode())
             client.close_after_reply(conflict)
+        self.on_client(client)
         return client
 
     def welcome_memcached(self, memcached: Memcached, address: str, local_address: str) -> MemcachedClient:
@@ -211,9 +219,15 @@ class Proxy:
     def apply_topology(self, topology: Topology) -> None:
         """Updates the routes. Call it together with the engine's update, without awaiting in between."""
         self._confirmations.apply_topology(topology)
-        self.states.apply_routes(
-            routes_of(topology, self._config.text("zone"), helped=self.hot.replica_ms > 0)
-        )
+        before, self._topology = self._topology or topology, topology
+        failed = failed_shards(before, topology)
+        if failed:
+            self._pump.note_failure([each for shard in failed for each in before.ranges_of(shard)])
+        routes = routes_of(topology, self._config.text("zone"), helped=self.hot.replica_ms > 0)
+        unharmed = (before.primary_of(shard) for shard in before.shards if shard not in failed)
+        self._relieved |= {member_address(each) for each in unharmed if each is not None}
+        self._relieved = (self._relieved & routes.nodes).difference(routes.owners)
+        self.states.apply_routes(replace(routes, relieved=self._relieved))
 
     def apply_settings(self) -> None:
         """Takes the clients of a database that has changed its kind along. Call it after each decision."""
@@ -259,14 +273,15 @@ class Proxy:
                     for client in links.pool.waiting:
                         if (
                             client.waits_ms
-                            and not self._engine.paused
-                            and now_ms - client.waits_ms > timeout_ms
+                            and links.clock.waited_ms(client.waits_ms) > timeout_ms
                             and not links.is_throttled(client.waits_slot)
                         ):
                             client.refuse(
                                 links.refusal[1:-2]
                                 or b"CLUSTERDOWN no node has taken the request for %d ms" % timeout_ms
                             )
+                if ticks % OVERDUE_TICKS == 0:
+                    self._dedicated.end_overdue(self.states.all_links(), self.states.clients())
                 if ticks % IDLE_TICKS == 0:
                     self.states.end_unused()
 

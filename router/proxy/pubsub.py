@@ -404,7 +404,7 @@ class SharedSubscriptions:
         for change in list(self._changes.values()):
             self._review(change)
             if change.adds:
-                self._limit_wait(change, now_ms - change.begun_ms, timeout_ms)
+                self._limit_wait(change, self.links.clock.waited_ms(change.begun_ms), timeout_ms)
 
     def _limit_wait(self, change: Change, passed_ms: int, timeout_ms: int) -> None:
         awaited = [self._uplinks.get(address) for address in change.awaited]

@@ -1,6 +1,7 @@
 """Resends requests after a redirect, a refusal or a broken connection.
 
-No write is resent once its client has left, because that client may have written again (departures.pyx).
+A client that has left may have written again. So its refused writes are resent ahead of later requests for
+their keys (departures.pyx), and those that were lost with a connection are not resent.
 
 A refused request was not executed, so it can be resent. After a broken connection, only the requests that
 may run twice are resent (repeats.py); any other ends the client's connection, as it would without a router.
@@ -22,7 +23,6 @@ import trio
 from client.resp import encode_command
 from node.commands import find_command
 from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT
-from node.engine.proxy.departures import GAVE_UP, has_left
 from node.engine.proxy.forwarding import Client
 from node.engine.proxy.pipeline import after_loss
 from node.network.boundary import boundary
@@ -34,7 +34,7 @@ from router.proxy.suspect_requests import NOT_RESENT, suspect_error
 if TYPE_CHECKING:
     from client.topology import Address
     from node.engine.proxy.backends import Backend
-    from node.engine.sockets.pump import Pump
+    from node.engine.proxy.pump import ProxyPump
 
 POLL_INTERVAL_S: Final = 1.0
 REFUSALS: Final = (
@@ -85,7 +85,7 @@ class Retries:
         timeout_ms: returns the current limit for a request, over all its attempts.
     """
 
-    def __init__(self, pump: Pump, start: Callable[..., None], timeout_ms: Callable[[], int]) -> None:
+    def __init__(self, pump: ProxyPump, start: Callable[..., None], timeout_ms: Callable[[], int]) -> None:
         self._pump = pump
         self._start = start
         self.timeout_ms = timeout_ms
@@ -123,6 +123,10 @@ class Retries:
         attempts = Attempts(links, self.timeout_ms(), why=after, since_ms=since_ms)
         lost_before = may_have_run = False
         while True:
+            if not tried:
+                await self._await_leavers(request)
+                if self._is_dropped(request, may_have_run=may_have_run or after in (UNKNOWN, SILENT)):
+                    raise Broken
             got = tried or await self._ask_once(links, slot, request, replies, attempts)
             last, tried = got[-1], ()
             if last in (UNKNOWN, SILENT):
@@ -154,16 +158,25 @@ class Retries:
             except LoginRefused as error:
                 return [error.reply]
             request, replies = with_asking(links, request), replies + 1
-        if self.is_abandoned(attempts) and any(map(_may_write, commands_of(request))):
-            raise Broken
         return await _attempt(links, backend, request, replies, again=bool(attempts.why))
 
-    def is_abandoned(self, attempts: Attempts) -> bool:
-        """Whether this task's client has left, and the next attempt would be a second or a late one."""
-        if not serving.get() or not attempts.is_late:
+    def _is_dropped(self, request: bytes, *, may_have_run: bool) -> bool:
+        """Whether this is a write that must not be sent, because this task's client has left."""
+        if not serving.get():
             return False
         client = self._pump.sessions.get(serving.get())
-        return not isinstance(client, Client) or has_left(client)
+        is_gone = not isinstance(client, Client) or (may_have_run and self._pump.has_left(client))
+        return is_gone and any(map(_may_write, commands_of(request)))
+
+    async def _await_leavers(self, requests: bytes) -> None:
+        """Waits until the clients that have left so far have written the keys of these requests."""
+        departures, client = self._pump.departures, self._pump.sessions.get(serving.get())
+        last_number = departures.count
+        while isinstance(client, Client) and not client.closing:
+            woken = trio.Event()
+            if not departures.holds_resend(client, requests, last_number, woken.set):
+                return
+            await woken.wait()
 
     async def ask_each(
         self, links: NodeConnections, requests: Sequence[tuple[int, bytes]], counts: Sequence[int] = ()
@@ -238,6 +251,7 @@ class Retries:
         requests = [each for each in requests if each.slot not in moving]
         if requests and (passed_ms > PAUSES_MS[1] or not any(each.why in BROKEN for each in requests)):
             await attempts.pause()
+        await self._await_leavers(b"".join(each.request for each in requests))
         if client.closing or self._drops(client, requests):
             return
         sent = []
@@ -250,9 +264,9 @@ class Retries:
             await attempts.pause()
 
     def _drops(self, client: Client, requests: Sequence[Unanswered]) -> bool:
-        """Closes a client that has left, unless only reads remain of it. Returns whether it did."""
-        if has_left(client) and (client.query_buffered_bytes or not all(each.reads for each in requests)):
-            self._pump.close(client, GAVE_UP)
+        """Closes a client that has left, if a write of it was lost. Returns whether it did."""
+        if any(each.is_lost and not each.reads for each in requests) and self._pump.has_left(client):
+            self._pump.close(client, NODE_BROKE)
             return True
         return False
 

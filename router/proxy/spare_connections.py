@@ -49,23 +49,26 @@ class SpareConnections:
         self._links, self._pump, self._engine = links, pump, links.pool.engine
         self._nodes: defaultdict[Address | None, _Node] = defaultdict(_Node)
         self._node_of: dict[Backend, _Node] = {}
+        self._untimed: set[Backend] = set()
         self._owners: tuple[Address, ...] = ()
 
     # --- lending --------------------------------------------------------------------------------------
 
     async def borrow(self, address: Address) -> Backend | None:
-        """Lends a connection until `give_back`. Returns None if the node is unreachable.
+        """Lends a connection until `give_back`, for any length of time. None: the node is unreachable.
 
         Raises:
             LoginRefused: the node refused the login.
         """
-        if (backend := self._take(address)) is not None:
-            return backend
-        async with self._nodes[address].turns:
-            return self._take(address) or await self._dial(address)
+        if (backend := self._take(address)) is None:
+            async with self._nodes[address].turns:
+                backend = self._take(address) or await self._dial(address)
+        if backend is not None:
+            self._untimed.add(backend)
+        return backend
 
     async def borrow_for(self, slot: int, attempts: Attempts) -> Backend | None:
-        """`borrow` from the node of the next attempt, with retries. Returns None after the timeout."""
+        """Lends a connection to the node of the next attempt, with retries. None after the timeout."""
         address = attempts.target or self._links.owner(slot)
         if (backend := self._take(address)) is not None:
             return backend
@@ -105,6 +108,7 @@ class SpareConnections:
 
     def give_back(self, backend: Backend) -> None:
         """Takes back a borrowed connection. It must have no WATCH and no command that waits."""
+        self._untimed.discard(backend)
         node = self._node_of.get(backend)
         if node is None or node.replaced_ms is not None:
             self._pump.close(backend, REPLACED)
@@ -113,6 +117,7 @@ class SpareConnections:
 
     def lost(self, backend: Backend) -> bool:
         """Forgets a connection that has ended. Returns whether it was one of these."""
+        self._untimed.discard(backend)
         node = self._node_of.pop(backend, None)
         if node is not None:
             node.backends.remove(backend)
@@ -137,10 +142,19 @@ class SpareConnections:
             if node.replaced_ms is not None and now_ms - node.replaced_ms > REPLACED_MS:
                 del self._nodes[address]
                 for backend in node.backends:
-                    self._close_soon(backend, REPLACED)
+                    self.close_soon(backend, REPLACED)
             elif not self._links.identity.tracking:  # the node would forget the keys that it tracks
                 while node.idle and now_ms - node.idle[0].heard_ms > idle_ms:
-                    self._close_soon(node.idle.pop(0), "it was idle")
+                    self.close_soon(node.idle.pop(0), "it was idle")
 
-    def _close_soon(self, backend: Backend, reason: str) -> None:
+    def silent_for(self, least_ms: int) -> list[tuple[Backend, int]]:
+        """The connections that have owed a reply for longer than this, each with that time."""
+        now_ms, counted_ms = self._engine.monotonic_now_ms, self._links.clock.waited_ms(0)
+        silent = (each for each in self._node_of if each.owed and now_ms - each.heard_ms > least_ms)
+        return [
+            (each, min(now_ms - each.heard_ms, counted_ms)) for each in silent if each not in self._untimed
+        ]
+
+    def close_soon(self, backend: Backend, reason: str) -> None:
+        """Closes a connection, at a pace that lets other clients go on."""
         self._links.pacer.soon(partial(self._pump.close, backend, reason))

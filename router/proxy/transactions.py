@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from client.resp import encode_command
-from node.engine.proxy.backends import UNSENT, Backend
+from node.engine.proxy.backends import SILENT, UNSENT, Backend
 from node.engine.proxy.borrowed import NodeWatch
 from node.engine.requests.reply import CommandError
-from router.proxy.attempts import Attempts
+from router.proxy.attempts import Attempts, timed_out
 from router.proxy.crossslot import CROSSSLOT
 from router.proxy.databases import are_wholes_used
 from router.proxy.dedicated_connections import borrow, keys_of, send_and_watch, slot_for
@@ -52,9 +52,6 @@ class Transactions:
             backend = await borrow(links, slot, attempts) if first is None else first.backend
             if isinstance(backend, bytes):
                 return backend
-            if self._retries.is_abandoned(attempts):  # so is the transaction behind it
-                links.give_back(backend)
-                raise Broken
             is_moved = attempts.target is not None
             commands = [ASKING] * is_moved + [encode_command(*request.words)]
             replies = await self._send(links, backend, commands) if first is None else first.replies
@@ -67,8 +64,8 @@ class Transactions:
             links.give_back(backend)
             if reply not in BROKEN and not reply.startswith(REFUSALS):
                 return reply
-            if not await attempts.again(reply):
-                return attempts.timed_out(slot)
+            if reply == SILENT or not await attempts.again(reply):
+                return timed_out(slot, self._retries.timeout_ms(), reply)
 
     async def _watch_more(self, request: Request, watch: NodeWatch, slot: int) -> bytes:
         client, links, _, words = request

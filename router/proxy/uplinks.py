@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 NAMES_PER_COMMAND: Final = 1_000
 UNANSWERED_MAX: Final = 100_000
 LATE_MS: Final = 500
+HICCUP_MS: Final = 4_000
 _SUBSCRIBE: Final = {kind: word.encode() for word, kind in SUBSCRIBING.items()}
 _UNSUBSCRIBE: Final = {kind: word.encode() for word, kind in UNSUBSCRIBING.items()}
 HELLO: Final = encode_command("HELLO")  # every user may send it
@@ -87,6 +88,7 @@ class Uplink:
                 self._attempts = Attempts(links, math.inf, pauses_ms=RECONNECT_PAUSES_MS)
             else:
                 await self._attempts.again()
+            dialed_ms = self._engine.monotonic_now_ms
             try:
                 backend = await links.open(
                     self.address, listens=True, needed=False, identity=Identity(resp=3)
@@ -98,7 +100,7 @@ class Uplink:
             if isinstance(backend, ListeningBackend) and not backend.closing:
                 self._begin(backend)
                 return
-            self.is_late = True
+            self.is_late |= self._engine.monotonic_now_ms - dialed_ms < LATE_MS  # `tick` judges a silence
 
     def _begin(self, backend: ListeningBackend) -> None:
         if self._has_ended:
@@ -152,7 +154,7 @@ class Uplink:
         """Notes a silent node. A primary keeps its connection, because it may only be paused."""
         silent_ms = now_ms - self._waits_since_ms if self._unanswered or self.backend is None else 0
         # Clients that went on without a primary's new connection would be closed as soon as it is in force.
-        self.is_late |= silent_ms > (4 * LATE_MS if is_primary and not self.is_in_force else LATE_MS)
+        self.is_late |= silent_ms > (HICCUP_MS if is_primary and not self.is_in_force else LATE_MS)
         if (silent_ms > timeout_ms and not is_primary) or len(self._unanswered) > UNANSWERED_MAX:
             self.close(TOO_LONG)
 

@@ -25,7 +25,9 @@ pytestmark = pytest.mark.slow
 def test_a_frozen_redis_keeps_every_promise():
     with RedisServer() as peer, redis.Redis(port=peer.port) as admin:
         admin.config_set("requirepass", "secret")
-        with Application(Server("127.0.0.1", peer.port, "secret"), Harm.FAILURE) as application:
+        with Application(
+            Server("127.0.0.1", peer.port, "secret"), Harm.FAILURE | Harm.STALL, has_neighbours=True
+        ) as application:
             application.start()
             os.kill(peer.pid, signal.SIGSTOP)
             time.sleep(2 * TIMEOUT_S)
@@ -67,7 +69,9 @@ def test_planned_operations_cost_nothing_with_asynchronous_replication(tmp_path)
     """The lifecycle test cannot run with this default, because its failures would lose writes."""
     with running_cluster(tmp_path, settings=("appendonly=no",), secured=False) as cluster:
         for operation in ("restart", "scale --shards 1", "scale --shards 2"):
-            with Application(Server("127.0.0.1", cluster.proxy_port), Harm.NONE) as application:
+            with Application(
+                Server("127.0.0.1", cluster.proxy_port), Harm.NONE, has_neighbours=True
+            ) as application:
                 application.start()
                 done = grapevine(*operation.split(), "--dir", str(tmp_path), timeout_s=300)
                 assert done.returncode == 0, done.stdout + done.stderr

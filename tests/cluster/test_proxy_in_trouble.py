@@ -86,7 +86,7 @@ def working(cluster: LocalCluster) -> Iterator[list[Writer]]:
     with ExitStack() as stack:
         works = []
         for work in (single, several, pipelined, transacted, scripted):
-            client = connect(cluster.router_port, decode_responses=True, retry=None)
+            client = connect(cluster.router_port, decode_responses=True, retry=None, socket_timeout=30)
             works.append(partial(work, stack.enter_context(closing(client))))
         if cluster.memcached_port:
             cache = Client(("127.0.0.1", cluster.memcached_port), timeout=30)
@@ -126,6 +126,35 @@ def test_dead_and_frozen_primaries_are_not_noticed(tmp_path: Path) -> None:
         assert cluster.node(cluster.router_port).rpush("b", "x") == 1
         assert blocked.recv(100) == b"$1\r\nx\r\n"
     assert max(each.longest_call_s() for each in workers) < 8
+
+
+@pytest.mark.long
+@pytest.mark.alone
+def test_pauses_cost_only_time(tmp_path: Path) -> None:
+    with (
+        running_cluster(tmp_path, settings=CARRIES, memcached=True, secured=False) as cluster,
+        hearing(cluster),
+        working(cluster),
+        open_socket(cluster.router_port, 30) as blocked,
+    ):
+        client, primary = cluster.node(cluster.router_port, retry=None), cluster.primaries()[0].port
+        blocked.sendall(b"BLMOVE b {b}to LEFT LEFT 0\r\n")  # b is in the first shard
+        for ports, pause_s in (([primary], 2.5), ([cluster.router_port], 3), (cluster.all_ports(), 10)):
+            with ExitStack() as paused:
+                for pid in list(map(cluster.pid, ports)):
+                    os.kill(pid, signal.SIGSTOP)
+                    paused.callback(os.kill, pid, signal.SIGCONT)
+                for port, request in (
+                    (cluster.router_port, b"INCR {b}n"),
+                    (cluster.memcached_port, b"ma {b}m N0 J1"),
+                ):
+                    with open_socket(port) as sender:
+                        sender.sendall(request + b"\r\n")
+                time.sleep(pause_s)
+            cluster.whole()
+        assert client.mget("{b}n", "{b}m") == [b"3", b"3"]
+        assert (client.publish("news", "x"), client.rpush("b", "x")) == (1, 1)
+        assert blocked.recv(100) == b"$1\r\nx\r\n"
 
 
 def test_slots_move_under_clients(tmp_path: Path) -> None:

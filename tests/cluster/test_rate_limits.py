@@ -167,11 +167,11 @@ def test_a_waiting_client_is_not_read(tenant, route):
 
 
 @both_routes
-def test_a_request_is_dropped_when_its_client_times_out_but_not_by_the_idle_timeout(tenant, route):
+def test_a_waiting_request_outlasts_its_client_and_the_idle_timeout(tenant, route):
     tenant.limit(1)
     patient, impatient = tenant.connect(route), tenant.connect(route)
     tenant.ask(patient, "MULTI|" + "INCR @|" * 600 + "EXEC|INCR @", b":600\r\n")
-    tenant.send(impatient, "SET @ 0")
+    tenant.send(impatient, "SET {@}:left 1")
     tenant.expect(waiting_clients=2)
     port = tenant.cluster.router_port if route == "proxy" else tenant.ports[route]
     idle = tenant.connect(route)
@@ -185,10 +185,22 @@ def test_a_request_is_dropped_when_its_client_times_out_but_not_by_the_idle_time
     wait_until(has_lifted_timeout)
     tenant.admin = tenant.cluster.node(tenant.cluster.proxy_port)
     impatient.close()
-    tenant.expect(connections=1, waiting_clients=1)
     tenant.limit(0)
     assert tenant.read(patient, b"\r\n") == b":601\r\n"
-    assert tenant.admin.get(tenant.name) == b"601"
+    tenant.expect(connections=1, waiting_clients=0)
+    assert tenant.admin.get(f"{{{tenant.name}}}:left") == b"1"
+
+
+@pytest.mark.parametrize("route", ["proxy", "node", "memcached"])
+def test_a_closed_pipeline_runs_whole_and_ahead_of_its_retry(tenant, route):
+    tenant.limit(200)
+    tenant.admin.set(tenant.name, "")
+    append = "append @ 0 0 1|{}" if route == "memcached" else "APPEND @ {}"
+    first, second = tenant.connect(route), tenant.connect(route)
+    tenant.ask(first, "|".join([append.format("a")] * 200), b"\r\n")
+    first.close()
+    tenant.ask(second, append.format("b"), b"\r\n")
+    assert tenant.admin.get(tenant.name) == b"a" * 200 + b"b"
 
 
 def test_the_operator_is_warned_and_can_lift_a_limit_on_itself_and_the_members(cluster):

@@ -23,7 +23,7 @@ class ScriptedCluster:
         received: (member, command), in order.
     """
 
-    id, preferred_endpoint, reaches_majority = "r", "ip", True
+    id, preferred_endpoint, reaches_majority, is_cut_off = "r", "ip", True, False
 
     def __init__(self):
         self.service = self.health = self

@@ -83,7 +83,6 @@ async def test_maxclients_counts_both_endpoints_and_waiting_clients(router, monk
     router.process.config.set_many([("maxclients", "2"), ("protected-mode", "yes")])
     assert await router.leads_to("reader") == "b"
     router.cluster.reaches_majority = False
-    monkeypatch.setattr(module, "DEAF_S", 60)
     await router.connect("primary")
     await until(lambda: router.clients() == [0, 1, 1])
     for kind in router.ports:
@@ -122,32 +121,60 @@ async def test_after_a_failover_writers_are_cut_off_and_wait_until_the_new_prima
 
 
 @pytest.mark.parametrize("value_bytes", [1, 1_000_000])
-async def test_a_client_that_times_out_while_it_waits_for_a_primary_is_not_relayed(
-    router, monkeypatch, value_bytes
-):
-    monkeypatch.setattr(module, "DEAF_S", 60)
+async def test_a_client_that_closes_while_its_primary_fails_is_not_relayed(router, value_bytes):
     router.cluster.reaches_majority = False
     client = await router.connect("primary")
     await until(lambda: router.clients() == [0, 0, 1])
-    with trio.move_on_after(0.15 if value_bytes == 1 else 1):  # a long request hides the close
+    with trio.move_on_after(0.15):  # a long request hides the close
         await client.send(b"SET", b"k", b"v" * value_bytes)
         await trio.sleep_forever()
     await client.stream.aclose()
     router.cluster.reaches_majority = True
-    router.cluster.change()
+    router.cluster.change(shards={"s": "cab"})
     await until(lambda: router.clients() == [0, 0, 0])
-    assert await router.leads_to("primary") == "a"
+    assert await router.leads_to("primary") == "c"
     assert not any(command.startswith("SET") for _, command in router.cluster.received)
 
 
-async def test_a_router_that_stood_still_does_not_relay_what_was_given_up(router):
+async def test_clients_that_close_in_a_hiccup_are_relayed_in_their_order(router, monkeypatch):
+    carried, carry, ports = [], router.endpoints.carrier.carry, []
+
+    def note(client, *rest):
+        carried.append(client.getpeername()[1])
+        carry(client, *rest)
+
+    monkeypatch.setattr(router.endpoints.carrier, "carry", note)
+    router.cluster.reaches_majority = False
+    for _ in range(10):
+        client = await router.connect("primary")
+        ports.append(client.stream.socket.getsockname()[1])
+        await client.send(b"DEL", b"k")
+        await client.stream.aclose()
+    await until(lambda: router.clients() == [0, 0, 10])
+    router.cluster.reaches_majority = True
+    router.cluster.change()
+    await until(lambda: router.cluster.received.count(("a", "DEL k")) == 10)
+    assert carried == ports
+
+
+async def test_suspended_endpoints_close_their_clients_and_refuse_connections(router):
+    for _ in range(2):
+        assert await router.leads_to("primary") == "a"
+        router.endpoints.suspend()
+        await until(lambda: router.clients() == [0, 0, 0])
+        with pytest.raises(OSError, match="connect"):
+            await router.connect("reader")
+        router.endpoints.resume(10)
+
+
+async def test_a_router_that_stood_still_relays_what_a_closed_client_has_sent(router):
     client = await router.connect("primary")
     assert await client(b"WHO") == b"a"
     with socket.socket(fileno=client.stream.socket.detach()) as sock:
         sock.sendall(b"*2\r\n$3\r\nDEL\r\n$1\r\nk\r\n")
         time.sleep(0.15)  # noqa: ASYNC251 - stops the router too
     await until(lambda: router.clients() == [0, 0, 0])
-    assert ("a", "DEL k") not in router.cluster.received
+    assert ("a", "DEL k") in router.cluster.received
 
 
 async def test_the_primary_endpoint_works_for_a_masteruser_that_may_not_send_info(router):
@@ -171,8 +198,8 @@ async def test_readers_spread_over_replicas_with_data_and_use_the_primary_last(r
 
 
 async def test_a_router_that_cannot_know_the_primary_says_so(router, monkeypatch):
-    monkeypatch.setattr(module, "DEAF_S", 0)
-    router.cluster.reaches_majority = False
+    monkeypatch.setattr(module, "PROBE_TIMEOUT_MS", 10)
+    router.cluster.reaches_majority, router.cluster.is_cut_off = False, True
     assert "reaches no majority" in await router.leads_to("primary")
     router.cluster.change(shards={"s": "a", "t": "b"}, ranges=((0, 0, "s"), (1, 16383, "t")))
     assert "this one has 2" in await router.leads_to("primary")

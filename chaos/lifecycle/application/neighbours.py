@@ -59,9 +59,13 @@ class Impatient(Neighbour):
 
     name, rest_s = "impatient", 0.1
     EVERY_S: Final = 3  # a rest this long would delay the end of each event
-    SLOW_S: Final = 0.5
+    SLOW_MS: Final = 400
     TIMEOUT_S: Final = 0.3
-    SLOW: Final = "for i = 1, tonumber(ARGV[1]) do end"
+    SLOW: Final = """
+        local function now_ms() local time = redis.call('TIME') return time[1] * 1000 + time[2] / 1000 end
+        local end_ms = now_ms() + ARGV[1]
+        for _ = 1, 1e6 do if now_ms() > end_ms then break end end
+    """
     LARGE: Final = bytes(1_000_000)
 
     def __init__(self, journal: Journal, rng: Random) -> None:
@@ -72,15 +76,8 @@ class Impatient(Neighbour):
             journal.connection(self._queue_database, PATIENT_S) for _ in range(3)
         )
         self._due_s = 0.0
-        self._rounds = 2_000_000
         self._numbers = count()
         self._rewritten: list[str] = []
-
-    def prepare(self) -> None:
-        ask(self._slow, ("PING",))
-        began_s = time.monotonic()
-        ask(self._slow, ("EVAL", self.SLOW, 1, self._key, self._rounds))
-        self._rounds = int(self._rounds * self.SLOW_S / (time.monotonic() - began_s))
 
     def steps(self) -> list[Step]:
         return [self._give_up]
@@ -94,7 +91,7 @@ class Impatient(Neighbour):
         with _ending_at_error(self._slow), _ending_at_error(self._small):
             for connection in (self._large, self._small, self._next):
                 connection.connect()
-            self._slow.send_command("EVAL", self.SLOW, 1, self._key, self._rounds)
+            self._slow.send_command("EVAL", self.SLOW, 1, self._key, self.SLOW_MS)
             self._small.send_packed_command(self._small.pack_commands(write))
             self._large.send_command("SET", self._key, self.LARGE, "XX")  # stores nothing, to spare the disk
             time.sleep(self.TIMEOUT_S)

@@ -11,7 +11,7 @@ from node.engine.requests.session cimport Session
 cdef inline bint request_must_wait(Session session, Request *request) except -1:
     if session.user.rate_limit is None or request.verb == VERB_LOG_IN or request.verb == VERB_QUIT:
         return False
-    return must_wait(session, VERB_GET <= request.verb <= VERB_FLUSH_ALL or request.verb == VERB_LIST, not request.quiet)
+    return must_wait(session, VERB_GET <= request.verb <= VERB_FLUSH_ALL or request.verb == VERB_LIST)
 
 
 cdef inline void count_if_error(Session session, Span reply) noexcept:

@@ -1,27 +1,35 @@
-# Drops the requests of a client that has given up on them.
-from libc.stdint cimport int64_t
+# Keeps the writes of clients that have closed ahead of later requests, or drops them with their failed primary.
+from libc.stdint cimport int64_t, uint64_t
 
-from node.engine.proxy.backends cimport Backend
-from node.engine.proxy.forwarding cimport Client
-from node.engine.proxy.tcp_relay cimport Carried
-from node.engine.requests.session cimport Session
+from node.engine.proxy.pipeline cimport Pipeline
+from node.engine.proxy.request_keys cimport RequestKeys
 from node.engine.sockets.pump cimport Pump
 
-cdef enum:
-    HELD_MS = 750  # the longest that a request waits in the router, if its client has closed or may have
+
+cdef class Leaver:
+    cdef Pipeline client
+    cdef uint64_t number  # in the order of the closes, from 1
+    cdef RequestKeys writes
+    cdef list followers  # callables that wake those who wait for it
 
 
 cdef class Departures:
     cdef Pump _pump
-    cdef int64_t _active_ms  # when the pump last read or sent
-    cdef int64_t _woke_ms  # when it last did so after a gap, in which the process was idle or stopped
-    cdef dict _backlogged  # the clients with much waiting input -> their oldest request at the last `review`
-    cdef set _held  # those of them that made no progress
-    cdef Py_ssize_t _share_bytes  # how much input each of those may have waiting
+    cdef readonly uint64_t count  # of all leavers so far
+    cdef dict leavers  # client -> Leaver, the earliest first
+    cdef dict _by_name  # a key's name, or None for all keys -> the leavers that write it, the earliest first
+    cdef int64_t _failed_ms[16384]  # when each slot's primary was last replaced without a handover
 
-    cdef bint drops_input(self, Session session) except -1
-    cdef bint drops_output(self, Backend backend) except -1
-    cdef bint drops_client(self, Client client) except -1
-    cdef bint drops_relayed(self, Carried client) except -1
-    cdef int read_on(self, Client client) except -1
+    cdef bint add(self, Pipeline client) except -1
+    cdef int remove(self, Pipeline client) except -1
+    cdef int note_progress(self, Pipeline client) except -1
+    cdef bint holds(self, Pipeline client, RequestKeys keys, bint is_shared) except -1
+    cdef int note_failure(self, object ranges) except -1
+    cdef bint has_met_failure(self, Pipeline client, RequestKeys writes) except -1
     cdef int review(self) except -1
+    cdef Leaver _last_ahead(self, Pipeline client, RequestKeys keys, uint64_t last_number, bint is_shared)
+
+
+# The only cost for a request while no closed client has a write under way.
+cdef inline bint may_be_held(Pipeline client) except -1:
+    return client.departures is not None and len((<Departures> client.departures)._by_name) > 0

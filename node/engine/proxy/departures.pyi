@@ -1,7 +1,14 @@
+from collections.abc import Callable
+
 from node.engine.proxy.forwarding import Client
 
-HELD_S: float
-GAVE_UP: str
+PRIMARY_FAILED: str
 
-def has_left(client: Client) -> bool: ...
-def has_left_unread(fd: int, held_ms: int) -> bool: ...
+class Departures:
+    """The closed clients of one pump that still have requests. See departures.pyx."""
+
+    @property
+    def count(self) -> int: ...
+    def holds_resend(
+        self, client: Client, requests: bytes, last_number: int, wake: Callable[[], None]
+    ) -> bool: ...

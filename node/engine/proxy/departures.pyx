@@ -1,227 +1,200 @@
-"""Drops the requests of a client that has given up on them, so that no old write lands after that client's retry.
+"""What the proxy has received runs, whether its client is still there or not, unless its primary has failed.
 
-A client that times out closes its connection, and goes on over a new one, perhaps to another router. Other clients close as soon
-as they have sent their requests, and expect them to run. The silence before the close tells the two apart.
+A *leaver* is a client that has closed with requests under way. It may have timed out, and may write again on another connection. So:
 
-    where the write is                            it is dropped
-    refused by a node, or lost with a connection  after any close (`has_left`)
-    in the client's input, or with Python         after a timeout. After any close, if it meets a pause or lacks a node for HELD_MS
-    in the queue of a rate limit                  after a timeout
-    unread or unsent, as the router stood still   after a timeout
-    in a node connection that is stuck            after a timeout, with that connection
+    1. A later request for a key that a leaver writes waits for that leaver, unless it follows on the same node connection.
+    2. A leaver is dropped if the primary of one of its writes has failed since the write arrived. Its client may have gone on at
+       another router, and a dying server would have dropped the write too.
 
-A close arrives behind the client's input. So the router reads on while it holds a long pipeline. If that is too long to keep, the
-client counts as closed.
+A leaver waits only for earlier leavers, so the waits form no cycle.
 """
 
-from cpython.object cimport PyObject
-from libc.stdint cimport int64_t, uint64_t
+from node.engine.memory.span cimport span_of
+from node.engine.proxy.backends cimport Backend
+from node.engine.sockets.leaving cimport outlasts_close
+from node.engine.sockets.poller cimport EPOLLOUT
 
-from node.engine.proxy.backends cimport PendingRequest
-from node.engine.proxy.tcp_relay cimport CarriedNode
-from node.engine.proxy.tcp_state cimport FIONREAD, SHUT_RDWR, is_closed, is_stuck, queued_bytes, reset_at_close, tcp_info
-from node.engine.requests.rate_limits cimport WAITED_MS, has_given_up
-from node.engine.requests.registry cimport FLAG_MAY_REPLICATE, FLAG_WRITE
-from node.engine.sockets.channels cimport Channel, channel_at, is_channel, shutdown
-from node.engine.sockets.ticks cimport CLOCK_BOOTTIME, clock_us
+from node.engine.requests.rate_limits import BACKLOG_FULL, beyond_backlog
 
-cdef enum:
-    HELD_INPUT_BYTES = 16 * 1024 * 1024  # of all held clients together
-    FULL_SOCKET_BYTES = 32 * 1024  # behind this much unread input, a close may not have arrived
-
-HELD_S = HELD_MS / 1000.0
-GAVE_UP = "it has left while the router held its requests"
-cdef str ABANDONED = "it holds a write whose client has timed out"
+PRIMARY_FAILED = "it has left, and the primary of its writes has failed"
+cdef str WITHDRAWN = "it has left while CLIENT PAUSE held it, or a rate limit its blocking command"
 
 
-def has_left(Client client not None):
-    """Whether the client has closed, or may have. None of its writes may then be sent again."""
-    cdef tcp_info info
-    if client.leaves or client.closing or is_closed(client.fd, &info):
-        return True
-    return client.read_paused and client.out.used_bytes == client.out_sent and _quiet_ms(client) >= HELD_MS
+cdef inline bint _is_withdrawn(Pipeline client) except -1:
+    return client.stalled and not outlasts_close(client)
 
 
-def has_left_unread(int fd, int64_t held_ms):
-    """Whether a client that was accepted `held_ms` ago, and not read since, has given up or may have."""
-    return _has_timed_out(fd) or (held_ms >= HELD_MS and queued_bytes(fd, FIONREAD) >= FULL_SOCKET_BYTES)
+# A client that has closed only its sending side could hold up others for ever, by leaving its replies unread.
+cdef inline bint _is_slow_reader(Pipeline client) noexcept:
+    return client.interest & EPOLLOUT != 0 and not client.is_gone
 
 
-cdef inline int64_t _quiet_ms(Session session) noexcept:
-    return session.engine.monotonic_ms - session.active_ms
-
-
-cdef bint _has_timed_out(int fd) noexcept:
-    cdef tcp_info info
-    cdef int64_t silent_ms
-    if not is_closed(fd, &info):
+# Whether all its requests are on the connections that the next requests of its pool will take.
+cdef bint _is_all_sent(Pipeline client) except -1:
+    cdef Backend backend
+    if client.waiting_bytes() > 0 or client.retry_count or client.routes != client.pool.version or client.pool.bypasses is not None:
         return False
-    silent_ms = min(info.tcpi_last_data_recv, info.tcpi_last_data_sent)
-    return silent_ms >= HELD_MS or silent_ms - info.tcpi_last_ack_recv >= WAITED_MS  # the close was the last acknowledgement
-
-
-# For a client whose close has just been read. The kernel cannot time a reset, a Unix socket or the farewell of TLS.
-cdef bint _closed_late(Session session) noexcept:
-    return _quiet_ms(session) >= HELD_MS or (_quiet_ms(session) >= WAITED_MS and _has_timed_out(session.fd))
-
-
-cdef bint _awaits_reply(Client client) except -1:
-    return client.has_work() and (client.first == client.next or not client.requests[client.first & (client.room - 1)].muted)
-
-
-cdef bint _has_waited_in_vain(Client client) except -1:
-    return has_given_up(client) if client.waits_for_limit else _awaits_reply(client) and _closed_late(client)
-
-
-cdef inline bint _is_paused(Client client) noexcept:
-    return client.stalled and not client.waits_for_limit
-
-
-# A client that only waits for its rate limit gets further replies, and the next one shows whether it has closed.
-cdef bint _waits_for_cluster(Client client) except -1:
-    return client.has_work() and not (client.waits_for_limit and client.first == client.next)
-
-
-cdef bint _writes_in_python(Client client) except -1:
-    if not client.blocked:
+    if client.blocked and (client.attempt is None or client.attempt.has_failed or client.attempt.backend.pool is None):
         return False
-    return client.command is None or client.command.flags & (FLAG_WRITE | FLAG_MAY_REPLICATE) != 0 or client.command.name == "exec"
+    for backend in client.pool.backends:
+        if backend is not None and backend.lanes is not None:
+            return False
+    return True
 
 
-cdef bint _may_be_writing(Client client) except -1:
-    return client.all_writes_end > client.first or _writes_in_python(client)
-
-
-cdef bint _lacks_node(Client client) except -1:
-    cdef int owner = client.engine.slot_owner[client.waits_slot]
-    if client.waits_ms == 0 or client.engine.monotonic_ms - client.waits_ms < HELD_MS:
+cdef bint _must_follow(Pipeline client, Leaver leaver, bint is_shared) except -1:
+    cdef Pipeline ahead = leaver.client
+    if ahead.user is not client.user and ahead.user.rate_limit is not None:  # its limit must not slow other users
         return False
-    return not 0 <= owner < len(client.pool.backends) or client.pool.backends[owner] is None
+    if ahead.user is not client.user and ahead.user.limited and leaver.writes.has_all:  # nor a flush that it may not send
+        return False
+    if _is_slow_reader(ahead):
+        return False
+    return not (is_shared and ahead.pool is client.pool and _is_all_sent(ahead))
 
 
-# The clients with an unanswered request on this connection that ends after `from_bytes`.
-cdef set _clients_of(Backend backend, int64_t from_bytes):
-    cdef set clients = set()
-    cdef uint64_t number = backend.next
-    cdef PendingRequest *pending
-    while number > backend.first:
-        number -= 1
-        pending = &backend.pending[number & (backend.room - 1)]
-        if pending.end_bytes <= from_bytes:
-            break
-        if pending.who != NULL:
-            sender = backend.pump.sessions.get(pending.number) if pending.calls else <object> <PyObject *> pending.who
-            if isinstance(sender, Client):
-                clients.add(sender)
-    return clients
+cdef int _wake_followers(Leaver leaver) except -1:
+    followers, leaver.followers = leaver.followers, []
+    for wake in followers:
+        wake()
+    return 0
 
 
-# The shared connections to silent nodes that may still have to deliver a request of this client.
-cdef list _stuck_with(Client client):
-    cdef Backend first, backend
-    cdef list found = []
-    for first in client.pool.backends:
-        for backend in () if first is None else first.lanes or (first,):
-            if backend.first != backend.next and client.engine.monotonic_ms - backend.heard_ms >= WAITED_MS:
-                if client in _clients_of(backend, 0 if is_stuck(backend.fd) else backend.output_bytes):
-                    found.append(backend)
-    return found
+cdef object _names_of(Leaver leaver):
+    return (None,) if leaver.writes.has_all else leaver.writes.names
 
 
-cdef inline void _note_activity(Departures departures, int64_t now_ms) noexcept:
-    if now_ms - departures._active_ms >= WAITED_MS:
-        departures._woke_ms = now_ms
-    departures._active_ms = now_ms
+cdef class Leaver:
+    def __cinit__(self, Pipeline client not None, uint64_t number):
+        self.client, self.number = client, number
+        self.writes = client.pending_writes()
+        self.followers = []
 
 
 cdef class Departures:
-    """Applies these rules for one pump. A method named `drops_...` returns whether it has closed the connection."""
+    """The leavers of one pump."""
 
     def __cinit__(self, Pump pump not None):
         self._pump = pump
-        self._backlogged = {}
-        self._held = set()
+        self.leavers = {}
+        self._by_name = {}
 
-    cdef bint drops_input(self, Session session) except -1:
-        """Call it before each read. Only a client's first read after a gap asks the kernel."""
-        cdef int64_t now_ms = session.engine.monotonic_ms
-        _note_activity(self, now_ms)
-        if now_ms - self._woke_ms > HELD_MS or (session.active_ms >= self._woke_ms and session.input_bytes > 0):
-            return False
-        if not isinstance(session, (Client, Carried)) or isinstance(session, CarriedNode):
-            return False
-        if not _has_timed_out(session.fd) or queued_bytes(session.fd, FIONREAD) == 0:
-            return False
-        self._pump.close(session, GAVE_UP)
-        return True
+    cdef bint add(self, Pipeline client) except -1:
+        """Takes a client whose input has ended. Returns False if it is to be closed at once."""
+        cdef Leaver leaver
+        if client in self.leavers or not client.has_work():
+            return client.leave()
 
-    cdef bint drops_output(self, Backend backend) except -1:
-        """Call it before each send to a node, because the process may have been stopped since it took the requests."""
-        cdef Client client
-        cdef int64_t now_ms = clock_us(CLOCK_BOOTTIME) // 1000
-        _note_activity(self, now_ms)
-        if self._woke_ms < backend.active_ms:
+        leaver = Leaver(client, self.count + 1)
+        if _is_withdrawn(client) or self.has_met_failure(client, leaver.writes):
+            client.close_reason = WITHDRAWN if _is_withdrawn(client) else PRIMARY_FAILED
             return False
-        for client in _clients_of(backend, backend.output_bytes):
-            if not client.leaves and now_ms - client.active_ms >= WAITED_MS and _may_be_writing(client) and _has_timed_out(client.fd):
-                self._pump.close(backend, ABANDONED)
-                return True
-        return False
 
-    cdef bint drops_client(self, Client client) except -1:
-        """Call it when a client of the proxy has closed. If it stays, it still gets the replies in flight."""
-        cdef bint has_timed_out = not client.leaves and _has_waited_in_vain(client)
-        stuck = _stuck_with(client) if has_timed_out and _may_be_writing(client) else ()
-        if stuck or _is_paused(client) or (has_timed_out and (client.waiting_bytes() > 0 or _writes_in_python(client))):
-            self._pump.close(client, GAVE_UP)
-        for backend in stuck:
-            self._pump.close(backend, ABANDONED)
-        return client.fd < 0
+        self.count += 1
+        self.leavers[client] = leaver
+        for name in _names_of(leaver):
+            self._by_name.setdefault(name, []).append(leaver)
+        return client.leave()
 
-    cdef bint drops_relayed(self, Carried client) except -1:
-        """Call it when a relayed client has closed. The router cannot tell its writes from its reads."""
-        cdef Carried node = client.other
-        cdef Channel *channel
-        cdef int fd
-        if node is None or not _closed_late(client):
-            return False
-        fd = node.fd
-        channel = channel_at(fd) if is_channel(fd) else NULL
-        if channel != NULL and channel.multiplexer != NULL and not channel.multiplexer.lost:
-            fd = channel.multiplexer.socket_fd
-        if client.has_last_word and is_stuck(fd):
-            reset_at_close(fd)
-            shutdown(fd, SHUT_RDWR)  # a tunnel then closes itself
-        elif node.out.used_bytes == node.out_sent:
-            return False
-        self._pump.close(node, ABANDONED)
-        self._pump.close(client, GAVE_UP)
-        return True
+    cdef int remove(self, Pipeline client) except -1:
+        """Call it for each client whose connection has ended."""
+        cdef Leaver leaver = self.leavers.pop(client, None)
+        cdef list writers
+        if leaver is None:
+            return 0
+        for name in _names_of(leaver):
+            writers = self._by_name[name]
+            writers.remove(leaver)
+            if not writers:
+                del self._by_name[name]
+        return _wake_followers(leaver)
 
-    cdef int read_on(self, Client client) except -1:
-        """Resumes the reading of a held client, up to its share."""
-        if client.waiting_bytes() < self._share_bytes and self._backlogged.get(client) == client.first:
-            client._set_reading(True)
+    cdef int note_progress(self, Pipeline client) except -1:
+        """Call it when a leaver has sent requests on."""
+        cdef Leaver leaver = self.leavers.get(client)
+        if leaver is not None and leaver.followers and _is_all_sent(client):
+            _wake_followers(leaver)
         return 0
 
     cdef int review(self) except -1:
-        """Finds the clients that are held. Call it several times a second."""
-        cdef Client client
-        cdef dict before = self._backlogged
-        cdef list gone = []
-        self._backlogged = {}
-        for session in self._pump.sessions.values():
-            if not isinstance(session, Client):
-                continue
-            client = <Client> session
-            if (client.leaves and _is_paused(client)) or (_lacks_node(client) and has_left(client)):
-                gone.append(client)
-            elif (client.read_paused or client in self._held) and not client.leaves and _waits_for_cluster(client):
-                self._backlogged[client] = client.first
-        for client in gone:
-            self._pump.close(client, GAVE_UP)
-        self._held = {each for each, first in self._backlogged.items() if before.get(each) == first}
-        self._share_bytes = min(HELD_INPUT_BYTES // max(len(self._held), 1), self._pump.query_buffer_limit_bytes // 2)
-        for client in self._held:
-            self.read_on(client)
+        """Call it several times a second."""
+        cdef Leaver leaver
+        for leaver in list(self.leavers.values()):
+            if _is_withdrawn(leaver.client):
+                self._pump.close(leaver.client, WITHDRAWN)
+            elif _is_slow_reader(leaver.client) or leaver.client.waits_for_limit:  # it may not have been so when they came
+                _wake_followers(leaver)
+        for client in beyond_backlog(self.leavers):
+            self._pump.close(client, BACKLOG_FULL)
         return 0
+
+    # ----------------------------------------------------------------------------------------------- order
+
+    cdef bint holds(self, Pipeline client, RequestKeys keys, bint is_shared) except -1:
+        """Whether the client's next request must wait. If so, the client goes on by itself later.
+
+        Args:
+            is_shared: the request would go to a shared connection at once.
+        """
+        cdef uint64_t last_number = client.last_leaver or self.count
+        cdef Leaver ahead = self._last_ahead(client, keys, last_number, is_shared)
+        client.last_leaver = 0 if ahead is None else last_number
+        if ahead is None:
+            return False
+        if client.waits_ms == 0:  # if the node is missing, this wait counts towards the timeout
+            client.waits_ms, client.pending_error = max(client.engine.monotonic_ms, 1), None
+        ahead.followers.append(client.go_on)
+        return True
+
+    def holds_resend(self, Pipeline client not None, bytes requests not None, uint64_t last_number, wake):
+        """Whether Python must wait before it sends these encoded requests. If so, `wake` is called when it should ask again.
+
+        Args:
+            last_number: `count` when it first asked. Later leavers do not hold it, or it might wait for ever.
+        """
+        cdef RequestKeys keys
+        cdef Leaver ahead
+        if not self._by_name:
+            return False
+        keys = RequestKeys(client, False)
+        keys.add_encoded(span_of(<const char *> requests, len(requests)))
+        ahead = self._last_ahead(client, keys, last_number, False)
+        if ahead is not None:
+            ahead.followers.append(wake)
+        return ahead is not None
+
+    # Each waits for the last one, so that the end of a leaver wakes only the next in line.
+    cdef Leaver _last_ahead(self, Pipeline client, RequestKeys keys, uint64_t last_number, bint is_shared):
+        cdef Leaver leaver = self.leavers.get(client)
+        if not keys.names and not keys.has_all:
+            return None
+        if leaver is not None:
+            last_number = min(last_number, leaver.number - 1)
+        for name in self._by_name if keys.has_all else (*keys.names, None):
+            for leaver in reversed(self._by_name.get(name, ())):
+                if leaver.number <= last_number and _must_follow(client, leaver, is_shared):
+                    return leaver
+        return None
+
+    # -------------------------------------------------------------------------------------------- failures
+
+    cdef int note_failure(self, object ranges) except -1:
+        """Drops the leavers that write to these ranges of slots."""
+        cdef Leaver leaver
+        cdef int slot
+        for first, last in ranges:
+            for slot in range(max(first, 0), min(last + 1, 16384)):
+                self._failed_ms[slot] = self._pump.engine.monotonic_ms
+        for leaver in list(self.leavers.values()):
+            if self.has_met_failure(leaver.client, leaver.writes):
+                self._pump.close(leaver.client, PRIMARY_FAILED)
+        return 0
+
+    cdef bint has_met_failure(self, Pipeline client, RequestKeys writes) except -1:
+        cdef int64_t arrived_ms = client.read_ms or client.engine.monotonic_ms
+        cdef int slot
+        arrived_ms = min(arrived_ms, client.waits_ms or arrived_ms, client.retry_ms or arrived_ms)
+        for slot in range(16384) if writes.has_all else writes.slots:
+            if self._failed_ms[slot] >= arrived_ms:
+                return True
+        return False

@@ -26,6 +26,7 @@ from node.engine.memory.span cimport Span, span_bytes, span_is, span_of
 from node.engine.proxy.backends cimport Pool
 from node.engine.proxy.blocking_commands cimport can_block, try_blocking
 from node.engine.proxy.checks cimport may_write, refusal_of, slot_of_keys
+from node.engine.proxy.departures cimport Departures, may_be_held
 from node.engine.proxy.hot_reads cimport send_read
 from node.engine.proxy.pipeline cimport (
     OWN,
@@ -47,6 +48,7 @@ from node.engine.proxy.pipeline cimport (
     Request,
     routing_of,
 )
+from node.engine.proxy.request_keys cimport RequestKeys
 from node.engine.proxy.split_keys cimport keep_part, split, write_joined
 from node.engine.proxy.transactions cimport end_watch, queue, try_exec, try_watch
 from node.engine.requests.authorization cimport must_log_in, unauthenticated_limits
@@ -129,6 +131,8 @@ cdef inline int _take(Client client, Span raw) except -1:
         routing = ROUTING_ONE  # but not on the reader port, where all reads of a stream go to its primary
     if routing in (ROUTING_OWN, ROUTING_MULTI, ROUTING_REFUSED):
         return _answer_here(client, command, routing)
+    if may_be_held(client) and _follows_leaver(client, command, routing):
+        return client._wait_for_replies(0)
     if routing in (ROUTING_IN_PYTHON, ROUTING_EXEC, ROUTING_WATCH, ROUTING_BLOCKING, ROUTING_SELECT):
         return _run_alone(client, command, routing)
     return _forward(client, command, routing, raw)
@@ -152,6 +156,20 @@ cdef bint _refuses_on_trial(Client client, Command command) except -1:
     if refusal is not None:
         client._reject(command, refusal)
     return refusal is not None
+
+
+# Whether the request must wait for the write of a client that has closed.
+cdef bint _follows_leaver(Client client, Command command, int routing) except -1:
+    cdef RequestKeys keys = RequestKeys(client, False)
+    cdef bint is_shared = routing not in (ROUTING_IN_PYTHON, ROUTING_WATCH, ROUTING_BLOCKING) and client.node_watch is None
+    if command.flags & FLAG_READONLY and (client.pool.readers is not None or client.pool.bypasses is not None):
+        return False  # these reads are meant to pass writes
+    keys.add_request(command, client.argv, client.argc)
+    if routing == ROUTING_EXEC and client.transaction is not None:
+        is_shared &= client.transaction.slot != SEVERAL_SLOTS
+        for words in client.transaction.queued:
+            keys.add_words(words)
+    return (<Departures> client.departures).holds(client, keys, is_shared)
 
 
 cdef bint _meets_pause(Client client, Command command) except -1:
@@ -274,8 +292,9 @@ cdef int _run_alone(Client client, Command command, int routing) except -1:
             return TAKEN
     finally:
         client._forget_answered()
-    client.blocked = True
-    client.pool.handle_in_python(client, command.name, client.arguments())  # a task that it starts ends the pump's run by itself
+    words = client.arguments()
+    client.blocked, client.in_python = True, [words]
+    client.pool.handle_in_python(client, command.name, words)  # a task that it starts ends the pump's run by itself
     return TAKEN
 
 
@@ -384,6 +403,13 @@ cdef class Client(Pipeline):
         parser_restart(parser)
         return TAKEN
 
+    def pending_writes(self):
+        """The keys of all its writes that have arrived, and are not answered yet."""
+        cdef RequestKeys keys = RequestKeys(self, True)
+        keys.add_unanswered()
+        keys.add_input()
+        return keys
+
     cdef bint _is_paused(self, uint32_t flags) except -1:
         """Stalls the client if CLIENT PAUSE holds a command with these flags."""
         cdef int mode = self.engine.review_pauses()
@@ -405,7 +431,7 @@ cdef class Client(Pipeline):
             The slot of its keys (-1: no keys, -2: several slots), and the commands as lists of words.
         """
         cdef Transaction transaction = self.transaction
-        self.transaction = None
+        self.transaction, self.in_python = None, transaction.queued
         if transaction.slot != SEVERAL_SLOTS:
             self.wrote_to(max(transaction.slot, 0))
         return transaction.slot, transaction.queued

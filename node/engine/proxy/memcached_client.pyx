@@ -19,6 +19,7 @@ from node.engine.memcached.conversation cimport (
     BINARY_HEADER_BYTES,
     BINARY_REQUEST,
     FRAME_BROKEN,
+    FRAME_DONE,
     FRAME_MORE,
     VERB_FLUSH_ALL,
     VERB_GAT,
@@ -43,8 +44,10 @@ from node.engine.memcached.words cimport word_is
 from node.engine.memory.buf cimport buf_append, buf_append_span
 from node.engine.memory.hashing cimport slot_of_span
 from node.engine.memory.span cimport Span, span_bytes, span_of
+from node.engine.proxy.departures cimport Departures, may_be_held
 from node.engine.proxy.forwarding cimport Client
 from node.engine.proxy.pipeline cimport ROUTING_VALUES, TAKEN, UNFINISHED, WAITS, Request
+from node.engine.proxy.request_keys cimport RequestKeys
 from node.engine.proxy.split_keys cimport send_parts
 from node.engine.requests.authorization cimport must_log_in
 from node.engine.requests.engine cimport PAUSE_NONE
@@ -66,6 +69,24 @@ cdef Span _inside(Span reply) noexcept:
     if reply.at[0] != 36 or feed == NULL or reply.at + reply.len_bytes - feed < 3:
         return span_of(NULL, 0)
     return span_of(feed + 1, reply.at + reply.len_bytes - feed - 3)
+
+
+cdef inline int _first_key_of(MemcachedSession own, Line *line) noexcept:
+    return 2 if own.protocol != BINARY and (line.verb == VERB_GAT or line.verb == VERB_GATS) else 1
+
+
+cdef inline bint _only_reads(Line *line) noexcept:
+    return line.verb == VERB_GET or line.verb == VERB_GETS or line.verb == VERB_META_GET
+
+
+# Adds the keys of the request that `own` has just framed.
+cdef int _add_keys(RequestKeys keys, MemcachedSession own, Line *line) except -1:
+    cdef int index
+    keys.has_all |= line.verb == VERB_FLUSH_ALL
+    if VERB_GET <= line.verb <= VERB_META_DEBUG:
+        for index in range(_first_key_of(own, line), line.argc if line.verb <= VERB_GATS else min(line.argc, 2)):
+            keys.add_name(span_bytes(own.parser.argv[index]))
+    return 0
 
 
 cdef class MemcachedClient(Client):
@@ -116,7 +137,7 @@ cdef class MemcachedClient(Client):
 
     cdef int _take_line(self, Line *line, Span raw) except -1:
         cdef MemcachedSession own = self.own
-        cdef int first_key = 2 if own.protocol != BINARY and (line.verb == VERB_GAT or line.verb == VERB_GATS) else 1
+        cdef int first_key = _first_key_of(own, line)
         cdef int outcome, slot
         cdef bint reads
         if (
@@ -137,13 +158,15 @@ cdef class MemcachedClient(Client):
             return WAITS
         if self.pool.changing and line.verb != VERB_GET and line.verb != VERB_GETS and self.pool.holds(self, "memcached", True):
             return self._wait_for_replies(0)
+        if may_be_held(self) and self._follows_leaver(line):
+            return self._wait_for_replies(0)
         if VERB_FLUSH_ALL <= line.verb <= VERB_LIST or (line.verb <= VERB_GETS and self._asks_for_nodes()):
             return self._hand_line_to_python(line, raw)
         if self.argc <= first_key:
             return self._answer(line, raw)
         if self._may_ask() == WAITS:
             return WAITS
-        reads = line.verb == VERB_GET or line.verb == VERB_GETS or line.verb == VERB_META_GET
+        reads = _only_reads(line)
         if line.verb <= VERB_GATS and self.argc > first_key + 1:
             self.first_key = first_key
             outcome = send_parts(self, first_key, 1, reads, ROUTING_VALUES)
@@ -157,6 +180,28 @@ cdef class MemcachedClient(Client):
             own.swallow_bytes = line.swallow_bytes  # the node reports that the value is too large, and deletes the old one
             self._count(<Command> <PyObject *> own.shared.commands[<int> line.verb])
         return outcome
+
+    cdef bint _follows_leaver(self, Line *line) except -1:
+        cdef RequestKeys keys = RequestKeys(self, False)
+        if _only_reads(line) and self.pool.bypasses is not None:
+            return False
+        _add_keys(keys, self.own, line)
+        return (<Departures> self.departures).holds(self, keys, not keys.has_all)
+
+    def pending_writes(self):
+        """The keys of all its writes that have arrived, and are not answered yet."""
+        cdef MemcachedSession own = self.own
+        cdef RequestKeys keys = RequestKeys(self, True)
+        cdef Py_ssize_t at = self.in_at + own.swallow_bytes
+        cdef Line line
+        keys.add_unanswered()
+        own.parser.argv_base = 0
+        while at < self.inbuf.used_bytes and own.frame(span_of(self.inbuf.data + at, self.inbuf.used_bytes - at), &line) == FRAME_DONE:
+            if not _only_reads(&line):
+                _add_keys(keys, own, &line)
+            at += line.len_bytes + line.swallow_bytes
+        own.scanned_bytes = 0  # the next frame begins at the front again
+        return keys
 
     cdef bint _asks_for_nodes(self) noexcept:
         return self.argc == 2 and word_is(self.argv[1], b"AmazonElastiCache:cluster", 25)
@@ -203,6 +248,7 @@ cdef class MemcachedClient(Client):
         self.engine.counters.commands += 1
         self.engine.python_calls += 1
         self.blocked = True
+        self.in_python = [[b"FLUSHALL"]] if line.verb == VERB_FLUSH_ALL else None
         self.asks_for_value = line.verb <= VERB_GETS
         words = text_words(line, self.argv) if binary and not self.asks_for_value else self.arguments()
         self.pool.handle_in_python(self, "memcached", words)

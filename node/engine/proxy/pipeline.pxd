@@ -112,6 +112,9 @@ cdef class Pipeline(Requester):
     cdef bint read_paused  # reading from its socket is paused
     cdef readonly bint leaves  # it has closed its sending side
     cdef bint is_gone  # its connection was reset. The requests that have arrived still run, and their replies are dropped
+    cdef object departures  # its pump's (departures.pyx); None: in tests
+    cdef uint64_t last_leaver  # the number of the last one that its next request waits for; 0: it waits for none
+    cdef list in_python  # the words of each command that Python runs for it; None: there is none
     cdef public bint listens  # it has subscriptions, or monitors
     cdef bint is_corked  # its output waits for a node's next reply, to save a send
     cdef FirstAttempt attempt  # of the command that runs alone; None: there is none, or Python has it
@@ -160,3 +163,6 @@ cdef class Pipeline(Requester):
     cdef int _retry_if_settled(self) except -1
     cdef Request *_lost_request(self, uint64_t number) except NULL
     cdef int _forget_reply(self, Request *request) except -1
+
+
+cdef bytes whole_request(Pipeline client, Request *request)

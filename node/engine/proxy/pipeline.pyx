@@ -87,7 +87,7 @@ cdef void _drop_value(Pipeline client, Request *request) noexcept:
         request.value = NULL
 
 
-cdef bytes _whole_request(Pipeline client, Request *request):
+cdef bytes whole_request(Pipeline client, Request *request):
     cdef bytes kept = span_bytes(span_of(client.kept.data + (request.at_bytes - client.kept_from), request.len_bytes))
     if request.value == NULL:
         return kept
@@ -301,6 +301,7 @@ cdef class Pipeline(Requester):
         """Sends the `count` commands in `kept` in one piece, and blocks the client."""
         attempt.backend.put_together(self, 0, False, span_of(self.kept.data, self.kept.used_bytes), count)
         attempt.missing = count
+        self.routes = self.pool.version
         self.attempt, self.blocked = attempt, True
         return 0
 
@@ -338,6 +339,7 @@ cdef class Pipeline(Requester):
         """Called when the command has been answered or the client has disconnected."""
         cdef FirstAttempt attempt = self.attempt
         Session.stop_waiting(self)
+        self.in_python = None
         if self.node_wait is not None:
             self.node_wait = None
             del self.notes[UNBLOCK_NOTE]
@@ -375,7 +377,7 @@ cdef class Pipeline(Requester):
         return WAITS
 
     def go_on(self):
-        """Takes up the request that Pool.holds has held."""
+        """Takes up the request that Pool.holds or a leaver has held."""
         self.waits = False
         if self.waker is not None:
             self.waker(self)
@@ -449,7 +451,7 @@ cdef class Pipeline(Requester):
             if reply.at[0] == 45 and _is_script_crossslot(reply):
                 self._report_crossslot("eval")
             elif reply.at[0] == 45 and begins(reply, b"-NOSCRIPT ", 10) and self.pool.scripts is not None:
-                self.pool.scripts.on_missing(_whole_request(self, request))
+                self.pool.scripts.on_missing(whole_request(self, request))
             self._settle(number, reply)
         return self._retry_if_settled()
 
@@ -671,7 +673,7 @@ cdef class Pipeline(Requester):
                         number,
                         request.slot,
                         request.reads,
-                        _whole_request(self, request),
+                        whole_request(self, request),
                         span_bytes(span_of(self.early.data + request.reply_at, request.reply_bytes)),
                     )
                 )

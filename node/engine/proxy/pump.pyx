@@ -1,27 +1,46 @@
 """The pump of a forwarding router. It tells clients from node connections, and can pause reading from a client.
 
-The requests of a client that has closed still run, unless it has given up on them (departures.pyx).
+The requests of a client that has closed still run, unless their primary fails (departures.pyx).
 """
 
+import os
+
 from cpython.object cimport PyObject
+from libc.errno cimport errno
 from libc.stdint cimport INT32_MAX, int64_t, uint32_t, uint64_t
 from posix.unistd cimport dup
 
 from node.engine.proxy.backends cimport PendingRequest, Backend
 from node.engine.proxy.departures cimport Departures
+from node.engine.proxy.held_input cimport HeldInput
 from node.engine.proxy.tcp_relay cimport Carried, CarriedNode
-from node.engine.proxy.tcp_state cimport FIONREAD, SHUT_RDWR, TCP_CLOSE, TIOCOUTQ, queued_bytes, read_tcp_info, reset_at_close, tcp_info
+from node.engine.proxy.tcp_state cimport (
+    FIONREAD,
+    SHUT_RDWR,
+    TCP_CLOSE,
+    TIOCOUTQ,
+    is_closed,
+    listen,
+    queued_bytes,
+    read_tcp_info,
+    reset_at_close,
+    tcp_info,
+)
 from node.engine.proxy.forwarding cimport Client
 from node.engine.requests.session cimport Session
-from node.engine.sockets.channels cimport shutdown, socket_receive
+from node.engine.sockets.channels cimport shutdown
 from node.engine.sockets.connections cimport Connections
 from node.engine.sockets.inflow cimport Inflow
-from node.engine.sockets.poller cimport EPOLLERR, EPOLLHUP, EPOLLIN
+from node.engine.sockets.poller cimport EPOLLERR, EPOLLHUP, EPOLLIN, EPOLLRDHUP
 from node.engine.sockets.pump cimport Pump
 
+from node.engine.proxy.departures import PRIMARY_FAILED
+from node.engine.requests.rate_limits import is_dead_flood
 
-cdef enum:
-    REST_BYTES = 16384  # the step in which the input of a reset connection is read
+
+def has_closed(int fd):
+    """Whether the peer has closed its side of a TCP connection, or reset it."""
+    return is_closed(fd)
 
 
 def unread_bytes(int fd):
@@ -41,23 +60,21 @@ cdef inline bint _leads_to_node(Session session) noexcept:
     return isinstance(session, (Backend, CarriedNode))
 
 
-# Whether its rate limit keeps input in its socket. We cannot tell then how long it has waited for its replies.
-cdef bint _is_held_back(Client client) except -1:
-    cdef bint is_limited = client.limit_queue is not None and client.user.rate_limit is not None
-    return is_limited and not client.waits_unheard and not client.leaves and not client.interest & EPOLLIN
-
-
 cdef class ProxyPump(Pump):
     cdef public int64_t descriptors_max  # for clients, and for the node connections that each serve one of them
     cdef public object on_hang_up  # callable(fd) that takes over the socket of each closed client; None: it is closed
-    cdef Departures _departures
+    cdef readonly Departures departures
+    cdef HeldInput _held
     cdef Py_ssize_t _node_count  # the sessions that lead to a node
     cdef bint _reads_clients
+    cdef list _suspended  # the listeners that refuse connections for now
 
     def __cinit__(self):
         self.descriptors_max = INT32_MAX
-        self._departures = Departures(self)
+        self.departures = Departures(self)
+        self._held = HeldInput(self)
         self._reads_clients = True
+        self._suspended = []
         self._reads_ahead = False
         self._queues_slow_clients = False  # a long read here is a node's replies to many clients
 
@@ -76,13 +93,18 @@ cdef class ProxyPump(Pump):
     def adopt(self, int fd, Session session not None, bytes received=b"", tls=None):
         Pump.adopt(self, fd, session, received, tls)
         self._node_count += _leads_to_node(session)
+        if isinstance(session, Client):
+            (<Client> session).departures = self.departures
 
     cdef int _release(self, Session session) except -1:
         self._node_count -= _leads_to_node(session)
+        if self.departures.leavers and isinstance(session, Client):
+            self.departures.remove(<Client> session)
         return Pump._release(self, session)
 
     cdef Py_ssize_t _free_places(self) except? -1:
-        return min(Pump._free_places(self) + self._node_count, self.descriptors_max - len(self.sessions) + len(self.overflow_sessions))
+        cdef Py_ssize_t uncounted = self._node_count + min(len(self.departures.leavers), self.uncounted_leavers_max)
+        return min(Pump._free_places(self) + uncounted, self.descriptors_max - len(self.sessions) + len(self.overflow_sessions))
 
     # -------------------------------------------------------------------------------------------- draining
 
@@ -91,6 +113,25 @@ cdef class ProxyPump(Pump):
         for fd in list(self._listeners):
             self.unlisten(fd)
             shutdown(fd, SHUT_RDWR)
+
+    def suspend_listeners(self, spared):
+        """Makes the kernel refuse new clients at the TCP ports that forward, except at those with the protocol `spared`."""
+        cdef tcp_info info
+        self._suspended = [fd for fd, protocol in self._protocols.items() if protocol is not spared and read_tcp_info(fd, &info)]
+        for fd in self._suspended:
+            self.poller.remove(fd)
+            self._listeners[fd] = True  # so that no tick watches it again
+            shutdown(fd, SHUT_RDWR)
+
+    def resume_listeners(self, int backlog):
+        """Ends `suspend_listeners`. Raises OSError if another process has taken a port meanwhile."""
+        while self._suspended:
+            fd = self._suspended.pop()
+            if fd in self._listeners:
+                if listen(fd, backlog) < 0:
+                    raise OSError(errno, f"cannot listen again: {os.strerror(errno)}")
+                self._rest(fd)
+        self._resume_listening()
 
     def stop_reading_clients(self):
         """Reads nothing more from the proxy's clients. The requests that were read still run, with all retries."""
@@ -120,15 +161,50 @@ cdef class ProxyPump(Pump):
     def review_departures(self):
         """Looks for held clients that have left. Call it several times a second."""
         self._read_clocks()  # an idle pump makes no turns
-        self._departures.review()
+        self.departures.review()
+        self._held.review()
+
+    def note_failure(self, ranges):
+        """Drops the writes of closed clients to these (first slot, last slot). Call it before they can reach the next primary."""
+        cdef Client client
+        self._read_clocks()
+        self.departures.note_failure(ranges)
+        for client in [each for each in self.sessions.values() if isinstance(each, Client)]:
+            if not client.has_work() or client.node_wait is not None:
+                continue
+            if is_closed(client.fd):
+                self._take_close(client)
+            elif self._held.may_hide_close(client) and self.departures.has_met_failure(client, client.pending_writes()):
+                self.close(client, PRIMARY_FAILED)
+
+    def has_left(self, Client client not None):
+        """Whether the client has closed, even if the pump has not read that yet."""
+        return client.leaves or client.closing or is_closed(client.fd)
+
+    cdef int _take_close(self, Client client) except -1:
+        """Reads up to the client's close at once, so that its requests on another connection find these ahead of them."""
+        if client.leaves or client.closing or client in self._newcomers or not self._reads_clients:
+            return 0
+        self._read_rest(client)
+        if not self.departures.add(client):
+            self.close(client, "closed by the client")
+        return 0
+
+    cdef int _after(self, Session session) except -1:
+        if self.departures.leavers and isinstance(session, Client) and (<Client> session).leaves:
+            self.departures.note_progress(<Client> session)
+        return Pump._after(self, session)
 
     cdef int _want(self, Session session, uint32_t events) except -1:
         cdef Carried carried
         if isinstance(session, Client):
             if (<Client> session).is_gone:
                 return 0
+            events &= ~<uint32_t> EPOLLRDHUP
             if (<Client> session).read_paused or not self._reads_clients:
                 events &= ~<uint32_t> EPOLLIN
+                if self._reads_clients and not (<Client> session).leaves and not session.closing:
+                    events |= EPOLLRDHUP
         elif isinstance(session, Carried):
             carried = <Carried> session
             if carried.read_paused:
@@ -152,21 +228,20 @@ cdef class ProxyPump(Pump):
         if not self._reads_clients and isinstance(session, Client):
             events &= ~<uint32_t> EPOLLIN
             self._want(session, session.interest)
-        if events & EPOLLIN and self._departures.drops_input(session):
-            return 0
         Pump._event(self, session, events)
-        if self._departures._held and session in self._departures._held:
-            self._departures.read_on(<Client> session)
+        if events & EPOLLRDHUP and isinstance(session, Client):
+            self._take_close(<Client> session)
+            if session.fd >= 0:
+                self._want(session, session.interest)
+        if self._held.clients and session in self._held.clients:
+            self._held.read_on(<Client> session)
         if 0 < self._budget_room_bytes < session.inbuf.used_bytes - session.in_at and isinstance(session, Backend):
             self._give_up_reply(session)
         return 0
 
     def close(self, Session session not None, str reason="", bytes last_output=None):
-        """Like Pump.close, but a client whose connection was reset stays until its requests have run.
-
-        A client that sends and closes is reset by its first reply. A node would have run all its requests by then.
-        """
-        if reason == "connection reset" and isinstance(session, Client) and self._outlives(<Client> session):
+        """Like Pump.close, but while the router drains, `on_hang_up` takes over the socket."""
+        if reason == "connection reset" and self._outlives(session):
             return
         if isinstance(session, Backend) and (<Backend> session).first != (<Backend> session).next:
             reset_at_close(session.fd)  # its requests are resent or given up, so they must not arrive later
@@ -175,25 +250,20 @@ cdef class ProxyPump(Pump):
         else:
             self._hang_up(session, reason)
 
-    cdef bint _outlives(self, Client client) except -1:
-        cdef ssize_t got = 0
-        if client.fd < 0 or client.closing or client in self._newcomers:
+    cdef bint _outlives(self, Session session) except -1:
+        cdef Client client = session if isinstance(session, Client) else None
+        if client is None or client.fd < 0 or client.closing or client in self._newcomers:
             return False
         if client.is_gone:
-            return True
-        if self._departures.drops_client(client) or _is_held_back(client):
-            return False
-        while self._reads_clients and client.tls == NULL and client.waiting_bytes() < self.query_buffer_limit_bytes:
-            got = socket_receive(client.fd, self._readbuf, REST_BYTES)
-            if got <= 0:
-                break
-            client.keep(self._readbuf, got)
-        if not client.has_work() and client.waiting_bytes() == 0:
+            return client in self.departures.leavers
+        if self._reads_clients:
+            self._read_rest(client)
+        if (not client.has_work() and client.waiting_bytes() == 0) or is_dead_flood(client):
             return False
         client.is_gone = True
         self.poller.remove(client.fd)
         self._wake(client)
-        return client.leave()
+        return self.departures.add(client)
 
     cdef int _send(self, Session session) except -1:
         if isinstance(session, Client):
@@ -201,8 +271,6 @@ cdef class ProxyPump(Pump):
                 session.out_sent = session.out.used_bytes
             elif (<Client> session).is_corked and not session.closing and not session.flooded:
                 return 0
-        elif isinstance(session, Backend) and self._departures.drops_output(<Backend> session):
-            return 0
         return Pump._send(self, session)
 
     def may_idle(self, Session session not None):
@@ -231,11 +299,9 @@ cdef class ProxyPump(Pump):
 
     cdef bint _leaves(self, Session session) except -1:
         if isinstance(session, Client):
-            return not self._departures.drops_client(<Client> session) and (<Client> session).leave()
-        if isinstance(session, CarriedNode):
-            return (<Carried> session).end_of_input()
+            return self.departures.add(<Client> session)
         if isinstance(session, Carried):
-            return not self._departures.drops_relayed(<Carried> session) and (<Carried> session).end_of_input()
+            return (<Carried> session).end_of_input()
         if isinstance(session, Backend):  # the node will send no more replies
             return False
         return Inflow._leaves(self, session)

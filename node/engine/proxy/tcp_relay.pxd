@@ -8,7 +8,6 @@ cdef class Carried(Session):
     cdef Carried other  # None once the other connection has closed
     cdef bint read_paused  # reading is paused, because the other side is full or this side has reached end of input
     cdef readonly bint input_ended
-    cdef bint has_last_word  # it has sent something since the other side last did
     cdef bint parked  # removed from epoll: the peer has hung up, but some of its input is still unread
 
     cdef bint end_of_input(self) except -1

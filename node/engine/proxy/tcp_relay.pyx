@@ -14,7 +14,6 @@ from libc.errno cimport ECONNRESET, EPIPE, errno
 from libc.stdint cimport uint8_t
 
 from node.engine.memory.buf cimport buf_append
-from node.engine.requests.rate_limits cimport has_given_up
 from node.engine.requests.session cimport Session
 from node.engine.sockets.channels cimport channel_at, socket_end, socket_send
 from node.engine.sockets.poller cimport EPOLLIN
@@ -55,8 +54,6 @@ cdef class Carried(Session):
         self.more = False
         if other is None or other.fd < 0:
             return len_bytes
-        if len_bytes > 0:
-            self.has_last_word, other.has_last_word = True, False
         sent = _send_at_once(other, data, len_bytes)
         if sent == len_bytes:
             return len_bytes
@@ -108,9 +105,9 @@ cdef class Carried(Session):
         self.other = None
         other.other = None
         other.on_drained = None
-        # A client that is reset after a wait has timed out or died. A slow node must not go on with its requests.
-        is_abandoned = isinstance(other, CarriedNode) and not self.input_ended and has_given_up(self)
-        if other.out.used_bytes > other.out_sent and not is_abandoned:
+        # A reset has cut off the input that we could not take. Only a close tells a slow node to keep the rest ahead of the retries.
+        is_cut_short = isinstance(other, CarriedNode) and self.read_paused and not self.input_ended
+        if other.out.used_bytes > other.out_sent and not is_cut_short:
             other.close_after_reply("the other side has gone")
         else:
             self.pump.close(other, "the other side has gone")

@@ -1,9 +1,10 @@
-# What the kernel knows of a TCP connection. Its times are right also if this process was stopped meanwhile.
-from libc.stdint cimport uint8_t, uint32_t
+# What the kernel knows of a TCP connection.
+from libc.stdint cimport uint8_t
 
 cdef extern from "sys/socket.h" nogil:
     int getsockopt(int fd, int level, int option, void *value, unsigned int *value_len)
     int setsockopt(int fd, int level, int option, const void *value, unsigned int value_len)
+    int listen(int fd, int backlog)
     struct linger:
         int l_onoff
         int l_linger
@@ -21,11 +22,6 @@ cdef extern from "sys/ioctl.h" nogil:
 cdef extern from "netinet/tcp.h" nogil:
     struct tcp_info:
         uint8_t tcpi_state
-        uint8_t tcpi_probes
-        uint8_t tcpi_backoff
-        uint32_t tcpi_last_data_sent  # these three are ages in ms
-        uint32_t tcpi_last_data_recv
-        uint32_t tcpi_last_ack_recv
     enum:
         SOL_TCP
         TCP_INFO
@@ -39,21 +35,16 @@ cdef inline bint read_tcp_info(int fd, tcp_info *info) noexcept:
     return getsockopt(fd, SOL_TCP, TCP_INFO, info, &len_bytes) == 0
 
 
-# Whether the peer has closed its side or reset the connection. Fills `info` if so.
-cdef inline bint is_closed(int fd, tcp_info *info) noexcept:
-    return read_tcp_info(fd, info) and (info.tcpi_state == TCP_CLOSE_WAIT or info.tcpi_state == TCP_CLOSE)
+# Whether the peer has closed its side or reset the connection.
+cdef inline bint is_closed(int fd) noexcept:
+    cdef tcp_info info
+    return read_tcp_info(fd, &info) and (info.tcpi_state == TCP_CLOSE_WAIT or info.tcpi_state == TCP_CLOSE)
 
 
 # `queue`: FIONREAD for the unread input, or TIOCOUTQ for the output that the peer has not acknowledged.
 cdef inline int queued_bytes(int fd, unsigned long queue) noexcept:
     cdef int count = 0
     return count if ioctl(fd, queue, &count) == 0 else 0
-
-
-# Whether the kernel has tried in vain to deliver output, because the network is cut or the peer does not read.
-cdef inline bint is_stuck(int fd) noexcept:
-    cdef tcp_info info
-    return read_tcp_info(fd, &info) and (info.tcpi_backoff > 0 or info.tcpi_probes > 0) and queued_bytes(fd, TIOCOUTQ) > 0
 
 
 # Makes `close` discard the undelivered output. Otherwise the kernel would keep offering it for minutes.

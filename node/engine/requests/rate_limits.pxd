@@ -4,13 +4,11 @@ from node.engine.requests.metering cimport count_request
 from node.engine.requests.registry cimport Command
 from node.engine.requests.session cimport Session
 
-cdef enum:
-    WAITED_MS = 80  # a client that closes after this long without a reply has timed out
-
 # Both are for a session whose user has a limit. They return True if they have stalled it: its request then stays in the input.
 cdef bint command_must_wait(Session session, Command command) except -1
-cdef bint must_wait(Session session, bint uses_data, bint wants_reply) except -1
+cdef bint must_wait(Session session, bint uses_data) except -1
 
+cdef int note_closed(Session session) except -1
 cpdef int serve_limit_queues(Engine engine) except -1
 
 
@@ -18,9 +16,3 @@ cpdef int serve_limit_queues(Engine engine) except -1
 cdef inline void note_taken(Session session) noexcept:
     count_request(session)
     session.has_token = False
-
-
-# For a client that closes while it waits for its limit. If it has timed out, its requests must not run after their retries.
-# Another one has only sent them and left.
-cdef inline bint has_given_up(Session session) noexcept:
-    return not session.waits_unheard and session.engine.monotonic_ms - session.read_ms >= WAITED_MS

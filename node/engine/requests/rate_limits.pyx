@@ -4,6 +4,9 @@ A limit is a token bucket with a queue. A request without a token stalls its cli
 the pump soon stops reading that socket, so TCP holds the client back. Every SERVE_MS the pump shares the new tokens among the
 clients at the front. One that has used up its share goes to the back.
 
+The requests of a client that has closed still run, up to a backlog. At a node it keeps its turn until all have, so that its retries on
+another connection come behind them. The proxy orders those by key (proxy/departures.pyx).
+
 Only MULTI waits for a transaction. Its other commands take their tokens on credit, for which the user's next requests wait.
 
 Commands about the connection and the server have a second bucket, so that health checks, slot maps and the operator's tools do not
@@ -22,10 +25,6 @@ from node.engine.requests.metering cimport is_own_traffic
 from node.engine.requests.registry cimport FLAG_ADMIN, FLAG_ASKING, FLAG_NO_AUTH, FLAG_READONLY, FLAG_WHILE_FAILING_OVER, FLAG_WRITE
 from node.engine.requests.replies cimport REPLIES_ON
 
-cdef extern from "sys/epoll.h":
-    enum:
-        EPOLLIN
-
 cdef enum:
     TOKEN = 1000  # a bucket counts thousandths, so a rate per second is also its gain per ms
     SERVE_MS = 10  # each serving delays other users' requests a little, so there are few
@@ -34,9 +33,22 @@ cdef enum:
     REST_MS = 500  # a flood is over when nobody has waited for this long
     SUSPENDED_MS = 2000
     CONTROL_PER_S_MIN = 1000
+    BACKLOG_S = 10  # a user may have as many closed clients as its limit serves in this time, within the next two bounds
+    BACKLOG_MIN = 100
+    BACKLOG_MAX = 1000
+    BACKLOG_BYTES_MAX = 16 * 1024 * 1024
+    FLOOD_BYTES_MIN = 64 * 1024
+    REQUEST_BYTES = 100  # of a usual request
+    REQUEST_BYTES_MIN = 7  # of a write
     NEVER_WAITS = FLAG_NO_AUTH | FLAG_ADMIN | FLAG_WHILE_FAILING_OVER | FLAG_ASKING  # the last is MIGRATE's RESTORE-ASKING
 
+BACKLOG_FULL = "it has left, and too many closed clients wait for its user's rate limit"
+cdef str CLOSED_NOTE = "closed"
 cdef frozenset CONTROL_GROUPS = frozenset({"connection", "cluster", "server"})
+
+
+cdef inline bint _has_closed(Session session) except -1:
+    return session.notes is not None and CLOSED_NOTE in session.notes
 
 
 cdef class LimitQueue:
@@ -86,6 +98,8 @@ cdef class LimitQueue:
         if engine.limits_due_ms == 0:
             engine.limits_due_ms = engine.monotonic_ms + SERVE_MS
         self.waiting[session] = None
+        if session.limit_queue is self and _has_closed(session):
+            self.waiting.move_to_end(session, last=False)
         session.limit_queue, session.limit_share, session.waits_for_limit = self, 0, True
         session.user.counters.waits += 1
         return 0
@@ -99,6 +113,7 @@ cdef class LimitQueue:
         cdef int64_t count = len(self.waiting)
         cdef int64_t tokens = self.tokens(now_ms, CATCH_UP_MS)
         cdef int64_t share = max(1, self.per_s * BURST_MS // (TOKEN * max(count, 1)))
+        cdef int64_t own_share
         cdef bint is_open = now_ms < self.open_until_ms
         self.served_ms = now_ms
         if is_open:
@@ -106,13 +121,12 @@ cdef class LimitQueue:
         while tokens > 0 and self.waiting:
             session = next(iter(self.waiting))
             self.forget(session)
-            session.has_token, session.limit_share = True, min(share, tokens) - 1
+            own_share = 1 + session.waiting_bytes() // REQUEST_BYTES_MIN if _has_closed(session) and not is_open else share
+            session.has_token, session.limit_share = True, min(own_share, tokens) - 1
             if not is_open:
                 self.balance -= TOKEN
-            tokens -= share
+            tokens -= own_share
             session.active_ms = now_ms  # it has not been idle
-            if not session.interest & EPOLLIN:
-                session.read_ms = now_ms  # a close that we could not see is no sign of a timeout
             session.resume()
         return 0
 
@@ -133,10 +147,10 @@ cdef bint command_must_wait(Session session, Command command) except -1:
         if command.flags & NEVER_WAITS:
             return False
         uses_data = uses_data or command.flags & (FLAG_READONLY | FLAG_WRITE) != 0 or command.spec.group not in CONTROL_GROUPS
-    return must_wait(session, uses_data, session.reply_mode == REPLIES_ON)
+    return must_wait(session, uses_data)
 
 
-cdef bint must_wait(Session session, bint uses_data, bint wants_reply) except -1:
+cdef bint must_wait(Session session, bint uses_data) except -1:
     cdef RateLimit limit = <RateLimit> session.user.rate_limit
     cdef LimitQueue queue = limit.data if uses_data else limit.control
     if not session.waits_for_limit:  # the end of any pause resumes all stalled clients
@@ -147,8 +161,42 @@ cdef bint must_wait(Session session, bint uses_data, bint wants_reply) except -1
             session.has_token = True  # it may yet have to wait for something else
             return False
         queue.add(session)
-    session.stalled, session.waits_unheard = True, not wants_reply
+    session.stalled = True
     return True
+
+
+cdef int note_closed(Session session) except -1:
+    """Lets a client that has closed keep its turn."""
+    if session.user.rate_limit is not None:
+        session.notes = {**(session.notes or {}), CLOSED_NOTE: True}
+    return 0
+
+
+def is_dead_flood(Session session not None):
+    """Whether a client whose connection was reset has left more requests than its user's other clients should wait for."""
+    cdef RateLimit limit = session.user.rate_limit
+    if limit is None or session.reply_mode != REPLIES_ON:
+        return False
+    return session.inbuf.used_bytes - session.in_at > max(limit.data.per_s * BACKLOG_S * REQUEST_BYTES, <int64_t> FLOOD_BYTES_MIN)
+
+
+def beyond_backlog(closed):
+    """Those of these closed clients, given in the order of their closes, for which their user's backlog has no room."""
+    cdef Session session
+    cdef RateLimit limit
+    cdef dict backlogs = {}
+    cdef list surplus = []
+    for session in closed:
+        limit = session.user.rate_limit
+        if limit is None or session.waiting_bytes() == 0:
+            continue
+        count, held_bytes = backlogs.get(limit, (0, 0))
+        count_max = min(max(limit.data.per_s * BACKLOG_S, <int64_t> BACKLOG_MIN), <int64_t> BACKLOG_MAX)
+        if count >= count_max or held_bytes >= BACKLOG_BYTES_MAX:
+            surplus.append(session)
+        else:
+            backlogs[limit] = count + 1, held_bytes + session.waiting_bytes()
+    return surplus
 
 
 cpdef int serve_limit_queues(Engine engine) except -1:

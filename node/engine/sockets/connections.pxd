@@ -38,7 +38,8 @@ cdef class Connections:
     cdef object _unfinished  # sessions with long work: the rest of a pipeline, a reply in steps, or a slow client's input
     cdef list _unsent  # sessions with replies to send in this turn
     cdef list _feeds  # sessions of replicas
-    cdef set _leaving  # clients that have closed their sending side and still get their remaining replies
+    cdef dict _leaving  # clients that have closed, and still have requests or replies -> whether their connection was reset
+    cdef public int uncounted_leavers_max  # so many of those do not count towards max_clients
     cdef int64_t _unauthenticated_check_ms  # when we last searched for unauthenticated clients to close
     cdef int64_t _halt_session_id  # during a halt: the first id of the sessions that began after it
     cdef list _closed_in_halt  # older sessions whose socket is closed, and whose other state the halted request may be using

@@ -132,7 +132,7 @@ cdef class Connections:
         self._unfinished = deque()
         self._unsent = []
         self._feeds = []
-        self._leaving = set()
+        self._leaving = {}
         self._closed_in_halt = []
         self._graveyard = []
 
@@ -238,7 +238,7 @@ cdef class Connections:
         session.waker = None
         if session.is_feed and session in self._feeds:
             self._feeds.remove(session)
-        self._leaving.discard(session)
+        self._leaving.pop(session, None)
         if progress.halted and session.id < self._halt_session_id:
             self._closed_in_halt.append(session)
         else:
@@ -322,6 +322,8 @@ cdef class Connections:
     cdef int _want(self, Session session, uint32_t events) except -1:
         """Sets the epoll events of the session's socket."""
         if self._leaving and session in self._leaving:
+            if self._leaving[session]:  # it is no longer in the epoll set
+                return 0
             events &= ~<uint32_t> EPOLLIN  # end of input would be reported as readable forever
         if session.input_paused:
             events &= ~<uint32_t> EPOLLIN
@@ -417,7 +419,8 @@ cdef class Connections:
         self.engine.counters.rejected_priority_connections += _has_priority(self, address)
 
     cdef Py_ssize_t _free_places(self) except? -1:
-        return self.max_clients - (len(self.sessions) - len(self.overflow_sessions))
+        cdef Py_ssize_t uncounted = len(self.overflow_sessions) + min(len(self._leaving), self.uncounted_leavers_max)
+        return self.max_clients - (len(self.sessions) - uncounted)
 
     cdef int _refuse(self, int fd, str address, bytes text, bint secure) except -1:
         self.count_rejection(address)

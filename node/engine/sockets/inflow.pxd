@@ -28,4 +28,6 @@ cdef class Inflow(Outflow):
     cdef int _starve(self, Session session, object error) except -1
     cdef int _readable(self, Session session) except -1
     cdef bint _leaves(self, Session session) except -1
+    cdef bint _outlives(self, Session session) except -1
+    cdef int _read_rest(self, Session session) except -1
     cdef ssize_t _receive_argument(self, Session session, Py_ssize_t *asked_bytes) except? -2

@@ -16,14 +16,18 @@ from node.engine.memory.buf cimport buf_append, buf_free, buf_reserve
 from node.engine.memory.checkpoints cimport progress
 from node.engine.requests.call cimport is_client
 from node.engine.requests.metering cimport count_work, is_own_traffic
-from node.engine.requests.rate_limits cimport has_given_up
+from node.engine.requests.rate_limits cimport note_closed
 from node.engine.requests.resp cimport parser_wanted_bytes
+from node.engine.requests.routers cimport is_router
 from node.engine.requests.session cimport Session
 from node.engine.sockets.channels cimport is_channel, socket_receive
+from node.engine.sockets.leaving cimport outlasts_close
 from node.engine.sockets.outflow cimport goes_on_soon, why_broken
 from node.engine.sockets.poller cimport EPOLLIN
 from node.engine.sockets.ticks cimport CLOCK_BOOTTIME, clock_us, processor_ticks
 from node.engine.sockets.tls cimport TLS_RECORD_BYTES, tls_receive, tls_unread
+
+from node.engine.requests.rate_limits import is_dead_flood
 
 
 cdef extern from "sys/socket.h" nogil:
@@ -350,13 +354,53 @@ cdef class Inflow(Outflow):
         """Handles a client that closed its sending side: its commands still run, and it gets the replies before we close.
 
         Returns False if no replies are pending. A blocked client is dropped, because we cannot tell whether it still reads."""
-        if not is_client(session) or (session.waits_for_limit and has_given_up(session)):
+        if not is_client(session):
             return False
-        if session.out.used_bytes == session.out_sent and not (session.in_ready or session.more or goes_on_soon(self, session)):
+        if session.out.used_bytes == session.out_sent and not (session.in_ready or session.more or outlasts_close(session)):
             return False
-        self._leaving.add(session)
+        self._leaving.setdefault(session, False)
+        note_closed(session)
         self._want(session, session.interest)
         return True
+
+    def close(self, Session session not None, str reason="", bytes last_output=None):
+        """Like Connections.close, but a client whose connection was reset stays until its held requests have run.
+
+        A client that sends and closes is reset by its first reply. Redis would have run all its requests by then.
+        """
+        if reason != "connection reset" or not self._outlives(session):
+            Outflow.close(self, session, reason, last_output)
+
+    cdef bint _outlives(self, Session session) except -1:
+        cdef bint is_resumed = session.in_ready and not session.blocked and session.waiting_bytes() > 0
+        if session.fd < 0 or session.closing or session in self._newcomers or not is_client(session):
+            return False
+        if is_router(session):  # it resets a connection whose requests it sends again
+            return False
+        if not (is_resumed or outlasts_close(session)):
+            return False
+        self._read_rest(session)
+        if is_dead_flood(session):
+            return False
+        self._leaving[session] = True
+        note_closed(session)
+        self.poller.remove(session.fd)
+        self._queue_replies(session)
+        return True
+
+    cdef int _read_rest(self, Session session) except -1:
+        """Takes the input that is left in the socket of a client that has closed. A later turn runs it."""
+        cdef Py_ssize_t asked_bytes = READ_BYTES
+        cdef ssize_t got
+        while session.waiting_bytes() < self.query_buffer_limit_bytes:
+            got = receive(session, self._readbuf, &asked_bytes)
+            if got <= 0:
+                break
+            session.input_bytes += got
+            _count_read(self, session, got)
+            session.keep(self._readbuf, got)
+            self._wake(session)
+        return 0
 
     cdef ssize_t _receive_argument(self, Session session, Py_ssize_t *asked_bytes) except? -2:
         """Receives more of a large argument into its final block. The last read also fetches the input after it."""

@@ -27,6 +27,7 @@ from node.engine.structures.effects cimport NOBODY_READS, READER_FEEDS
 from node.engine.requests.engine cimport Engine
 from node.engine.sockets.census cimport session_bytes
 from node.engine.sockets.channels cimport channel_send, is_channel, socket_send
+from node.engine.sockets.leaving cimport outlasts_close
 from node.engine.sockets.poller cimport EPOLLIN, EPOLLOUT
 from node.engine.requests.replies cimport GATHERED
 from node.engine.requests.session cimport OUTPUT_PAUSE_BYTES, Session
@@ -218,8 +219,11 @@ cdef class Outflow(Connections):
                     continue
                 if errno == EAGAIN:
                     break
-                self.close(session, why_broken(session))
-                return 0
+                if not self._leaving.get(session):
+                    self.close(session, why_broken(session))
+                if not self._leaving.get(session):
+                    return 0
+                sent = left  # it outlives its connection, and its replies are dropped
             if session.pinned_bytes > 0:
                 session.advance(sent)
             else:
@@ -269,7 +273,7 @@ cdef class Outflow(Connections):
         if session.on_drained is not None:
             session.on_drained(session)
         self._go_on(session)
-        if self._leaving and session in self._leaving and not session.in_ready and not goes_on_soon(self, session):
+        if self._leaving and session in self._leaving and not session.in_ready and not outlasts_close(session):
             self.close(session, "closed by the client")
         return 0
 

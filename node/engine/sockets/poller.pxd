@@ -13,6 +13,7 @@ cdef extern from "sys/epoll.h" nogil:
         EPOLLOUT
         EPOLLERR
         EPOLLHUP
+        EPOLLRDHUP
 
 # An event's data.u64 is either the address of a session, which is even, or one of these odd tags.
 cdef enum:

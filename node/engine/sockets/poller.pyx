@@ -102,7 +102,7 @@ cdef int _checked(int result, str system_call) except -1:
 
 cdef int _watch(int epoll_fd, int operation, int fd, uint32_t events, uint64_t tag) except -1:
     cdef epoll_event event
-    event.events = events
+    event.events = events | EPOLLRDHUP if events & EPOLLIN else events  # tells of a close together with the last input
     event.data.u64 = tag
     return _checked(epoll_ctl(epoll_fd, operation, fd, &event), "epoll_ctl")
 

@@ -37,6 +37,7 @@ from node.engine.sockets.poller cimport (
     EPOLLHUP,
     EPOLLIN,
     EPOLLOUT,
+    EPOLLRDHUP,
     LINGERING_TAG,
     NEWCOMERS_TAG,
     OTHERS_TAG,
@@ -55,6 +56,8 @@ from node.engine.memory.smoothed_clock cimport SteadyClock
 from node.engine.sockets.tls cimport tls_accept, tls_established, tls_peer_certificate
 from node.engine.sockets.ticks cimport CLOCK_BOOTTIME, CLOCK_MONOTONIC, CLOCK_REALTIME, clock_us, processor_ticks
 from node.engine.sockets.tunnels cimport TUNNEL_TAG, Tunnels
+
+from node.engine.requests.rate_limits import BACKLOG_FULL, beyond_backlog
 
 cdef enum:
     EVENTS_PER_TURN = 128  # of sockets, and as many of channels
@@ -148,7 +151,7 @@ cdef int _resume_in_turn(Pump pump) except -1:
     for session, command_count in list(pump._waiting_writers.items()):
         if session.fd < 0 or session.command_count != command_count:
             del pump._waiting_writers[session]
-    for session in [*pump._waiting_writers, *pump.sessions.values()]:
+    for session in [*pump._waiting_writers, *pump._leaving, *pump.sessions.values()]:
         if session.stalled and session.fd >= 0:
             session.resume()
     if pump._waiting_writers:  # the last of them may still be queued from the pause before
@@ -499,7 +502,7 @@ cdef class Pump(Inflow):
             late = late or (index > 0 and clock_us(CLOCK_BOOTTIME) >= deadline_us)
             if not late:
                 self._serve(session, events[index].events)
-            elif events[index].events != EPOLLIN or not self._queue_if_slow(session):
+            elif events[index].events & ~<uint32_t> EPOLLRDHUP != EPOLLIN or not self._queue_if_slow(session):
                 self._defer(session, events[index].events)
         if newcomers and not self._is_overtime:
             self._shake_hands()
@@ -513,7 +516,7 @@ cdef class Pump(Inflow):
         while count > 0 and self._deferred:  # the turns of a halt also take from this queue
             count -= 1
             session = self._deferred.popleft()
-            events = session.deferred_events & (session.interest | EPOLLERR | EPOLLHUP)
+            events = session.deferred_events & (session.interest | EPOLLERR | EPOLLHUP | EPOLLRDHUP)
             session.deferred_events = 0
             session.served_turn = self._turn_number
             self._serve(session, events)
@@ -614,6 +617,8 @@ cdef class Pump(Inflow):
         self._lingering.expire(self.engine.monotonic_ms)
         if self.overflow_sessions:
             self.overflow.review()
+        for session in beyond_backlog(self._leaving):
+            self.close(session, BACKLOG_FULL)
         eased = self.engine.take_eased()
         if self.engine.waiters.count:
             if eased:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 
 import trio
 
 from client.ports import free_port
+from gossip.topology import ShardView
 from router.server import build_parser, make_router
 from tests.node.replication.parts import Client
 from tests.support.views import topology_of
@@ -22,6 +24,7 @@ class Cluster:
     Attributes:
         replies: for each node, its next replies. None closes the connection, and b"" leaves it waiting.
         received: the node of each command that is not in SETUP.
+        commands: for each node, the names of these commands.
         last_stream: the connection of the last such command.
         frozen: the nodes that answer nothing.
     """
@@ -29,6 +32,7 @@ class Cluster:
     def __init__(self):
         self.replies, self.received, self.frozen = {"a": [], "b": []}, [], set()
         self.ports, self._scopes = {}, {}
+        self.commands, self._shard = {"a": [], "b": []}, ShardView("s")
 
     async def start(self, nursery, directory, *more):
         for name in "ab":
@@ -54,6 +58,7 @@ class Cluster:
                 queues = command == b"MULTI" or (queues and command != b"EXEC")
                 if command not in SETUP and not queues:
                     self.received.append(name)
+                    self.commands[name].append(command)
                     self.last_stream = stream
                     reply = self.replies[name].pop(0) if self.replies[name] else b":1\r\n"
                 if reply is None:
@@ -61,11 +66,18 @@ class Cluster:
                 if name not in self.frozen:
                     await stream.send_all(reply)
 
-    def promote(self, name, **facts):
+    def promote(self, name, *, by_plan=False, **facts):
         members = {name: {"host": "127.0.0.1", "port": self.ports[name], **facts}}
         self.router.engine.set_owners([b"127.0.0.1:%d" % self.ports[name]])
         self.router.engine.set_slot_range(0, 16_383, 0)
-        self.router.proxy.apply_topology(topology_of({"s": name}, [(0, 16_383, "s")], voters=name, **members))
+        copies = name + self._shard.primary * by_plan
+        members |= {each: {"host": "127.0.0.1", "port": self.ports[each]} for each in copies[1:]}
+        topology = topology_of({"s": copies}, [(0, 16_383, "s")], voters=name, **members)
+        if name != self._shard.primary:
+            self._shard = replace(self._shard, primary=name, in_sync=(name,)).in_epoch(
+                self._shard.epoch + 1, intact=by_plan
+            )
+        self.router.proxy.apply_topology(replace(topology, shards={"s": self._shard}))
 
     def kill(self, name):
         self._scopes[name].cancel()

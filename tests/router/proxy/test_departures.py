@@ -1,20 +1,20 @@
-"""No write reaches a node after its client has given up on it.
+"""The writes of a client that has closed run ahead of later ones, unless their primary fails.
 
 Each kind of write is held in each place, and its client leaves in each way. The nodes are scripted.
 """
 
 from __future__ import annotations
 
+import os
 import socket
 import struct
 import time
-from contextlib import suppress
+from contextlib import asynccontextmanager, suppress
 
 import pytest
 import trio
 
 from client.ports import free_port
-from node.engine.proxy.departures import HELD_S
 from tests.router.proxy.scripted_nodes import Cluster
 from tests.support.waiting import until
 
@@ -27,11 +27,14 @@ WRITES = {
     "batch": "MULTI|SET k v|SET j v|EXEC",
     "behind a read": "GET k|MULTI|SET k v|EXEC",
     "watched": "WATCH k|MULTI|SET k v|EXEC",
+    "behind SELECT": "GET j|SELECT 1|SET k v",
     "script": "EVAL return 1 k",
     "pop": "BRPOP k 0",
     "for all primaries": "FLUSHALL",
     "long pipeline": "|".join(["SET k " + "v" * 1000] * 1000),
     "memcached": "set k 0 0 1|v",
+    "large": "*3|$3|SET|$1|k|$300000|" + "v" * 300_000,
+    "memcached behind a read": "get j|version|set k 0 0 1|v",
     "memcached for all primaries": "flush_all",
 }
 
@@ -87,37 +90,35 @@ async def paused(cluster):
     await cluster.outcome()
 
 
-async def times_out(sock, _session):
-    await trio.sleep(TIMEOUT_S)
-    close(sock)
-
-
-async def resets(sock, _session):
-    await trio.sleep(HELD_S + TIMEOUT_S)
+def reset(sock):
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
     sock.close()
 
 
-async def does_not_wait(sock, session):
+def half_close(sock):
     sock.shutdown(socket.SHUT_WR)
-    with sock, trio.move_on_after(HELD_S + 2 * TIMEOUT_S):
-        await until(lambda: session.fd < 0)
 
 
-async def stays(_sock, _session):
-    await trio.sleep(TIMEOUT_S)
+def stay(_sock):
+    pass
 
 
-async def successor_gets(cluster, kind, hold, leave):
-    """Whether the write reaches the next primary."""
+@asynccontextmanager
+async def held(cluster, kind, hold, leave):
+    """The session of a client that has sent a write, and left while that was held."""
     sock, session = await connected(cluster, kind)
     with sock:
         await hold(cluster)
         await trio.to_thread.run_sync(sock.sendall, encoded(kind))
         await until(lambda: session.input_bytes == len(encoded(kind)) or session.fd < 0)
-        await leave(sock, session)
-        await cluster.send("PING")  # the router has had a turn
-        await cluster.outcome()
+        leave(sock)
+        await until(lambda: leave is stay or session.leaves or session.fd < 0)
+        yield session
+
+
+async def successor_gets(cluster, kind, hold, leave):
+    """Whether the write reaches the next primary after a failure."""
+    async with held(cluster, kind, hold, leave) as session:
         cluster.promote("b")
         cluster.kill("a")
         await cluster.send("CLIENT UNPAUSE")
@@ -127,66 +128,88 @@ async def successor_gets(cluster, kind, hold, leave):
     return "b" in cluster.received
 
 
-@pytest.mark.parametrize(
-    "leave",
-    [
-        pytest.param(times_out, marks=pytest.mark.extended),
-        *(pytest.param(each, marks=pytest.mark.long) for each in (resets, does_not_wait)),
-    ],
-)
+LEAVES = [
+    pytest.param(close, marks=pytest.mark.extended),
+    *(pytest.param(each, marks=pytest.mark.long) for each in (reset, half_close)),
+]
+
+
+@pytest.mark.parametrize("leave", LEAVES)
 @pytest.mark.parametrize("hold", [refusing, frozen, dead, paused])
 @pytest.mark.parametrize("kind", WRITES)
-async def test_a_held_write_ends_with_its_client(cluster, kind, hold, leave):
+async def test_the_write_of_a_closed_client_ends_with_its_primary(cluster, kind, hold, leave):
     assert not await successor_gets(cluster, kind, hold, leave)
 
 
 @pytest.mark.parametrize("hold", [refusing, frozen, dead, paused])
 @pytest.mark.parametrize("kind", ["transaction", "long pipeline"])
 async def test_the_write_of_a_client_that_stays_reaches_the_successor(cluster, kind, hold):
-    assert await successor_gets(cluster, kind, hold, stays)
+    assert await successor_gets(cluster, kind, hold, stay)
 
 
-@pytest.mark.parametrize("waits", [True, False])
-@pytest.mark.parametrize("kind", ["plain", "transaction", "pop", "memcached"])
-async def test_a_router_that_stood_still_runs_only_what_was_not_given_up(cluster, kind, waits):
-    sock, session = await connected(cluster, kind)
-    cluster.received.clear()
-    with sock:
-        sock.sendall(encoded(kind), socket.MSG_MORE * (not waits))  # then it leaves together with the close
-        time.sleep(TIMEOUT_S * waits)  # noqa: ASYNC251 - stops the router too
-        sock.shutdown(socket.SHUT_WR)
-        time.sleep(TIMEOUT_S * (not waits))  # noqa: ASYNC251
+@pytest.mark.parametrize("leave", [close, *LEAVES[1:]])
+@pytest.mark.parametrize("kind", [each for each in WRITES if each != "pop"])
+async def test_a_handover_keeps_the_write_of_a_closed_client_ahead_of_a_later_one(cluster, kind, leave):
+    async with held(cluster, kind, refusing, leave) as session:
+        await cluster.send("APPEND k later")
+        cluster.promote("b", by_plan=True)
+        assert await cluster.outcome() == 1
         await until(lambda: session.fd < 0)
-    assert cluster.received == ([] if waits else ["a"])
+    *earlier, last = cluster.commands["b"]
+    assert (last, bool(set(earlier) - {b"GET", b"WATCH"})) == (b"APPEND", True)
 
 
-async def test_a_write_that_is_taken_but_not_sent_when_the_router_stops_is_dropped(cluster):
-    sock, session = await connected(cluster, "plain")
-    cluster.received.clear()
-    session.feed(encoded("plain"))  # as if the process were stopped in the middle of a turn
-    time.sleep(TIMEOUT_S)  # noqa: ASYNC251
-    close(sock)
-    await until(lambda: session.fd < 0)
-    await cluster.send("EXISTS k")
-    await cluster.outcome()
-    assert cluster.received == []
+async def test_closed_clients_keep_their_order_and_hold_up_no_other_key(cluster):
+    await refusing(cluster)
+    names = [b"SADD", b"LPUSH", b"APPEND", b"RPUSH", b"SET"] * 4
+    for name in names:
+        sock, session = await connected(cluster, "plain")
+        with sock:
+            sock.sendall(b"%b k v\r\n" % name)
+        await until(lambda session=session: session.leaves)
+    await cluster.send("EXISTS {k}other")
+    assert await cluster.outcome() == b"OK"
+    cluster.promote("b", by_plan=True)
+    await until(lambda: len(cluster.commands["b"]) == len(names))
+    assert cluster.commands["b"] == names
+
+
+async def test_a_refused_pop_of_a_closed_client_takes_nothing(cluster):
+    async with held(cluster, "pop", refusing, close) as session:
+        cluster.promote("b", by_plan=True)
+        await until(lambda: session.fd < 0)
+    assert cluster.commands["b"] == []
+
+
+@pytest.mark.parametrize("kind", ["plain", "behind a read", "watched", "memcached behind a read"])
+async def test_a_router_that_stood_still_runs_a_write_ahead_of_its_retry(cluster, kind):
+    sock, _ = await connected(cluster, kind)
+    cluster.commands["a"].clear()
+    with sock:
+        sock.sendall(encoded(kind))
+        time.sleep(TIMEOUT_S)  # noqa: ASYNC251 - stops the router too
+    os.write(cluster.client.stream.socket.fileno(), b"APPEND k later\r\n")
+    assert await cluster.outcome() == 1
+    assert cluster.commands["a"][-2] in (b"SET", b"EXEC", b"MEMCACHED")
+    assert cluster.commands["a"][-1] == b"APPEND"
 
 
 @pytest.mark.extended
-async def test_a_write_in_a_stuck_connection_is_not_delivered_later(cluster):
+async def test_a_stuck_connection_outlasts_a_client_that_gives_up(cluster):
     with socket.create_server(("127.0.0.1", 0)) as listener:
         cluster.ports["b"] = listener.getsockname()[1]
-        cluster.promote("b")
+        cluster.promote("b", by_plan=True)
         node, _ = await trio.to_thread.run_sync(listener.accept)
-    with node:
+    with node, node.makefile("rb") as arrived:
         greeting = await trio.to_thread.run_sync(node.recv, 4096)
         node.sendall(b"+OK\r\n" * greeting.count(b"*"))
-        sock, session = await connected(cluster, "plain")
-        request = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1000000\r\n%b\r\n" % bytes(1_000_000)
-        await trio.to_thread.run_sync(sock.sendall, request)
+        sock, session = await connected(cluster, "large")
+        await trio.to_thread.run_sync(sock.sendall, encoded("large"))
         await until(lambda: session.in_flight)
-        await trio.sleep(1.5)  # the kernel probes the full window
+        await cluster.send("LPUSH jobs 1")
+        await trio.sleep(1)  # the kernel probes the full window
         sock.close()
-        await until(lambda: session.fd < 0)
-        with pytest.raises(ConnectionResetError), node.makefile("rb") as arrived:
-            arrived.read(len(request))
+        await until(lambda: session.leaves)
+        await trio.to_thread.run_sync(lambda: b"jobs\r\n" in arrived)
+        node.sendall(b"+OK\r\n:1\r\n")
+        assert await cluster.outcome() == 1

@@ -1,0 +1,122 @@
+"""Finds the keys of a client's requests: those in its input, its transaction, its ring, or with Python."""
+
+from cpython.object cimport PyObject
+from libc.stdint cimport int64_t, uint64_t
+from libc.stdlib cimport calloc, free
+from libc.string cimport memset
+
+from node.engine.memory.hashing cimport slot_of_span
+from node.engine.memory.span cimport span_bytes, span_of, span_to_int64
+from node.engine.proxy.pipeline cimport ANSWERED, Request, whole_request
+from node.engine.requests.key_positions cimport listed_keys
+from node.engine.requests.registry cimport FLAG_BLOCKING, FLAG_MAY_REPLICATE, FLAG_PUBSUB, FLAG_WRITE
+from node.engine.requests.resp cimport PARSE_DONE, PARSE_EMPTY, parser_free, parser_restart, parser_step
+
+from node.engine.data.whole_databases import home_of
+
+
+cdef inline Span _span(bytes text) noexcept:
+    return span_of(<const char *> text, len(text))
+
+
+cdef class RequestKeys:
+    def __cinit__(self, Pipeline client not None, bint only_writes):
+        """
+        Args:
+            only_writes: leaves out reads, and pops that may block.
+        """
+        self._client, self._only_writes, self._home = client, only_writes, client.home
+        self.names, self.slots = set(), set()
+
+    cpdef add_name(self, bytes name):
+        self.names.add(name)
+        if self._home >= 0:
+            self.slots.add(self._home)
+        if self._home < 0 or self._has_selected:
+            self.slots.add(slot_of_span(_span(name)))
+
+    cdef int add_request(self, Command command, const Span *argv, int argc) except -1:
+        cdef int64_t database = 0
+        if command.name == "select" and argc == 2 and span_to_int64(argv[1], &database) and database == <int> database:
+            self._home, self._has_selected = home_of(database), True
+        elif self._only_writes and (not command.flags & (FLAG_WRITE | FLAG_MAY_REPLICATE) or command.flags & FLAG_BLOCKING):
+            pass
+        elif command.flags & FLAG_PUBSUB:
+            if command.flags & FLAG_MAY_REPLICATE and argc > 1:
+                self.names.add(span_bytes(argv[1]))  # the messages of a channel keep their order too
+        elif command.flags & FLAG_WRITE and command.first_key == 0 and command.spec.follow == "all_keys":
+            self.has_all = True
+        else:
+            for place in listed_keys(command, argv, argc):
+                self.add_name(span_bytes(argv[<int> place]))
+        return 0
+
+    cdef int _add_parsed(self, const Span *argv, int argc) except -1:
+        cdef void *found = self._client.engine.registry.find(argv[0])
+        cdef Command command = None if found == NULL else <Command> <PyObject *> found
+        if command is not None and command.children is not None and argc > 1:
+            command = command.children.get(span_bytes(argv[1]).lower())
+        if command is not None and argc >= abs(command.arity):
+            self.add_request(command, argv, argc)
+        return 0
+
+    cdef int add_words(self, list words) except -1:
+        cdef int index
+        cdef Span *argv = <Span *> calloc(len(words), sizeof(Span))
+        if argv == NULL:
+            raise MemoryError("no memory for the words of a request")
+        try:
+            for index in range(len(words)):
+                argv[index] = _span(words[index])
+            return self._add_parsed(argv, len(words))
+        finally:
+            free(argv)
+
+    cdef Py_ssize_t _add_next(self, Parser *parser, Span requests) except -1:
+        """Returns the length of the first request, or that of all if it is incomplete or malformed."""
+        cdef int outcome
+        parser_restart(parser)
+        try:
+            outcome = parser_step(parser, requests, &self._client.engine.limits)
+            if outcome == PARSE_DONE:
+                self._add_parsed(parser.argv, <int> parser.argc)
+            return parser.at_bytes if outcome in (PARSE_DONE, PARSE_EMPTY) else requests.len_bytes
+        finally:
+            parser_restart(parser)
+
+    cdef int add_encoded(self, Span requests) except -1:
+        cdef Parser parser
+        cdef Py_ssize_t at = 0
+        memset(&parser, 0, sizeof(Parser))
+        try:
+            while at < requests.len_bytes:
+                at += self._add_next(&parser, span_of(requests.at + at, requests.len_bytes - at))
+        finally:
+            parser_free(&parser)
+        return 0
+
+    cdef int add_unanswered(self) except -1:
+        """Adds the requests that have left the client's input."""
+        cdef Pipeline client = self._client
+        cdef Request *request
+        cdef uint64_t number
+        for number in range(client.first, client.next):
+            request = &client.requests[number & (client.room - 1)]
+            if request.state != ANSWERED and not request.reads:
+                encoded = whole_request(client, request)
+                self.add_encoded(_span(encoded))
+        for words in () if client.transaction is None else client.transaction.queued:
+            self.add_words(words)
+        for words in client.in_python or ():
+            self.add_words(words)
+        return 0
+
+    cdef int add_input(self) except -1:
+        """Adds the requests in the input of a RESP client."""
+        cdef Pipeline client = self._client
+        cdef Span rest = span_of(client.inbuf.data + client.in_at, client.inbuf.used_bytes - client.in_at)
+        cdef Py_ssize_t first_bytes
+        if rest.len_bytes == 0 or client.parser.arriving != NULL:
+            return 0
+        first_bytes = self._add_next(&client.parser, rest)  # only this parser has the large arguments of the first
+        return self.add_encoded(span_of(rest.at + first_bytes, rest.len_bytes - first_bytes))

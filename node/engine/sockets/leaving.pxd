@@ -1,0 +1,5 @@
+# Which held requests of a client still run after it has closed.
+from node.engine.requests.session cimport Session
+
+
+cdef bint outlasts_close(Session session) except -1

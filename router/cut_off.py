@@ -1,0 +1,66 @@
+"""Sends clients on to other routers, while this one has lost the cluster for longer than a hiccup.
+
+Many clients try their next address only if a connection is refused. So the ports for applications stop
+listening. The first port stays open for operators: if it is a proxy, an application gets an error there at
+its first PING or request for data, and is closed.
+"""
+
+from __future__ import annotations
+
+import logging
+from typing import TYPE_CHECKING, Final
+
+from node.engine.proxy.forwarding import Client
+from node.engine.requests.reply import POLL_NAME
+from node.network.overflow import begin_trial, end_trial, is_for_operators
+
+if TYPE_CHECKING:
+    from node.engine.proxy.pump import ProxyPump
+    from node.engine.requests.registry import Command
+    from node.engine.requests.session import Session
+    from node.network.client_ports import ClientPorts
+    from router.endpoints import Endpoints
+
+log = logging.getLogger("grapevine.router")
+
+REASON: Final = "this router reaches no majority of the voters"
+REFUSAL: Final = b"CLUSTERDOWN %b: try another" % REASON.encode()
+
+
+class CutOff:
+    """Closes and reopens the ports of one router."""
+
+    def __init__(self, pump: ProxyPump, ports: ClientPorts, endpoints: Endpoints) -> None:
+        self._pump, self._ports, self._endpoints = pump, ports, endpoints
+        self._is_cut_off = False
+
+    def review(self, *, is_cut_off: bool, backlog: int) -> None:
+        """Call it a few times a second. `backlog` is that of the listeners."""
+        if is_cut_off == self._is_cut_off:
+            return
+        self._is_cut_off = is_cut_off
+        if is_cut_off:
+            log.warning("closing the clients and turning new ones away: %s", REASON)
+            self._pump.suspend_listeners(spared=self._ports.protocol)
+            self._endpoints.suspend()
+            self._close_clients()
+        else:
+            log.info("serving clients again")
+            self._pump.resume_listeners(backlog)
+            self._endpoints.resume(backlog)
+
+    def on_client(self, client: Client) -> None:
+        """Call it for each new client of the first port."""
+        if self._is_cut_off:
+            begin_trial(client, self._refusal)
+
+    def _close_clients(self) -> None:
+        for client in [each for each in self._pump.sessions.values() if isinstance(each, Client)]:
+            if client.name != POLL_NAME:  # as `top` and the console call themselves
+                self._pump.close(client, REASON)
+
+    def _refusal(self, session: Session, command: Command, words: list[bytes]) -> bytes | None:
+        if not self._is_cut_off:
+            end_trial(session)
+            return None
+        return None if is_for_operators(session, command, words) else REFUSAL

@@ -1,0 +1,30 @@
+"""Measures waits for the nodes. They begin anew after a time in which no reply could have been seen."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from node.engine.requests.engine import Engine
+
+STOOD_STILL_MS: Final = 1_000  # a router that runs reads this clock ten times in that time
+
+
+class WaitClock:
+    """Leaves out CLIENT PAUSE, which holds the primaries too, and a standstill of the router itself."""
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        self._read_ms, self._resumed_ms = engine.monotonic_now_ms, 0
+
+    def tick(self) -> None:
+        """Call it several times a second."""
+        now_ms = self._engine.monotonic_now_ms
+        if self._engine.paused or now_ms - self._read_ms > STOOD_STILL_MS:
+            self._resumed_ms = now_ms
+        self._read_ms = now_ms
+
+    def waited_ms(self, since_ms: int) -> int:
+        """How much of the time since then counts towards a timeout."""
+        self.tick()
+        return self._read_ms - max(since_ms, self._resumed_ms)

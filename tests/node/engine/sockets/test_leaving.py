@@ -1,0 +1,77 @@
+"""A node runs the held requests of a client that has closed."""
+
+import socket
+import struct
+from contextlib import ExitStack
+
+import pytest
+
+from node.engine.requests.rate_limits import set_rate_limit
+from node.engine.sockets.pump import Pump, boottime_ms
+from tests.support.oracle import Ours
+from tests.support.waiting import wait_until
+
+
+class Node(ExitStack):
+    def __init__(self):
+        super().__init__()
+        self.ours = Ours()
+        self.engine, self.pump = self.ours.engine, Pump(self.ours.engine)
+        self.listener = self.enter_context(socket.create_server(("127.0.0.1", 0)))
+        self.listener.setblocking(False)
+        self.pump.listen(self.listener.fileno())
+        self.callback(self.pump.close_all)
+
+    def run(self):
+        while self.pump.run(2_000, 0):
+            pass
+        self.pump.tick()
+
+    def send_and_close(self, lines, *, resets=False):
+        with socket.create_connection(self.listener.getsockname()) as client:
+            client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", resets, 0))
+            client.sendall(lines.replace("|", "\r\n").encode() + b"\r\n")
+            self.run()
+        self.run()
+
+    def finish(self):
+        wait_until(lambda: self.run() or not self.pump.sessions)
+        set_rate_limit(self.engine, self.engine.default_user, 0)
+
+
+@pytest.fixture
+def node():
+    with Node() as made:
+        yield made
+
+
+@pytest.mark.parametrize("resets", [False, True])
+@pytest.mark.parametrize("owner", ["leadership", "failover", "shutdown", "backup", "client"])
+def test_only_client_pause_drops_a_write_and_any_pause_withdraws_a_pop(node, owner, resets):
+    node.send_and_close("RPUSH jobs 1")
+    node.engine.pause(boottime_ms() + 600_000, False, owner)
+    for lines in ("APPEND k a", "PING|APPEND k b|APPEND k c", "BRPOP jobs 0"):
+        node.send_and_close(lines, resets=resets)
+    node.engine.unpause(owner)
+    node.finish()
+    assert node.ours.call(b"GET", b"k") == (b"$-1\r\n" if owner == "client" else b"$3\r\nabc\r\n")
+    assert node.ours.call(b"LLEN", b"jobs") == b":1\r\n"
+
+
+def test_a_closed_pipeline_stays_ahead_of_its_retry_under_a_rate_limit(node):
+    set_rate_limit(node.engine, node.engine.default_user, 400)
+    node.send_and_close("|".join(["APPEND k a"] * 100))
+    node.send_and_close("APPEND k b")
+    node.finish()
+    assert node.ours.call(b"GET", b"k") == b"$101\r\n%bb\r\n" % (b"a" * 100)
+
+
+def test_closed_clients_under_a_rate_limit_take_no_place_and_are_bounded(node):
+    node.pump.max_clients, node.pump.uncounted_leavers_max = 1, 1_000
+    set_rate_limit(node.engine, node.engine.default_user, 1)
+    node.send_and_close("MULTI|" + "GET k|" * 300 + "EXEC")  # takes the tokens of five minutes
+    for _ in range(120):
+        node.send_and_close("INCR k")
+    set_rate_limit(node.engine, node.engine.default_user, 0)
+    node.finish()
+    assert node.ours.call(b"GET", b"k") == b"$3\r\n100\r\n"
