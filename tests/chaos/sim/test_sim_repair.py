@@ -7,14 +7,15 @@ from chaos.sim.events import Events
 from chaos.sim.network import Network, Weather
 from gossip.register import Registers
 from gossip.topology import ShardView
+from tests.chaos.sim.scenes import process_of
 
 REGISTER = "shard/s0"
 
 
 def cut_off_with_the_news(events: Events, network: Network, cluster: Cluster) -> None:
     """The primary of s0 is cut off, its replica stands, and is cut off itself when three of five voters have
-    accepted it and none of their answers reached it. The old primary comes back, and as the replica sees
-    that, it does not stand again. Later everybody is back."""
+    accepted it and none of their answers reached it. The old primary comes back, and the replica
+    does not stand again. Later everybody is back."""
     everybody = range(6)
     assert events.run_until(events.now_ms + 5_000, lambda: not cluster.trouble())
     primary, replica = cluster.machines[0], cluster.machines[3]
@@ -32,8 +33,9 @@ def cut_off_with_the_news(events: Events, network: Network, cluster: Cluster) ->
 
     network.part([primary.number], everybody)
     assert events.run_until(events.now_ms + 10_000, lambda: accepted() == 3)
-    network.part([replica.number], everybody)
     network.part([primary.number], everybody, mend=True)
+    network.part([replica.number], everybody)
+    process_of(replica).configure({"replica-priority": "0"})
     events.run_until(events.now_ms + 8_000)  # the replica gives up: unknown
     network.heal()
 
