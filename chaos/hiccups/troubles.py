@@ -119,8 +119,12 @@ def _cut_off(number: int) -> Fault:
     return partial(_dropping, dict.fromkeys(MACHINES, f"-s {host(number)}") | {number: f"! -s {host(HUB)}"})
 
 
-def _silent(number: int) -> Fault:
-    return partial(_dropping, dict.fromkeys((HUB, *MACHINES), f"-s {host(number)}") | {number: ""})
+@asynccontextmanager
+async def _silent(clusters: Sequence[Cluster]) -> AsyncIterator[None]:
+    """It stops hearing first, or it could acknowledge writes after its replica has stopped hearing it."""
+    others = {number: f"-s {host(VICTIM)}" for number in (HUB, *MACHINES) if number != VICTIM}
+    async with _dropping({VICTIM: ""}, clusters), _dropping(others, clusters):
+        yield
 
 
 def _share(percent: int) -> str:
@@ -150,7 +154,7 @@ TROUBLES: Final = {
     "blip-all": Trouble("no link at all for 3 s", _all_links(), 3),
     "no-udp": Trouble("no UDP for 8 s", _between_machines("-p udp"), 8),
     "kill": Trouble("a primary is killed", _killed),
-    "silence": Trouble("a machine goes silent", _silent(VICTIM)),
-    "silence-quorum": Trouble("a machine goes silent, with `quorum`", _silent(VICTIM), settings=_QUORUM),
+    "silence": Trouble("a machine goes silent", _silent),
+    "silence-quorum": Trouble("a machine goes silent, with `quorum`", _silent, settings=_QUORUM),
     "long-cut": Trouble("a machine stays cut off", _cut_off(VICTIM)),
 }
