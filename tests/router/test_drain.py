@@ -13,6 +13,7 @@ from client.ports import free_port
 from client.resp import encode_command
 from node.engine.proxy.forwarding import Client
 from node.engine.proxy.pump import ProxyPump
+from node.engine.proxy.tcp_relay import CarriedNode
 from node.event_loop import drive_pump
 from node.monitoring.readiness import why_not_ready
 from router import drain
@@ -117,7 +118,8 @@ async def test_a_waiting_pop_is_withdrawn(cluster):
     assert cluster.received == ["a"]
 
 
-async def test_a_worker_records_its_job_and_gets_no_other(cluster, steps):
+@pytest.mark.parametrize("recorded_in", [RECORD, PAUSE])
+async def test_a_worker_records_its_job_and_gets_no_other(cluster, steps, recorded_in):
     await stop_during(cluster, "BRPOP k 0")
     await cluster.last_stream.send_all(b":7\r\n")
     assert await cluster.outcome() == 7
@@ -125,11 +127,46 @@ async def test_a_worker_records_its_job_and_gets_no_other(cluster, steps):
     cluster.replies["a"] = [b""]
     await cluster.send("SET running 7|BRPOP k 0")
     await until(lambda: len(cluster.received) == 2)
-    await steps.reach(PAUSE)
+    await steps.reach(recorded_in)
     await cluster.last_stream.send_all(b":8\r\n")
     assert await cluster.outcome() == 8
+    await steps.reach(recorded_in)
+    await steps.reach(PAUSE)
     assert await has_stopped(cluster)
     assert cluster.received == ["a", "a"]
+
+
+async def test_a_write_ahead_of_a_held_pop_is_still_resent(cluster, steps):
+    await stop_during(cluster, "LPUSH done 7")
+    await steps.reach(POPS)
+    await cluster.send("BRPOP k 0")
+    await steps.reach(PAUSE)
+    cluster.replies["a"] = [b"-TRYAGAIN soon\r\n"] * 3
+    await cluster.last_stream.send_all(b"-TRYAGAIN soon\r\n")
+    assert await cluster.outcome() == 1
+    assert await has_stopped(cluster)
+
+
+async def test_a_wait_for_replicas_is_not_withdrawn_before_the_last_step(cluster, steps):
+    await cluster.send("INCR k")
+    assert await cluster.outcome() == 1
+    cluster.received.clear()
+    await stop_during(cluster, "WAIT 1 0")
+    await steps.reach(PAUSE)
+    session = session_of(cluster)
+    assert not session.leaves
+    await steps.reach(LAST)
+    assert session.leaves
+
+
+async def test_a_pipeline_that_waits_for_its_rate_limit_is_answered_whole(cluster, steps):
+    cluster.router.config.set_many([("user-rate-limits", "default=1")])
+    await cluster.send("|".join(["INCR k"] * 100))
+    await until(lambda: (session := session_of(cluster)) and session.waits_for_limit)
+    cluster.router.stop()
+    await steps.reach(PAUSE)
+    assert await cluster.outcome(100) == 1
+    assert await has_stopped(cluster)
 
 
 @pytest.mark.parametrize(("line", "step"), [("BRPOP k 0", RECORD), ("XREAD BLOCK 0 STREAMS k $", PAUSE)])
@@ -186,7 +223,8 @@ async def test_a_relayed_worker_ends_first_and_a_busy_client_last(nursery, steps
         await until(lambda: len(pump.sessions) == 2 * len(socks))
         sessions = {each.address: each for each in pump.sessions.values()}
         worker, idle, busy = (sessions[f"127.0.0.1:{each.getsockname()[1]}"] for each in socks)
-        (port_at_node,) = (each for each in range(65_536) if endpoints.carrier.clients_at({each}) == {worker})
+        ports = [each.port for each in pump.sessions.values() if isinstance(each, CarriedNode)]
+        (port_at_node,) = (each for each in ports if endpoints.carrier.clients_at({each}) == {worker})
         nodes.replies["a"]["CLIENT LIST"] = f"id=1 addr=127.0.0.1:{port_at_node} db=0 cmd=brpop"
         steps.after_look = lambda: busy.input_ended or socks[2].sendall(encode_command("PING"))
         socks[2].setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
