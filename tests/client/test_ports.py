@@ -71,6 +71,7 @@ def test_a_port_count_out_of_range_is_rejected(count: int) -> None:
 
 def test_processes_with_different_shares_never_get_the_same_port(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("client.ports._draw", _Draw())
+    monkeypatch.setenv("GRAPEVINE_PORT_SHARE", "")  # so that the worker gets its own share back
     for index in (0, 1, 99):
         use_port_share(index, 100)
         assert {(port - FIRST) // 100 for _ in range(50) for port in free_ports(3)} == {index}
