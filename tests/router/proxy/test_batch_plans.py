@@ -7,6 +7,7 @@ from client.ports import free_port
 from client.resp import encode_command
 from node.engine.requests.reply import CommandError
 from router.proxy.batches import Plan
+from router.proxy.unconfirmed_writes import SLOT_GROUP
 from tests.node.replication.parts import Client
 from tests.router.proxy.scripted_nodes import Cluster
 
@@ -99,4 +100,4 @@ async def test_wait_will_cover_each_slot_that_a_batch_wrote_to(cluster, name):
     await cluster.send(f"MULTI|{name} a|{name} b|EXEC")
     assert await cluster.outcome(4) == [1, 1]
     (session,) = (each for each in cluster.router.pump.sessions.values() if each.last_command == "exec")
-    assert [session.has_written(slot, slot) for slot in (15495, 3300)] == [name == "DEL"] * 2
+    assert session.take_written() == sum(1 << slot // SLOT_GROUP for slot in (15495, 3300) if name == "DEL")
