@@ -15,7 +15,7 @@ from node.engine.requests.resp cimport PARSE_DONE, PARSE_EMPTY, parser_free, par
 from node.engine.data.whole_databases import home_of
 
 
-cdef inline Span _span(bytes text) noexcept:
+cdef inline Span _span(bytes text) except *:
     return span_of(<const char *> text, len(text))
 
 
