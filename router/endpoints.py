@@ -68,6 +68,10 @@ DIAL_S: Final = 2.0
 FIRST_BYTE_S: Final = 5.0  # a TLS client sends at once; a plain client in a pool may stay silent
 LOGIN_S: Final = 10  # a client that has not logged in by then may be evicted for a new one
 EVICT_PAUSE_S: Final = 1.0
+NO_PRIMARY: Final = "MASTERDOWN no primary serves just now"
+NO_MAJORITY: Final = (
+    "MASTERDOWN this router reaches no majority of voters and does not know the primary: try another"
+)
 TLS_BEGINS: Final = b"\x16"  # a TLS handshake record; no Redis request starts with this byte
 PORT_AND_COMMAND: Final = re.compile(r" addr=\S*:(\d+) .* cmd=(\S+)")  # in a line of CLIENT LIST
 
@@ -150,10 +154,7 @@ class PrimaryWatch:
             if self._cluster.health.reaches_majority and self.primary is not None and self.serves:
                 return self.primary
             if self._cluster.health.is_cut_off and has_waited:
-                raise NoUpstream(
-                    "MASTERDOWN this router reaches no majority of voters and does not know the primary:"
-                    " try another"
-                )
+                raise NoUpstream(NO_MAJORITY)
             with trio.move_on_after(PROBE_TIMEOUT_MS / 1000) as pause:  # no event tells of the voters
                 await self.changed.wait()
             has_waited |= pause.cancelled_caught
@@ -350,7 +351,7 @@ class Endpoints:
             with trio.move_on_after(HOLD_S):
                 await self._relay(lead, client, secure)
                 return
-            await _refuse(client, b"-MASTERDOWN no primary serves just now\r\n")
+            raise NoUpstream(NO_PRIMARY if self._cluster.health.reaches_majority else NO_MAJORITY)
         except NoUpstream as error:
             await _refuse(client, f"-{error}\r\n".encode())
         except OSError as error:  # the pump has closed both connections, and other clients go on

@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.failure_detection]
 
 @pytest.mark.alone
 def test_without_replicas_and_then_without_a_majority(tmp_path: Path) -> None:
-    with running_group(tmp_path, "--no-restart", replicas=1) as group:
+    with running_group(tmp_path, "--no-restart", "--set", "cluster-node-timeout=4000", replicas=1) as group:
         replica = identify(int(group.info(group.reader)["process_id"]))
         assert replica is not None
         send_signal(replica, signal.SIGKILL)

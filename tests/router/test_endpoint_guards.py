@@ -120,6 +120,12 @@ async def test_after_a_failover_writers_are_cut_off_and_wait_until_the_new_prima
     assert (await router.leads_to("primary"), await reader(b"WHO")) == ("c", b"b")
 
 
+async def test_a_wait_that_ends_without_a_majority_names_that_cause(router, monkeypatch):
+    router.cluster.reaches_majority = False
+    monkeypatch.setattr(module, "HOLD_S", 0.05)
+    assert "no majority" in await router.leads_to("primary")
+
+
 @pytest.mark.parametrize("value_bytes", [1, 1_000_000])
 async def test_a_client_that_closes_while_its_primary_fails_is_not_relayed(router, value_bytes):
     router.cluster.reaches_majority = False
