@@ -40,7 +40,6 @@ from deploy.commands.common_options import PASSWORD_WARNING, command_parsers
 from node.config.argument_parser import Parser
 
 Plan = hurt_primary.Plan | stutter.Plan
-FREEZE_MS: Final = 6_000.0  # longer than the default patience, so that a replica takes over
 WITH_OWN_PARSER: Final = {"sim": simulate, "lifecycle": lifecycle, "hiccups": hiccups, "soak": soak}
 EXPECTED = (NotConnected, ConnectionLost, BadView, Refused, CannotBegin, PeerMissing, NotWhole)
 
@@ -85,7 +84,7 @@ def build_parser() -> Parser:
     _add_common(freeze)
     _add_rounds(freeze)
     freeze.add_argument(
-        "--for-ms", type=float, default=FREEZE_MS, help="duration of the freeze (%(default)s)"
+        "--for-ms", type=float, default=hurt_primary.FREEZE_MS, help="duration of the freeze (%(default)s)"
     )
     hand_over = scenarios.add_parser(
         "hand-over",
@@ -276,7 +275,7 @@ def _plan(options: argparse.Namespace, entry: Address, seed: int) -> Plan:
         seed=seed,
         load=load,
         timeouts=Timeouts(whole_ms, options.restart_limit_s * 1000 if kills else whole_ms),
-        freeze_ms=options.for_ms if fault is hurt_primary.Fault.FREEZE else FREEZE_MS,
+        freeze_ms=options.for_ms if fault is hurt_primary.Fault.FREEZE else hurt_primary.FREEZE_MS,
         op_timeout_ms=options.op_timeout_ms,
         durability=options.durability,
     )

@@ -45,6 +45,7 @@ from client.inspection.node_view import observe
 from client.resp import ErrorReply
 from client.topology import Address, BadView, NodeLine
 
+FREEZE_MS: Final = 6_000.0  # longer than the default patience, so that a replica takes over
 HAND_OVER_POLL_INTERVAL_S: Final = 0.005
 
 
@@ -71,7 +72,7 @@ class Plan:
     entry: Address
     fault: Fault = Fault.KILL
     rounds: int = 5
-    freeze_ms: float = 3_000.0
+    freeze_ms: float = FREEZE_MS
     seed: int = 0
     load: Load = field(default_factory=Load)
     timeouts: Timeouts = field(default_factory=Timeouts)
