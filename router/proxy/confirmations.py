@@ -81,7 +81,7 @@ class Confirmations:
         self._pump, self._clients, self._timeout_ms = pump, clients, timeout_ms
         self._topology: Topology | None = None
         self._owned: dict[str, int] = {}  # the slots of each shard
-        self._waits: dict[trio.CancelScope, Writes] = {}
+        self._waits: dict[trio.CancelScope, tuple[Writes, Attempts]] = {}
 
     def apply_topology(self, topology: Topology) -> None:
         """Notes the failures. Call it before any write takes the new routes."""
@@ -96,19 +96,25 @@ class Confirmations:
                 continue
             for client in self._clients():
                 _writes_of(client).note_failure(shard_id, owned_before[shard_id] | self._owned[shard_id])
-        for scope, writes in self._waits.items():
+        for scope, (writes, _) in self._waits.items():
             if writes.is_doubtful:
+                scope.cancel()
+
+    def end_overdue(self) -> None:
+        """Ends the waits that are late by the router's timeout. Call it every second."""
+        for scope, (_, limit) in self._waits.items():
+            if not limit.left_s:
                 scope.cancel()
 
     async def count_copies(self, request: Request) -> bytes:
         """The encoded reply to WAIT or WAITAOF. Raises Doubtful."""
-        client, _, _, words = request
+        client, links, _, words = request
         demand, record = _demand_of(words[1:-1]), _writes_of(client)
         writes, reply = record.lacking(demand), UNCOUNTED
         client.begin_wait(words)
         limit_ms = (_number(words[-1]) or inf) + self._timeout_ms()  # for a frozen primary
-        with trio.move_on_after(limit_ms / 1000) as scope:
-            self._waits[scope] = writes
+        with trio.CancelScope() as scope:
+            self._waits[scope] = writes, Attempts(links, limit_ms)
             try:
                 reply = await self._ask_holders(request, writes, writes.groups or record.groups or ALL_GROUPS)
             finally:

@@ -282,6 +282,7 @@ class Proxy:
                             )
                 if ticks % OVERDUE_TICKS == 0:
                     self._dedicated.end_overdue(self.states.all_links(), self.states.clients())
+                    self._confirmations.end_overdue()
                 if ticks % IDLE_TICKS == 0:
                     self.states.end_unused()
 

@@ -54,7 +54,10 @@ class Cluster:
         reader, queues = Client(stream), False
         with suppress(trio.BrokenResourceError):
             while True:
-                command, reply = (await reader.reply())[0].upper(), b"+OK\r\n"
+                words = await reader.reply()
+                command, reply = words[0].upper(), b"+OK\r\n"
+                if words == [b"HELLO", b"ROUTER", b"EPOCH"]:
+                    reply = b"*3\r\n:%d\r\n:0\r\n*0\r\n" % self._shard.epoch
                 queues = command == b"MULTI" or (queues and command != b"EXEC")
                 if command not in SETUP and not queues:
                     self.received.append(name)

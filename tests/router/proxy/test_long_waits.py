@@ -52,7 +52,7 @@ async def test_a_command_that_may_take_long_outlasts_the_timeout(cluster, line):
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("line", ["INCR k", "BRPOP k 0.01"])
+@pytest.mark.parametrize("line", ["INCR k", "BRPOP k 0.01", "WAIT 1 10"])
 async def test_a_standstill_of_all_machines_does_not_count_towards_the_timeout(cluster, line):
     cluster.replies["a"] = [b""]
     await cluster.send(line)
@@ -61,6 +61,13 @@ async def test_a_standstill_of_all_machines_does_not_count_towards_the_timeout(c
     await trio.sleep(0.2)
     await cluster.last_stream.send_all(b":7\r\n")
     assert await cluster.outcome() == 7
+
+
+async def test_a_wait_for_replicas_ends_at_a_frozen_primary(cluster):
+    cluster.router.config.set_many([("router-timeout-ms", "100")])
+    cluster.frozen = {"a"}
+    await cluster.send("WAIT 1 10")
+    assert "has not counted" in str(await cluster.outcome())
 
 
 async def test_a_primary_that_has_handed_over_may_answer_late(cluster, monkeypatch):
