@@ -9,10 +9,11 @@ from node.command_table import KeySpec, command
 from node.commands.arguments import shown, wrong_subcommand
 from node.commands.audit import function_load, function_restore
 from node.commands.help import help_row
+from node.context import node_of
 from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.memory.glob import matches
 from node.engine.memory.resident import is_above_limit
-from node.engine.requests.reply import OK, CommandError, Reply, SetReply, Status
+from node.engine.requests.reply import OK, ROUTER_NAME, CommandError, Reply, SetReply, Status
 from node.engine.scripts import shard_scripts
 from node.engine.scripts.functions import (
     Library,
@@ -30,8 +31,19 @@ if TYPE_CHECKING:
     from node.engine.requests.session import Session
 
 
+def _check_leads(session: Session) -> None:
+    """Makes a proxy resend a change of scripts that reaches a former primary, where it would stay.
+
+    A proxy of 0.9 loads scripts at replicas on purpose, after READONLY. Half a transaction cannot be resent.
+    """
+    is_for_shard = session.name == ROUTER_NAME and not session.readonly_mode and session.may_block
+    if is_for_shard and session.engine.cluster and not node_of(session).replication.copy.is_leading:
+        raise CommandError("TRYAGAIN this node is not the primary of its shard")
+
+
 def load(session: Session, args: list[bytes]) -> Reply:
     """SCRIPT LOAD text: replies with the script's digest."""
+    _check_leads(session)
     if not session.apply_stream and is_above_limit():
         raise CommandError("OOM 'memory-limit' leaves no room for scripts: see MEMORY DOCTOR")
     with Compiling(session, function=False):
@@ -58,6 +70,7 @@ def flush(session: Session, args: list[bytes]) -> Reply:
     """SCRIPT FLUSH [ASYNC | SYNC]."""
     if len(args) > 3 or (len(args) == 3 and args[2].lower() not in (b"async", b"sync")):
         raise CommandError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
+    _check_leads(session)
     shard_scripts.flush(session.engine)
     shard_scripts.replicate(session.engine, shard_scripts.FLUSHED)
     return OK
