@@ -104,6 +104,8 @@ def _from_router(session: Session, words: list[bytes]) -> Reply:
             session.engine.observer.pubsub.share(session, rest)
         case [b"EPOCH"]:
             return _standing(session)
+        case [b"SCRIPT" | b"OFFER", *_] if session.engine.loading:
+            raise CommandError("LOADING Redis is loading the dataset in memory")
         case [b"SCRIPT", digest]:
             return _show_script(session, digest)
         case [b"OFFER", mark, shard_scripts.KEPT | shard_scripts.EVALED as kind, text]:
@@ -126,8 +128,6 @@ def _show_script(session: Session, digest: bytes) -> Reply:
 
 def _take_script(session: Session, mark: int, kind: bytes, text: bytes) -> int:
     """Any client can call itself a router, so the user must be able to cache the script in another way."""
-    if session.engine.loading:
-        raise CommandError("LOADING Redis is loading the dataset in memory")
     own_mark, may_load = scripts_in(session.engine).cache.flush_mark, _may_run(session, "script|load")
     if mark >= own_mark and (may_load or _may_run(session, "eval", text, b"0")) and not is_above_limit():
         with Compiling(session, function=False):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -12,7 +13,7 @@ from client.resp import ErrorReply, ReplyParser, encode_command
 from node.acl.users import DEFAULT
 from node.engine.scripts.shard_scripts import EVALED
 from router.proxy.node_connections import BROKEN, DIAL_S, Identity, LoginRefused, send_and_wait
-from router.proxy.retries import backend_at
+from router.proxy.retries import REFUSALS, backend_at
 from router.proxy.scripts import Script, Scripts
 
 if TYPE_CHECKING:
@@ -27,7 +28,11 @@ log = logging.getLogger("grapevine.router")
 
 RESP3_NULL: Final = b"_\r\n"
 DIGEST_BYTES: Final = 40
-SEARCHED_NOTE: Final = "searched"  # in Session.notes: the command count of the request that has waited
+SEARCHED_NOTE: Final = "searched"  # in Session.notes: the command count and digest of its last search
+
+
+class Unanswered(Exception):
+    """A node cannot say now whether it has the script."""
 
 
 class ScriptSearch:
@@ -48,9 +53,9 @@ class ScriptSearch:
         if len(digest) != DIGEST_BYTES:
             return False
         client.notes = notes = client.notes or {}
-        if notes.get(SEARCHED_NOTE) == client.command_count:
+        if notes.get(SEARCHED_NOTE) == (client.command_count, digest):  # a refused request does not count
             return False
-        notes[SEARCHED_NOTE] = client.command_count
+        notes[SEARCHED_NOTE] = client.command_count, digest
         self._held.add(client)
         own = self._states.of(client)
         nodes = {*own.owners, *(own.routes.readers if own.identity.reads else ())}
@@ -81,14 +86,30 @@ class ScriptSearch:
             client.go_on()
 
     async def _find(self, links: NodeConnections, nodes: set[Address], digest: bytes) -> Script | None:
-        """The first copy that a node has. A silent node delays one search, and then none until it answers."""
+        """A replica may lag behind a flush, so it speaks only for a primary that does not answer."""
+        replica_of = dict(zip(links.routes.owners, links.routes.readers, strict=True))
+        script, unanswered = await self._ask_all(links, nodes, digest)
+        if script is None and (replicas := {replica_of.get(each, each) for each in unanswered} - nodes):
+            script, _ = await self._ask_all(links, replicas, digest)
+        return script
+
+    async def _ask_all(
+        self, links: NodeConnections, nodes: set[Address], digest: bytes
+    ) -> tuple[Script | None, set[Address]]:
+        """The first copy that a node has, and the nodes that have not answered.
+
+        A silent primary delays one search, and then none until it answers.
+        """
         found: list[Script] = []
+        answered: set[Address] = set()
         awaited = {each for each in nodes if each not in self._silent}
 
         async def ask(address: Address) -> None:
-            if script := await self._ask(links, address, digest):
-                found.append(script)
-                nursery.cancel_scope.cancel()
+            with suppress(Unanswered):
+                if script := await self._ask(links, address, digest):
+                    found.append(script)
+                    nursery.cancel_scope.cancel()
+                answered.add(address)
             awaited.remove(address)
 
         with trio.move_on_after(DIAL_S):
@@ -97,7 +118,7 @@ class ScriptSearch:
                     nursery.start_soon(ask, address)
         for address in () if found else awaited:
             self._silent.add(address, links)
-        return found[0] if found else None
+        return (found[0] if found else None), nodes - answered
 
     async def _ask(self, links: NodeConnections, address: Address, digest: bytes) -> Script | None:
         try:
@@ -106,10 +127,12 @@ class ScriptSearch:
             log.debug("%s shows no script: %s", address, error)
             return Script(None, EVALED)
         if backend is None:
-            return None
+            raise Unanswered
         words = ("SCRIPT", "SHOW") if self._scripts.is_older(backend) else ("HELLO", "ROUTER", "SCRIPT")
         [reply] = await send_and_wait(backend, encode_command(*words, digest))
-        match None if reply in (*BROKEN, RESP3_NULL) else ReplyParser().feed(reply)[0]:
+        if reply in BROKEN or reply.startswith(REFUSALS):
+            raise Unanswered
+        match None if reply == RESP3_NULL else ReplyParser().feed(reply)[0]:
             case [bytes(kind), bytes(text)]:
                 return Script(text, kind)
             case bytes(text):
