@@ -34,7 +34,7 @@ FRESH_S: Final = 0.1  # limits the load on the primaries: some clients send INFO
 FORMER_PRIMARIES_MAX: Final = 1_000
 OF_PRIMARIES: Final = ("persistence", "search", "tiering", "compression")  # about things that a router lacks
 SUMMED_SECTIONS: Final = frozenset(
-    {"memory", "stats", "commandstats", "keyspace", "namespaces", *OF_PRIMARIES}
+    {"memory", "stats", "replication", "commandstats", "keyspace", "namespaces", *OF_PRIMARIES}
 )
 REQUEST: Final = encode_command("INFO", "server", "prefixes", *sorted(SUMMED_SECTIONS))
 # A request of its own, because few clients want this section and it is long with many namespaces.

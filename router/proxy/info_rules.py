@@ -39,7 +39,7 @@ INFO: Final[dict[Rule, str]] = {
         db[0-9]* namespace_* hit_ratio_* hitratio_* sampled_reads misses_* never_read_* eviction_age_seconds
         compression_ratio user_*
     """,
-    "smallest": "rdb_last_save_time tiering_direct_io",
+    "smallest": "rdb_last_save_time tiering_direct_io connected_slaves",
     "largest": """
         used_memory_peak_time number_of_cached_scripts number_of_functions number_of_libraries
         active_defrag_running current_eviction_exceeded_time current_active_defrag_time
@@ -75,7 +75,7 @@ INFO: Final[dict[Rule, str]] = {
         expired_stale_perc evicted_clients latest_fork_usec total_forks migrate_cached_sockets
         slave_expires_tracked_keys unexpected_error_replies total_error_replies total_reads_processed
         total_writes_processed acl_access_denied_* client_*_limit_disconnections eventloop_*
-        connected_slaves master_repl_offset used_cpu_* errorstat_* latency_percentiles_usec_*
+        master_repl_offset used_cpu_* errorstat_* latency_percentiles_usec_*
         cluster_* grapevine_*
     """,
 }

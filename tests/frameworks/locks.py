@@ -45,6 +45,8 @@ def change_by_plan(cluster: LocalCluster, redisson: subprocess.Popen[str], besid
 def lose_a_lock(cluster: LocalCluster, redisson: subprocess.Popen[str]) -> None:
     port, replica_port = copies_of(cluster, "d")
     primary = cluster.node(port)
+    for _ in range(100):  # each pooled connection gets an unconfirmed write
+        ask(redisson, "count {d}count")
     with ThreadPoolExecutor() as pool:
         with frozen(cluster, replica_port):
             primary.client_kill_filter(_type="replica")
@@ -54,9 +56,9 @@ def lose_a_lock(cluster: LocalCluster, redisson: subprocess.Popen[str]) -> None:
         assert copies.result() == 0
     cluster.whole()
     assert not cluster.node(cluster.proxy_port).exists("{d}lost")
+    assert all(ask(redisson, "lock {d}") for _ in range(100))
     # Each pooled connection that had unconfirmed writes says so once.
     assert any(ask(redisson, f"copies {{d}}later{number}") for number in range(100))
-    assert all(ask(redisson, "lock {d}") for _ in range(100))
 
 
 def main() -> int:
@@ -81,7 +83,7 @@ def main() -> int:
                 primary.config_resetstat()
                 assert all(ask(redisson, "lock {d}") for _ in range(10))
                 waits = primary.info("commandstats").get("cmdstat_wait", {}).get("calls", 0)
-                print(f"{mode}: {waits} WAIT for 10 of Redisson's own locks", flush=True)
+                assert bool(waits) == (mode == "cluster")  # for a single server, Redisson never waits
                 count = change_by_plan(cluster, redisson, beside)
                 lose_a_lock(cluster, redisson)
             print(f"{mode}: {count} locks were confirmed in planned changes, and the lost one was not")

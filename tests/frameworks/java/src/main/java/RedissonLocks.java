@@ -17,7 +17,11 @@ public final class RedissonLocks {
         try (var input = new BufferedReader(new InputStreamReader(System.in))) {
             for (String line; (line = input.readLine()) != null; ) {
                 String[] words = line.split(" ");
-                System.out.println(words[0].equals("lock") ? lock(client, words[1]) : copies(client, words[1]));
+                System.out.println(switch (words[0]) {
+                    case "lock" -> lock(client, words[1]);
+                    case "count" -> client.getAtomicLong(words[1]).incrementAndGet();
+                    default -> copies(client, words[1]);
+                });
             }
         } finally {
             client.shutdown();
