@@ -91,6 +91,11 @@ def test_wait_follows_a_key_to_the_shard_that_imports_its_slot(cluster, connect)
         cluster.node(port).execute_command("CLUSTER SETSLOT", slot, "STABLE")
 
 
+def test_info_tells_a_library_how_many_replicas_it_can_wait_for(cluster):
+    proxy = cluster.node(cluster.proxy_port)
+    wait_until(lambda: proxy.info("replication")["connected_slaves"] == 1, "one replica of each shard")
+
+
 def test_client_unblock_ends_a_wait(connect):
     client, other = connect(), connect()
     number = client("SET a 1", "WAIT 1 0", "CLIENT ID")
@@ -136,6 +141,38 @@ def test_a_replica_has_the_scripts_after_a_restart_and_a_full_sync(cluster, conn
     os.kill(cluster.pid(port), signal.SIGKILL)
     assert client("SET a 3", "WAIT 1 0") == 1
     assert connect(port)(exists) == [0, 1, 1]
+
+
+def test_a_change_of_scripts_that_meets_a_handover_reaches_the_new_primary(cluster, connect):
+    former, successor = map(connect, copies_of(cluster, "a"))
+    client, digests = connect(), []
+    with ThreadPoolExecutor() as pool:
+        handover = pool.submit(hand_over, cluster, "a")
+        while not handover.done():
+            digests.append(client(f"SCRIPT LOAD return(-{len(digests)})").decode())
+        handover.result()
+    assert all(successor(f"SCRIPT EXISTS {' '.join(digests)}"))
+    assert former("CLIENT SETNAME grapevine-router", "SCRIPT FLUSH").code == "TRYAGAIN"
+    assert former("READONLY", "SCRIPT LOAD return(-0)").decode() == digests[0]  # as a router of 0.9 does
+
+
+@pytest.mark.parametrize("trouble", ["death", pytest.param("pause", marks=pytest.mark.long)])
+def test_a_script_of_eval_runs_elsewhere_while_its_primary_is_away(cluster, connect, trouble):
+    client, port, text = connect(), copies_of(cluster, "a")[0], f"return('{trouble}')"
+    assert client(f"EVAL {text} 1 a", "WAIT 1 0") == 1
+    with ExitStack() as stack:
+        if trouble == "pause":
+            stack.enter_context(frozen(cluster, port))
+        else:
+            os.kill(cluster.pid(port), signal.SIGKILL)
+        assert client(f"EVALSHA {digest_of(text)} 1 b") == trouble.encode()
+    assert client("GET a", "SCRIPT FLUSH") == b"OK"  # the shard serves again
+
+
+def test_a_refused_evalsha_does_not_use_up_the_search_of_the_next(connect):
+    client = connect()
+    assert client("EVAL return(10) 1 a", f"EVALSHA {'0' * 40} 2 a b").code == "CROSSSLOT"
+    assert client(f"EVALSHA {digest_of('return(10)')} 1 b") == 10
 
 
 def test_a_user_with_only_evalsha_runs_scripts_and_can_neither_read_nor_add_one(cluster, connect):
