@@ -11,7 +11,7 @@ from tests.support.namespace_engine import shared
 from tests.support.tiering import KEYED_ROWS, building, type_for
 from tests.support.ways_of_use import EVENTS, WAYS, Application, after_event, forecasts, measured
 
-QUICK = ("hash, DEL first, EXPIRE", "from allkeys-lru")
+QUICK = ("from allkeys-lru",)
 
 
 def marked(names):
@@ -19,7 +19,7 @@ def marked(names):
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("name", marked(WAYS))
+@pytest.mark.parametrize("name", WAYS)
 def test_a_way_hits_as_get_and_set_do_and_its_forecast_holds(name):
     assert measured(name)[0] == pytest.approx(measured("GET, SET")[0], abs=0.02)
     for real, forecast in forecasts(name):
