@@ -19,9 +19,9 @@ from node.engine.requests.metering cimport count_work, is_own_traffic
 from node.engine.requests.rate_limits cimport note_closed
 from node.engine.requests.resp cimport parser_wanted_bytes
 from node.engine.requests.routers cimport is_router
-from node.engine.requests.session cimport Session
+from node.engine.requests.session cimport OUTPUT_PAUSE_BYTES, Session
 from node.engine.sockets.channels cimport is_channel, socket_receive
-from node.engine.sockets.leaving cimport outlasts_close
+from node.engine.sockets.leaving cimport outlasts_close, withdraw_pop
 from node.engine.sockets.outflow cimport goes_on_soon, why_broken
 from node.engine.sockets.poller cimport EPOLLIN
 from node.engine.sockets.ticks cimport CLOCK_BOOTTIME, clock_us, processor_ticks
@@ -79,6 +79,13 @@ cdef int _continue_steps(Inflow inflow, Session session) except -1:
         session.take_step()
         count_work(session, began_ticks, processor_ticks())
     return 0
+
+
+# A closed client that has waited finishes its pipeline before those that were resumed after it, because they may be its retries.
+cdef inline bint _keeps_place(Inflow inflow, Session session, object queue) except -1:
+    if not session.more or session.in_ready or queue is not inflow._ready or session not in inflow._leaving:
+        return False
+    return session.out.used_bytes - session.out_sent + session.pinned_bytes <= OUTPUT_PAUSE_BYTES
 
 
 # No event announces input that is buffered in OpenSSL. Its deferred one is dropped while the session's input is paused.
@@ -268,6 +275,9 @@ cdef class Inflow(Outflow):
                         _continue_steps(self, session)
                     else:
                         session.run_buffered(self.commands_per_turn)
+                    if _keeps_place(self, session, queue):
+                        session.in_ready = True
+                        queue.appendleft(session)
                     self._after(session)
                     if session.fd >= 0:
                         read_due |= _resume_input(self, session)
@@ -359,6 +369,7 @@ cdef class Inflow(Outflow):
         if session.out.used_bytes == session.out_sent and not (session.in_ready or session.more or outlasts_close(session)):
             return False
         self._leaving.setdefault(session, False)
+        withdraw_pop(session)
         note_closed(session)
         self._want(session, session.interest)
         return True
@@ -383,6 +394,7 @@ cdef class Inflow(Outflow):
         if is_dead_flood(session):
             return False
         self._leaving[session] = True
+        withdraw_pop(session)
         note_closed(session)
         self.poller.remove(session.fd)
         self._queue_replies(session)

@@ -75,3 +75,34 @@ def test_closed_clients_under_a_rate_limit_take_no_place_and_are_bounded(node):
     set_rate_limit(node.engine, node.engine.default_user, 0)
     node.finish()
     assert node.ours.call(b"GET", b"k") == b"$3\r\n100\r\n"
+
+
+@pytest.mark.parametrize("resets", [False, True])
+@pytest.mark.parametrize(
+    ("ahead", "left"),
+    [
+        ("PING", 2),
+        ("XREAD STREAMS s 0", 2),
+        ("MULTI|BRPOP jobs 0|EXEC", 1),
+        ("MULTI|DISCARD", 2),
+        pytest.param("*3|$3|SET|$1|v|$40000|" + "v" * 40_000, 2, id="large"),
+    ],
+)
+def test_a_held_pop_is_withdrawn_anywhere_in_a_pipeline(node, ahead, left, resets):
+    node.send_and_close("RPUSH jobs 1 2")
+    node.engine.pause(boottime_ms() + 600_000, True, "leadership")
+    node.send_and_close(f"{ahead}|INCR k|BRPOP jobs 0", resets=resets)
+    node.engine.unpause("leadership")
+    node.finish()
+    assert node.ours.call(b"GET", b"k") == b"$1\r\n1\r\n"
+    assert node.ours.call(b"LLEN", b"jobs") == b":%d\r\n" % left
+
+
+@pytest.mark.parametrize("resets", [False, True])
+def test_a_held_pipeline_of_several_turns_stays_ahead_of_its_retry(node, resets):
+    node.engine.pause(boottime_ms() + 600_000, False, "leadership")
+    node.send_and_close("INCR n|" * 2_500 + "SET k old", resets=resets)
+    node.send_and_close("SET k new")
+    node.engine.unpause("leadership")
+    node.finish()
+    assert node.ours.call(b"MGET", b"n", b"k") == b"*2\r\n$4\r\n2500\r\n$3\r\nnew\r\n"
