@@ -218,10 +218,8 @@ class Endpoints:
         self._listeners: list[socket.socket] = []
         self._resumed: trio.Event | None = None  # while the ports are suspended
         self._is_stopping = False
-        self._held = 0
-        self._last_held: trio.Event | None = (
-            None  # set when the last client that waits for the primary is done
-        )
+        self._held: set[socket.socket] = set()  # the clients that have no node yet
+        self._last_held: trio.Event | None = None  # set when the last that waits for the primary is done
         self._failure_count = 0
         self._next_eviction_s = 0.0
         self._networks = ClientNetworks(config, cluster.hosts)
@@ -233,7 +231,7 @@ class Endpoints:
         load = self.carrier.load.copy()
         yield "grapevine_clients_to_primary", sum(count for led, count in load.items() if not led.reads)
         yield "grapevine_clients_to_replicas", sum(count for led, count in load.items() if led.reads)
-        yield "grapevine_clients_without_primary", self._held
+        yield "grapevine_clients_without_primary", len(self._held)
         yield "grapevine_tunnel_channels", self._tunnels.channel_count
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -344,7 +342,7 @@ class Endpoints:
         if self._is_full():
             await _refuse(client, b"-ERR max number of clients reached\r\n")
             return
-        self._held += 1
+        self._held.add(client)
         try:
             keep_alive(client, self._config.integer("tcp-keepalive"))
             secure = await self._speaks_tls(client)
@@ -357,7 +355,7 @@ class Endpoints:
         except OSError as error:  # the pump has closed both connections, and other clients go on
             log.error("cannot relay a client: %s", error)
         finally:
-            self._held -= 1
+            self._held.remove(client)
 
     async def _relay(self, lead: Lead, client: socket.socket, secure: bool) -> None:
         failure_count, ahead, done = self._failure_count, None, trio.Event()
@@ -379,10 +377,13 @@ class Endpoints:
                 self._last_held = None
 
     def _is_full(self) -> bool:
-        if self._pump.spare_descriptors < 2 * (self._held + 1):  # for each client and its way to the node
+        if self._pump.spare_descriptors < 2 * (len(self._held) + 1):  # for a client and its way to the node
             return True
-        free = self._config.integer("maxclients") - self._held - self.carrier.count
-        return free <= 0 and free + min(self.carrier.closed_count, self._pump.uncounted_leavers_max) <= 0
+        free = self._config.integer("maxclients") - len(self._held) - self.carrier.count
+        if free > 0:
+            return False
+        closed_count = self.carrier.closed_count + sum(has_closed(each.fileno()) for each in self._held)
+        return free + min(closed_count, self._pump.uncounted_leavers_max) <= 0
 
     async def _evict_unauthenticated(self) -> None:
         """Frees capacity, as other client ports do. Only the nodes know which clients have logged in."""

@@ -163,6 +163,21 @@ async def test_clients_that_close_in_a_hiccup_are_relayed_in_their_order(router,
     assert carried == ports
 
 
+async def test_clients_that_close_in_a_hiccup_take_no_place(router):
+    router.process.config.set_many([("maxclients", "1")])
+    router.process.pump.uncounted_leavers_max = 2
+    router.cluster.reaches_majority = False
+    for count in (1, 2, 3):
+        client = await router.connect("primary")
+        await client.send(b"DEL", b"k")
+        await client.stream.aclose()
+        await until(lambda count=count: router.clients() == [0, 0, count])
+    assert "max number of clients" in await router.leads_to("primary")
+    router.cluster.reaches_majority = True
+    router.cluster.change()
+    await until(lambda: router.cluster.received.count(("a", "DEL k")) == 3)
+
+
 async def test_suspended_endpoints_close_their_clients_and_refuse_connections(router):
     for _ in range(2):
         assert await router.leads_to("primary") == "a"
