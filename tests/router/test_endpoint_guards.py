@@ -13,7 +13,9 @@ import trio
 from client.ports import free_ports
 from node.engine.proxy.pump import ProxyPump
 from node.event_loop import drive_pump
+from node.network.client_ports import ClientPorts
 from router import endpoints as module
+from router.cut_off import CutOff
 from router.endpoints import Endpoints
 from tests.node.replication.parts import Client
 from tests.router.scripted_cluster import PROBE, ScriptedCluster
@@ -179,13 +181,16 @@ async def test_clients_that_close_in_a_hiccup_take_no_place(router):
 
 
 async def test_suspended_endpoints_close_their_clients_and_refuse_connections(router):
+    pump = router.process.pump
+    cut_off = CutOff(pump, ClientPorts(router.process.config, pump), router.endpoints)
     for _ in range(2):
         assert await router.leads_to("primary") == "a"
-        router.endpoints.suspend()
+        cut_off.review(is_cut_off=True, backlog=10)
+        cut_off.review(is_cut_off=True, backlog=10)  # the router asks again and again
         await until(lambda: router.clients() == [0, 0, 0])
         with pytest.raises(OSError, match="connect"):
             await router.connect("reader")
-        router.endpoints.resume(10)
+        cut_off.review(is_cut_off=False, backlog=10)
 
 
 async def test_a_router_that_stood_still_relays_what_a_closed_client_has_sent(router):
