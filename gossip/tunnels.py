@@ -14,7 +14,7 @@ import logging
 import socket
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 import trio
@@ -59,12 +59,14 @@ class TunnelHost:
 @dataclass(slots=True)
 class _Outgoing:
     queue: trio.MemorySendChannel[Envelope]
+    codec: Codec
     used_ms: int
     is_connected: bool = False
 
     def put(self, envelope: Envelope) -> None:
+        """Queues it for our present cluster. We may have joined another when it leaves."""
         with suppress(trio.WouldBlock):
-            self.queue.send_nowait(envelope)
+            self.queue.send_nowait(replace(envelope, cluster=self.codec.cluster))
 
 
 @dataclass(slots=True)
@@ -119,7 +121,7 @@ class Tunnels:
             if len(self._outgoing) >= TUNNELS_MAX or self._is_too_old(address):
                 return
             queue, queued = trio.open_memory_channel[Envelope](QUEUED_MAX)
-            self._outgoing[address] = _Outgoing(queue, self._host.now_ms())
+            self._outgoing[address] = _Outgoing(queue, self._host.codec, self._host.now_ms())
             self._nursery.start_soon(self._run, address, queued)
         self._outgoing[address].put(self._hello(misses_answers=misses_answers))
 
@@ -160,7 +162,7 @@ class Tunnels:
                 # All that wait go together: a starved process has too few turns to send them one by one.
                 waiting = (queued.receive_nowait() for _ in range(queued.statistics().current_buffer_used))
                 # Sealed anew, or the second copy to arrive would count as a replay.
-                datagrams = map(self._host.codec.encode, (first, *waiting))
+                datagrams = (self._host.codec.of(each.cluster).encode(each) for each in (first, *waiting))
                 await stream.send_all(b"".join(map(framed, datagrams)))
 
     async def _greet_until_idle(self, address: Address, scope: trio.CancelScope) -> None:

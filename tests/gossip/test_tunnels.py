@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -11,7 +12,8 @@ from chaos.hosts import HUB, inside, set_firewall
 from gossip.messages import Codec, Envelope, News, TunnelHello, Vitals
 from gossip.sealing import Keyring
 from gossip.service import Service
-from gossip.transport import connect, send_frame
+from gossip.transport import FrameReader, connect, send_frame
+from gossip.tunnels import Tunnels
 from tests.cluster.namespaces import machines
 from tests.gossip.village import QUICK, led_by, village
 from tests.support.waiting import until
@@ -74,6 +76,27 @@ async def test_a_tunnel_is_checked_like_a_datagram(tmp_path: Path, reason: str) 
             with trio.fail_after(4):
                 assert await stream.receive_some() == b""
         await until(lambda: service.statistics().dropped.get(reason) == 1)
+
+
+async def test_a_datagram_that_waits_for_its_tunnel_stays_in_its_cluster(tmp_path: Path) -> None:
+    """The next cluster would take its votes and registers for its own."""
+    (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    address = listener.socket.getsockname()
+    async with listener, village(tmp_path) as here, trio.open_nursery() as nursery:
+        service, codec = await here.start("m0"), Codec("aa" * 20)
+        speak = service.core.detector.envelope
+        tunnels = Tunnels(replace(service._tunnel_host(), codec=codec), nursery)
+        tunnels.heard(speak(TunnelHello(*address, True)), address, by_udp=False)
+        tunnels.sent(speak(News()), address)
+        codec.cluster = "bb" * 20
+        tunnels.sent(speak(News()), address)
+
+        async with await listener.accept() as stream:
+            reader = FrameReader(stream, 2_000)
+            _empty, _hello, before, after = [await reader.next() for _ in range(4)]
+        for cluster, datagram in (("aa" * 20, before), ("bb" * 20, after)):
+            assert datagram is not None
+            assert Codec(cluster).decode(datagram, 2_000).message == News()
 
 
 if __name__ == "__main__":
