@@ -128,6 +128,7 @@ class LeaseVoter:
         self._voters_version = 0  # from this version on, the voters have been the present ones
         self._released: dict[str, tuple[int, int]] = {}  # by shard: the newest (epoch, voter set's version)
         self._grants: dict[str, _Grant] = {}
+        self._leased_epochs: dict[str, int] = {}
         self._given_back: dict[str, tuple[Asked, int]] = {}  # member -> (last released request, expiry)
         self._last_requests: dict[
             str, tuple[str, int]
@@ -176,9 +177,18 @@ class LeaseVoter:
             until_ms = max(until_ms, grant.until_ms)  # a shorter request does not shorten the grant
         self._grants[shard.id] = _Grant(primary, epoch, until_ms, asked, confirmed_ms)
         self._asked[shard.id] = epoch
+        self.note_leased(shard.id, epoch)
         self._last_requests.pop(shard.id, None)
         self._last_requests[shard.id] = (primary, now_ms)
         return granted_ms
+
+    def note_leased(self, shard_id: str, epoch: int) -> None:
+        """Notes that the primary of this epoch may have had a lease."""
+        self._leased_epochs[shard_id] = max(epoch, self.leased_epoch(shard_id))
+
+    def leased_epoch(self, shard_id: str) -> int:
+        """The newest such epoch; 0 if there is none."""
+        return self._leased_epochs.get(shard_id, 0)
 
     def voters_changed(self, version: int, now_ms: int) -> None:
         """Notes a new voter set. Grants of the former voters may run for one more lease."""

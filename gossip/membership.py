@@ -376,6 +376,12 @@ class Membership(ABC):
             self.carry_out()
         return "open" if voting.pre_vote is None else voting.pre_vote.verdict
 
+    def no_lease_since(self, shard: ShardView, epoch: int) -> Verdict:
+        """Runs `pre_vote`. Returns whether it proves that no primary after that of `epoch` has served."""
+        self.pre_vote(shard)
+        voting = self.core.voting
+        return "open" if voting.pre_vote is None else voting.pre_vote.no_lease_since(epoch, voting.voter_set)
+
     def release_lease(self) -> None:
         """Gives up our lease and notifies the voters, so that a successor need not wait for its expiry.
 

@@ -249,6 +249,9 @@ class LeaseGrant:
 
     `wait_ms` answers a pre-vote: how long the voter would still decline the sender as primary. It is -1 from
     versions without pre-votes and confirmations.
+
+    `leased_epoch` also answers a pre-vote: the newest epoch for which the voter may have granted a lease. It
+    is -1 from versions before 0.10.
     """
 
     shard_id: str
@@ -256,6 +259,7 @@ class LeaseGrant:
     sent_ms: int
     granted_ms: int
     wait_ms: int = -1
+    leased_epoch: int = -1
 
 
 @dataclass(frozen=True, slots=True)
@@ -577,7 +581,7 @@ WIRE: Final[dict[int, tuple[type[Any], tuple[_Field, ...]]]] = {
     5: (News, ()),
     6: (PortRefused, (_ID, _INTEGER)),
     7: (LeaseRequest, (_TEXT, _INTEGER, _INTEGER, _INTEGER, _INTEGER)),
-    8: (LeaseGrant, (_TEXT, _INTEGER, _INTEGER, _INTEGER, _INTEGER)),
+    8: (LeaseGrant, (_TEXT, _INTEGER, _INTEGER, _INTEGER, _INTEGER, _INTEGER)),
     9: (RegisterRound, (_PLAIN,)),
     10: (LeaseRelease, (_TEXT, _INTEGER, _INTEGER, _INTEGER)),
     11: (Exchange, (_RECORDS, _REGISTERS, _FLAG)),

@@ -34,6 +34,7 @@ class _Answer:
     received_ms: int
     wait_ms: int
     renewed: bool
+    leased_epoch: int
 
 
 class PreVote:
@@ -72,15 +73,23 @@ class PreVote:
         oldest_ms = now_ms - self._lease_ms
         self._answers = {voter: each for voter, each in self._answers.items() if each.received_ms > oldest_ms}
 
-    def answered(self, voter: str, sent_ms: int, wait_ms: int, now_ms: int) -> None:
+    def answered(self, voter: str, sent_ms: int, wait_ms: int, now_ms: int, leased_epoch: int = -1) -> None:
         """Records a reply to the request sent at `sent_ms`, unless a newer reply has arrived."""
         last = self._answers.get(voter)
         if not (self._began_ms if last is None else last.sent_ms + 1) <= sent_ms <= now_ms:
             return
         renewed = last is not None and wait_ms > 0 and (last.renewed or wait_ms > last.wait_ms)
-        self._answers[voter] = _Answer(sent_ms, now_ms, wait_ms, renewed)
+        self._answers[voter] = _Answer(sent_ms, now_ms, wait_ms, renewed, leased_epoch)
         if wait_ms > 0:
             self.due_ms = min(self.due_ms, now_ms + wait_ms)
+
+    def no_lease_since(self, epoch: int, voters: VoterSet) -> Verdict:
+        """Whether a majority has granted no lease for a later epoch; `no` if none can be left to say so."""
+        sure = {voter for voter, answer in self._answers.items() if 0 <= answer.leased_epoch <= epoch}
+        if voters.has_quorum(sure):
+            return "yes"
+        silent = set(voters.everyone()) - self._answers.keys() - {self._primary}
+        return "open" if voters.has_quorum(sure | silent) else "no"
 
     def count(self, voters: VoterSet) -> bool:
         """Updates the verdict; True if it changed."""

@@ -218,6 +218,7 @@ class Voting:
         self.repair.clear()
         actions = self.registers.move_to(voters, decided, self._now_ms())
         self._electorate = voters.voters
+        self._assume_leases()
         self.queue(actions)
 
     def restore(self, state: Mapping[str, Plain]) -> None:
@@ -225,6 +226,7 @@ class Voting:
         self.registers.restore(state)
         self.saved_voters_version = self.voter_set.version
         self._electorate = self.registers.voter_set.voters
+        self._assume_leases()
         for register in self.registers.acceptor.ledgers:
             self._review(register, self._now_ms())
 
@@ -314,6 +316,15 @@ class Voting:
             self._electorate = voters
             self.granted.voters_changed(self.voter_set.version, now_ms)
             self._release_own_grant(now_ms)
+            self._assume_leases()
+
+    def _assume_leases(self) -> None:
+        """Every epoch so far may have had a lease from former voters, or one that we have forgotten."""
+        if not self.registers.is_voter:
+            return
+        for register in filter(is_shard_register, (*self.decided, *self.registers.acceptor.ledgers)):
+            shard = self.newest_shard(register.removeprefix(SHARD_PREFIX))
+            self.granted.note_leased(shard.id, shard.epoch)
 
     def newest_shard(self, shard_id: str) -> ShardView:
         """The shard as decided or as our voter accepted it, whichever is newer."""
@@ -333,9 +344,12 @@ class Voting:
     def answer(self, request: LeaseRequest, sender: str, incarnation: int, now_ms: int) -> LeaseGrant:
         """Our voter's answer to a lease request or pre-vote. `incarnation` is the sender's."""
         granted_ms = wait_ms = 0
+        leased_epoch = -1
         self._note_electorate(now_ms)
         if request.lease_ms == 0:
             wait_ms = self._wait_ms(self.newest_shard(request.shard_id), sender, now_ms)
+            if self._me in self._electorate:
+                leased_epoch = self.granted.leased_epoch(request.shard_id)
             if wait_ms == 0:
                 self.repair.give_way(shard_register(request.shard_id), now_ms)
         elif self.registers.is_voter:
@@ -344,13 +358,13 @@ class Voting:
             granted_ms = self.granted.ask(
                 sender, request.epoch, shard, now_ms, request.lease_ms, asked, request.confirmed_ms
             )
-        return LeaseGrant(request.shard_id, request.epoch, request.sent_ms, granted_ms, wait_ms)
+        return LeaseGrant(request.shard_id, request.epoch, request.sent_ms, granted_ms, wait_ms, leased_epoch)
 
     def on_grant(self, grant: LeaseGrant, sender: str, now_ms: int) -> None:
         vote = self.pre_vote
         if vote is not None:
             if (grant.shard_id, grant.epoch) == (vote.shard_id, vote.epoch):
-                vote.answered(sender, grant.sent_ms, grant.wait_ms, now_ms)
+                vote.answered(sender, grant.sent_ms, grant.wait_ms, now_ms, grant.leased_epoch)
                 self._count_pre_vote(vote)
             return
         self.held.answered(sender, grant.sent_ms, demands_confirmation=grant.wait_ms >= 0)

@@ -66,7 +66,8 @@ that it can win (gossip/pre_vote.py). Then it stops the stream and proposes itse
 With `async` the ranking only limits the loss, and a candidate must hold a complete copy of the current epoch.
 An empty replica, or one that missed a whole epoch, would discard far more than the last writes. If no replica
 is eligible, the shard waits for its primary or for an operator. With `quorum`, membership in the set replaces
-the epoch check: by 3, a member has the acknowledged writes of every epoch.
+the epoch check: by 3, a member has the acknowledged writes of every epoch. A deposed primary has missed
+nothing if its successor never had a lease, and may then campaign (unused_epoch.py).
 
 **Restarts.** Unlike a Raft node, a restarted node may have forgotten writes that it confirmed. A primary that
 restarts before it is replaced is still named by the register, but it must neither serve nor let replicas copy
@@ -295,6 +296,7 @@ class Election:
         ending: this process is shutting down. It does not campaign: its files would outrank fuller ones.
         invited: an operator has sent us CLUSTER FAILOVER in this epoch.
         stand_in: we lead, neither promotable nor invited, because a member of an older version chose us.
+        unused_epoch: an epoch up to which, as the voters say, no primary has served since we did.
         failover_records: the last few elections. `take_ended` returns each once, when it has ended.
     """
 
@@ -317,6 +319,7 @@ class Election:
     ending: bool = False
     invited: bool = False
     stand_in: bool = False
+    unused_epoch: int | None = None
     failover_records: deque[FailoverRecord] = field(
         default_factory=lambda: deque(maxlen=FAILOVER_RECORDS_MAX)
     )
@@ -416,6 +419,10 @@ class Election:
         return self.state in ("returning", "ceding")
 
     @property
+    def _has_served_last(self) -> bool:
+        return self.copy.is_deposed and self.unused_epoch == self.shard.epoch
+
+    @property
     def _floor(self) -> int:
         return 0 if self._topology is None else self._topology.epoch
 
@@ -502,7 +509,9 @@ class Election:
     def _reason_to_stand_back(self) -> str:
         if self.ending:
             return "this replica is shutting down"
-        return self.copy.why_not_electable(self.shard, self.member_id) if self.promotable else NOT_PROMOTABLE
+        if not self.promotable:
+            return NOT_PROMOTABLE
+        return "" if self._has_served_last else self.copy.why_not_electable(self.shard, self.member_id)
 
     def _rank(self) -> tuple[int, tuple[tuple[str, int, bool], ...]]:
         """Returns how many usable replicas rank before us, and (id, offset, in sync) for all of them."""
@@ -633,7 +642,7 @@ class Election:
         promoted = event.shard.id == self.shard.id and not (founded or recovered)
         self.stand_in = promoted and not (self.promotable or self.invited)
         self.copy.enter(event.shard.id)
-        if founded or self.copy.is_current:
+        if founded or self.copy.is_current or self._has_served_last:
             if self._record is None and not founded:
                 reason = RECOVERED if recovered else FORCED if self.forced else HANDED_OVER
                 self._open_record(self.shard, reason, event.now_ms)
@@ -848,7 +857,7 @@ class Election:
         if self.copy.freshness is Freshness.EMPTY:
             return "" if self.slotless else "all earlier writes: this node had no copy of the shard"
         behind = f"any writes after offset {self.copy.offset}, acknowledged ones too"
-        if self.copy.has_acknowledged(self.shard, self.member_id):
+        if self.copy.has_acknowledged(self.shard, self.member_id) or self._has_served_last:
             return ""
         if not self.copy.is_current:
             return f"{behind}: no current copy was left in memory"

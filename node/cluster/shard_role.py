@@ -54,6 +54,7 @@ from node.cluster.primary_duties import PrimaryDuties
 from node.cluster.primary_parts import PrimaryParts
 from node.cluster.replica_migration import ReplicaMigration
 from node.cluster.serving import Serving
+from node.cluster.unused_epoch import UnusedEpoch
 from node.config.config import Config
 from node.engine.memory.checkpoints import when_open
 from node.engine.requests.engine import Engine
@@ -134,6 +135,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self._patience = Patience(service.config.lease_ms)
         self._migration = ReplicaMigration()
         self._copy_search = CopySearch(self.election, service)
+        self._unused_epoch = UnusedEpoch(self.election, service)
         self.serving = Serving(engine, replication, self.election, self, background_jobs, on_lease)
         self.fitness = Fitness(self.election, service, config, self.observe)
         parts = PrimaryParts(
@@ -241,9 +243,11 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             self.route()
         self.fitness.tick(self.files, now_ms)
         self.election.refresh(self.service.topology)
+        if self._unused_epoch.tick():
+            self.observe()
         self._act(self.election.pre_voted(self._pre_vote(now_ms), now_ms))
         self._act(self.election.tick(now_ms))
-        if not self.election.is_candidate:
+        if not (self.election.is_candidate or self._unused_epoch.is_asking):
             self.service.pre_vote(None)
         if self.election.is_returning:
             self._copy_search.tick(now_ms)
@@ -269,7 +273,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
     def _pre_vote(self, now_ms: int) -> Verdict:
         """Runs the pre-vote while we are a candidate. Its yes counts once our patience has ended."""
         if not self.election.is_candidate:
-            return self.service.pre_vote(None)
+            return "open"
         shard = self.election.shard
         primary = self.topology.members.get(shard.primary)
         if primary is None or primary.status == "left":

@@ -144,6 +144,11 @@ class LocalCopy:
         return self.freshness is Freshness.CURRENT
 
     @property
+    def is_deposed(self) -> bool:
+        """Whether this is a former primary's data, which no full sync is replacing."""
+        return self.freshness is Freshness.DEPOSED and self.is_whole
+
+    @property
     def is_catching_up(self) -> bool:
         return self.is_linked and self._proof is not None
 

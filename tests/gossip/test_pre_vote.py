@@ -1,5 +1,7 @@
 """Pre-votes and confirmed lease renewals; also beside members that know neither."""
 
+import pytest
+
 from gossip.messages import LeaseGrant, LeaseRequest
 from gossip.register import PersistVotes, ProposalFailed
 from gossip.topology import ShardView
@@ -35,6 +37,27 @@ def test_the_verdict_follows_the_lease_and_costs_no_disk_write() -> None:
 
 def test_a_voter_that_knows_no_pre_votes_does_not_block_an_election() -> None:
     assert verdict_after(candidate(), -1) == "yes"
+
+
+@pytest.mark.parametrize(("leased_epoch", "verdict"), [(0, "yes"), (1, "yes"), (2, "no"), (-1, "no")])
+def test_only_a_majority_that_reports_its_leases_proves_an_epoch_unused(
+    leased_epoch: int, verdict: str
+) -> None:
+    house = candidate()
+    voting, vote = house.voting, house.voting.pre_vote
+    assert vote is not None
+    assert voting.renewals(house.now_ms, 0)
+    assert vote.no_lease_since(1, voting.voter_set) == "open"
+    voting.on_grant(LeaseGrant("s", 1, house.now_ms, 0, 0, leased_epoch), Q, house.now_ms)
+    assert vote.no_lease_since(1, voting.voter_set) == verdict
+
+
+def test_former_voters_may_have_granted_a_lease_for_any_known_epoch() -> None:
+    house = candidate()
+    request = LeaseRequest("s", 1, house.now_ms, 0)
+    assert house.voting.answer(request, Q, 1, house.now_ms).leased_epoch == 0
+    house.voting.learn(VOTERS, VoterSet(4, (ME, Q, "c" * 40)).as_value())
+    assert house.voting.answer(request, Q, 1, house.now_ms).leased_epoch == 1
 
 
 def test_a_no_ends_the_proposal_that_followed_a_yes() -> None:
