@@ -44,6 +44,7 @@ log = logging.getLogger("grapevine.cluster")
 
 STEP_MS: Final = 5000  # for one step with a slow replica; Redis's limit for a manual failover
 VOTES_MS: Final = 5000  # for one vote. Disks may stall, and holding clients is better than refusing them
+LOG_MS: Final = 3000  # for our AOF. It is within VOTES_MS, so that a disk that hangs cannot keep the shard
 VOTES_MAX: Final = 3
 SUCCESSOR_LEADS_MS: Final = 250  # the least that we wait for the successor to lead, before we redirect
 ATTEMPT_MS: Final = 3 * STEP_MS + VOTES_MAX * VOTES_MS  # a very slow attempt; 20 - 30 ms is typical
@@ -223,6 +224,7 @@ class PlannedFailover:
         self._hold_clients()
         await self._catch_up()
         await node.background_jobs.within(STEP_MS, self._until_confirmed())
+        await node.background_jobs.within(LOG_MS, self._until_logged())
         self._drained_ms = node.service.now_ms()
         node.service.release_lease()
 
@@ -231,6 +233,12 @@ class PlannedFailover:
         gate = self._node.engine.gate
         replicas = [each for each in self._shard.in_sync if each != self._node.id]
         while gate.closed and not gate.settled and all(map(self._is_there, replicas)):
+            await self._node.background_jobs.pause(POLL_INTERVAL_MS)
+
+    async def _until_logged(self) -> None:
+        """Waits for the replies that lack only our own AOF, which would get UNKNOWN too."""
+        gate = self._node.engine.gate
+        while gate.settled and gate.waiting_count:
             await self._node.background_jobs.pause(POLL_INTERVAL_MS)
 
     async def _until_it_leads(self) -> None:

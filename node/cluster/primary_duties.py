@@ -13,7 +13,7 @@ from gossip.topology import ShardView, best_successor, shard_register
 from node.cluster.election import Action
 from node.cluster.fitness import Fitness
 from node.cluster.isolated_primary import IsolatedPrimary
-from node.cluster.planned_failover import PlannedFailover
+from node.cluster.planned_failover import SEEN_MS, STEP_MS, PlannedFailover
 from node.cluster.primary_parts import PrimaryParts
 from node.slots.slot_register import in_sync_set, nomination
 
@@ -44,6 +44,7 @@ class PrimaryDuties:
         self._hands_over = False  # a planned failover is running, even if it holds no clients yet
         self._tending_until_ms = self._next_handover_ms = 0
         self._changing_set = False
+        self._joins_until_ms = 0  # how long a successor outside the in-sync set is waited for; 0 without one
 
     @property
     def successor(self) -> str:
@@ -61,10 +62,11 @@ class PrimaryDuties:
         if not self._election.leads:
             return
         another_set = self._node.durability.tick(self._node.topology)
+        is_ready = not self._awaits_joining(now_ms) and now_ms >= self._next_handover_ms
         if now_ms < self._tending_until_ms:
             return
         shard = self._election.shard
-        if self.successor and not self._hands_over and now_ms >= self._next_handover_ms:
+        if self.successor and is_ready and not self._hands_over:
             failover = PlannedFailover(
                 self._node,
                 replace(shard, successor=self.successor),
@@ -79,6 +81,14 @@ class PrimaryDuties:
             self._changing_set = self._node.background_jobs.start_own(lambda: self._change_in_sync(shard))
         elif not self._hands_over and (why := self._why_pass_on(shard, now_ms)):
             self._pass_on(shard, now_ms, why)
+
+    def _awaits_joining(self, now_ms: int) -> bool:
+        """Whether the successor may still enter the in-sync set, as after a failover or a pause."""
+        if not self.successor or self.successor in self._election.shard.in_sync:
+            self._joins_until_ms = 0
+            return False
+        self._joins_until_ms = self._joins_until_ms or now_ms + STEP_MS
+        return self._changing_set or now_ms < self._joins_until_ms
 
     def _why_pass_on(self, shard: ShardView, now_ms: int) -> str:
         if self._election.stand_in and not self._election.promotable:
@@ -146,6 +156,8 @@ class PrimaryDuties:
         else:
             self._node.durability.decided(ShardView.from_data(shard.id, decided))
             self._tending_until_ms = 0
+            if self.successor in wanted:
+                self._joins_until_ms = self._service.now_ms() + SEEN_MS
         finally:
             self._changing_set = False
         self._role.wake()
@@ -163,7 +175,7 @@ class PrimaryDuties:
             pause_ms: the time until the next attempt.
         """
         self._node.serving.handing_over = self._hands_over = False
-        self._chosen = ("", 0)
+        self._chosen, self._joins_until_ms = ("", 0), 0
         self._service.lease_wanted = True
         self._tending_until_ms = self._service.now_ms() + TEND_PAUSE_MS
         self._next_handover_ms = self._service.now_ms() + pause_ms

@@ -1,10 +1,13 @@
 """What tests of simulated clusters share."""
 
+from functools import partial
+
 from chaos.sim.cluster import Cluster, Machine
 from chaos.sim.events import Events
 from chaos.sim.network import Network, Weather
 from chaos.sim.process import Process
 from chaos.sim.scenario import draw_from
+from node.cluster import manual_failover
 from node.lifecycle.graceful_shutdown import Departure
 
 
@@ -33,9 +36,12 @@ class BusyShard:
         self.replicas = self.cluster.replicas_of(self.primary)
         assert self.within(5_000, lambda: all(map(self.is_in_sync, self.replicas)))
 
-    def start_clients(self, count: int = 2, value_bytes: int = 0) -> None:
+    def start_clients(self, count: int = 2, value_bytes: int = 0, *, moved_only: bool = False) -> None:
         self.cluster.value_bytes_min = value_bytes
-        scenario = {"safety_ms": 1, "liveness_ms": 1, "clients": {"count": count, "rest_ms": [10, 30]}}
+        clients = {"count": count, "rest_ms": [10, 30], "moved_only": moved_only}
+        if moved_only:
+            clients["patience_ms"] = [12_000, 12_000]
+        scenario = {"safety_ms": 1, "liveness_ms": 1, "clients": clients}
         self.cluster.start_clients(draw_from("busy", scenario, self.events.rng("options")))
 
     def within(self, span_ms: int, condition=lambda: False) -> bool:
@@ -64,3 +70,8 @@ class BusyShard:
         departing.close()  # as the node's deadline cancels it
         self.cluster.kill(self.primary)
         return departure
+
+
+def ask_to_lead(shard: BusyShard) -> None:
+    role = role_of(shard.replicas[0])
+    assert role.background_jobs.start_own(partial(manual_failover.fail_over, role, ""))

@@ -10,7 +10,7 @@ from chaos.sim.network import Network, Weather
 from client.resp import encode_command
 from node.cluster import manual_failover
 from node.engine.requests.session import Session
-from tests.chaos.sim.scenes import BusyShard, process_of, role_of
+from tests.chaos.sim.scenes import BusyShard, ask_to_lead, process_of, role_of
 
 STALL_MS = 1_300
 """Of all disks at once, as when they are one; it begins when clients are held."""
@@ -69,11 +69,6 @@ def slow_down(shard: BusyShard, write_ms: int) -> None:
         machine.slow_disk = (write_ms, write_ms)
 
 
-def ask_to_lead(shard: BusyShard) -> None:
-    role = role_of(shard.replicas[0])
-    assert role.background_jobs.start_own(partial(manual_failover.fail_over, role, ""))
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize(("write_ms", "hands_over"), [(1_000, True), (1_800, True), (6_000, False)])
 def test_a_primary_that_stops_hands_over_while_slow_voters_answer(write_ms: int, hands_over: bool) -> None:
@@ -124,3 +119,42 @@ def test_a_vote_without_an_outcome_is_repeated_before_any_client_is_served() -> 
     shard.network.heal()
     assert shard.within(1_000, lambda: shard.takes_writes(shard.replicas[0]))
     assert shard.cluster.terms.lost == 0
+
+
+@pytest.mark.slow
+def test_replies_that_wait_for_the_log_leave_before_the_handover() -> None:
+    shard = BusyShard()
+    gate = process_of(shard.primary).node.engine.gate
+    gate.log(gate.written)  # as an AOF whose disk stalls
+    shard.start_clients(2, moved_only=True)
+    assert shard.within(200, lambda: gate.waiting_count)
+    ask_to_lead(shard)
+    assert shard.within(1_000, lambda: role_of(shard.primary).handing_over)
+    shard.within(200)
+    gate.log(None)
+    assert shard.within(100, lambda: shard.takes_writes(shard.replicas[0]))
+    shard.within(100)  # the clients check their replies
+
+
+@pytest.mark.slow
+def test_a_successor_that_is_being_voted_into_the_set_takes_over() -> None:
+    shard = BusyShard()
+    (successor,) = shard.replicas
+    shard.cluster.pause(successor)
+    assert shard.within(6_000, lambda: not shard.is_in_sync(successor))
+    shard.cluster.resume(successor)
+    ask_to_lead(shard)
+    assert shard.within(2_000, lambda: shard.takes_writes(successor))
+
+
+@pytest.mark.slow
+def test_the_nomination_of_a_successor_that_stays_outside_the_set_is_withdrawn() -> None:
+    shard = BusyShard()
+    (successor,) = shard.replicas
+    shard.network.cut(shard.primary.number, successor.number, ["replication"])
+    shard.start_clients(1, moved_only=True)
+    assert shard.within(20_000, lambda: not shard.is_in_sync(successor))
+    ask_to_lead(shard)
+    assert shard.within(1_000, lambda: role_of(shard.primary).duties.successor)
+    assert shard.within(6_000, lambda: not role_of(shard.primary).duties.successor)
+    assert shard.takes_writes(shard.primary)

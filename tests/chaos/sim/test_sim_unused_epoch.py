@@ -2,8 +2,7 @@
 
 import pytest
 
-from tests.chaos.sim.scenes import BusyShard, process_of, role_of
-from tests.chaos.sim.test_sim_hand_over import ask_to_lead
+from tests.chaos.sim.scenes import BusyShard, ask_to_lead, process_of, role_of
 
 pytestmark = pytest.mark.slow
 
