@@ -137,9 +137,15 @@ def quantile(expression: Expression, share: float, rows: list[Row], run: Run) ->
 
 
 def random_sample(expression: Expression, size: float, rows: list[Row], run: Run) -> Steps[Value]:
-    """The values of `size` rows, or of all if there are fewer."""
+    """The values of `size` rows that have one, or of all if there are fewer."""
+    having = []
+    for row in rows:
+        if expression(row) is not None:
+            having.append(row)
+        if run.due():
+            yield
     values = []
-    for row in random.sample(rows, min(int(size), len(rows))):
+    for row in random.sample(having, min(int(size), len(having))):
         values.append(run.keep(expression(row)))
         yield from run.keep_items(values[-1])
         if run.due():

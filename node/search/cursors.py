@@ -35,7 +35,8 @@ class Cursor:
         """Raises CommandError if queries have no room for it."""
         text_bytes = sum(len(value) for value in row.values() if isinstance(value, bytes))
         self.memory.add(text_bytes)  # before the copy: a row may have one long value under many names
-        self._rows.append(msgspec.msgpack.encode(row))  # freeing many dictionaries would delay other clients
+        # Freeing many dictionaries would delay other clients. The hook gets each JsonScalar.
+        self._rows.append(msgspec.msgpack.encode(row, enc_hook=bytes))
         self.memory.add(len(self._rows[-1]) - text_bytes + _ROW_BYTES)
 
     def take(self) -> Row:

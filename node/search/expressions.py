@@ -14,9 +14,10 @@ from typing import Any, Final, TypeAlias
 from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.requests.queries import QueryMemory
 from node.engine.requests.reply import CommandError
+from node.search.json_scalars import JsonScalar
 from node.search.words import NUMBER, Parameters, Scanner, quoted, to_number
 
-# None is a missing value; a tuple is the result of TOLIST or split.
+# None is a missing value or JSON's null; a tuple is the result of TOLIST or split.
 Value: TypeAlias = "float | bytes | tuple[Value, ...] | None"
 Row: TypeAlias = dict[bytes, Value]
 Expression: TypeAlias = Callable[[Row], Value]
@@ -25,6 +26,7 @@ OPERANDS_MAX: Final = 512  # in all expressions of a request
 STRING_BYTES_MAX: Final = 65_536
 PIECES_MAX: Final = 1_024  # of split and format, which run in one step
 _EARTH_RADIUS_M: Final = 6372797.560856  # as in the GEO commands
+_ID_DIGITS_MAX: Final = 40  # 128 bits
 _TIME_BYTES_MAX: Final = 64
 _TIME_FORMAT: Final = re.compile(rb"(?:[ -$&-~]|%[A-Za-z%])*")  # without widths, which could be huge
 
@@ -38,12 +40,14 @@ def as_number(value: Value) -> float | None:
     """The number that a value is or spells, if any."""
     if isinstance(value, float):
         return value
+    if isinstance(value, JsonScalar):
+        return float(value.number)
     return to_number(value) if isinstance(value, bytes) else None
 
 
 def _as_text(value: Value) -> bytes | None:
     if isinstance(value, bytes):
-        return value
+        return bytes(value)  # a JsonScalar becomes a string
     return number_text(value) if isinstance(value, float) else None
 
 
@@ -79,12 +83,20 @@ def _arithmetic(function: Callable[..., float]) -> Callable[..., Value]:
     return call
 
 
+def _is_digits(value: Value) -> bool:
+    return isinstance(value, bytes) and len(value) <= _ID_DIGITS_MAX and value.removeprefix(b"-").isdigit()
+
+
 def _comparison(compare: Callable[[Any, Any], bool]) -> Callable[[Value, Value], Value]:
     def call(left: Value, right: Value) -> Value:
         if not isinstance(left, (float, bytes)) or not isinstance(right, (float, bytes)):
             return float(compare(0, 0 if left == right else math.nan))  # equal, or unordered
+        if isinstance(left, JsonScalar) and isinstance(right, JsonScalar):
+            return float(compare(left.number, right.number))
         if type(left) is type(right):
             return float(compare(left, right))
+        if _is_digits(left) and _is_digits(right):  # a long id in quotes must not be rounded
+            return float(compare(int(left), int(right)))
         numbers = as_number(left), as_number(right)
         return float(compare(_as_text(left), _as_text(right)) if None in numbers else compare(*numbers))
 
@@ -259,11 +271,15 @@ class ExpressionParser(Scanner):
 
     Args:
         resolve: called for each `@name`; returns whether rows have this property.
+        is_loaded: whether a property comes from the key, and not from a stage.
     """
 
-    def __init__(self, parameters: Parameters, resolve: Callable[[bytes], bool]) -> None:
+    def __init__(
+        self, parameters: Parameters, resolve: Callable[[bytes], bool], is_loaded: Callable[[bytes], bool]
+    ) -> None:
         super().__init__(b"", "", parameters)
         self._resolve = resolve
+        self._is_loaded = is_loaded
         self._operands = 0
 
     def parse(self, position: int) -> Expression:
@@ -321,17 +337,23 @@ class ExpressionParser(Scanner):
     def _call(self, depth: int) -> Expression:
         start = self.at
         name = self.name("a number, a string, @property or a function").lower()
+        if name == b"null":
+            return lambda _row: None
         if name not in FUNCTIONS:
             raise self.error(f"Unknown function {quoted(name)}", start)
         least, most, function = FUNCTIONS[name]
         self.expect(b"(")
+        first_at = self.at
         arguments = [self._binary(depth + 1, 0)]
+        first = self.text[first_at : self.at].strip()
         while self.accept(b","):
             arguments.append(self._binary(depth + 1, 0))
         self.expect(b")")
         if not least <= len(arguments) <= most:
             expected = least if least == most else f"{least} to {most}"
             raise self.error(f"the number of arguments must be {expected}", start)
+        if name == b"exists" and first.startswith(b"@") and self._is_loaded(first[1:]):
+            return lambda row: float(first[1:] in row)  # JSON's null exists
         if name == b"case":  # the branch that is not chosen may fail
             return lambda row: function(*[partial(argument, row) for argument in arguments])
         return lambda row: _apply(function, arguments, row)

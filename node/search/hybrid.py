@@ -110,7 +110,9 @@ class HybridParser(Pipeline):
         if isinstance(nearest, Knn):
             nearest = replace(nearest, count=min(nearest.count, fusion.window))
         limit = nearest.count if isinstance(nearest, Knn) else fusion.window
-        query = Query(matching, nearest, limit=limit, load=plan.query.load)
+        query = Query(
+            matching, nearest, limit=limit, load=plan.query.load, marks_types=plan.query.marks_types
+        )
         by_vector = replace(plan, query=query, vector_position=vector_position, vector_field=field)
         names = text_name, vector_name, name or SCORE
         hidden += [SCORE] * (name not in (None, SCORE) and SCORE not in self.columns)

@@ -156,7 +156,7 @@ class LocalIndex:
         load: tuple[bytes | PathReader, ...] = query.load or ()
         if self._json:
             paths = (b"$",) if query.load is None else tuple(query.load)
-            load = tuple(map(_reader, paths))
+            load = tuple(_reader(path, query.marks_types) for path in paths)
         if query.limit < 0:
             raise CommandError("ERR the limit must not be negative")
         limit, nearest = query.limit, query.nearest
@@ -173,7 +173,7 @@ class LocalIndex:
                     raise CommandError("ERR the radius and EPSILON must not be negative")
                 search.within(nearest.field, query.vector, nearest.radius, nearest.epsilon, RANGE_EF)
         if self._json:
-            search.field_reader = _field_reader(paths)
+            search.field_reader = _field_reader(paths, query.marks_types)
         if query.sort_by is not None:
             search.sort_by(query.sort_by)
         return search
@@ -245,17 +245,17 @@ def _field(field: Field, reader: PathReader | None, ranks: bool) -> documents.Fi
 
 
 @lru_cache(maxsize=256)
-def _reader(path: bytes) -> PathReader:
+def _reader(path: bytes, marks_types: bool = False) -> PathReader:
     from node.engine.json.documents import PathReader  # noqa: PLC0415 - hashes do not need it
 
-    return PathReader(path)
+    return PathReader(path, marks_types)
 
 
 @lru_cache(maxsize=16)
-def _field_reader(paths: tuple[bytes, ...]) -> object:
+def _field_reader(paths: tuple[bytes, ...], marks_types: bool) -> object:
     from node.engine.json.request import FieldReader  # noqa: PLC0415 - hashes do not need it
 
-    return FieldReader(paths)
+    return FieldReader(paths, marks_types)
 
 
 def _add_filter(search: Search, clause: Filter, depth: int) -> Iterator[int]:

@@ -8,6 +8,7 @@ from itertools import chain, islice
 from time import perf_counter
 from typing import Any, Final, TypeAlias, TypeVar
 
+from node.search.json_scalars import JsonScalar
 from node.search.query import Hit, Knn, Query, ShardResult
 
 T = TypeVar("T")
@@ -54,6 +55,8 @@ def sort_key(value: object, descending: bool) -> tuple[int, Any]:
     """A key that sorts numbers before strings, or all in reverse. Missing values and NaN are always last."""
     if isinstance(value, float) and value == value:  # noqa: PLR0124
         return (1, -value) if descending else (0, value)
+    if isinstance(value, JsonScalar):
+        return (1, -value.number) if descending else (0, value.number)
     if isinstance(value, bytes):
         # The terminator exceeds every byte, so that a string follows its extensions.
         return (0, value.translate(_INVERTED).decode("latin-1") + "\u0100") if descending else (1, value)

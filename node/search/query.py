@@ -173,6 +173,7 @@ class Query(msgspec.Struct, frozen=True):
         load: the hash fields or JSON paths to return. None means all fields of a hash, or the path `$`.
         scorer: empty if no score is needed.
         statistics: those of all shards. None: this shard's own.
+        marks_types: loaded JSON values have the form that json_scalars.py describes.
     """
 
     filter: Filter | None = None
@@ -184,6 +185,7 @@ class Query(msgspec.Struct, frozen=True):
     load: tuple[bytes, ...] | None = None
     scorer: str = ""
     statistics: WordStatistics | None = None
+    marks_types: bool = False
 
     @property
     def ranked(self) -> bool:

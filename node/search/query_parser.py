@@ -118,6 +118,8 @@ class QueryParser(TextParser):
 
     def parse(self) -> Filter | None:
         """Returns the filter, or raises a CommandError that names the offset."""
+        if not self.text.strip():  # as from an empty search box
+            return NOTHING
         found = self._expression(0, None)
         if self.accept(b"=>"):
             if not self.match(_KNN):

@@ -14,6 +14,7 @@ from node.search.aggregation import ROWS_MAX, Run, aggregate
 from node.search.cursors import Cursor, Cursors
 from node.search.expressions import Row, Value, as_number, number_text
 from node.search.highlighting import Marker
+from node.search.json_scalars import JsonScalar, typed
 from node.search.merging import Pace, Steps, drain, merge, truncate
 from node.search.query import Hit, IndexStats, ShardResult
 from node.search.request_parser import DISTANCE, FIGURES, PAGE, RESULTS_MAX, Plan
@@ -169,7 +170,9 @@ def _rows_reply(rows: Iterable[Row], count: int, maps: bool) -> Steps[Reply]:
 def row_of(plan: Plan, hit: Hit) -> Row:
     """A hit as the first stage of a pipeline takes it."""
     row = _content(plan, hit)
-    for name, _, numeric in plan.columns:
+    for name, source, numeric in plan.columns:
+        if plan.query.marks_types and source >= 0 and name in row:
+            row[name] = typed(row[name])
         if numeric and (number := as_number(row.get(name))) is not None:
             row[name] = number
     return row
@@ -191,6 +194,8 @@ def _sort_key(plan: Plan, hit: Hit) -> bytes | None:
 
 
 def _text(value: Value) -> Value:
+    if isinstance(value, JsonScalar):
+        return bytes(value)
     return number_text(value) if isinstance(value, float) else value
 
 

@@ -475,7 +475,7 @@ class Pipeline(_Request):
         self._cursor: tuple[int, int] | None = None
         self._has_groups = False  # GROUPBY has been read; `_grouped`: it has been compiled
         self._makers: list[Callable[[], Stage]] = []
-        self._expressions = ExpressionParser(self.parameters, self._resolve)
+        self._expressions = ExpressionParser(self.parameters, self._resolve, self._is_loaded)
         self._computed: set[bytes] = set()
         self._grouped = self._load_all = self._has_limit = False
 
@@ -500,7 +500,8 @@ class Pipeline(_Request):
         first = next((stage for stage in stages if not isinstance(stage, Apply)), None)
         if isinstance(first, Limit) and not self.relative_scores:
             limit = min(limit, first.offset + first.count)
-        query = Query(matching, limit=limit, scorer=self.scorer if self.scores else "")
+        scorer = self.scorer if self.scores else ""
+        query = Query(matching, limit=limit, scorer=scorer, marks_types=self.schema.key_type == "JSON")
         return replace(self.plan(query, load_all=self._load_all), stages=stages, cursor=self._cursor)
 
     def _read_stage_or_option(self) -> None:
@@ -578,6 +579,9 @@ class Pipeline(_Request):
         if name not in self.columns and (name in self.fields or name == b"__key" or self._load_all):
             self.add_column(name, name)
         return name in self.columns
+
+    def _is_loaded(self, name: bytes) -> bool:
+        return name in self.columns and name not in self._computed
 
     def _expression(self, words: Words) -> Expression:
         """An expression, or a property's name, for which clients may leave out the `@`."""

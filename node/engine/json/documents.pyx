@@ -10,7 +10,7 @@ from libc.string cimport memcpy
 
 from node.engine.data.entries cimport require_fit
 from node.engine.data.keyspace cimport EXPIRY_KEEP
-from node.engine.json.layout cimport ARRAY, BOOLEAN, NUMBER, STRING, TAG_TRUE, after, content_of, count_of, kind_of
+from node.engine.json.layout cimport ARRAY, BOOLEAN, NUMBER, OBJECT, STRING, TAG_TRUE, after, content_of, count_of, kind_of
 from node.engine.json.paths cimport READ, Path, match_at
 from node.engine.json.stored cimport LargeDocument, block_of, document_around, document_held_bytes, document_of
 from node.engine.json.text cimport Parser, Printer, double_of
@@ -263,6 +263,12 @@ cdef object _scalar(const uint8_t *value):
     return value[0] == TAG_TRUE if kind_of(value) == BOOLEAN else None
 
 
+def with_type_mark(bytes text not None, int kind):
+    """The text of a loaded value in the form that node/search/json_scalars.py reads."""
+    is_text = kind == STRING or kind == ARRAY or kind == OBJECT
+    return text if is_text and not text.startswith(b"\xff") else b"\xff" + text
+
+
 cdef class PathReader:
     """Reads one path from stored documents, without expiring a key or counting an access.
 
@@ -273,8 +279,10 @@ cdef class PathReader:
     """
 
     cdef Path path
+    cdef bint marks_types  # in the results of `text`
 
-    def __cinit__(self, bytes path not None):
+    def __cinit__(self, bytes path not None, bint marks_types=False):
+        self.marks_types = marks_types
         self.path = Path()
         self.path.compile(span_of(<const char *> path, len(path)))
 
@@ -326,10 +334,14 @@ cdef class PathReader:
     def text(self, Keyspace keyspace not None, int database, bytes key not None):
         """Returns the first match as JSON text. A string is returned without quotes and escapes."""
         cdef const uint8_t *value = self._select(keyspace, database, key)
+        cdef Printer printer
         if value == NULL:
             return None
-        if kind_of(value) == STRING:
-            return _scalar(value)
-        cdef Printer printer = Printer()
-        printer.write(value)
-        return span_bytes(span_of(printer.out.data, printer.out.used_bytes))
+        cdef int kind = kind_of(value)
+        if kind == STRING:
+            text = _scalar(value)
+        else:
+            printer = Printer()
+            printer.write(value)
+            text = span_bytes(span_of(printer.out.data, printer.out.used_bytes))
+        return with_type_mark(text, kind) if self.marks_types else text

@@ -16,6 +16,7 @@ from node.engine.memory.table cimport table_find, word_entry
 from node.engine.memory.value cimport value_bytes, value_pin, value_span, value_unpin
 from node.engine.requests.registry cimport Command
 
+from node.engine.json.documents import with_type_mark
 from node.engine.memory.checkpoints import in_steps
 from node.engine.requests.reply import BLOCKED, NO_REPLY, CommandError
 
@@ -285,7 +286,7 @@ cdef Request parsed_in_steps(Session s):
 
 # --- the fields of a search result -----------------------------------------------------------------------
 
-def _texts(Pin large, bytes small, tuple paths, int64_t room_bytes):
+def _texts(Pin large, bytes small, tuple paths, bint marks_types, int64_t room_bytes):
     cdef Request r = Request()
     cdef const uint8_t *document = span_in(small).at if large.block == NULL else value_bytes(large.block)
     cdef const uint8_t *value
@@ -304,7 +305,7 @@ def _texts(Pin large, bytes small, tuple paths, int64_t room_bytes):
         found = content_of(value) if kind_of(value) == STRING else span_of(r.printer.out.data, r.printer.out.used_bytes)
         r.memory.add(found.len_bytes)
         text = span_bytes(found)
-        texts.append(text)
+        texts.append(with_type_mark(text, kind_of(value)) if marks_types else text)
         room_bytes -= len(text)
         checkpoint(len(text) + len(path))
     return texts
@@ -314,9 +315,11 @@ cdef class FieldReader:
     """Reads the RETURN paths of a search from a document in steps, if that may take long."""
 
     cdef tuple paths
+    cdef bint marks_types
     cdef bint are_costly  # the paths may be slow even in a small document
 
-    def __cinit__(self, tuple paths not None):
+    def __cinit__(self, tuple paths not None, bint marks_types):
+        self.marks_types = marks_types
         self.paths = paths
         self.are_costly = any(b"?" in path or b".." in path or b"," in path for path in paths)
 
@@ -329,4 +332,4 @@ cdef class FieldReader:
             return None
         large = _pin(keyspace, block_of(entry))
         small = span_bytes(document_of(entry)) if large.block == NULL else None
-        return in_steps(partial(_texts, large, small, self.paths, room_bytes))
+        return in_steps(partial(_texts, large, small, self.paths, self.marks_types, room_bytes))

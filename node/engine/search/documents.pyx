@@ -9,6 +9,7 @@
                  GEO         latitude, longitude            doubles; posted by latitude
                  VECTOR      a VectorHandle
                  ORDER       FF, the start of a sort value  posted in the order of section and name
+               64 bits after the offsets, only if needed    the JSON fields that are null or an empty array
     postings   for each field, a B+tree of words: posting key << 32 | id
 
 The record decides whether a document matches: a tag, a prefix and a phrase are all substrings of a section. Postings only
@@ -361,7 +362,7 @@ cdef uint32_t *_with_tokens(Documents self, const uint32_t *record, const uint32
     copy = <uint32_t *> _take(self, NULL, len_bytes)
     if copy == NULL:
         return NULL
-    copy[0] = record[0]
+    memcpy(copy, record, record[0])
     for field in range(self.column_count):
         section = record_section(tokens if self.columns[field].kind == FIELD_WORDS else record, field)
         copy[field + 1] = copy[field] + <uint32_t> section.len_bytes

@@ -9,9 +9,9 @@ The index may change between two steps of a walk. A document that does not chang
 
 from libc.float cimport FLT_MAX
 from libc.math cimport M_PI, asin, cos, sin, sqrt, tanh
-from libc.stdint cimport INT32_MAX, UINT32_MAX, uint32_t
+from libc.stdint cimport INT32_MAX, UINT32_MAX, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free
-from libc.string cimport memset
+from libc.string cimport memcpy, memset
 
 from node.engine.memory.buf cimport buf_append, buf_free
 from node.engine.search.documents cimport (
@@ -193,6 +193,16 @@ cdef double _score(Filter self, const Clause *clause, const Document *document) 
     return -1 if total < 0 or (clause.slop >= 0 and not _are_near(self, clause, document)) else total * clause.weight
 
 
+# Reads what _mark_null_fields of indexer.pyx has written.
+cdef bint _is_null(Filter self, const Document *document, int field) noexcept:
+    cdef uint32_t offset_count = self.documents.column_count + 1
+    cdef uint64_t null_fields
+    if document.record == NULL or document.record[0] == 4 * offset_count:
+        return False
+    memcpy(&null_fields, document.record + offset_count, sizeof(null_fields))
+    return null_fields >> field & 1
+
+
 cdef bint _matches(Filter self, const Clause *clause, const Document *document) noexcept:
     cdef const Clause *operand = clause + 1
     cdef Span section
@@ -209,7 +219,7 @@ cdef bint _matches(Filter self, const Clause *clause, const Document *document) 
             return _found_leaf(self, clause.first_leaf, document) != NULL
         if clause.kind == CLAUSE_KEY:
             return span_equal(entry_key(document.name), _needle(self, clause))
-        return clause.kind == CLAUSE_OPTIONAL or self.has_field(document, clause.field)
+        return clause.kind == CLAUSE_OPTIONAL or self.has_field(document, clause.field) or _is_null(self, document, clause.field)
     section = record_section(document.record, clause.field)
     self.budget_ns -= CLAUSE_NS + section.len_bytes // 2
     if clause.kind == CLAUSE_TERMS:

@@ -16,6 +16,7 @@ the arrived one, else of the arriving one.
 """
 
 from libc.stdint cimport INT64_MAX, uint8_t, uint64_t
+from libc.string cimport memcpy, memmove
 
 from node.engine.data.whole_databases cimport CLOSED_AS_WHOLE, NO_DATABASE, named_database
 from node.engine.memory.buf cimport buf_append, buf_free, buf_reserve
@@ -175,6 +176,27 @@ cdef bint _add_json_field(Index index, int database, bytes name, Field field, Co
     return True
 
 
+# A path that gives null or an empty array has no value, but is not missing. If a record has such fields, 64 bits between
+# its offsets and its first section name them.
+cdef int _mark_null_fields(Index index, int database, bytes name, Buf *record) except -1:
+    cdef uint32_t *offsets = <uint32_t *> record.data
+    cdef uint64_t null_fields = 0
+    cdef Field field
+    cdef int at
+    for at, field in enumerate(index.fields):
+        if field.marks_presence and offsets[at] == offsets[at + 1] and field.reader.scalars(index.keyspace, database, name) is not None:
+            null_fields |= <uint64_t> 1 << at
+    if null_fields == 0:
+        return 0
+    cdef size_t header_bytes = offsets[0], section_bytes = record.used_bytes - offsets[0]
+    buf_append(record, &null_fields, sizeof(null_fields))
+    memmove(record.data + header_bytes + sizeof(null_fields), record.data + header_bytes, section_bytes)
+    memcpy(record.data + header_bytes, &null_fields, sizeof(null_fields))
+    for at in range(len(index.fields) + 1):
+        (<uint32_t *> record.data)[at] += sizeof(null_fields)
+    return 0
+
+
 # Updates the document with the key's current values. 0: a value cannot be indexed.
 cdef bint _read_key(Index index, Document *document, int database, Entry *entry, int64_t *budget_ns) except -1:
     cdef Documents documents = index.documents
@@ -198,6 +220,8 @@ cdef bint _read_key(Index index, Document *document, int database, Entry *entry,
             if not good:
                 return False
             (<uint32_t *> record.data)[at + 1] = <uint32_t> record.used_bytes
+        if name is not None:
+            _mark_null_fields(index, database, name, &record)
         index.queued_vector |= documents.put(document, <uint32_t *> record.data, budget_ns)
     except CommandError:  # a JSON path selects too many values
         return False

@@ -74,7 +74,7 @@ def test_a_vector_clause_keeps_its_options(text: str, nearest: Knn | VectorRange
 @pytest.mark.parametrize(
     ("text", "problem"),
     [
-        ("^", "expected @field"),
+        ("-^", "expected @field"),
         ("@t:{a} ^@number:[1 2]", "Unknown field 'number'"),
         ("@t:^[1 2]", "a TAG field takes"),
         ("@t:{a^", "expected '}'"),
