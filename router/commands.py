@@ -22,6 +22,7 @@ from node.context import process_of
 from node.engine.proxy.forwarding import Client
 from node.engine.requests.reply import CommandError, Reply
 from node.network.endpoints import redirection
+from router.proxy.hidden_cluster import unless_hidden
 from router.proxy.slot_map import naming_the_proxy
 from router.redirected_clients import ASK_FOR_SLOTS
 
@@ -39,7 +40,9 @@ def router_commands(
     for spec in specs:
         if spec.name == "cluster":
             rows = (_reported(on_slots_asked, naming_the_proxy(row)) for row in spec.subcommands)
-            yield replace(spec, subcommands=tuple(rows))
+            yield replace(spec, subcommands=tuple(map(unless_hidden, rows)))
+        elif spec.name in ("asking", "readonly", "readwrite"):
+            yield unless_hidden(spec)
         elif spec.group == "search":
             yield _answered_by(redirect, spec)
         elif spec.name == "namespace":

@@ -254,6 +254,8 @@ class Router:
             yield from self.users.cluster.info_fields()
         yield from self.endpoints.info_fields()
         yield "grapevine_proxy_port", self.config.integer(PROXY_PORT)
+        if self.config.flag("router-hide-cluster"):
+            yield "grapevine_router_hides_cluster", 1
         yield from self.proxy.info_fields()
         yield from self.proxy.states.refusals.info_fields()
         yield from self._redirected.info_fields(self.pump.sessions.values())

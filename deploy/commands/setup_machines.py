@@ -28,6 +28,7 @@ from client.login import MEMBER_PASSWORD_FILE
 from client.ports import BUS_OFFSET
 from deploy.commands.access import port
 from deploy.local.certificates import make_authority
+from deploy.local.drop_in import is_drop_in, preset_beside, require_drop_in
 from deploy.local.password import empty_password_notice, make_password, password_file, read_password
 from deploy.local.plan import PROXY_PORT, PlanError
 from deploy.local.proxy_port import DATABASES, DATABASES_LIMIT, USUAL_PORT, refuse_other_layout
@@ -78,6 +79,11 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "--dir", type=Path, default=Path("cluster"), metavar="DIR", dest="directory",
         help="directory for the files; keep it, and keep it secret (default: %(default)s)",
     )  # fmt: skip
+    parser.add_argument(
+        "--drop-in", action="store_true",
+        help="replace one Redis: any client works at the routers' port, with Redis's defaults for snapshots"
+        " and eviction",
+    )  # fmt: skip
     parser.add_argument("--wheel", type=Path, metavar="FILE", help="the wheel to install on the machines")
     parser.add_argument(
         "--set", action="append", default=[], metavar="NAME=VALUE", dest="settings",
@@ -124,6 +130,7 @@ class SetupOptions:
     wheel: Path | None = None
     tls_names: Sequence[str] | None = None
     renew: bool = False
+    drop_in: bool = False
 
 
 def setup(options: SetupOptions, reporter: Reporter, *, dry_run: bool = False) -> int:
@@ -136,10 +143,12 @@ def setup(options: SetupOptions, reporter: Reporter, *, dry_run: bool = False) -
         shared_file = directory / SHARED_FILE
         shared = Config.load(shared_file if shared_file.exists() else None, options.settings)
         if before is None:
-            defaults = _for_new_cluster(shared, members)
+            defaults = _for_new_cluster(shared, members, drop_in=options.drop_in)
             shared = Config.load(
                 shared_file if shared_file.exists() else None, [*defaults, *options.settings]
             )
+        elif options.drop_in:
+            require_drop_in(shared.shared(), directory)
         check_shared(shared, members)
         _check_wheel(options.wheel, layout)
         if before is not None:
@@ -174,19 +183,26 @@ def setup(options: SetupOptions, reporter: Reporter, *, dry_run: bool = False) -
     except OSError as error:
         reporter.failed(f"{error.filename or directory}: {error.strerror or error}")
         return 1
-    for line in (*_next_steps(directory, layout, members, shared.integer(PROXY_PORT), before), *notes):
+    for line in (*_next_steps(directory, layout, members, shared, before), *notes):
         reporter.note(line)
     return 0
 
 
-def _for_new_cluster(shared: Config, members: Sequence[Member]) -> list[str]:
+def _for_new_cluster(shared: Config, members: Sequence[Member], *, drop_in: bool) -> list[str]:
     """The port for plain clients, and room to spread any database. An existing cluster stays as it is."""
+    room = [] if DATABASES_LIMIT in shared.given else [f"{DATABASES_LIMIT}={DATABASES}"]
+    if drop_in:
+        if conflict := conflict_of(shared, "--drop-in"):
+            raise PlanError(conflict)
+        return [*room, *preset_beside(shared.shared())]
+    if PROXY_PORT in shared.given or conflict_of(shared, PROXY_PORT):
+        return room
+
     taken = {each.address.port + offset for each in members for offset in (0, BUS_OFFSET)}
     taken |= {shared.integer(name) for name in shared.given if name.endswith("-port") and name != "http-port"}
     taken |= {shared.integer("http-port") + each.index for each in members}
     port = next(port for port in range(USUAL_PORT, 0, -1) if port not in taken)
-    defaults = {DATABASES_LIMIT: DATABASES} | ({} if conflict_of(shared, PROXY_PORT) else {PROXY_PORT: port})
-    return [f"{name}={value}" for name, value in defaults.items() if name not in shared.given]
+    return [*room, f"{PROXY_PORT}={port}"]
 
 
 def _read_layout(directory: Path) -> Layout | None:
@@ -377,7 +393,7 @@ def _write_etc(directory: Path, target: Path, configs: Mapping[str, str]) -> Non
 
 
 def _next_steps(
-    directory: Path, layout: Layout, members: Sequence[Member], proxy_port: int, before: Layout | None
+    directory: Path, layout: Layout, members: Sequence[Member], shared: Config, before: Layout | None
 ) -> list[str]:
     def quoted(path: Path) -> str:
         return shlex.quote(str(path))
@@ -393,7 +409,8 @@ def _next_steps(
         )
     lines.append(f"password export REDISCLI_AUTH=$(cat {quoted(password_file(directory))})")
     if before is None:
-        shape = f"--shards {max(1, nodes // 2)} --replicas {min(1, nodes - 1)}"
+        shards = 1 if is_drop_in(shared.shared()) else max(1, nodes // 2)
+        shape = f"--shards {shards} --replicas {min(1, nodes - 1)}"
         lines.append(f"form     grapevine scale {shape} {access}")
     else:
         lines.append(f"apply    grapevine restart {access}   (if parameters or the wheel have changed)")
@@ -401,7 +418,9 @@ def _next_steps(
         lines += [
             f"remove   grapevine remove {host} {access}   (if it is still a member)" for host in dropped
         ]
-    if proxy_port:
+    if is_drop_in(shared.shared()):
+        lines.append(f"clients  use port {layout.router_port}, as with one Redis")
+    elif proxy_port := shared.integer(PROXY_PORT):
         lines.append(f"clients  plain ones use port {proxy_port}, cluster clients port {layout.router_port}")
     if layout.zones and len(set(layout.zones.values())) < ZONES_MIN:
         lines.append(f"warning: with fewer than {ZONES_MIN} zones, the loss of one can stop the cluster")

@@ -185,7 +185,8 @@ class _Report:
             yield f"clients of {where.host}: {each}"
         if any(each["plain"] for each in self.routers):
             for kind in ("plain", "cluster"):
-                yield f"{kind} clients: {', '.join(each[kind] for each in self.routers if each[kind])}"
+                if addresses := [each[kind] for each in self.routers if each[kind]]:
+                    yield f"{kind} clients: {', '.join(addresses)}"
 
         if self.shape is not None and self.shape.to_do:
             yield f"scaling to {Shape(self.shape.shards, self.shape.replicas)}: {self.shape.to_do}"
@@ -203,13 +204,15 @@ class _Report:
 
 
 def _client_addresses(views: Mapping[Address, NodeView]) -> list[dict[str, str]]:
-    """Each router's address for plain clients ('' if it has none) and for cluster clients."""
+    """Each router's addresses for plain clients and for cluster clients; '' for one that it lacks."""
     found = []
     for where, each in sorted(views.items()):
         if each.role == "router" and not any(each.endpoints.ports()[::2]):
             is_proxy = each.info.get("grapevine_router_mode") == "proxy"
             port = where.port if is_proxy else each.number("grapevine_proxy_port")
-            found.append({"plain": str(Address(where.host, port)) if port else "", "cluster": str(where)})
+            plain = str(Address(where.host, port)) if port else ""
+            hides_cluster = is_proxy and each.number("grapevine_router_hides_cluster")
+            found.append({"plain": plain, "cluster": "" if hides_cluster else str(where)})
     return found
 
 

@@ -21,6 +21,11 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         " Ctrl-C. Run it again with the same --dir to restart the same cluster."
     )
     parser.add_argument(
+        "--drop-in", action="store_true",
+        help="replace one Redis: any client works at port 6379, with Redis's defaults for snapshots and"
+        " eviction. Starts with one shard, and with the data that redis-server would load",
+    )  # fmt: skip
+    parser.add_argument(
         "--engine", choices=("redis", "memcached"),
         help="memcached: independent nodes for memcached clients (default: redis)",
     )  # fmt: skip

@@ -31,6 +31,7 @@ from deploy.commands.common_options import BadOptions
 from deploy.commands.restore import fill
 from deploy.local.adoption import find_running
 from deploy.local.default_user import Unconfirmed, WantedPassword, password_hint, require_password
+from deploy.local.drop_in import PRESET, data_of_redis, port_of_redis, with_preset
 from deploy.local.encryption_key import key_file_in_use, make_encryption_key
 from deploy.local.fork_server import ForkServer
 from deploy.local.launcher import Launcher, StartFailed
@@ -113,6 +114,8 @@ def start(options: argparse.Namespace, screen: Screen) -> int:
         restore=tuple(options.restore),
         host=options.host,
         fork=options.fork,
+        drop_in=options.drop_in,
+        config_file=options.config,
         dry_run=options.dry_run,
     )  # fmt: skip
     return up(requested, screen, detach=options.detach)
@@ -126,9 +129,9 @@ def _settings_in_file(options: argparse.Namespace) -> Sequence[str]:
     except ConfigError as error:
         raise BadOptions(str(error)) from None
 
-    for line in differing_defaults(config):
+    for line in differing_defaults(config, PRESET if options.drop_in else ()):
         print(f"grapevine up: {line}", file=sys.stderr)
-    if own := sorted(config.given & {"port", "dir"}):
+    if not options.drop_in and (own := sorted(config.given & {"port", "dir"})):
         print(
             f"grapevine up: {' and '.join(own)} in {options.config}: ignored, because each process has"
             " its own; use --port and --dir",
@@ -223,7 +226,10 @@ class _Start:
 
     def run(self, fork_server: ForkServer | None) -> None:
         """Plans and checks the cluster, writes its files, and supervises it until it is stopped."""
+        if self._options.drop_in and self._known is None:
+            self._take_place_of_redis()
         source = self._open_backup() if self._options.restore else None
+        self._options = with_preset(self._options, self._known)
         record = self._wanted_record()
         plan = record.plan(self._directory)
         config = self._check(plan)
@@ -239,6 +245,18 @@ class _Start:
         except StartFailed:
             self._take_back()
             raise
+
+    def _take_place_of_redis(self) -> None:
+        """Completes the options with the port and the data that redis-server would take."""
+        options = self._options
+        config = Config.load(options.config_file, options.settings)
+        if options.router_port is None and options.port != ANY_PORT:
+            options = replace(options, router_port=port_of_redis(config, tls=options.tls))
+
+        if not options.restore and (data := data_of_redis(config)):
+            self._reporter.note(f"the cluster starts with a copy of {data}, and saves to {self._directory}")
+            options = replace(options, restore=(data,))
+        self._options = options
 
     def _open_backup(self) -> BackupSource:
         """Also completes the options with the backup's shape."""
@@ -460,7 +478,7 @@ def _make_secrets(options: UpOptions, config: Config, plan: ClusterPlan, reporte
 
 def _as_saved(options: UpOptions, source: BackupSource) -> UpOptions:
     """Fills in the cluster mode and the number of shards from the backup, unless they were given."""
-    if source.manifest is None:
+    if source.manifest is None or (options.drop_in and not source.manifest.cluster_mode):
         return options
     mode = source.manifest.cluster_mode if options.cluster_mode is None else options.cluster_mode
     shards = len(source.manifest.shards) if options.shards is None and mode else options.shards

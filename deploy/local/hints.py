@@ -33,7 +33,7 @@ def _of_cluster(plan: ClusterPlan, needs: ClientOptions) -> Iterator[str]:
         where = f'"{entry.host}:{plan.memcached_port}"'
         yield f"memcache {pymemcache('pymemcache.Client', where, plan)}"
     if plan.router_port and plan.carries:
-        yield f"shell    redis-cli {shell}"
+        yield f"shell    redis-cli {shell}   (any client: redis{'s' * needs.tls}://{entry})"
         yield f"Python   {needs.imports}import redis; r = redis.Redis({options})"
     else:
         if plan.proxy_port:
@@ -42,3 +42,5 @@ def _of_cluster(plan: ClusterPlan, needs: ClientOptions) -> Iterator[str]:
             yield f"plain    redis-cli {to_proxy}   (any client: {plain})"
         yield f"shell    redis-cli -c {shell}"
         yield f"Python   {needs.imports}from redis.cluster import RedisCluster; r = RedisCluster({options})"
+        if plan.proxy_port:
+            yield "for      caches and cluster clients. To replace one Redis: grapevine up --drop-in"

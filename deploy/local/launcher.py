@@ -683,6 +683,8 @@ class Launcher:
             return
         async with trio.open_nursery() as nursery:
             for child in self._children:
+                if child.plan.kind == "router" and self._fill is not None:
+                    continue  # its clients would miss their keys, and their writes would fail the restore
                 if self._fork_server is not None and not self._taken_over:
                     await turns.acquire()
                     nursery.start_soon(wait_for, child)
@@ -691,10 +693,11 @@ class Launcher:
     async def _let_members_catch_up(self) -> None:
         await until_caught_up([each.process.pid for each in self._children if each.process is not None])
 
-    async def _form(self) -> bool:
+    async def _form(self, *, is_filled: bool = False) -> bool:
         """Forms the cluster. Returns False if that failed; `_failure` then has the reason."""
-        formation = Formation(self.plan, assign=not self.record.formed, empty=not self._taken_over)
-        ports = {self.plan.address_of(child.plan.port): child.plan.port for child in self._children}
+        plan = self.plan if self._fill is None else replace(self.plan, router_port=0, memcached_port=0)
+        formation = Formation(plan, assign=not self.record.formed, empty=not self._taken_over)
+        ports = {plan.address_of(each.port): each.port for each in plan.processes()}
         addresses = list(ports)
         count = len(addresses)
         slower = bool(crowded_settings(self.plan, usable_cores()))
@@ -704,7 +707,8 @@ class Launcher:
         limit_ms = (TAKE_OVER_MS if self._taken_over else FORM_MS) + count * FORM_PER_PROCESS_MS
         progress: object = None
         admitted_s = trio.current_time()
-        with trio.move_on_after(limit_ms / 1000) as limit:
+        # The replicas' sync of restored data has no time limit.
+        with trio.move_on_after(math.inf if is_filled else limit_ms / 1000) as limit:
             while True:
                 began_ms = _now_ms()
                 seen = await _poll(addresses, seen)
@@ -722,14 +726,8 @@ class Launcher:
                     return False
                 step = formation.next(views, _now_ms())
                 if step.ready and self._fill is not None:
-                    fill, self._fill = self._fill, None
-                    limit.deadline = math.inf  # the replicas' sync of the restored data has no time limit
-                    try:
-                        await fill()
-                    except Failed as error:
-                        self._failure = str(error)
-                        return False
-                    continue
+                    limit.deadline = math.inf
+                    return await self._fill_and_open(self._fill)
                 if step.ready:
                     limit.deadline = math.inf
                     return await self._become_ready(seen, formation.odd_ones(views))
@@ -757,6 +755,19 @@ class Launcher:
             f"logs: {self.plan.directory}/*/node.log"
         )
         return False
+
+    async def _fill_and_open(self, fill: Callable[[], Awaitable[None]]) -> bool:
+        """Loads the data into the nodes, and then adds the routers. Returns as `_form`."""
+        self._fill = None
+        try:
+            await fill()
+        except Failed as error:
+            self._failure = str(error)
+            return False
+        for child in self._children:
+            if child.plan.kind == "router":
+                child.events.send_nowait(ProcessEvent.START)
+        return await self._form(is_filled=True)
 
     async def _become_ready(self, seen: Mapping[Address, NodeView | str], odd_ones: Sequence[str]) -> bool:
         members = {at: view for at, view in seen.items() if isinstance(view, NodeView) and not view.removed}

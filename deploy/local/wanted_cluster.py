@@ -63,6 +63,8 @@ class UpOptions:
     restore: tuple[Location, ...] = ()  # the backup that a new cluster begins with
     host: str | None = None  # the first address, if each process gets its own
     fork: bool = False  # fork the processes from a preloaded one
+    drop_in: bool = False  # a new cluster gets the preset of drop_in.py
+    config_file: Path | None = None  # `settings` has its shared parameters
     dry_run: bool = False  # only check the options, and describe the cluster
 
 

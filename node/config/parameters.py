@@ -645,6 +645,11 @@ ROUTER_PARAMETERS = (
         " support see one server there. It uses TLS if the router has no plain `port`. 0: off.",
     ),
     Parameter(
+        "router-hide-cluster", _YES_NO, False, runtime=False, grapevine_only=True,
+        doc="The proxy answers `CLUSTER` and `INFO cluster` as a stand-alone Redis does, for software that"
+        " refuses a cluster or adapts to one. Cluster clients then need a node (docs/reference/drop-in.md).",
+    ),
+    Parameter(
         "router-proxy-address", Endpoint(), "", grapevine_only=True,
         doc="The `host:port` that the port for plain clients gives as its own in CLUSTER SLOTS, SHARDS and"
         " NODES, such as that of a load balancer. `router-reader-port` gives the same host. Empty: the"

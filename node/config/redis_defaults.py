@@ -5,7 +5,7 @@ A command line in redis-server's form gets Redis's defaults instead.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterator, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
@@ -59,10 +59,14 @@ DEFAULTS: Final[Mapping[str, Mapping[str, str]]] = {
 }
 
 
-def differing_defaults(config: Config) -> Iterator[str]:
-    """A line for each default that is in effect, differs from Redis's and matters."""
+def differing_defaults(config: Config, preset: Container[str] = ()) -> Iterator[str]:
+    """A line for each default that is in effect, differs from Redis's and matters.
+
+    Args:
+        preset: the parameters that get Redis's default anyway.
+    """
     for each in DIFFERENCES:
         is_set = each.name in config.given or config.held(each.name).source == "cluster"
-        if not is_set and each.matters(config):
+        if not is_set and each.name not in preset and each.matters(config):
             line = f"{each.name} {each.in_redis}"
             yield f"{each.name} is not set: {each.effect}. For Redis's default write: {line}"

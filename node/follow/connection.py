@@ -85,9 +85,10 @@ class SourceClient:
         commands = [("INFO", "replication"), ("INFO", "cluster"), ("CLUSTER", "NODES")]
         replies = await self.ask(pipe, *commands[: 3 if cluster else 2])
         info = info_fields(replies[0]) | info_fields(replies[1])
-        if not cluster and info.get("cluster_enabled") == "1":
+        is_router = info.get("grapevine_kind") == "router"  # it may hide its cluster
+        if not cluster and (is_router or info.get("cluster_enabled") == "1"):
             return await self.report(pipe, address, cluster=True)
-        if cluster and info.get("grapevine_kind") == "router":  # a proxy names the nodes only to tools
+        if is_router:  # a proxy names the nodes only to tools
             _, replies[2] = await self.ask(pipe, ("INFO", "cluster", "local"), commands[2])
         nodes = _text(replies[2], "CLUSTER NODES") if cluster else ""
         try:

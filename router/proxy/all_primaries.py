@@ -21,6 +21,7 @@ from router.proxy.attempts import timed_out
 from router.proxy.client_state import ClientStates
 from router.proxy.databases import WITHIN, check_flush, flush_first, flush_whole
 from router.proxy.dedicated_connections import DedicatedConnections
+from router.proxy.hidden_cluster import hides_cluster, stand_alone_config
 from router.proxy.node_connections import (
     DIAL_S,
     Identity,
@@ -114,6 +115,8 @@ class AllPrimaries:
                 reply = await self._dedicated.tell_all(links, words)
                 run_here(client, words)
                 return reply
+            case "config|get" if hides_cluster(client):
+                return stand_alone_config(await self._ask_everybody(links, words))
             case "config|set":
                 return await self._configure(client, links, words)
         reply = await self._ask_everybody(links, words)

@@ -21,6 +21,7 @@ from node.monitoring.info import LOCAL, collect, format_sections, section_names
 from router.proxy import info, reports
 from router.proxy.attempts import timed_out
 from router.proxy.client_state import ClientStates
+from router.proxy.hidden_cluster import hides_cluster, stand_alone_info
 from router.proxy.node_connections import (
     NodeConnections,
 )
@@ -94,6 +95,8 @@ class Monitoring:
             )
         elif "replication" in sections:
             sections["replication"] = list((dict(sections["replication"]) | {"role": "master"}).items())
+        if "cluster" in sections and hides_cluster(client):
+            sections["cluster"] = stand_alone_info(sections["cluster"])
         if "hitratio" in names and LOCAL not in names:
             links = self._states.for_no_database(links)
             await self._forecasts.refresh(links.routes, partial(self._retries.ask, links))

@@ -51,6 +51,12 @@ def show_members_to(session: Session) -> None:
     session.notes = {**(session.notes or {}), _TOOL_NOTE: True}
 
 
+def is_application(session: Session) -> bool:
+    """Whether this is a client of the proxy, and none of our tools."""
+    is_tool = session.name == POLL_NAME or not {MEMBER_NOTE, _TOOL_NOTE}.isdisjoint(session.notes or ())
+    return isinstance(session, Client) and not is_tool
+
+
 def naming_the_proxy(spec: CommandSpec) -> CommandSpec:
     """A router's row for a subcommand of CLUSTER."""
     as_member, as_proxy = spec.handler, _REPLIES.get(spec.word)
@@ -68,8 +74,7 @@ def naming_the_proxy(spec: CommandSpec) -> CommandSpec:
 
 def _seen_by(session: Session) -> _Primary | None:
     """None if this client gets the members."""
-    is_tool = session.name == POLL_NAME or not {MEMBER_NOTE, _TOOL_NOTE}.isdisjoint(session.notes or ())
-    if is_tool or not isinstance(session, Client):
+    if not is_application(session):
         return None
     process = process_of(session)
     assert process.cluster is not None

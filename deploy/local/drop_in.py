@@ -1,0 +1,131 @@
+"""The preset `--drop-in`: a new cluster that takes the place of one Redis.
+
+It consists of ordinary settings and options, so nothing treats the running cluster in a special way.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from deploy.local.plan import MEMCACHED, PROXY_PORT, PlanError, last_settings
+from deploy.local.wanted_cluster import NO_ROUTER, UpOptions
+from node.config.redis_defaults import DEFAULTS
+
+if TYPE_CHECKING:
+    from deploy.local.record import ClusterRecord
+    from node.config.config import Config
+
+PRESET: Final = {
+    "router-mode": "proxy",
+    "router-hide-cluster": "yes",
+    PROXY_PORT: "0",
+    "spread-databases": "none",
+    "save": DEFAULTS["redis"]["save"],
+    "maxmemory-policy": DEFAULTS["redis"]["maxmemory-policy"],
+}
+
+
+def preset_beside(settings: Sequence[str]) -> tuple[str, ...]:
+    """The preset as `name=value`, without the parameters that the user's `settings` name.
+
+    Raises:
+        PlanError: they turn off what makes a drop-in.
+    """
+    given = last_settings(settings)
+    preset = tuple(f"{name}={value}" for name, value in PRESET.items() if name not in given)
+    if not is_drop_in([*preset, *settings]):
+        raise PlanError("--drop-in sets router-mode and router-hide-cluster: leave them out")
+    return preset
+
+
+def is_drop_in(settings: Sequence[str]) -> bool:
+    """Whether a router with these settings looks like a stand-alone server."""
+    given = last_settings(settings)
+    return all(given.get(name, "").lower() == PRESET[name] for name in ("router-mode", "router-hide-cluster"))
+
+
+def require_drop_in(settings: Sequence[str], directory: Path) -> None:
+    """Raises PlanError if an existing cluster is no drop-in. The preset would hide its spread keys."""
+    if not is_drop_in(settings):
+        raise PlanError(
+            f"--drop-in: the cluster in {directory} was made without it. Choose another --dir for a new"
+            " cluster, or convert this one (docs/reference/drop-in.md)"
+        )
+
+
+def with_preset(options: UpOptions, known: ClusterRecord | None) -> UpOptions:
+    """Completes the options of `up`. `known`: the existing cluster, which keeps its shape and settings.
+
+    A drop-in never moves to the next free port: its clients would stay with the server that has theirs.
+
+    Raises:
+        PlanError: another option or the existing cluster contradicts --drop-in.
+    """
+    if options.drop_in:
+        _refuse_contradictions(options)
+        if known is None:
+            return _for_new_cluster(options)
+        require_drop_in(known.settings, options.directory)
+
+    if known is not None and is_drop_in(known.settings) and options.router_port is None:
+        return replace(options, router_port=known.router_port)
+    return options
+
+
+def _for_new_cluster(options: UpOptions) -> UpOptions:
+    if options.memcached_port and "spread-databases" not in last_settings(options.settings):
+        raise PlanError("--memcached-port: its clients need database 0 spread; add --set spread-databases=0")
+
+    return replace(
+        options,
+        shards=1 if options.shards is None else options.shards,
+        settings=(*preset_beside(options.settings), *options.settings),
+    )
+
+
+def _refuse_contradictions(options: UpOptions) -> None:
+    for option, is_given in (
+        ("--engine memcached", options.engine == MEMCACHED),
+        ("--cluster-mode disabled", options.cluster_mode is False),
+        ("--no-router", options.router_port == NO_ROUTER),
+    ):
+        if is_given:
+            raise PlanError(f"--drop-in starts a Redis cluster behind a proxy: leave out {option}")
+
+
+def port_of_redis(config: Config, *, tls: bool) -> int:
+    """The port of a Redis with this configuration. `tls`: the cluster gets --tls.
+
+    Raises:
+        PlanError: it has no TCP port, or its clients use TLS and the cluster would not.
+    """
+    if config.integer("tls-port") and not tls:
+        raise PlanError(f"{config.file} has a tls-port: add --tls, or --router-port for a port without TLS")
+    if not (port := config.integer("tls-port") or config.integer("port")):
+        raise PlanError("port 0: the router needs a TCP port; choose one with --router-port")
+    return port
+
+
+def data_of_redis(config: Config) -> Path | None:
+    """The log or else the snapshot of a Redis with this configuration; None if it has neither.
+
+    Raises:
+        OSError: its directory cannot be read.
+        PlanError: its log is a single file, which `restore` does not take.
+    """
+    directory = Path(config.text("dir")).absolute()
+    if config.flag("appendonly"):
+        log, name = directory / config.text("appenddirname"), config.text("appendfilename")
+        if (log / f"{name}.manifest").is_file():
+            return log
+        if (directory / name).is_file():
+            raise PlanError(
+                f"{directory / name} is the log of a Redis before version 7: let that server SAVE, and name"
+                " its snapshot with --restore"
+            )
+
+    snapshot = directory / config.text("dbfilename")
+    return snapshot if snapshot.is_file() else None

@@ -1,0 +1,52 @@
+"""With `router-hide-cluster`, the proxy answers the probes for a cluster as a stand-alone Redis does.
+
+Some applications refuse a cluster, and others rename their keys for one. So the answers must not change when
+shards are added or a database is spread. Tools still see the cluster (slot_map.py).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
+
+from client.connection import NO_CLUSTER
+from node.context import process_of
+from node.engine.requests.reply import CommandError, Reply
+from router.proxy.slot_map import is_application
+
+if TYPE_CHECKING:
+    from node.command_table import CommandSpec
+    from node.engine.requests.session import Session
+
+_CLUSTER_ENABLED: Final = b"$15\r\ncluster-enabled\r\n"
+
+
+def hides_cluster(session: Session) -> bool:
+    """Whether this client must find a stand-alone server."""
+    return process_of(session).config.flag("router-hide-cluster") and is_application(session)
+
+
+def unless_hidden(spec: CommandSpec) -> CommandSpec:
+    """A router's row for a command that a stand-alone Redis refuses."""
+    handler = spec.handler
+    if handler is None:
+        return spec
+
+    def answer(session: Session, args: list[bytes]) -> Reply:
+        if hides_cluster(session):
+            raise CommandError(NO_CLUSTER)
+        return handler(session, args)
+
+    return replace(spec, handler=answer)
+
+
+def stand_alone_info(fields: Iterable[tuple[str, object]]) -> list[tuple[str, object]]:
+    """The section `cluster` of INFO. Our own fields stay, unless they have a colon, at which Ray aborts."""
+    own = [(name, value) for name, value in fields if name.startswith("grapevine_") and ":" not in str(value)]
+    return [("cluster_enabled", 0), *own]
+
+
+def stand_alone_config(reply: bytes) -> bytes:
+    """A primary's encoded reply to CONFIG GET, with `cluster-enabled no`."""
+    return reply.replace(_CLUSTER_ENABLED + b"$3\r\nyes\r\n", _CLUSTER_ENABLED + b"$2\r\nno\r\n")
