@@ -19,6 +19,8 @@ import yaml
 
 from client.ports import free_ports
 from deploy.helm.export import CHART, FILES, MANIFESTS, VALUES, HelmError, content, documents, render
+from deploy.local.drop_in import PRESET
+from deploy.local.plan import last_settings
 from manage.kubernetes.kustomization import Object, build
 from node.config.config import Config
 from node.version import GRAPEVINE_VERSION
@@ -54,6 +56,24 @@ def test_the_chart_passes_lint_and_has_this_version() -> None:
     subprocess.run(["helm", "lint", "--strict", CHART, EVERYTHING], check=True, timeout=60)
     chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
     assert (chart["version"], chart["appVersion"]) == (GRAPEVINE_VERSION, GRAPEVINE_VERSION)
+
+
+def test_drop_in_is_the_preset_of_up() -> None:
+    def settings(values: str) -> dict[str, str]:
+        objects = rendered(f"--set={values}")
+        data = objects["ConfigMap/a-grapevine"]["data"]
+        assert (data["SHARDS"], data["REPLICAS"]) == ("1", "1")
+        pods = [
+            each["spec"]["template"]["spec"] for each in objects.values() if each["kind"] == "StatefulSet"
+        ]
+        arguments = [word.removeprefix("--set=") for pod in pods for word in pod["containers"][0]["args"]]
+        return last_settings([*Config.load(None, piped=data["grapevine.conf"]).shared(), *arguments])
+
+    assert (PRESET | {"router-proxy-port": "6378"}).items() <= settings("dropIn=true").items()
+    changed = settings("dropIn=true,persistence.enabled=false,config.spread-databases=0")
+    assert (changed.get("save"), changed["spread-databases"]) == (None, "0")
+    with pytest.raises(HelmError, match="does not support dropIn"):
+        settings("dropIn=true,architecture=replication")
 
 
 def test_namespaces_become_lines_that_a_node_reads() -> None:

@@ -7,7 +7,10 @@
 # memcached    independent nodes for memcached clients
 # manage       the ElastiCache API, which creates clusters in this namespace
 architecture: cluster
-shards: null # cluster and proxy: 3. For memcached, the number of nodes: 3
+# Replaces one Redis (docs/reference/drop-in.md): `proxy` with one shard, which looks like a stand-alone server.
+# Every database is whole, and snapshots and eviction have Redis's defaults. Only for a new release.
+dropIn: false
+shards: null # cluster and proxy: 3, or 1 with dropIn. For memcached, the number of nodes: 3
 replicasPerShard: null # cluster and proxy: 1. replication: 2
 scaleByPodCount: null # lets `kubectl scale` or an autoscaler change the number of shards. Default: as installed; false for a new release
 allowEviction: false # lets an upgrade take away shards or memory although the data then does not fit
@@ -59,8 +62,8 @@ router:
 # Each member always has a volume for its identity and votes.
 # Kubernetes does not allow changing size, storageClass, labels or annotations after the installation.
 persistence:
-  enabled: false # also keep the cached data on the volume
-  save: 60 1 # the snapshot rule, as seconds and changes
+  enabled: null # also keep the cached data on the volume: false, or true with dropIn
+  save: null # the snapshot rule, as seconds and changes: 60 1, or Redis's with dropIn
   size: "" # of each node: 128Mi, or 2Gi when enabled. Allow twice maxmemory. Of the manager: 20Gi
   storageClass: ""
   labels: {}

@@ -5,14 +5,20 @@ Everything that follows from the architecture, as YAML.
 */}}
 {{- define "grapevine.layout" -}}
 {{- $kind := .Values.architecture }}
+{{- $dropIn := .Values.dropIn | default false }}
+{{- if and $dropIn (eq $kind "cluster") }}{{ $kind = "proxy" }}{{ end }}
 {{- $sharded := has $kind (list "cluster" "proxy") }}
 {{- $memcached := eq $kind "memcached" }}
-{{- $shards := .Values.shards | default (or $sharded $memcached | ternary 3 1) | int }}
+{{- $shards := .Values.shards | default (and (or $sharded $memcached) (not $dropIn) | ternary 3 1) | int }}
 {{- $replicas := .Values.replicasPerShard }}
 {{- if kindIs "invalid" $replicas }}
 {{- $replicas = get (dict "cluster" 1 "proxy" 1 "replication" 2) $kind | default 0 }}
 {{- end }}
 {{- $port := .Values.service.port | default ($memcached | ternary 11211 6379) }}
+{{- $disk := .Values.persistence }}
+kind: {{ $kind }}
+onDisk: {{ kindIs "bool" $disk.enabled | ternary $disk.enabled $dropIn }}
+save: {{ kindIs "string" $disk.save | ternary $disk.save ($dropIn | ternary "3600 1 300 100 60 10000" "60 1") | quote }}
 shards: {{ $shards }}
 replicas: {{ $replicas }}
 nodes: {{ eq $kind "manage" | ternary 0 (mul $shards (add1 $replicas)) }}
@@ -85,6 +91,7 @@ services:
 {{/* The settings that all members must agree on, so that a rolling update cannot change them. */}}
 {{- define "grapevine.fixed" -}}
 architecture={{ .Values.architecture | replace "proxy" "cluster" }} auth.enabled={{ .Values.auth.enabled }} tls.enabled={{ .Values.tls.enabled }}
+{{- if .Values.dropIn }} dropIn=true{{ end }}
 {{- if hasKey .Values.config "spread-databases" }} config.spread-databases={{ get .Values.config "spread-databases" }}{{ end }}
 {{- end }}
 
@@ -112,9 +119,15 @@ architecture={{ .Values.architecture | replace "proxy" "cluster" }} auth.enabled
 {{- regexFind `:v?0\.[0-8]\.[^/]*$` . }}
 {{- end }}
 
-{{/* The parameters from config, backups and namespaces as JSON: for each name, the values of its lines. */}}
+{{/* The parameters from config, dropIn, backups and namespaces as JSON: for each name, the values of its lines. */}}
 {{- define "grapevine.parameters" -}}
 {{- $given := deepCopy .Values.config }}
+{{- if .Values.dropIn }}
+{{- /* Not `merge`, which would replace a given 0 or false. */}}
+{{- range $parameter, $value := dict "router-hide-cluster" "yes" "spread-databases" "none" "maxmemory-policy" "noeviction" }}
+{{- if not (hasKey $given $parameter) }}{{ $_ := set $given $parameter $value }}{{ end }}
+{{- end }}
+{{- end }}
 {{- with .Values.backups }}
 {{- if .target }}
 {{- $_ := merge $given (dict "snapshot-target" (quote .target) "snapshot-retention-limit" .retentionDays "snapshot-window" .window) }}

@@ -97,11 +97,11 @@ spec:
             {{- range $layout.routerPorts }}
             - --set={{ .parameter }}={{ .port }}
             {{- end }}
-            {{- if eq $values.architecture "proxy" }}
+            {{- if eq $layout.kind "proxy" }}
             - --set=router-mode=proxy
             {{- end }}
-            {{- else if $values.persistence.enabled }}
-            - --set=save={{ $values.persistence.save }}
+            {{- else if $layout.onDisk }}
+            - --set=save={{ $layout.save }}
             {{- end }}
             {{- if $tier.size }}
             {{- include "grapevine.tieringArguments" $tier.size | nindent 12 }}

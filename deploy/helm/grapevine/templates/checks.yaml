@@ -14,6 +14,9 @@
 {{- if has $kind (list "replication" "standalone" "manage") }}
 {{- $_ := set $unsupported "shards" (gt (int $v.shards) 1) }}
 {{- end }}
+{{- if ne $layout.kind "proxy" }}
+{{- $_ := set $unsupported "dropIn" $v.dropIn }}
+{{- end }}
 {{- if not $layout.hasRouters }}
 {{- $_ := set $unsupported "replicasPerShard" $v.replicasPerShard }}
 {{- end }}
@@ -53,17 +56,17 @@
   "memoryPercent leaves less than 50Mi for the process: lower it, or raise resources.limits.memory"
     (and $limit (not $v.maxmemory) (lt (div (mul $limit (sub 100 $v.memoryPercent)) 100) 52428800))
   "set persistence.size to twice maxmemory: the default suits a memory limit of up to 1Gi"
-    (and $v.persistence.enabled (not $v.persistence.size) (or (not $limit) (gt $limit 1073741824)))
+    (and $layout.onDisk (not $v.persistence.size) (or (not $limit) (gt $limit 1073741824)))
   "set persistence.size to eight times maxmemory: with value-compression, the files hold up to four times as much"
-    (and $v.persistence.enabled (not $v.persistence.size) (has (get ($v.config | default dict) "value-compression" | toString | lower) (list "yes" "true")))
+    (and $layout.onDisk (not $v.persistence.size) (has (get ($v.config | default dict) "value-compression" | toString | lower) (list "yes" "true")))
   "set persistence.size to twice the sum of maxmemory and tiering.size"
-    (and $v.persistence.enabled (not $v.persistence.size) $tier.size)
+    (and $layout.onDisk (not $v.persistence.size) $tier.size)
   "tiering.storageClass needs tiering.size"
     (and $tier.storageClass (not $tier.size))
   "tiering.size must be at least 32Mi"
     (and $tier.size (lt (include "grapevine.bytes" $tier.size | int64) 33554432))
   "config.appendonly needs persistence.enabled=true"
-    (and (has (get $v.config "appendonly") (list true "yes")) (not $v.persistence.enabled))
+    (and (has (get $v.config "appendonly") (list true "yes")) (not $layout.onDisk))
   "config.write-durability fsync needs config.appendonly"
     (and (eq $durability "fsync") (not (has (get $v.config "appendonly") (list true "yes"))))
   "architecture=memcached supports only config.write-durability async"
@@ -96,8 +99,8 @@
 {{- end }}
 
 {{- $parameters := include "grapevine.parameters" . | fromJson }}
-{{- if $v.persistence.enabled }}
-{{- $_ := set $parameters "save" (list ($v.persistence.save | default `""`)) }}
+{{- if $layout.onDisk }}
+{{- $_ := set $parameters "save" (list ($layout.save | default `""`)) }}
 {{- end }}
 {{- with include "grapevine.parameterProblems" (list (.Files.Get "parameters.json" | fromJson) $parameters) }}
 {{- fail (print "a node would refuse these parameters:" .) }}
