@@ -84,6 +84,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         help="replace one Redis: any client works at the routers' port, with Redis's defaults for snapshots"
         " and eviction",
     )  # fmt: skip
+    parser.add_argument("--dr", action="store_true", dest="dry_run", help=argparse.SUPPRESS)  # abbreviated
+    parser.add_argument("--d", type=Path, dest="directory", help=argparse.SUPPRESS)  # abbreviated
     parser.add_argument("--wheel", type=Path, metavar="FILE", help="the wheel to install on the machines")
     parser.add_argument(
         "--set", action="append", default=[], metavar="NAME=VALUE", dest="settings",

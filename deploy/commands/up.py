@@ -25,6 +25,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         help="replace one Redis: any client works at port 6379, with Redis's defaults for snapshots and"
         " eviction. Starts with one shard, and with the data that redis-server would load",
     )  # fmt: skip
+    parser.add_argument("--dr", action="store_true", dest="dry_run", help=argparse.SUPPRESS)  # abbreviated
     parser.add_argument(
         "--engine", choices=("redis", "memcached"),
         help="memcached: independent nodes for memcached clients (default: redis)",

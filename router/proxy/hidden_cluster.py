@@ -27,6 +27,12 @@ def hides_cluster(session: Session) -> bool:
     return process_of(session).config.flag("router-hide-cluster") and is_application(session)
 
 
+def refuse_if_hidden(session: Session) -> None:
+    """Raises CommandError, as a stand-alone Redis answers a command for clusters."""
+    if hides_cluster(session):
+        raise CommandError(NO_CLUSTER)
+
+
 def unless_hidden(spec: CommandSpec) -> CommandSpec:
     """A router's row for a command that a stand-alone Redis refuses."""
     handler = spec.handler
@@ -34,8 +40,7 @@ def unless_hidden(spec: CommandSpec) -> CommandSpec:
         return spec
 
     def answer(session: Session, args: list[bytes]) -> Reply:
-        if hides_cluster(session):
-            raise CommandError(NO_CLUSTER)
+        refuse_if_hidden(session)
         return handler(session, args)
 
     return replace(spec, handler=answer)

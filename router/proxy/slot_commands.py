@@ -16,6 +16,7 @@ from node.engine.data.whole_databases import home_of
 from node.engine.requests.reply import CommandError
 from router.proxy import fan_out
 from router.proxy.fan_out import SLOT_BITS
+from router.proxy.hidden_cluster import refuse_if_hidden
 from router.proxy.request import Request, run_here
 from router.proxy.retries import Retries
 from router.proxy.scratch import count_distinct
@@ -29,6 +30,7 @@ DIGITS_MAX: Final = 20
 async def ask_named_slot(retries: Retries, request: Request) -> bytes:
     """A subcommand of CLUSTER that names its slot."""
     client, links, name, words = request
+    refuse_if_hidden(client)
     if name == "cluster|flushslot":
         client.wrote_to(read_slot(words[2]))
     else:

@@ -1,0 +1,112 @@
+"""`grapevine up --drop-in` takes the place of a real Redis: its file, its data, its port and its replies."""
+
+import json
+import shutil
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+
+import pytest
+from redis import Redis
+
+from client.ports import free_ports
+from deploy.local.record import existing_record
+from tests.cluster.asking import ask, last, until
+from tests.cluster.local import grapevine, launched, running_cluster
+from tests.support.oracle import RedisServer
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(not RedisServer.is_installed(), reason="no redis-server")]
+
+PROBES = (
+    "CLUSTER INFO|CLUSTER SLOTS|CLUSTER SHARDS|CLUSTER NODES|CLUSTER MYID|CLUSTER KEYSLOT a"
+    "|CLUSTER COUNTKEYSINSLOT 1|READONLY|READWRITE|ASKING"
+    "|CONFIG GET cluster-enabled|CONFIG GET maxmemory-policy|CONFIG GET databases"
+)
+
+
+@pytest.fixture(scope="module")
+def redis():
+    with RedisServer() as server:
+        yield server
+
+
+def first_visit(port):
+    with suppress(ConnectionError):
+        return last(port, "INCR visits")
+
+
+@pytest.fixture(scope="module")
+def port(redis, tmp_path_factory):
+    """The application is already knocking while the cluster starts."""
+    home, ports = tmp_path_factory.mktemp("drop-in"), free_ports(3)
+    _, directory = last(redis.port, "SET visits 41|SELECT 5|RPUSH jobs a|SAVE|CONFIG GET dir")
+    shutil.copy(f"{directory}/dump.rdb", home / "old.rdb")
+    (home / "redis.conf").write_text(f"port {ports[2]}\ndir {home}\ndbfilename old.rdb\ndaemonize yes\n")
+
+    options = ("--drop-in", "--fork", "--config", str(home / "redis.conf"), "--port", str(ports[0]))
+    with ThreadPoolExecutor(1) as pool:
+        visit = pool.submit(wait_until, lambda: first_visit(ports[2]), within_s=90)
+        with launched(home / "cluster", *options):
+            assert visit.result() == 42
+            yield ports[2]
+
+
+def run(port, *words):
+    done = grapevine(*words, "--port", str(port))
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def test_any_keys_go_together_in_every_database(port):
+    assert ask(port, "COPY visits copy|SELECT 5|RPOPLPUSH jobs taken") == [1, "OK", "a"]
+
+
+def test_probes_find_a_stand_alone_server(port, redis):
+    assert ask(port, PROBES) == ask(redis.port, PROBES)
+    assert all(line.count(":") == 1 for line in last(port, "INFO cluster").splitlines()[1:])
+    with Redis(port=port, protocol=3) as client:
+        assert client.config_get("cluster-*")["cluster-enabled"] == "no"
+        assert {"redis_mode": "standalone", "cluster_enabled": 0}.items() <= client.info().items()
+
+
+def test_status_finds_the_members(port):
+    status = json.loads(run(port, "status", "--json"))
+    assert sorted(each["role"] for each in status["members"]) == ["primary", "replica", "router"]
+    assert status["routers"] == [{"plain": f"127.0.0.1:{port}", "cluster": ""}]
+
+
+@pytest.mark.extended
+def test_tools_work_at_its_port(port, redis, tmp_path):
+    ask(port, "SELECT 2|MSET a 1 b 2")
+    run(port, "backup", "--to", str(tmp_path / "saved"))
+    run(port, "delete", "--db", "2", "--match", "*", "--yes")
+    assert last(port, "SELECT 2|DBSIZE") == 0
+
+    run(port, "config", "set", "spread-databases", "2")
+    run(port, "restore", "--replace", "--db", "2", "--from", str(tmp_path / "saved"))
+    assert last(port, "SELECT 2|MGET a b") == ["1", "2"]
+    assert ask(port, PROBES) == ask(redis.port, PROBES)
+
+
+@pytest.mark.long
+def test_a_follower_finds_the_nodes(port, tmp_path):
+    with running_cluster(tmp_path, shards=1, replicas=0, secured=False) as new:
+        run(new.proxy_port, "follow", f"redis://127.0.0.1:{port}")
+        until(new.proxy_port, "GET visits", ["42"])
+
+
+@pytest.mark.long
+def test_it_starts_from_a_log_once_and_keeps_its_shards_and_data(tmp_path):
+    with RedisServer("--appendonly", "yes", "--appendfsync", "always") as old:
+        _, directory = last(old.port, "SET a stale|SAVE|SET a logged|CONFIG GET dir")
+        shutil.copytree(directory, tmp_path / "old")
+    (tmp_path / "redis.conf").write_text(f"dir {tmp_path / 'old'}\nappendonly yes\nrequirepass secret\n")
+    home, options = tmp_path / "cluster", ("--drop-in", "--config", str(tmp_path / "redis.conf"))
+
+    with launched(home, *options, "--port", "0"):
+        port = existing_record(home).router_port
+        assert last(port, "AUTH secret|SET a new GET") == "logged"
+        assert grapevine("scale", "--shards", "3", "--dir", str(home)).returncode == 0
+    with launched(home, *options):
+        assert last(port, "AUTH secret|RENAME a b|GET b") == "new"
+        assert existing_record(home).shards == 3

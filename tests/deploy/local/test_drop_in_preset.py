@@ -1,0 +1,89 @@
+"""What --drop-in makes of the other options, in `up` and `setup`."""
+
+from pathlib import Path
+
+import pytest
+
+from deploy.commands.main import build_parser
+from deploy.local.drop_in import PRESET, data_of_redis, port_of_redis, with_preset
+from deploy.local.plan import PlanError, last_settings
+from deploy.local.wanted_cluster import UpOptions, resolve
+from node.config.config import Config
+from tests.cluster.local import grapevine
+
+
+def wanted(known=None, *, drop_in=True, **options):
+    return resolve(with_preset(UpOptions(Path("none"), drop_in=drop_in, **options), known), known, 6400)
+
+
+def test_the_users_options_win():
+    assert (wanted().shards, wanted().replicas, last_settings(wanted().settings)) == (1, 1, PRESET)
+    changed = wanted(shards=2, settings=("save=",))
+    assert (changed.shards, last_settings(changed.settings)) == (2, PRESET | {"save": ""})
+
+
+@pytest.mark.parametrize("drop_in", [True, False])
+def test_a_later_start_keeps_the_port_the_shape_and_the_settings(drop_in):
+    known = wanted(shards=3, router_port=6379, settings=("spread-databases=1",))
+    assert wanted(known, drop_in=drop_in) == known
+    assert wanted(known, drop_in=drop_in, router_port=6500).router_port == 6500
+
+
+@pytest.mark.parametrize(
+    ("options", "reason"),
+    [
+        ({"known": wanted(drop_in=False)}, "made without it"),
+        ({"engine": "memcached"}, "leave out --engine"),
+        ({"cluster_mode": False}, "leave out --cluster-mode"),
+        ({"router_port": 0}, "leave out --no-router"),
+        ({"settings": ("router-mode=redirect",)}, "sets router-mode"),
+        ({"memcached_port": 11211}, "spread-databases=0"),
+    ],
+)
+def test_contradictions_are_refused(options, reason):
+    with pytest.raises(PlanError, match=reason):
+        wanted(**options)
+
+
+def test_a_tls_port_does_not_become_a_plain_one():
+    assert port_of_redis(Config(), tls=False) == 6379
+    secure = Config.load(None, ["port=0", "tls-port=6390"])
+    assert port_of_redis(secure, tls=True) == 6390
+    with pytest.raises(PlanError, match="add --tls"):
+        port_of_redis(secure, tls=False)
+
+
+def test_a_stale_snapshot_never_stands_in_for_a_log(tmp_path):
+    def data(appendonly):
+        return data_of_redis(Config.load(None, [f"dir={tmp_path}", f"appendonly={appendonly}"]))
+
+    assert data("no") is None
+    (tmp_path / "dump.rdb").touch()
+    (tmp_path / "appendonly.aof").touch()
+    with pytest.raises(PlanError, match="before version 7"):
+        data("yes")
+
+    (tmp_path / "appendonlydir").mkdir()
+    (tmp_path / "appendonlydir/appendonly.aof.manifest").touch()
+    assert (data("no"), data("yes")) == (tmp_path / "dump.rdb", tmp_path / "appendonlydir")
+
+
+@pytest.mark.parametrize("command", ["up", "setup"])
+def test_the_abbreviation_of_a_dry_run_stays_one(command):
+    options = build_parser().parse_args([command, "--dr"])
+    assert (options.dry_run, options.drop_in) == (True, False)
+
+
+@pytest.mark.slow
+@pytest.mark.extended
+def test_setup_gives_the_preset_only_to_a_new_cluster(tmp_path):
+    def setup(name, *options):
+        return grapevine("setup", "127.0.0.2", "127.0.0.3", "--dir", str(tmp_path / name), *options)
+
+    assert "--shards 1 --replicas 1" in setup("new", "--drop-in", "--set", "save=60 1").stdout
+    assert setup("new", "--drop-in").returncode == 0
+    [router] = (tmp_path / "new/127.0.0.2/etc").glob("*6379.conf")
+    assert (PRESET | {"save": "60 1"}).items() <= last_settings(Config.load(router).shared()).items()
+
+    assert setup("old").returncode == 0
+    assert "made without it" in setup("old", "--drop-in").stderr
