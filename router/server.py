@@ -132,7 +132,7 @@ class Router:
         )
         self.started_ms = boottime_ms()
         self.run_id = secrets.token_hex(20)
-        self._redirected = RedirectedClients()
+        self._redirected = RedirectedClients(config.integer(PROXY_PORT))
         self.engine = assemble_engine(
             self,
             router_commands(all_commands(), self._redirected.on_slots_asked),
@@ -208,6 +208,7 @@ class Router:
     def _on_close(self, session: Session) -> None:
         self.proxy.states.gone(session)
         self.meter.closed_clients.on_close(session)
+        self._redirected.on_close(session)
 
     def clock_us(self) -> int:
         return time.time_ns() // 1_000
@@ -424,6 +425,7 @@ class Router:
             now_ms = boottime_ms()
             await trio.sleep((next_beat_ms(now_ms, IDLE_BEAT_MS) - now_ms) / 1000)
             self.pump.tick()
+            self._redirected.review(self.pump.sessions.values())
             self.meter.sample(self.engine.monotonic_now_ms)
             self.meter.add_turns(*self.pump.take_turns())
             self.meter.add_sleeps(*self.pump.take_sleeps())

@@ -16,6 +16,7 @@ REFUSAL_REMEDY: Final = (
     "If a limit is the cause, raise it: each waiting client takes one of its node's maxclients, and two of"
     " the router's open files (ulimit -Hn)."
 )
+HINT_MARK: Final = "clients lose work: "  # in a router's log
 LOSES_WORK: Final = "An application that ignores this error loses its work"
 
 
@@ -43,11 +44,10 @@ def recent_moved(view: NodeView) -> str:
     return f"has answered MOVED {times} to clients that never asked for the slots, last at {when}"
 
 
-def moved_remedy(view: NodeView) -> str:
-    """What to do about `recent_moved`."""
-    if port := view.number("grapevine_proxy_port"):
-        return f"A client without cluster support needs port {port}."
-    return "A client without cluster support needs a port of its own: set router-proxy-port."
+def moved_remedy(proxy_port: int) -> str:
+    """What to do about `recent_moved`. `proxy_port`: the router's; 0 if it has none."""
+    port = f"port {proxy_port}" if proxy_port else "a port of its own: set router-proxy-port"
+    return f"Unless the cluster is made with --drop-in, a client without cluster support needs {port}."
 
 
 def recent_refusal(view: NodeView) -> str:

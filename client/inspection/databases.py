@@ -92,8 +92,8 @@ def crowded_databases(shards: Sequence[NodeView]) -> Iterator[Crowded]:
                 view,
                 f"database {largest.number} is whole and fills its shard ({view.address}), while {others}"
                 " less than half full",
-                "More shards would not help. If it is a cache, empty it and run:"
-                f" {layout_of(view).command_for(largest.number, whole=False)}",
+                "More shards would not help. If it is a cache, run:"
+                f" grapevine database spread {largest.number}",
             )
 
 

@@ -371,7 +371,7 @@ def _crossslot(view: NodeView) -> Iterator[Risk]:
     if refused := recent_crossslot(view):
         yield Risk(f"{view.address} {refused}", crossslot_remedy(view))
     if moved := recent_moved(view):
-        yield Risk(f"{view.address} {moved}", moved_remedy(view))
+        yield Risk(f"{view.address} {moved}", moved_remedy(view.number("grapevine_proxy_port")))
     if refusal := recent_refusal(view):
         yield Risk(f"{view.address} {refusal}", REFUSAL_REMEDY)
 

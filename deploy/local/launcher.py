@@ -80,6 +80,7 @@ from deploy.local.record import (
     write_record,
 )
 from deploy.local.report import Reporter
+from deploy.local.router_hints import repeat_hints
 from deploy.local.secret_settings import move_secrets_to_file
 from deploy.local.seed import choose_seed
 from deploy.local.spawn import describe_exit, grapevine_argv, last_line
@@ -284,6 +285,8 @@ class Launcher:
                 nursery.start_soon(self._fork_server.run)
             nursery.start_soon(self._keep_record)
             nursery.start_soon(self._keep_logs_short)
+            if (router := self.plan.router()) is not None:
+                nursery.start_soon(repeat_hints, log_path(self.plan, router), self.reporter)
             nursery.start_soon(self._watch_disk, nursery.cancel_scope)
             nursery.start_soon(self._resize_on_request, nursery)
             for child in self._children:

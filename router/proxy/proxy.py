@@ -182,7 +182,7 @@ class Proxy:
         yield "grapevine_node_connections", len(self._pump.sessions) - clients
         yield "grapevine_router_database", self._config.integer("router-database")
         yield "grapevine_split_batches", self._batches.count
-        yield from self._crossslot.info_fields()
+        yield from self._crossslot.info_fields(self._engine.database_layout)
 
     # --- clients connect and disconnect ---------------------------------------------------------------
 
@@ -331,8 +331,7 @@ class Proxy:
             self._begin_task(self._answer, client, name, words)
 
     def _note_crossslot(self, client: Client, name: str) -> None:
-        remedy = self._engine.database_layout.crossslot_remedy(client.database_number)
-        self._crossslot.record(name, client.address, remedy)
+        self._crossslot.record(name, client.address, client.database_number, self._engine.database_layout)
 
     def _own(self, client: Client, name: str, words: list[bytes]) -> None:
         """Answers with the router's own command handler."""

@@ -144,7 +144,7 @@ def test_status_reports_crossslot_errors_with_the_remedy(cluster: LocalCluster) 
     assert shown.returncode == 0
     (warning,) = json.loads(shown.stdout)["warnings"]
     assert "4 requests with CROSSSLOT, last RENAME" in warning
-    assert "grapevine config set spread-databases" in warning
+    assert "grapevine database whole 0" in warning
 
 
 def test_with_one_shard_a_transaction_may_flush_and_spares_other_databases(tmp_path: Path) -> None:

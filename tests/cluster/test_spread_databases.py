@@ -43,17 +43,24 @@ def status(cluster):
     return json.loads(run(cluster, "status", "--json").stdout)
 
 
+def launcher_says(cluster, text):
+    wait_until(lambda: text in (cluster.directory / "launcher.log").read_text(), text)
+
+
 def test_errors_lead_to_the_remedy(cluster):
     plain, router = cluster.proxy_port, cluster.router_port
     assert last(router, "SELECT 1").endswith(f"port {plain}")
     assert last(router, "DBSIZE").endswith(f"(CLUSTER SLOTS names them), or to port {plain}")
     refusal = last(plain, "SET a 1|RENAME a b")
     assert refusal.startswith("CROSSSLOT Keys in request don't hash to the same slot")
-    remedy = refusal.partition("run: grapevine ")[2].split()
+    assert refusal.endswith("run: grapevine database whole 0")
+    remedy = ("config", "set", "spread-databases", "none")
     assert "grapevine delete --db 0" in run(cluster, *remedy).stderr
     assert run(cluster, "delete", "--db", "0", "--match", "*", "--yes").returncode == 0
     assert run(cluster, *remedy).returncode == 0
     assert ask(plain, "SET a 1|RENAME a b|KEYS *") == ["OK", "OK", ["b"]]
+    launcher_says(cluster, "run: grapevine database whole 0")
+    assert not any("CROSSSLOT" in each for each in status(cluster)["warnings"])
     assert "is whole" in last(cluster.port, "SET b 1")
     assert "grapevine config set" in last(cluster.port, "CONFIG SET spread-databases 0")
 
@@ -62,6 +69,9 @@ def test_status_notices_a_plain_client_at_the_redirecting_port(cluster):
     assert all(reply.startswith("MOVED") for reply in ask(cluster.router_port, "GET a|GET a"))
     [warning] = [each for each in status(cluster)["warnings"] if "MOVED" in each]
     assert warning.endswith(f"needs port {cluster.proxy_port}.")
+    launcher_says(cluster, f"needs port {cluster.proxy_port}.")
+    ask(cluster.proxy_port, "GET a")
+    assert not any("MOVED" in each for each in status(cluster)["warnings"])
 
 
 def test_a_value_in_the_configuration_makes_its_own_room():

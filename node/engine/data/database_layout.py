@@ -76,8 +76,10 @@ class DatabaseLayout:
 
     def crossslot_remedy(self, number: int) -> str:
         """What to do about CROSSSLOT in this database."""
-        command = self.command_for(number, whole=True)
-        return f"database {number} is spread. To use any keys together, empty it and run: {command}"
+        if self.is_whole(number):
+            return f"database {number} is whole, so a request cannot use it together with another database"
+        command = f"grapevine database whole {number}"
+        return f"database {number} is spread. To use any keys together, run: {command}"
 
     def cannot_take(self, number: int) -> str:
         """Why a following cluster cannot copy this database from a cluster in which it has the other kind."""
