@@ -18,16 +18,22 @@ import sys
 import tempfile
 import time
 from collections.abc import Sequence
-from dataclasses import dataclass
+from contextlib import nullcontext
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
+from chaos.lifecycle.machine import private
+from tests.frameworks.applications.__main__ import APPLICATIONS
 from tests.frameworks.servers import MODES, empty, serving
 
 HERE: Final = Path(__file__).resolve().parent
 INSTALLED: Final = HERE.parent.parent / ".frameworks"
 INSTALL_LIMIT_S: Final = 1800
+# Search needs a spread database.
+SEARCHING: Final = ("python_search", "python_llama_index", "python_mem0", "node_search")
 JOB_LIMIT_S: Final = 180
+APPLICATION_LIMIT_S: Final = 600
 
 
 @dataclass(frozen=True)
@@ -77,6 +83,30 @@ LANGUAGES: Final = {
     "php": Language("php", (("php", "-r", "exit(extension_loaded('memcached') ? 0 : 1);"),), ("php",)),
     "php_redis": Language("php", (("php", "-r", "exit(extension_loaded('redis') ? 0 : 1);"),), ("php",)),
     "ruby_rails": Language("ruby", (("ruby", "-e", "gem 'activesupport'; gem 'redis'"),), ("ruby",)),
+    "app_mediawiki": Language(
+        "php",
+        (("test", "-d", "/usr/share/mediawiki"), ("php", "--ri", "redis"), ("php", "--ri", "pdo_sqlite")),
+        (),
+    ),
+    "app_rspamd": Language("rspamd", (), ()),
+    "app_gitea": Language(
+        "micromamba",
+        (
+            (
+                "micromamba",
+                "create",
+                "-qyp",
+                "./env",
+                "--override-channels",
+                "-c",
+                "conda-forge",
+                "gitea=1.25",
+            ),
+        ),
+        (),
+    ),
+    "app_synapse": replace(PYTHON, needs="pg_ctlcluster"),
+    "app_ray": PYTHON,
 }
 
 
@@ -95,8 +125,13 @@ class Job:
     secure: bool = False
     lacks_cluster_client: bool = False
     needs_namespaces: bool = False
+    is_application: bool = False  # a whole one, which starts its own server (applications/)
 
     def runs(self, mode: str) -> bool:
+        if self.is_application:
+            return mode in ("drop-in", "peer")
+        if mode == "drop-in":
+            return self.runs("proxy") and self.language not in SEARCHING
         if self.secure or mode == "secure":
             return self.secure and mode == "secure"
         if self.memcached or mode.startswith("memcached"):
@@ -151,6 +186,7 @@ JOBS: Final = {
     "memcached": Job("python", "memcached_clients.py", memcached=True),
     "django-memcached": Job("python", "django_memcached.py", memcached=True),
     "php-memcached": Job("php", "memcached.php", memcached=True),
+    **{name: Job(f"app_{name}", name, is_application=True) for name in APPLICATIONS},
 }
 
 
@@ -182,6 +218,11 @@ def prepare(name: str) -> Path | None:
 def run(job: Job, place: Path, mode: str, port: int) -> str:
     """How it went, in a word or two; what a job that failed had to say is shown."""
     words = [part.replace("{}", str(place)) for part in LANGUAGES[job.language].run]
+    words.append(job.program)
+    if job.is_application:
+        words = private(
+            [sys.executable, "-m", "tests.frameworks.applications", job.program, str(place), mode]
+        )
     is_full, mode = mode.startswith("full-"), mode.removeprefix("full-")
     environment = {
         **os.environ,
@@ -189,7 +230,7 @@ def run(job: Job, place: Path, mode: str, port: int) -> str:
         "MEMCACHED_PORT": str(port),
         "REDIS_MODE": {"cluster": "cluster", "memcached-peer": "peer"}.get(mode, "single"),
         "REDIS_FULL": "yes" if is_full else "no",  # ballast counts in DBSIZE
-        "REDIS_PROXY": "yes" if mode in ("proxy", "spread") else "no",
+        "REDIS_PROXY": "yes" if mode in ("proxy", "spread", "drop-in") else "no",
         "REDIS_DATABASE": "1" if mode == "proxy" else "0",  # there any keys go together
         "LANGSMITH_TRACING": "false",
     }
@@ -197,20 +238,22 @@ def run(job: Job, place: Path, mode: str, port: int) -> str:
     with tempfile.TemporaryFile("w+") as said:
         try:
             status = subprocess.run(
-                [*words, job.program],
-                cwd=place,
+                words,
+                cwd=INSTALLED.parent if job.is_application else place,
                 env=environment,
                 stdin=subprocess.DEVNULL,
                 stdout=said,
                 stderr=subprocess.STDOUT,
-                timeout=JOB_LIMIT_S,
+                timeout=APPLICATION_LIMIT_S if job.is_application else JOB_LIMIT_S,
                 check=False,
             ).returncode
         except subprocess.TimeoutExpired:
             status = -1
-        if status == 0:
-            return f"{time.monotonic() - began_s:.1f} s"
         said.seek(0)
+        if status == 0:
+            if job.is_application:
+                print(said.read(), end="")
+            return f"{time.monotonic() - began_s:.1f} s"
         print(f"\n--- {job.program} ({mode})\n{said.read()[-6000:]}", flush=True)
     return "TOO LONG" if status == -1 else "FAILED"
 
@@ -231,7 +274,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     results = {name: dict.fromkeys(modes, "-") for name in jobs}
     for mode in modes:
         kind = mode.removeprefix("full-")
-        with serving(mode) as port:
+        needs_server = any(job.runs(kind) and not job.is_application for job in jobs.values())
+        with serving(mode) if needs_server else nullcontext(0) as port:
             for name, job in jobs.items():
                 place = places[job.language]
                 if place is None:
@@ -239,7 +283,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
                 elif kind == "cluster" and job.lacks_cluster_client:
                     results[name][mode] = "no client"
                 elif job.runs(kind):
-                    empty(mode, port)
+                    if needs_server:
+                        empty(mode, port)
                     results[name][mode] = run(job, place, mode, port)
                     print(f"{name} ({mode}): {results[name][mode]}", flush=True)
     print(f"\n{'':<24}" + "".join(f"{mode:<14}" for mode in modes))

@@ -6,6 +6,7 @@ cluster    3 shards with a replica each, in two zones and with two databases
 proxy      the same behind a router that passes requests on, as one server
 spread     the same, but the job's database is spread over the shards
 full-cluster, full-proxy, full-spread  those three at maxmemory, with ballast that is evicted while a job runs
+drop-in    grapevine up --drop-in
 memcached  a stand-alone node, at its port for memcached clients
 memcached-cluster  two cores for one cache, as grapevine up --engine memcached --threads 2 starts them
 secure     3 shards that speak TLS and ask for a password: SSL_CERT_FILE, REDISCLI_AUTH
@@ -26,13 +27,14 @@ from redis import Redis
 from redis.cluster import RedisCluster
 
 from client.ports import free_ports
+from deploy.local.record import existing_record
 from tests.cluster.group import running_group
 from tests.cluster.local import launched, running_cluster, threaded_cache
 from tests.support.memcached import node, real_memcached
 from tests.support.oracle import NodeServer, RedisServer
 
 MODES: Final = (
-    *("single", "group", "cluster", "proxy", "spread", "memcached", "memcached-cluster", "secure"),
+    *("single", "group", "cluster", "proxy", "spread", "drop-in", "memcached", "memcached-cluster", "secure"),
     *("full-cluster", "full-proxy", "full-spread"),
     *("peer", "memcached-peer"),
 )
@@ -91,6 +93,9 @@ def serving(mode: str) -> Iterator[int]:
             directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="grapevine-frameworks-")))
             if mode == "secure":
                 yield stack.enter_context(_secure(directory))
+            elif mode == "drop-in":
+                stack.enter_context(launched(directory, "--drop-in", "--port", "0"))
+                yield existing_record(directory).router_port
             elif mode == "memcached-cluster":
                 yield stack.enter_context(threaded_cache(directory, 2))
             elif mode in ("proxy", "spread"):

@@ -1,0 +1,1 @@
+"""Whole applications with their default Redis settings, on `grapevine up --drop-in`."""
