@@ -23,7 +23,7 @@ PRODUCTS = 20_000
 PAGE_BYTES = 15_000
 VISITS_PER_ORDER = 50
 
-url = os.environ.get("REDIS_URL", "redis://127.0.0.1:6378")
+url = os.environ.get("REDIS_URL", "redis://127.0.0.1:6379")
 queue = redis.Redis.from_url(f"{url}/0")
 cache = redis.Redis.from_url(f"{url}/1")
 

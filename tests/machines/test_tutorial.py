@@ -23,7 +23,7 @@ def test_the_tutorial_quotes_the_shop_as_it_is():
 
 @pytest.mark.machines
 def test_the_tutorial(station):
-    up, configure, shop, fill, console, kill, advise, scale, stop = blocks_of(TUTORIAL, "")
+    up, shop, fill, console, kill, advise, scale, spread, stop = blocks_of(TUTORIAL, "")
     (station.home / "examples").symlink_to(ROOT / "examples")
 
     def get(url):
@@ -40,19 +40,14 @@ def test_the_tutorial(station):
     def wait_for_orders(count):
         wait_until(lambda: get("http://127.0.0.1:8000/") == f"Orders: {count} placed, {count} shipped.")
 
-    addresses = station.run(up)
-    assert "6378" in addresses
-    assert "6379" in addresses
-    station.succeeds(configure)
+    assert "redis://127.0.0.1:6379" in station.run(up)
     with station.serving(shop.strip(), "The shop is open"):
         (product,) = re.findall(r"<(http://.*)>", TUTORIAL)
         assert get(product) == get(product)
 
         shop_percent = int(re.search(r"(\d+)% from the cache", station.run(fill))[1])
         wait_for_orders(200)
-        evicted = [parse_fields(ask(port, "info stats"))["evicted_keys"] for port in primaries()]
-        assert len(evicted) == 3
-        assert "0" not in evicted
+        assert parse_fields(ask(6379, "info stats"))["evicted_keys"] != "0"
 
         url = re.search(r"http://\S+/console", station.run(console))[0]
         assert "Grapevine" in get(url)
@@ -60,7 +55,7 @@ def test_the_tutorial(station):
         state = wait_until(lambda: (seen := json.loads(get(f"{url}/state")))["totals"]["requests_s"] and seen)
         assert 100 * state["totals"]["hit_ratio"] == pytest.approx(shop_percent, abs=3)
         assert state["totals"]["clients"] < 6
-        assert [number for number, _ in state["key_counts"]] == [1, 0]
+        assert [number for number, _ in state["key_counts"]] == [0, 1]
 
         assert "7000" in station.run(kill)
         wait_for_orders(400)
@@ -71,8 +66,11 @@ def test_the_tutorial(station):
         assert "could fail" not in advice
 
         station.run(scale)
+        assert len(primaries()) == 3
+        pages = int(ask(6379, "-n 1 dbsize"))
+        station.run(spread)
         wait_for_orders(600)
-        assert len(primaries()) == 4
+        assert int(ask(6379, "-n 1 dbsize")) > 2.5 * pages
     assert [log for log in station.home.rglob("node.log") if "Traceback" in log.read_text()] == []
     station.run(stop)
 
@@ -80,8 +78,8 @@ def test_the_tutorial(station):
 @pytest.mark.machines
 def test_the_clients_of_the_readme(station):
     plain, cluster = blocks_of((ROOT / "README.md").read_text(), "python")
-    with station.serving("grapevine up", "grapevine console"):
-        for code in (plain, cluster):
+    for options, code in (("--drop-in --dir one", plain), ("--dir three", cluster)):
+        with station.serving(f"grapevine up {options}", "grapevine console"):
             assert station.run(f"python - <<'END'\n{code}print(cache.get('greeting'))\nEND").endswith(
                 "b'hello'\n"
             )
