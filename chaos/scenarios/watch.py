@@ -16,8 +16,10 @@ import trio
 from chaos.checkers.losses import Loss, ghosts, missing_writes
 from chaos.workloads.history import History, Write
 from chaos.workloads.writers import Load, SlotGroup, write_steadily
+from client.call import connect
 from client.connection import ClusterClient, EndpointClient, WriteOutcome
 from client.inspection.cluster_view import ClusterView
+from client.inspection.databases import selection_of
 from client.inspection.health import CONVERGENCE, MEMBER_STATES, judge
 from client.inspection.node_view import call_as_tool, observe_all
 from client.inspection.problems import ProblemKind
@@ -103,7 +105,10 @@ async def way_in(entry: Address, members: Sequence[Address], timeout_ms: float) 
     """
     lines = parse_nodes(await call_as_tool(entry, "CLUSTER", "NODES", timeout_ms=timeout_ms), entry)
     itself = any("myself" in line.flags and line.address.port == entry.port for line in lines)
-    return Way(tuple(members), None if itself else entry)
+    async with connect(entry, timeout_ms) as connection:
+        now = await selection_of(connection)
+    needs_proxy = now is not None and now.layout is not None and now.layout.is_whole(0)
+    return Way(tuple(members), None if itself and not needs_proxy else entry)
 
 
 async def poll(addresses: Sequence[Address]) -> ClusterView:

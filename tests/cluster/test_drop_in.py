@@ -6,9 +6,12 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 import pytest
+import trio
 from redis import Redis
 
+from chaos.scenarios.watch import way_in
 from client.ports import free_ports
+from client.topology import Address
 from deploy.local.record import existing_record
 from tests.cluster.asking import ask, last, until
 from tests.cluster.local import grapevine, launched, running_cluster
@@ -73,6 +76,11 @@ def test_status_finds_the_members(port):
     status = json.loads(run(port, "status", "--json"))
     assert sorted(each["role"] for each in status["members"]) == ["primary", "replica", "router"]
     assert status["routers"] == [{"plain": f"127.0.0.1:{port}", "cluster": ""}]
+
+
+def test_chaos_writes_through_the_proxy(port):
+    entry = Address("127.0.0.1", port)
+    assert trio.run(way_in, entry, [], 30_000).endpoint == entry
 
 
 @pytest.mark.extended
