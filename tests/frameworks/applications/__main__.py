@@ -76,11 +76,15 @@ def on_drop_in(application: Application, user: User) -> None:
     _kill_primary()
     user.check("kill")
 
-    user.work_during(lambda: _restart(cluster))
+    if application.reconnects:
+        user.work_during(lambda: _restart(cluster))
+    else:
+        _restart(cluster)
+        application.restart()
     user.check("restart")
 
     user.work_during(lambda: grapevine(["scale", "--shards", "3", *cluster]))
-    application.forget()
+    application.restart()
     user.check("scale")
 
 
@@ -93,6 +97,7 @@ def on_peer(application: Application, user: User) -> None:
     server.terminate()
     server.wait()
     application.serve(6379, "redis-server")
+    application.restart()
     user.check("restart")
 
 

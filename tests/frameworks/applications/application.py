@@ -33,6 +33,7 @@ class Application(ABC):
     """
 
     unit: str  # what `count_done` counts
+    reconnects = True  # otherwise it needs `restart` after any server has closed its connection
 
     def __init__(self, installed: Path, home: Path) -> None:
         self.installed = installed
@@ -52,8 +53,8 @@ class Application(ABC):
     def count_done(self, names: set[str]) -> int:
         """How many of these pieces are done, by its own account."""
 
-    def forget(self) -> None:  # noqa: B027 - most applications keep no such copy
-        """Drops its own copy of what it has stored in Redis."""
+    def restart(self) -> None:  # noqa: B027 - most applications keep no such copy
+        """Drops its own copy of what it has stored in Redis, and connects again."""
 
     def run(self, *words: str | Path, text: str = "") -> str:
         """The output of a command with this input. Raises Refused."""

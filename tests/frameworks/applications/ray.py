@@ -12,6 +12,7 @@ PORT: Final = 6500  # Ray's own default is that of Redis
 
 class Ray(Application):
     unit = "results kept"
+    reconnects = False
 
     def start(self) -> None:
         self.environment |= {"RAY_REDIS_ADDRESS": "127.0.0.1:6379", "RAY_TMPDIR": str(self.home)}
@@ -28,7 +29,7 @@ class Ray(Application):
     def count_done(self, names: set[str]) -> int:
         return len(names & set(self._drive().split()))
 
-    def forget(self) -> None:
+    def restart(self) -> None:
         os.killpg(self._head.pid, signal.SIGKILL)
         self._head.wait()
         wait_until(lambda: not listens(PORT), "the end of the head")
