@@ -25,7 +25,7 @@ from deploy.local.encryption_key import make_encryption_key
 from deploy.local.password import own_config
 from deploy.local.plan import MEMCACHED, ClusterPlan, last_settings
 from deploy.local.processes import identify, send_signal
-from deploy.local.record import LAUNCHER_LOCK, RecordError, read_record
+from deploy.local.record import RecordError, read_record
 from deploy.local.spawn import grapevine_argv
 from manage.certificate_authority import share_ca
 from manage.encryption import offer, offered, offered_settings, require, send_to_all
@@ -37,6 +37,7 @@ from manage.step_executor import LogReporter
 from manage.steps import Encrypt, Scale, Scaled, Start, StepOutcome, started
 from manage.tokens import renew_token_keys
 from node.config.config_file import replace_file
+from node.config.siblings import LAUNCHER_LOCK
 from node.persistence.file_keys import PARAMETER as KEYS_PARAMETER
 
 END_S: Final = 60  # each step of a slow handover may take a whole shutdown-timeout

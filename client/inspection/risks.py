@@ -79,6 +79,7 @@ def find_risks(members: Views) -> list[Risk]:
         *_expiry_clocks(views),
         *_installations(views),
         *_full_namespaces(shards),
+        *_full_containers(shards),
         *(Risk(each.what, each.do) for each in crowded_databases(shards)),
         *_hidden_keys(members),
         *_exposed_databases(clustered),
@@ -259,6 +260,24 @@ def _full_namespaces(shards: Sequence[NodeView]) -> Iterator[Risk]:
             f" {_named([view for _, view in places])}",
             f"Its writes fail when it is full. Raise {limit}, or delete some of its keys.",
             urgent=most >= 1,
+        )
+
+
+def _full_containers(shards: Sequence[NodeView]) -> Iterator[Risk]:
+    """Primaries that reach memory-limit before any maxmemory, and then refuse writes."""
+    full = []
+    for view in shards:
+        ceiling_bytes, maxmemory = view.number("memory_limit_for_data"), view.number("maxmemory")
+        keeps_keys = view.info.get("maxmemory_policy") == "noeviction"
+        refuses = not maxmemory or (keeps_keys and ceiling_bytes < maxmemory)
+        if refuses and view.number("used_memory") >= NEARLY_FULL * ceiling_bytes > 0:
+            full.append(view)
+    if full:
+        yield Risk(
+            f"the container's memory or memory-limit is nearly used up on {_named(full)},"
+            " where no key may be evicted",
+            "Writes fail when it is full. Give it more memory, or set maxmemory and a policy that evicts.",
+            urgent=True,
         )
 
 

@@ -25,9 +25,9 @@ from client.topology import EndpointPorts
 from deploy.local.plan import ClusterPlan
 from deploy.local.processes import ProcessKey, open_files
 from gossip.state import LOCK_FILE, replace_file
+from node.config.siblings import LAUNCHER_LOCK
 
 FORMAT: Final = 1
-LAUNCHER_LOCK: Final = "cluster.lock"
 
 
 class RecordError(Exception):

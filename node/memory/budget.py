@@ -17,6 +17,11 @@ The shares let a full node serve clients and feed replicas: an account below its
 keys. The reserve absorbs the growth between two checks. At the brink, writes are refused, CLIENT NO-EVICT is
 ignored, and a full sync that is being loaded is abandoned.
 
+The nodes of a local cluster see the same free memory of their container, so each takes only its part of it,
+and makes up for its part of a shortage. Each also leaves free memory in proportion to its data. So a large
+node evicts while a small one still grows, and what one shard does not need serves the others. Switches divide
+their buffers like that ("dynamic thresholds").
+
 Rejected: fixed shares as limits. An almost empty node could then not take a value of a tenth of its memory.
 """
 
@@ -32,6 +37,7 @@ SHARE_BYTES_MIN: Final = 4 << 20
 SHARE_BYTES_MAX: Final = 256 << 20
 NEAR_BYTES: Final = 1 << 20  # with less free memory than this, returning pages and compacting pay off
 TOLERATED_WASTE_PARTS: Final = 128  # of the data; less new waste is not worth a compaction
+LEFT_FREE_PARTS_MAX: Final = 6  # a node leaves 1 / PARTS of its data free for each node of its container
 STEP_BYTES_MIN: Final = 256 << 10
 STEP_BYTES_MAX: Final = 64 << 20
 
@@ -140,9 +146,13 @@ class Budget:
         has_maxmemory: without maxmemory, keys are never evicted. So they must leave the shares of clients and
             replication free.
         backlog_bytes: repl-backlog-size; the share of replication is at least that.
+        node_count: the nodes that have this limit in common; at least 1.
     """
 
-    def __init__(self, limit_bytes: int, *, has_maxmemory: bool, backlog_bytes: int = 0) -> None:
+    def __init__(
+        self, limit_bytes: int, *, has_maxmemory: bool, backlog_bytes: int = 0, node_count: int = 1
+    ) -> None:
+        self.node_count = node_count
         self.limit_bytes = limit_bytes
         self.share_bytes = min(max(limit_bytes // PARTS, SHARE_BYTES_MIN), SHARE_BYTES_MAX)
         self.replication_share_bytes = max(self.share_bytes, backlog_bytes + NEAR_BYTES)
@@ -158,6 +168,8 @@ class Budget:
         if not self._has_maxmemory:
             promised = max(0, self.share_bytes - usage.clients)
             promised += max(0, self.share_bytes - usage.replication - usage.snapshots)
+        elif self.node_count > 1:
+            promised = usage.data * min(self.node_count, LEFT_FREE_PARTS_MAX) // PARTS
         return self._mark_bytes - usage.total - promised
 
     def at_brink(self, usage: Usage) -> bool:
@@ -214,22 +226,23 @@ class Budget:
         borrowed = max(0, usage.clients - share) + max(0, usage.snapshots - share)
         borrowed += max(0, usage.replication - self.replication_share_bytes)
         borrowed += max(0, usage.queries - share // 4)
-        data = usage.data + free + borrowed
+        data = usage.data + (free + borrowed) // self.node_count
         if self._is_untidy(
             usage
         ):  # evicted keys count as waste until compaction; a lower ceiling would evict twice for one shortage
             data = max(data, min(self._data_bytes, usage.data))
-        self._data_bytes = data = max(data, share)  # a neighbour in the cgroup cannot take everything
+        data_min = share // self.node_count  # a neighbour in the cgroup cannot take everything
+        self._data_bytes = data = max(data, data_min)
         window = max(share, usage.replication + room)
         return Limits(
             data=data,
-            heap_room=max(self._brink_bytes - usage.total, share - usage.data - usage.fragmentation),
+            heap_room=max(self._brink_bytes - usage.total, data_min - usage.data - usage.fragmentation),
             request=max(share // 2, room),
             window=1 << window.bit_length() - 1,
             scripts=max(share // 2, usage.scripts + room),
             queries=self.query_bytes(usage),
             second_copy=usage.data <= room + usage.fragmentation + borrowed,
-            growth_step=min(max(room // 8, share // 32, STEP_BYTES_MIN), STEP_BYTES_MAX),
+            growth_step=min(max(room // 8 // self.node_count, share // 32, STEP_BYTES_MIN), STEP_BYTES_MAX),
         )
 
     def resident_bytes_max(self, usage: Usage) -> int:

@@ -18,6 +18,7 @@ import trio
 from gossip.alarm import Alarm
 from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
 from node.config.config import Config
+from node.config.siblings import Siblings
 from node.engine.data.accounts import trim_malloc
 from node.engine.memory.resident import limit_resident
 from node.engine.requests.queries import QUERIES
@@ -66,6 +67,7 @@ class MemoryKeeper:
         self._engine, self._scripts = pump.engine, scripts_in(pump.engine)
         self._cgroup = cgroup or Cgroup()
         self._cgroup_limit: CgroupLimit | None = None
+        self._siblings, self._node_count = Siblings.of(config), 1
         self._statm = -1  # kept open during `run`, because clients may use up all descriptors
         self._usage = Usage()
         self._expected_outside_bytes = 0  # while a child process may still grow
@@ -100,7 +102,7 @@ class MemoryKeeper:
                     await alarm.sleep(next_beat_ms(now_ms, self._planned_beat_ms) - now_ms)
                 if now_ms >= cgroup_due_ms:
                     cgroup_due_ms = now_ms + CGROUP_BEAT_MS - IDLE_BEAT_MS
-                    if self._read_cgroup() != self._cgroup_limit:
+                    if self._read_cgroup() != self._cgroup_limit or self._count_nodes() != self._node_count:
                         self._reconsider()
                 self.check()
         finally:
@@ -217,6 +219,16 @@ class MemoryKeeper:
             log.debug("cannot read the cgroup's memory limit: %s", error)
             return self._cgroup_limit
 
+    def _count_nodes(self) -> int:
+        """The nodes that have the limit in common."""
+        if self._siblings is None or self._cgroup_limit is None:
+            return 1
+        try:
+            return self._siblings.count_nodes()
+        except OSError as error:
+            log.debug("cannot count the nodes of the local cluster: %s", error)
+            return self._node_count
+
     def _reconsider(self) -> None:
         """Rebuilds the budget after a parameter or the cgroup's limit has changed."""
         if self._statm < 0:
@@ -224,12 +236,14 @@ class MemoryKeeper:
         config, before = self._config, self.budget
         self._cgroup_limit = found = self._read_cgroup()
         limit_bytes = found.limit_bytes if found else max(0, config.integer("memory-limit"))
+        self._node_count = self._count_nodes()
         self.budget = None
         if limit_bytes:
             self.budget = Budget(
                 limit_bytes,
                 has_maxmemory=config.integer("maxmemory") > 0 or self._replication is None,
                 backlog_bytes=config.integer("repl-backlog-size"),
+                node_count=self._node_count,
             )
         self._pump.limit_clients(clients_limit_bytes(config, limit_bytes))
         self._is_due = True

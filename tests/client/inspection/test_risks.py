@@ -200,3 +200,18 @@ def test_differing_namespace_lines_need_a_restart():
 )
 def test_a_risk_is_urgent_once_clients_notice_it(views, urgent):
     assert [each.urgent for each in find_risks(views)] == [urgent]
+
+
+@pytest.mark.parametrize(
+    ("used", "maxmemory", "policy", "warns"),
+    [
+        (95, 0, "allkeys-lru", True),
+        (95, 200, "noeviction", True),
+        (95, 200, "allkeys-lru", False),
+        (80, 0, "noeviction", False),
+    ],
+)
+def test_a_full_container_is_a_risk_unless_keys_are_evicted(used, maxmemory, policy, warns):
+    info = {"used_memory": str(used), "maxmemory": str(maxmemory), "maxmemory_policy": policy}
+    risks = find_risks(telling(A, memory_limit_for_data="100", **info))
+    assert ["memory-limit is nearly used up" in each.what for each in risks] == [True] * warns

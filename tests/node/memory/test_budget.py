@@ -1,5 +1,6 @@
 """The order of giving way, and the limits that follow from the accounts."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -111,3 +112,29 @@ def test_a_little_waste_at_the_ceiling_costs_neither_a_compaction_nor_keys():
     assert budget.next_step(usage._replace(fragmentation=15 * MB), [Step.RETURN_PAGES])[0] is Step.COMPACT
     with_clients = Usage(keys=436 * MB, fragmentation=12 * MB, clients=SHARE + 2 * MB)
     assert budget.next_step(with_clients, [Step.RETURN_PAGES])[0] is Step.COMPACT
+
+
+def filled_together(limit_bytes, copies, sizes, busy):
+    """Lets the busy shards of one container write for a while. Returns each shard's bytes."""
+    count, sizes = copies * len(sizes), list(sizes)
+    budgets = [Budget(limit_bytes, has_maxmemory=True, node_count=count) for _ in sizes]
+    for _ in range(100):
+        used = 40 * MB * (count + 2) + copies * sum(sizes)
+        assert used < limit_bytes
+        for shard, size in enumerate(sizes):  # all decide by the same measurement
+            limits = budgets[shard].limits(Usage(keys=size, outside=used - size))
+            assert limits.heap_room > 0
+            sizes[shard] = limits.data if shard in busy else min(size, limits.data)
+    return sizes
+
+
+@pytest.mark.parametrize("limit_bytes", [LIMIT, 8 * LIMIT])
+@pytest.mark.parametrize(("shards", "copies"), [(1, 2), (2, 3), (3, 2), (4, 1)])
+def test_the_nodes_of_a_container_lend_unused_memory_and_get_it_back(limit_bytes, shards, copies):
+    spare = limit_bytes * 15 // 16 - 40 * MB * (shards * copies + 2)
+    sizes = filled_together(limit_bytes, copies, [0] * shards, busy={0})
+    assert copies * sizes[0] > 0.75 * spare
+
+    sizes = filled_together(limit_bytes, copies, sizes, busy=range(shards))
+    assert copies * sum(sizes) > 0.9 * spare
+    assert min(sizes) > max(sizes) / 2

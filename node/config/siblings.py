@@ -1,0 +1,38 @@
+"""What a process knows of the others that `grapevine up` has started with it.
+
+It reads that from the cluster's directory, so it holds under a launcher of any version, and without one.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from os.path import exists
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, Self
+
+if TYPE_CHECKING:
+    from node.config.config import Config
+
+LAUNCHER_LOCK: Final = "cluster.lock"
+
+
+@dataclass(frozen=True, slots=True)
+class Siblings:
+    """The processes of the local cluster in `directory`. `own_name` is like `node-7000`."""
+
+    directory: Path
+    own_name: str
+
+    @classmethod
+    def of(cls, config: Config) -> Self | None:
+        """None for a process that belongs to no local cluster."""
+        own = Path(config.text("dir")).absolute()
+        return cls(own.parent, own.name) if exists(own.parent / LAUNCHER_LOCK) else None
+
+    def has(self, kind: str, port: int) -> bool:
+        """Whether the cluster has a 'node' or a 'router' at this port."""
+        return exists(self.directory / f"{kind}-{port}")
+
+    def count_nodes(self) -> int:
+        """At least 1. Raises OSError."""
+        return max(1, sum(1 for _ in self.directory.glob("node-*/node.log")))
