@@ -414,7 +414,7 @@ class Service(Membership):
                 another process runs as this member.
         """
         with closing(self._state_writer), names_in_logs(lambda: self.core.topology.members):
-            host = await resolve(self._me.host)
+            host = await resolve(self.core.meta.host)
             await self._refuse_duplicate((host, self.bus_port))
             listeners = await self._bind(self._me.bind or (host,), host)
             try:

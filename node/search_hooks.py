@@ -1,4 +1,4 @@
-"""The calls from the rest of a node into node/search. They import that package only if there is an index."""
+"""The calls from the rest of a node into node/search. They use that package only if there is an index."""
 
 from __future__ import annotations
 

@@ -49,6 +49,7 @@ from node.cluster.hot_keys import HotKeyNews
 from node.cluster.member_node import ClusterNode
 from node.cluster.messages import RELAY, MessageLinks
 from node.cluster.namespace_voters import NamespaceVoters
+from node.cluster.own_host import OwnHost
 from node.cluster.settings import ClusterSettings
 from node.cluster.tags import ConnectedPeers, NodeTags
 from node.commands import all_commands
@@ -82,6 +83,7 @@ from node.lifecycle.crash_report import crash_fields
 from node.lifecycle.daemon import log_to_stderr, settled
 from node.lifecycle.graceful_shutdown import Departure
 from node.lifecycle.housekeeping import Housekeeping
+from node.lifecycle.preload import preload
 from node.lifecycle.signals import run_to_end, stop_on_signals
 from node.lifecycle.stop_mark import stops_with_cluster
 from node.lifecycle.supervisor import report_ready, report_stopping
@@ -531,6 +533,7 @@ class Node:
             # Set this before gossip starts. Otherwise the other members would conclude that we have no data.
             service.core.update_stored((stored.epoch, stored.offset))
         cluster_users = ClusterUsers(self.users, service, searches=self.searches)
+        own_host = OwnHost(config, service)
         await nursery.start(reload_on_hangup, config, service)
         try:
             await nursery.start(despite_halts, service.run)
@@ -565,7 +568,9 @@ class Node:
         self._close_listeners.append(cluster.shard_role.migrations.imports.on_close)
         cluster.shard_role.files = self.persistence
         self.replication.data.begin_loading(stored)
-        watch_announcement(config, service, port, cluster.prefer_endpoint)
+        watch_announcement(config, service, port, cluster.prefer_endpoint, own_host.chosen)
+        cluster.meeting = own_host.meeting
+        nursery.start_soon(own_host.run)
         hot_keys = HotKeyNews(self.engine, self.replication, config, lambda: tags.serves)
         assert self.settings is not None
         parts = (cluster, hot_keys, follow, self.settings, cluster_users)
@@ -824,6 +829,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     """Runs one node. Returns the exit status: 0 after a requested stop, 1 if it could not start, and
     EXIT_WRITES_LOST if it has stopped with writes that no replica of its shard has confirmed.
     """
+    preload()
     gc.freeze()  # the collection in `serve` would otherwise scan every imported module
     arguments = build_parser().parse_args(argv)
     log_to_stderr(arguments.log_level or "info")

@@ -20,6 +20,7 @@ from gossip.slots import slot_of
 from node.command_table import CommandSpec
 from node.context import process_of
 from node.engine.proxy.forwarding import Client
+from node.engine.requests.dialled_host import DIALLED
 from node.engine.requests.reply import CommandError, Reply
 from node.network.endpoints import redirection
 from router.proxy.hidden_cluster import unless_hidden
@@ -95,7 +96,7 @@ def redirect(session: "Session", args: list[bytes]) -> Reply:
     if member is None or primary is None:
         raise CommandError("CLUSTERDOWN Hash slot not served")
     endpoint = redirection(primary, member.preferred_endpoint, secure=session.secure)
-    raise CommandError(b"MOVED %d %b" % (slot, endpoint))
+    raise CommandError(b"MOVED %d %b" % (slot, DIALLED.address_for(session, endpoint)))
 
 
 def refuse(session: "Session", args: list[bytes]) -> Reply:

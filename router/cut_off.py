@@ -3,6 +3,8 @@
 Many clients try their next address only if a connection is refused. So the ports for applications stop
 listening. The first port stays open for operators: if it is a proxy, an application gets an error there at
 its first PING or request for data, and is closed.
+
+Ports that a launcher keeps open are their clients' only address. They go on listening, and give errors.
 """
 
 from __future__ import annotations
@@ -12,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from node.engine.proxy.forwarding import Client
 from node.engine.requests.reply import POLL_NAME
+from node.network.kept_listeners import KEPT
 from node.network.overflow import begin_trial, end_trial, is_for_operators
 
 if TYPE_CHECKING:
@@ -41,8 +44,11 @@ class CutOff:
         self._is_cut_off = is_cut_off
         if is_cut_off:
             log.warning("closing the clients and turning new ones away: %s", REASON)
-            self._pump.suspend_listeners(spared=self._ports.protocol)
-            self._endpoints.suspend()
+            if KEPT.held():
+                self._endpoints.carrier.cut(lambda _: True)
+            else:
+                self._pump.suspend_listeners(spared=self._ports.protocol)
+                self._endpoints.suspend()
             self._close_clients()
         else:
             log.info("serving clients again")
@@ -50,7 +56,7 @@ class CutOff:
             self._endpoints.resume(backlog)
 
     def on_client(self, client: Client) -> None:
-        """Call it for each new client of the first port."""
+        """Call it for each new client of the proxy."""
         if self._is_cut_off:
             begin_trial(client, self._refusal)
 

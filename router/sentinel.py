@@ -35,7 +35,7 @@ from node.engine.requests.reply import NULL_ARRAY, OK, CommandError, Reply, Stat
 from node.engine.sockets.pump import Pump
 from node.engine_factory import assemble_engine
 from node.memory.limits import clients_limit_bytes
-from node.network.endpoints import member_address
+from node.network.endpoints import member_address, topology_for
 from node.network.listeners import listening
 from node.slots.slot_register import nomination
 from node.version import GRAPEVINE_VERSION, REDIS_VERSION
@@ -192,7 +192,7 @@ class Sentinel:
 
     def _group(self) -> MonitoredGroup | None:
         group = group_of(
-            self._cluster.topology,
+            topology_for(None, self._cluster.topology),  # events go to all subscribers alike
             self.config.text("sentinel-master-name"),
             self._cluster.preferred_endpoint,
             secure=self._ports.only_tls,

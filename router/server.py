@@ -38,11 +38,13 @@ from node.cluster.gossip_config import gossip_config
 from node.cluster.gossip_keys import gossip_keyring, reload_on_hangup, restore_choice, watch_gossip_keys
 from node.cluster.health import ClusterHealth
 from node.cluster.member import ClusterMember
+from node.cluster.own_host import OwnHost
 from node.cluster.settings import ClusterSettings
 from node.cluster.tags import ClusterTags, ConnectedPeers
 from node.commands import all_commands
 from node.config.command_line import EPILOG, ServerParser
 from node.config.config import Config, ConfigError, StartError
+from node.config.siblings import Siblings
 from node.context import InfoSection
 from node.databases import MemberDatabases, stored_count
 from node.engine.memory.alloc import keep_pages
@@ -55,6 +57,7 @@ from node.event_loop import drive_pump
 from node.lifecycle.crash_report import crash_fields
 from node.lifecycle.daemon import log_to_stderr, settled
 from node.lifecycle.log_format import set_log_format
+from node.lifecycle.preload import preload
 from node.lifecycle.signals import run_to_end, stop_on_signals
 from node.lifecycle.stop_mark import stops_with_cluster
 from node.lifecycle.supervisor import report_ready, report_stopping
@@ -65,6 +68,7 @@ from node.network.background_jobs import BackgroundJobs
 from node.network.certificate_expiry import CertificateExpiry
 from node.network.client_networks import guard_bus
 from node.network.client_ports import ClientPorts
+from node.network.kept_listeners import KEPT
 from node.network.listeners import BACKLOG, addresses_to_bind, allow_clients, listening
 from node.network.member_tls import MemberTls, watch_tls_files
 from node.persistence.file_keys import watch_file_keys
@@ -130,6 +134,8 @@ class Router:
             ClusterHealth(service, config),
             BackgroundJobs(),
         )
+        self._own_host = OwnHost(config, service)
+        self.cluster.meeting = self._own_host.meeting
         self.started_ms = boottime_ms()
         self.run_id = secrets.token_hex(20)
         self._redirected = RedirectedClients(config.integer(PROXY_PORT))
@@ -194,7 +200,7 @@ class Router:
             coverage, lambda _: setattr(self.cluster.health, "full_coverage", config.flag(coverage))
         )
         bus_below = config.integer("port") or config.integer("tls-port")
-        watch_announcement(config, service, bus_below, self._prefer_endpoint)
+        watch_announcement(config, service, bus_below, self._prefer_endpoint, self._own_host.chosen)
 
     # ------------------------------------------------------------------------------------- for commands
 
@@ -316,7 +322,10 @@ class Router:
                     nursery.start_soon(self._open_proxy_ports_as_member, stack)
                 if memcached.wanted:
                     memcached.open(MemcachedProxyPort(self.proxy, self.engine, self.config, self.users))
-                nursery.start_soon(self._watch_majority)
+                nursery.start_soon(self._watch_ports)
+                nursery.start_soon(self._own_host.run)
+                KEPT.discard()
+                KEPT.deposit()
                 log.info("ready: port %d, process %d", self.ports.port, os.getpid())
                 task_status.started(self.ports.port)
                 report_ready(self.config)
@@ -336,6 +345,9 @@ class Router:
         self._stop_deadline_s = trio.current_time() + timeout_s
         if not stops_with_cluster(self.service.state_directory):
             self.service.set_stopping(True)
+        KEPT.deposit()
+        for listener in KEPT.held():  # their clients wait for the next router; the drain would refuse them
+            self.pump.unlisten(listener.fileno())
         await Drain(self.pump, self.endpoints).run(timeout_s)
         with trio.move_on_at(self._stop_deadline_s):
             while not self.service.may_stop:  # noqa: ASYNC110 - the core has no event for this
@@ -406,8 +418,8 @@ class Router:
         while True:
             await self.service.wait_changed(self._install_routes())
 
-    async def _watch_majority(self) -> None:
-        """Turns clients away while this router is cut off, until it stops."""
+    async def _watch_ports(self) -> None:
+        """Until the stop: lets a launcher keep the ports, and turns clients away while it is cut off."""
         health, looks = self.cluster.health, 0
         while not self._stop.is_set():
             now_ms = boottime_ms()
@@ -416,6 +428,7 @@ class Router:
             is_cut_off = health.is_cut_off and not (is_starting or serves_reads)
             looks = looks + 1 if is_cut_off else 0
             backlog = self.config.integer("tcp-backlog") or BACKLOG
+            KEPT.deposit()
             self._cut_off.review(is_cut_off=looks >= CUT_OFF_LOOKS, backlog=backlog)
             await trio.sleep((next_beat_ms(now_ms, IDLE_BEAT_MS) - now_ms) / 1000)
 
@@ -498,12 +511,15 @@ def main(argv: Sequence[str], start_console: StartConsole | None = None) -> int:
     options = build_parser().parse_args(argv)
     log_to_stderr()
     keep_pages()
+    preload()
     try:
         router = make_router(options, start_console)
     except (ConfigError, StartError, StateError) as error:
         return _fail(error)
     gc.freeze()  # each full collection would scan all imported modules, while the clients wait
     try:
+        if siblings := Siblings.of(router.config):
+            KEPT.inherit(siblings.directory, siblings.own_name)
         with settled(router.config):
             run_to_end(router.run, mendable=(StartError, StateError, OSError))
     except (ConfigError, StartError, StateError, OSError) as error:

@@ -30,6 +30,7 @@ from deploy.commands.access import enter_own
 from deploy.commands.common_options import BadOptions
 from deploy.commands.restore import fill
 from deploy.local.adoption import find_running
+from deploy.local.bind import with_loopback
 from deploy.local.default_user import Unconfirmed, WantedPassword, password_hint, require_password
 from deploy.local.drop_in import PRESET, data_of_redis, port_of_redis, with_preset
 from deploy.local.encryption_key import key_file_in_use, make_encryption_key
@@ -309,10 +310,11 @@ class _Start:
     def _check(self, plan: ClusterPlan) -> Config:
         """Refuses invalid settings and taken ports before anything starts. Returns the shared settings."""
         config = shared_config(self._directory, plan.settings)
-        if not plan.host and {LOCAL_HOST, "0.0.0.0", "localhost"}.isdisjoint(addresses_to_bind(config)):
-            raise UpError(
-                f"bind {config.text('bind')}: the launcher reaches its processes at {LOCAL_HOST}; add it:"
-                f" --set 'bind={config.text('bind')} {LOCAL_HOST}'"
+        addresses_to_bind(config)  # refuses a `bind` without any address of this machine
+        bind = config.text("bind")
+        if not plan.host and len(with_loopback(bind).split()) > len(bind.split()):
+            self._reporter.note(
+                f"bind {bind}: the processes also listen on {LOCAL_HOST}, to reach each other"
             )
 
         self._note_unusual_ports(plan)

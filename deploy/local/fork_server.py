@@ -21,6 +21,7 @@ import signal
 import socket
 import sys
 from collections.abc import Sequence
+from importlib import import_module
 from pathlib import Path
 from typing import Any, Final, Self
 
@@ -28,6 +29,7 @@ import trio
 
 from deploy.local.adoption import Adopted
 from deploy.local.processes import identify, send_signal
+from node.lifecycle.preload import AT_START_OR_NEVER, preload
 from node.lifecycle.system_calls import pidfd_open
 
 MESSAGE_BYTES_MAX: Final = 128 << 10
@@ -147,8 +149,10 @@ def _serve(launcher: socket.socket) -> None:
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
     # Block rather than ignore them: a signal to a new child then stays pending until it can be handled.
     signal.pthread_sigmask(signal.SIG_BLOCK, LAUNCHERS)
-    import node.server  # noqa: F401, PLC0415
-    import router.server  # noqa: F401, PLC0415
+    # A child may start when another version is installed, so it must import nothing of ours.
+    for module in ("deploy.cli", "node.server", "router.server", "console.pages", *AT_START_OR_NEVER):
+        import_module(module)
+    preload()
 
     gc.collect()
     gc.freeze()  # otherwise the collector would write to shared pages

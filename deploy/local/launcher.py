@@ -9,6 +9,7 @@ tasks:
     +- resize             starts and stops nodes for grapevine scale
     +- logs               rotates the processes' logs
     +- disk               reports a full disk, and notices that the directory is gone
+    +- ports (per router) holds its listeners while it restarts
     +- keep (per process)
        +- watch           waits for its exit
        +- greet           waits until it answers
@@ -22,10 +23,8 @@ disk, and a new launcher adopts the processes of a dead one.
 
 import math
 import os
-import shutil
 import signal
 import subprocess
-import tempfile
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -46,20 +45,17 @@ from client.settings import settings_at
 from client.topology import Address, parse_address
 from deploy.local.adoption import Adopted, Running, find_running, running_as
 from deploy.local.crowding import CATCH_UP_S, crowded_settings, until_caught_up, usable_cores
-from deploy.local.encryption_key import encryption_key
 from deploy.local.fork_server import ForkServer, ForkServerDied
 from deploy.local.formation import Formation, planned_role
 from deploy.local.hints import hints_of
+from deploy.local.kept_ports import KeptPorts
 from deploy.local.last_save import LastSave
 from deploy.local.logs import LOG_BYTES_MAX, shorten
 from deploy.local.memcached import memcached_row
+from deploy.local.node_directory import clear_directory, set_aside
 from deploy.local.password import (
-    own_config,
     password_file,
-    password_settings,
-    read_password,
     shared_config,
-    write_process_config,
 )
 from deploy.local.plan import (
     MEMCACHED,
@@ -67,8 +63,8 @@ from deploy.local.plan import (
     ProcessPlan,
     describe_data,
     last_settings,
-    node_arguments,
 )
+from deploy.local.process_command import process_argv, process_words
 from deploy.local.processes import bytes_read, identify, is_alive
 from deploy.local.record import (
     ClusterRecord,
@@ -81,9 +77,8 @@ from deploy.local.record import (
 )
 from deploy.local.report import Reporter
 from deploy.local.router_hints import repeat_hints
-from deploy.local.secret_settings import move_secrets_to_file
 from deploy.local.seed import choose_seed
-from deploy.local.spawn import describe_exit, grapevine_argv, last_line
+from deploy.local.spawn import describe_exit, last_line
 from deploy.local.supervision import (
     TERMINATE_MS,
     Order,
@@ -92,10 +87,9 @@ from deploy.local.supervision import (
     ProcessState,
     Supervision,
 )
-from deploy.local.tls_files import process_settings
 from deploy.operations.stopping import Unsaved, stop_again
 from gossip.pacing import pause_ms
-from node.cluster.announcement import announced
+from node.cluster.announcement import announced, is_loopback
 from node.config.config import ConfigError, StartError
 from node.lifecycle.stop_mark import mark_stopping
 
@@ -117,7 +111,6 @@ RECORD_RETRY_S: Final = 1
 SAVE_RETRY_S: Final = 2  # between two attempts to stop a primary that cannot save
 ENABLE_CLUSTER: Final = signal.SIGUSR1  # from deploy/commands/cluster_mode.py
 RESIZE: Final = signal.SIGUSR2  # from deploy/commands/scale_local.py
-KEPT_FOLDER: Final = "backups"  # survives the removal of a node, because its shard's backups need these files
 STRAY_S: Final = TERMINATE_MS / 1000
 
 Argv = Callable[[ClusterPlan, ProcessPlan], list[str]]
@@ -127,67 +120,10 @@ class StartFailed(Exception):
     """The cluster did not become ready. The text gives the reason and the log to read."""
 
 
-def process_words(plan: ClusterPlan, process: ProcessPlan) -> list[str]:
-    """The arguments after `grapevine` for a process of the cluster."""
-    words = node_arguments(plan, process)
-    for setting in process_settings(plan.directory, plan.address_of(process.port).port):
-        words[1:1] = ["--set", setting]  # first, so that the user's --set wins
-    for setting in crowded_settings(plan, usable_cores()):
-        words[1:1] = ["--set", setting]
-    if (key := encryption_key(plan.directory)).exists():
-        words[1:1] = ["--set", f"encryption-key-file={key.absolute()}"]
-    if (shared := own_config(plan.directory)).exists():
-        words += ["--config", str(shared)]
-        for setting in password_settings(plan.directory):
-            words[1:1] = ["--set", setting]
-    elif password := read_password(plan.directory):
-        words += ["--config", str(write_process_config(plan.process_directory(process), password))]
-    return move_secrets_to_file(words, plan.process_directory(process))
-
-
-def process_argv(plan: ClusterPlan, process: ProcessPlan) -> list[str]:
-    """The command line of a process of the cluster."""
-    return grapevine_argv(process_words(plan, process))
-
-
 async def answering_port(plan: ClusterPlan, ports: Sequence[int] = ()) -> int:
     """The first of these nodes, or of all, that answers; the first one if none does."""
     by_address = {plan.address_of(port): port for port in ports or plan.node_ports}
     return by_address[await first_answering(list(by_address))]
-
-
-def clear_directory(directory: Path) -> None:
-    """Empties a node's directory except for backups, so that the next process there is a new member.
-
-    Raises:
-        OSError: something could not be removed.
-    """
-    for path in directory.glob("*"):
-        if path.name == KEPT_FOLDER:
-            continue
-        if path.is_dir() and not path.is_symlink():
-            shutil.rmtree(path)
-        else:
-            path.unlink()
-    if directory.exists() and not any(directory.iterdir()):
-        directory.rmdir()
-
-
-def set_aside(directory: Path) -> Path | None:
-    """Empties the directory of a new node. No record says whose files it holds, so they are only moved.
-
-    Returns where they are; None if there were none.
-
-    Raises:
-        OSError: something could not be moved.
-    """
-    found = [path for path in directory.glob("*") if path.name != KEPT_FOLDER]
-    if not found:
-        return None
-    aside = Path(tempfile.mkdtemp(prefix=f"former-{directory.name}-", dir=directory.parent))
-    for path in found:
-        path.rename(aside / path.name)
-    return aside
 
 
 def log_path(plan: ClusterPlan, process: ProcessPlan) -> Path:
@@ -209,6 +145,7 @@ class Child:
         self.process: Running | None = None
         self.trouble = ""  # why the process could not be spawned
         self.greeting = trio.CancelScope()
+        self.ports = KeptPorts()  # only a router uses them
         self.leaves = False  # it is being removed from a cluster that keeps running
 
 
@@ -290,6 +227,10 @@ class Launcher:
             nursery.start_soon(self._watch_disk, nursery.cancel_scope)
             nursery.start_soon(self._resize_on_request, nursery)
             for child in self._children:
+                if child.plan.kind == "router" and self._restart:
+                    await nursery.start(
+                        child.ports.run, self.plan.directory, child.plan.name, self.reporter.note
+                    )
                 nursery.start_soon(self._keep, child)
             formed = False
             with self._forming:
@@ -627,6 +568,9 @@ class Launcher:
 
     def _exited(self, child: Child) -> list[Order]:
         account = self._account(child)
+        has_failed = child.process is None or (child.process.returncode or 0) > 0
+        if has_failed and child.core.state is ProcessState.STARTING:
+            child.ports.release()  # clients would wait in vain, and an older version binds them itself
         orders = child.core.exited(_now_ms())
         if child.core.is_formed and not self._stopping and not child.leaves:
             wait_ms = next(
@@ -825,7 +769,7 @@ class Launcher:
             host = announced(shared_config(self.plan.directory, self.plan.settings), "node").host
         except (ConfigError, StartError):  # the file has changed since the processes read it
             return ""
-        return "" if self.plan.host or host == LOCAL_HOST else host
+        return "" if self.plan.host or is_loopback(host) else host
 
     async def _send(self, port: int, words: Sequence[str], refusals: dict[str, str]) -> None:
         """Sends one command of the formation.
@@ -851,6 +795,8 @@ class Launcher:
         """
         self._stopping = True
         self._stopping_since = trio.current_time()
+        for child in self._children:
+            child.ports.stop()
         self._last_save = await LastSave.ask(self.plan)
         planned = {each.port for each in self.plan.nodes() if each.primary}
         primaries = self._last_save.primaries if formed and self._last_save.primaries else planned

@@ -67,7 +67,7 @@ def announced(config: Config, kind: str, port: int = 0) -> SelfMeta:
         tls_port = config.integer("cluster-announce-tls-port") or tls_port
         announced_port = announced_port if config.integer("port") else tls_port
     return SelfMeta(
-        host=config.text("cluster-announce-ip") or _reachable(addresses),
+        host=config.text("cluster-announce-ip") or reachable(addresses),
         port=announced_port,
         tls_port=tls_port,
         bus_port=config.integer("cluster-announce-bus-port") or bus_port,
@@ -106,22 +106,33 @@ def parse_seeds(text: str) -> list[tuple[str, int]]:
     return seeds
 
 
-def watch_announcement(config: Config, service: Membership, port: int, prefer: Callable[[str], None]) -> None:
+def watch_announcement(
+    config: Config,
+    service: Membership,
+    port: int,
+    prefer: Callable[[str], None],
+    own_host: Callable[[], str] = str,
+) -> None:
     """Announces each CONFIG SET of the announced addresses, the zone and the machine to the cluster.
 
     Args:
         port: the client port.
         prefer: called with cluster-preferred-endpoint-type, now and on each change.
+        own_host: returns a host that overrides the one from `bind`, or ''.
     """
 
     def on_change(_value: object) -> None:
         host = config.text("cluster-announce-ip")
-        if host and not _is_address(host):
+        if host and not is_address(host):
             raise ValueError("argument must be an IP address; a name is looked up at the start only")
         hostname = _hostname(config)
         me = announced(config, service.core.meta.kind, port)
         service.update_self(
-            host=me.host, port=me.port, bus_port=me.bus_port, hostname=hostname, tls_port=me.tls_port
+            host=own_host() or me.host,
+            port=me.port,
+            bus_port=me.bus_port,
+            hostname=hostname,
+            tls_port=me.tls_port,
         )
 
     for name in ANNOUNCED:
@@ -147,7 +158,13 @@ def _hostname(config: Config) -> str:
     return name
 
 
-def _is_address(host: str) -> bool:
+def is_loopback(host: str) -> bool:
+    """Whether only this machine reaches the host."""
+    return host.startswith("127.") or host in ("::1", "localhost")
+
+
+def is_address(host: str) -> bool:
+    """Whether the host is an IP address, and no name."""
     try:
         ipaddress.ip_address(host)
     except ValueError:
@@ -158,11 +175,11 @@ def _is_address(host: str) -> bool:
 # -- our own address -------------------------------------------------------------------------------------
 
 
-def _reachable(addresses: list[str]) -> str:
+def reachable(addresses: list[str]) -> str:
     """The first address that other machines can reach; a loopback address if there is none."""
     everywhere = ""
     for address in addresses:
-        if not _is_address(address):
+        if not is_address(address):
             return address  # a name; it is looked up when the bus starts
         known = ipaddress.ip_address(address)
         if known.is_unspecified:

@@ -6,7 +6,8 @@ A router uses this class directly. A node extends it in member_node.py.
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, nullcontext
 from typing import Protocol
 
 import trio
@@ -45,6 +46,7 @@ class ClusterMember:
         self.health = health
         self.background_jobs = background_jobs
         self.preferred_endpoint = "ip"
+        self.meeting: Callable[[str], AbstractContextManager[object]] = nullcontext  # around a CLUSTER MEET
         self.tags: TagInvalidator | None = None
         self._described: Topology | None = None  # the source of the next two
         self._about_routers: list[tuple[str, object]] = []
@@ -68,7 +70,8 @@ class ClusterMember:
 
     async def meet(self, host: str, _port: int, bus_port: int) -> None:
         """Joins our cluster with another member's cluster. Raises as `Service.meet`."""
-        await self.service.meet(host, bus_port)
+        with self.meeting(host):
+            await self.service.meet(host, bus_port)
 
     def gossip_fields(self) -> Iterator[tuple[str, object]]:
         """Fields for INFO cluster about the cluster bus."""

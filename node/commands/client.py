@@ -24,6 +24,7 @@ from node.commands.tracking import caching, getredir, tracking, trackinginfo
 from node.context import node_of, process_of
 from node.engine.data.whole_databases import database_of
 from node.engine.memory.checkpoints import is_halted, with_checkpoints
+from node.engine.requests.dialled_host import DIALLED
 from node.engine.requests.reply import NO_REPLY, OK, UNBLOCK_NOTE, UNBLOCKED, CommandError, Reply, Verbatim
 from node.engine.sockets.census import memory_of
 from node.recorders.closed_clients import relay_field
@@ -174,7 +175,7 @@ def _redirect(session: Session, may_wait: bool) -> bytes | None:
     if may_wait and replication.failover.phase is Phase.OFFERING:  # the successor would redirect it back
         return b""
     announced = session.engine.primary_endpoint(session.secure)
-    return b"REDIRECT " + (announced or as_bytes(replication.target.address))
+    return b"REDIRECT " + DIALLED.address_for(session, announced or as_bytes(replication.target.address))
 
 
 def import_source(session: Session, args: list[bytes]) -> Reply:

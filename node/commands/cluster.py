@@ -53,6 +53,7 @@ from node.context import node_of, process_of
 from node.engine.requests.authorization import forbids_like
 from node.engine.requests.databases import hides
 from node.engine.requests.reply import OK, CommandError, Failure, Reply, Verbatim
+from node.network.endpoints import topology_for
 from node.slot_databases import slot_size
 from node.slots.setslot import SLOT_HAS_KEYS
 from node.slots.shard_ids import shard_id_of
@@ -228,18 +229,20 @@ def _as_assigned(answer: Callable[[Session, list[bytes]], Reply]) -> Callable[[S
 
 def slots(session: Session, _args: list[bytes]) -> Reply:
     member = _member(session)
-    return slots_reply(member.service.client_topology, member.preferred_endpoint, secure=session.secure)
+    topology = topology_for(session, member.service.client_topology)
+    return slots_reply(topology, member.preferred_endpoint, secure=session.secure)
 
 
 def shards(session: Session, _args: list[bytes]) -> Reply:
     member = _member(session)
-    return shards_reply(member.service.client_topology, member.id, member.preferred_endpoint)
+    topology = topology_for(session, member.service.client_topology)
+    return shards_reply(topology, member.id, member.preferred_endpoint)
 
 
 def nodes(session: Session, _args: list[bytes]) -> Reply:
     member = _member(session)
     text = nodes_text(
-        member.service.client_topology,
+        topology_for(session, member.service.client_topology),
         member.id,
         member.pongs_ms(),
         moving=member.health.moving(),
@@ -297,7 +300,7 @@ def replicas(session: Session, args: list[bytes]) -> Reply:
     """CLUSTER REPLICAS and SLAVES: lines as in NODES."""
     member = _member(session)
     primary = _known(member, args[2])
-    topology = member.topology
+    topology = topology_for(session, member.topology)
     if not leads(topology, primary):
         raise CommandError("ERR The specified node is not a master")
     following = topology.replicas_of(shard_id_of(topology, primary.id))

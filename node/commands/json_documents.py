@@ -1,4 +1,4 @@
-"""Rows of the JSON commands. They are compiled, and imported at their first use: node/engine/json."""
+"""Rows of the JSON commands. They are compiled: node/engine/json."""
 
 from __future__ import annotations
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from node.context import process_of
 from node.engine.requests.reply import CommandError
-from node.network.endpoints import redirection
+from node.network.endpoints import redirection, topology_for
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session
@@ -21,7 +21,7 @@ def redirect_if_removed(session: Session) -> None:
     member = process_of(session).cluster
     if member is None or not member.health.only_redirects:
         return
-    topology = member.service.client_topology
+    topology = topology_for(session, member.service.client_topology)
     for first, _, shard_id in topology.ranges():
         if (primary := topology.primary_of(shard_id)) is not None:
             address = redirection(primary, member.preferred_endpoint, secure=session.secure)

@@ -12,6 +12,7 @@ from node.command_table import command
 from node.commands.arguments import SYNTAX_ERROR, integer, shown, timeout
 from node.context import node_of
 from node.engine.requests.basics import refusal_at_replica
+from node.engine.requests.dialled_host import DIALLED
 from node.engine.requests.reply import NO_REPLY, NOTED, OK, CommandError, Failure, Reply, Status
 from node.engine.scripts import shard_scripts
 from node.namespaces.manager import resend_namespaces
@@ -316,7 +317,7 @@ def _grapevine(manager: ReplicationManager, session: Session, args: list[bytes])
 
 
 def role(session: Session, _args: list[bytes]) -> Reply:
-    return role_reply(node_of(session).replication)
+    return role_reply(node_of(session).replication, lambda host: DIALLED.host_for(session, host))
 
 
 def waitaof(session: Session, args: list[bytes]) -> Reply:

@@ -1,4 +1,4 @@
-"""Rows of the FT commands. Their handlers are in node/search/handlers.py, which is imported at first use."""
+"""Rows of the FT commands. Their handlers are in node/search/handlers.py, which tools need not import."""
 
 from __future__ import annotations
 

@@ -16,6 +16,7 @@ from node.engine.data.digest import digest
 from node.engine.memory.checkpoints import is_halted, with_checkpoints
 from node.engine.requests.reply import BLOCKED, OK, CommandError, Failure, Reply, SetReply, Status, Verbatim
 from node.monitoring.info import render
+from node.network.endpoints import info_for
 from node.version import GRAPEVINE_VERSION, REDIS_VERSION
 
 if TYPE_CHECKING:
@@ -65,7 +66,7 @@ def info(session: Session, args: list[bytes]) -> Reply:
         text = f"# Permissions\r\ndenied_commands:{','.join(node.users.denied_commands(session.user))}\r\n"
     else:
         text = render(node, sections)
-    return Verbatim(b"txt", text.encode("utf-8", "surrogateescape"))
+    return Verbatim(b"txt", info_for(session, text.encode("utf-8", "surrogateescape")))
 
 
 def lolwut(_session: Session, _args: list[bytes]) -> Reply:

@@ -5,9 +5,43 @@
 
 from __future__ import annotations
 
+import re
+from dataclasses import replace
+from types import MappingProxyType
+from typing import TYPE_CHECKING, Final
+
 from client.tls import present_tls
 from client.topology import Address
-from gossip.topology import MemberView
+from gossip.topology import MemberView, Topology
+from node.engine.requests.dialled_host import DIALLED, LOOPBACK
+
+if TYPE_CHECKING:
+    from node.engine.requests.session import Session
+
+_INFO_WITH_HOSTS: Final = re.compile(
+    rb"^(?:master_host|slave\d+|grapevine_(?:routers|voters_down)\w*):.*", re.MULTILINE
+)
+_LOOPBACK: Final = re.compile(rb"\b127\.0\.0\.1\b")
+
+
+def topology_for(session: Session | None, topology: Topology) -> Topology:
+    """The topology with the hosts at which this client reaches the members. None stands for any client."""
+    host = DIALLED.host_for(session)
+    if host == LOOPBACK:
+        return topology
+    members = {
+        each.id: replace(each, host=host) if each.host == LOOPBACK else each
+        for each in topology.members.values()
+    }
+    return replace(topology, members=MappingProxyType(members), _replicas={})
+
+
+def info_for(session: Session, text: bytes) -> bytes:
+    """The same for the text of INFO."""
+    host = DIALLED.host_for(session)
+    if host == LOOPBACK:
+        return text
+    return _INFO_WITH_HOSTS.sub(lambda line: _LOOPBACK.sub(host.encode(), line[0]), text)
 
 
 def client_port(member: MemberView, *, secure: bool) -> int:

@@ -6,9 +6,12 @@ import resource
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Final
+from functools import partial
+from ipaddress import ip_address
+from typing import Any, Final
 
 from node.config.config import Config, StartError
+from node.network.kept_listeners import KEPT
 
 log = logging.getLogger("grapevine.node")
 
@@ -26,20 +29,37 @@ def listening(
 
     Args:
         parameter: the parameter that holds the port.
-        shared: sets SO_REUSEPORT, so that several processes can listen on the port.
+        shared: sets SO_REUSEPORT, so that several processes can listen on the port. The others serve it
+            while this one restarts, so no launcher keeps it open.
     Raises:
         StartError: an address cannot be bound.
     """
     port = config.integer(parameter)
     opened: list[socket.socket] = []
+    backlog = config.integer("tcp-backlog") or BACKLOG
+    inherited = [(each, KEPT.take(partial(_is_at, each, port))) for each in addresses_to_bind(config)]
+    KEPT.discard(lambda name: name[1:2] == (port,))  # of an earlier `bind`; they could be in the way
     try:
-        for address in addresses_to_bind(config):
-            opened.append(_listen(address, port, config.integer("tcp-backlog"), parameter, shared=shared))
-            port = port or opened[0].getsockname()[1]
+        for address, kept in inherited:
+            listener = kept or _listen(address, port, backlog, parameter, shared=shared)
+            opened.append(listener)
+            if kept:
+                kept.listen(backlog)
+            if not shared:
+                KEPT.add(listener)
+            port = port or listener.getsockname()[1]
         yield opened
     finally:
         for listener in opened:
             listener.close()
+
+
+def _is_at(address: str, port: int, name: Any) -> bool:
+    """Whether a socket of this name is bound to that address, however it is spelled."""
+    try:
+        return name[1:2] == (port,) and ip_address(name[0]) == ip_address(address)
+    except ValueError:  # a host name, which may have another address by now
+        return False
 
 
 def addresses_to_bind(config: Config) -> list[str]:
@@ -82,7 +102,7 @@ def _listen(address: str, port: int, backlog: int, parameter: str, *, shared: bo
             listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
         listener.setblocking(False)
         listener.bind((address, port))
-        listener.listen(backlog or BACKLOG)
+        listener.listen(backlog)
     except OSError as error:
         listener.close()
         option = "--port" if parameter == "port" else parameter

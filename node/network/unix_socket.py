@@ -12,11 +12,14 @@ from pathlib import Path
 
 from node.config.config import Config, StartError
 from node.config.system_call_filter import chown
+from node.network.kept_listeners import KEPT
 
 
 @contextmanager
 def listening_at_path(config: Config, parameter: str) -> Iterator[list[socket.socket]]:
-    """The socket at the path that `parameter` names, or none if it is empty. The block's end removes it.
+    """The socket at the path that `parameter` names, or none if it is empty.
+
+    The block's end removes it, unless a launcher keeps it open.
 
     Raises:
         StartError: the path is taken or cannot be made, or `unixsocketgroup` cannot own it.
@@ -26,10 +29,12 @@ def listening_at_path(config: Config, parameter: str) -> Iterator[list[socket.so
         yield []
         return
     path = Path(name)
-    with socket.socket(socket.AF_UNIX) as listener:
+    kept = KEPT.take(lambda bound: bound == name and path.is_socket())
+    with kept or socket.socket(socket.AF_UNIX) as listener:
         try:
-            _remove_if_abandoned(path)
-            listener.bind(name)
+            if not kept:
+                _remove_if_abandoned(path)
+                listener.bind(name)
             made = path.stat()
         except OSError as error:
             raise StartError(f"cannot listen on {parameter} {name}: {error.strerror or error}") from error
@@ -37,10 +42,12 @@ def listening_at_path(config: Config, parameter: str) -> Iterator[list[socket.so
             _restrict(config, path)  # no client can connect before `listen`
             listener.setblocking(False)
             listener.listen(config.integer("tcp-backlog") or 511)
+            KEPT.add(listener)
             yield [listener]
         finally:
             with suppress(FileNotFoundError):
-                if os.path.samestat(made, path.stat()):  # otherwise a newer process owns the path
+                is_ours = os.path.samestat(made, path.stat())  # otherwise a newer process owns the path
+                if is_ours and listener not in KEPT.held():
                     path.unlink()
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from client.resp import as_bytes
 from node.engine.requests.reply import Reply
@@ -88,14 +88,15 @@ def _replica_fields(manager: ReplicationManager, now_ms: int) -> Iterator[tuple[
     yield "replica_announced", int(manager.settings.announced)
 
 
-def role(manager: ReplicationManager) -> Reply:
-    """The reply to ROLE."""
+def role(manager: ReplicationManager, shown: Callable[[str], str] = str) -> Reply:
+    """The reply to ROLE. `shown` returns a host as the client reaches it."""
     target = manager.target
     if target is not None:
         state = manager.link.state.label.encode()
-        return [b"slave", as_bytes(target.host), target.port, state, manager.offset]
+        return [b"slave", as_bytes(shown(target.host)), target.port, state, manager.offset]
     online = [r for r in manager.feeder.source.attached() if r.stage is SyncStage.ONLINE]
     replicas: list[Reply] = [
-        [as_bytes(replica.address), b"%d" % replica.port, b"%d" % replica.ack_offset] for replica in online
+        [as_bytes(shown(replica.address)), b"%d" % replica.port, b"%d" % replica.ack_offset]
+        for replica in online
     ]
     return [b"master", manager.offset, replicas]

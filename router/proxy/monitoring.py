@@ -18,6 +18,7 @@ from node.context import ProcessContext, process_of
 from node.engine.proxy.forwarding import Client
 from node.engine.requests.reply import POLL_NAME, CommandError, Reply, Verbatim
 from node.monitoring.info import LOCAL, collect, format_sections, section_names
+from node.network.endpoints import info_for
 from router.proxy import info, reports
 from router.proxy.attempts import timed_out
 from router.proxy.client_state import ClientStates
@@ -103,7 +104,9 @@ class Monitoring:
             sections["hitratio"] = self._forecasts.forecast(links.routes)
         if "users" in names and LOCAL not in names:
             sections["users"] = user_fields(await self._users.total())
-        return Verbatim(b"txt", format_sections(sections).encode("utf-8", "surrogateescape"))
+        return Verbatim(
+            b"txt", info_for(client, format_sections(sections).encode("utf-8", "surrogateescape"))
+        )
 
     async def _report(self, client: Client, links: NodeConnections, name: str, words: list[bytes]) -> Reply:
         """A command with a `report`. The router runs it first, and so checks its arguments."""

@@ -67,11 +67,10 @@ def test_a_local_cluster_names_the_address_that_other_machines_use(tmp_path):
     own = hosts.host(1)
     with namespaces.machines(1), hosts.inside(1):
         try:
-            assert f"'bind={own} 127.0.0.1'" in grapevine(*up, "--set", f"bind={own}").stderr
-            started = grapevine(*up, "--set", "bind=0.0.0.0")
+            started = grapevine(*up, "--set", f"bind={own}")
             assert f"{own}:7000" in started.stdout, started.stdout + started.stderr
             assert "127.0.0.1:7000" not in started.stdout
-            shown = grapevine("status", "--json", "-u", "redis://:secret@127.0.0.1:6379")
+            shown = grapevine("status", "--json", "-u", f"redis://:secret@{own}:6379")
             assert [each["address"] for each in json.loads(shown.stdout)["members"]] == [
                 f"{own}:7000", f"{own}:6379",
             ]  # fmt: skip

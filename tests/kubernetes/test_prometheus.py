@@ -25,7 +25,7 @@ import redis
 import yaml
 
 from client.ports import free_ports
-from deploy.local.launcher import KEPT_FOLDER
+from deploy.local.node_directory import KEPT_FOLDER
 from node.tiering.file import FILE_NAME
 from tests.cluster.local import running_cluster
 from tests.kubernetes.monitoring import ALARMS, DASHBOARD, TIERING, expand, follow, read_until_forecast

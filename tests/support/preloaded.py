@@ -137,11 +137,13 @@ def _preloaded_process() -> socket.socket:
 def _serve() -> tuple[list, list[int]]:
     """Forks for each request. Returns, in the child only, the request and its streams."""
     from deploy import commands
+    from node.lifecycle.preload import preload
 
     for name in ("node.server", "router.server", "deploy.local.launcher"):
         importlib.import_module(name)
     for module in pkgutil.iter_modules(commands.__path__, "deploy.commands."):
         importlib.import_module(module.name)
+    preload()
     sys.modules.pop("deploy.cli", None)  # it will run as __main__
     gc.freeze()
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # after Ctrl-C, the tests still run `grapevine down`

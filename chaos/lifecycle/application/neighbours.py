@@ -126,7 +126,7 @@ class Senders(Neighbour):
         connection.send_command("HINCRBY", self._key, event, 1)
         sent_s = time.monotonic()
         connection.disconnect()
-        # A server that stops refuses connections first. So if it takes this one, it has received the write.
+        # Connections are accepted in order. So if a server takes this one, the write has been received.
         ask(connection, ("PING",))
         self._sent_s[connection][event] = sent_s
 

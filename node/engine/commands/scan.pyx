@@ -24,6 +24,8 @@ from node.engine.requests.routers cimport begins, is_router
 from node.engine.structures.members cimport members_count, members_walk
 from node.engine.structures.salt cimport salted
 
+from node.engine.requests.dialled_host import DIALLED
+
 cdef extern from "stdio.h" nogil:
     int snprintf(char *into, size_t room, const char *format, ...)
 
@@ -198,7 +200,7 @@ cdef bytes _keep_to_own_slots(Session s, Scan *scan, bint at_target):
         return b"TRYAGAIN Slot %d of this scan goes to another shard" % slot
     elif at_target and engine.migrating_to[slot] >= 0:
         plain, secure = engine.owners[engine.migrating_to[slot]]
-        return b"ASK %d %b" % (slot, plain if s.tls == NULL else secure)
+        return b"ASK %d %b" % (slot, DIALLED.address_for(s, plain if s.tls == NULL else secure))
     else:
         while slot < scan.last_slot and engine.migrating_to[slot] < 0 and _has_slot(engine, slot + 1):
             slot += 1

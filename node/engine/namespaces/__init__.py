@@ -1,1 +1,1 @@
-"""Namespaces: what each group of keys uses, and its limits. Imported when the first is defined."""
+"""Namespaces: what each group of keys uses, and its limits."""

@@ -26,6 +26,8 @@ from node.engine.requests.registry cimport (
 )
 from node.engine.requests.transaction cimport NO_SLOT, SEVERAL_SLOTS, Transaction
 
+from node.engine.requests.dialled_host import DIALLED
+
 cdef bytes CROSSSLOT = b"CROSSSLOT Keys in request don't hash to the same slot"
 cdef bytes NOT_PRIMARY = b"READONLY You can't write against a read only replica."
 cdef bytes LEASE_ENDED = b"CLUSTERDOWN The primary's lease has ended: it cannot reach a majority of the voters"
@@ -136,7 +138,7 @@ cdef bytes _route_moving(Call call, Transaction transaction, int modes):
         return None
     if missing < <int> len(keys) or engine.migrating_to[transaction.slot] < 0:
         return b"TRYAGAIN Multiple keys request during rehashing of slot"
-    return b"ASK %d %b" % (transaction.slot, _endpoint(engine, engine.migrating_to[transaction.slot], modes))
+    return b"ASK %d %b" % (transaction.slot, _endpoint(call, engine.migrating_to[transaction.slot], modes))
 
 
 cdef bytes route_slot(Call call, int slot, uint32_t flags, int modes, list indices):
@@ -173,7 +175,7 @@ cdef bytes route_slot(Call call, int slot, uint32_t flags, int modes, list indic
                 if missing:
                     if missing < len(indices):
                         return b"TRYAGAIN Multiple keys request during rehashing of slot"
-                    return b"ASK %d %b" % (slot, _endpoint(engine, engine.migrating_to[slot], modes))
+                    return b"ASK %d %b" % (slot, _endpoint(call, engine.migrating_to[slot], modes))
             if engine.slot_calls != NULL:
                 engine.slot_calls[slot] += 1
             return None
@@ -185,7 +187,7 @@ cdef bytes route_slot(Call call, int slot, uint32_t flags, int modes, list indic
         return b""  # the slot was just handed over, and its new owner does not know yet
     if engine.on_moved is not None:
         engine.on_moved(call)
-    return b"MOVED %d %b" % (slot, _endpoint(engine, owner, modes))
+    return b"MOVED %d %b" % (slot, _endpoint(call, owner, modes))
 
 
 # Whether this replica serves the read as a hot key, although the client has not sent READONLY.
@@ -193,10 +195,11 @@ cdef bint _helps(Call call, list indices) noexcept:
     return indices is None and (<HotKeys> call.engine.observer).may_answer(call.first_key.name, call.keyspace.now_ms)
 
 
-cdef bytes _endpoint(Engine engine, int owner, int modes):
+cdef bytes _endpoint(Call call, int owner, int modes):
     """Returns an owner's address for this client: the TLS address if the client uses TLS."""
-    plain, secure = engine.owners[owner]
-    return secure if modes & ROUTE_SECURE else plain
+    plain, secure = call.engine.owners[owner]
+    address = secure if modes & ROUTE_SECURE else plain
+    return address if DIALLED.find is None else DIALLED.address_for(call, address)
 
 
 # The selected database after a queued command.

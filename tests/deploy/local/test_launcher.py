@@ -15,10 +15,12 @@ import trio
 from client.errors import Failed
 from client.inspection.cluster_view import Row
 from deploy.local import launcher as module
-from deploy.local.launcher import Launcher, StartFailed, process_words, set_aside
+from deploy.local.launcher import Launcher, StartFailed
 from deploy.local.logs import LOG_BYTES_MAX
+from deploy.local.node_directory import set_aside
 from deploy.local.password import own_config, password_file
 from deploy.local.plan import ClusterPlan, ProcessPlan
+from deploy.local.process_command import process_words
 from deploy.local.processes import identify, is_alive, send_signal
 from deploy.local.record import ClusterRecord, read_record
 from node.server import build_parser, load_config

@@ -191,7 +191,7 @@ for payload in sys.argv[1:]:
 
 
 @pytest.mark.extended
-def test_a_node_imports_a_type_only_when_its_first_value_arrives() -> None:
+def test_an_engine_imports_a_type_only_when_its_first_value_arrives() -> None:
     payloads = [Node().build(name, 1).ask("DUMP k").hex() for name in SAMPLES]
     output = subprocess.check_output([sys.executable, "-c", LAZY, *payloads], text=True)
     assert output.split() == ["[]", *["+OK"] * len(SAMPLES)]

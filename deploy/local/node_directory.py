@@ -1,0 +1,42 @@
+"""Empties the directory of a node that leaves a local cluster, or joins it."""
+
+import shutil
+import tempfile
+from pathlib import Path
+from typing import Final
+
+KEPT_FOLDER: Final = "backups"  # survives the removal of a node, because its shard's backups need these files
+
+
+def clear_directory(directory: Path) -> None:
+    """Empties a node's directory except for backups, so that the next process there is a new member.
+
+    Raises:
+        OSError: something could not be removed.
+    """
+    for path in directory.glob("*"):
+        if path.name == KEPT_FOLDER:
+            continue
+        if path.is_dir() and not path.is_symlink():
+            shutil.rmtree(path)
+        else:
+            path.unlink()
+    if directory.exists() and not any(directory.iterdir()):
+        directory.rmdir()
+
+
+def set_aside(directory: Path) -> Path | None:
+    """Empties the directory of a new node. No record says whose files it holds, so they are only moved.
+
+    Returns where they are; None if there were none.
+
+    Raises:
+        OSError: something could not be moved.
+    """
+    found = [path for path in directory.glob("*") if path.name != KEPT_FOLDER]
+    if not found:
+        return None
+    aside = Path(tempfile.mkdtemp(prefix=f"former-{directory.name}-", dir=directory.parent))
+    for path in found:
+        path.rename(aside / path.name)
+    return aside

@@ -1,0 +1,50 @@
+"""The command line of a process of a local cluster, from the plan and the files in its directory."""
+
+from contextlib import suppress
+
+from deploy.local.bind import with_loopback
+from deploy.local.crowding import crowded_settings, usable_cores
+from deploy.local.encryption_key import encryption_key
+from deploy.local.password import (
+    own_config,
+    password_settings,
+    read_password,
+    shared_config,
+    write_process_config,
+)
+from deploy.local.plan import (
+    ClusterPlan,
+    ProcessPlan,
+    node_arguments,
+)
+from deploy.local.secret_settings import move_secrets_to_file
+from deploy.local.spawn import grapevine_argv
+from deploy.local.tls_files import process_settings
+from node.config.config import ConfigError
+
+
+def process_words(plan: ClusterPlan, process: ProcessPlan) -> list[str]:
+    """The arguments after `grapevine` for a process of the cluster."""
+    words = node_arguments(plan, process)
+    for setting in process_settings(plan.directory, plan.address_of(process.port).port):
+        words[1:1] = ["--set", setting]  # first, so that the user's --set wins
+    for setting in crowded_settings(plan, usable_cores()):
+        words[1:1] = ["--set", setting]
+    if (key := encryption_key(plan.directory)).exists():
+        words[1:1] = ["--set", f"encryption-key-file={key.absolute()}"]
+    if (shared := own_config(plan.directory)).exists():
+        words += ["--config", str(shared)]
+        for setting in password_settings(plan.directory):
+            words[1:1] = ["--set", setting]
+    elif password := read_password(plan.directory):
+        words += ["--config", str(write_process_config(plan.process_directory(process), password))]
+    with suppress(ConfigError):  # the process reports it
+        bind = shared_config(plan.directory, plan.settings).text("bind")
+        if not plan.host and (completed := with_loopback(bind)) != bind:
+            words += ["--set", f"bind={completed}"]
+    return move_secrets_to_file(words, plan.process_directory(process))
+
+
+def process_argv(plan: ClusterPlan, process: ProcessPlan) -> list[str]:
+    """The command line of a process of the cluster."""
+    return grapevine_argv(process_words(plan, process))

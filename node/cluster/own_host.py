@@ -1,0 +1,112 @@
+"""The host that a member of a local cluster announces.
+
+The processes of `grapevine up` call each other at the loopback address, whatever `bind` adds. So they do not
+notice when the machine's address changes. Only while the cluster has a member from elsewhere do they announce
+an address that it can reach.
+"""
+
+from __future__ import annotations
+
+import logging
+import socket
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
+
+from client.ports import can_bind
+from node.cluster.announcement import is_address, is_loopback, reachable
+from node.config.siblings import Siblings
+from node.engine.requests.dialled_host import DIALLED, LOOPBACK
+from node.engine.sockets.channels import is_channel_fd
+from node.network.listeners import addresses_to_bind
+from node.version import is_at_least
+
+if TYPE_CHECKING:
+    from gossip.service import Service
+    from gossip.topology import MemberView
+    from node.config.config import Config
+    from node.engine.requests.session import Session
+
+log = logging.getLogger("grapevine.node")
+
+_TRANSLATES_SINCE: Final = (0, 10)  # an older member would send remote clients to the loopback address
+
+
+def has_outsider(members: Iterable[MemberView], siblings: Siblings) -> bool:
+    """Whether one of these members needs more than the loopback address of the others."""
+    for member in members:
+        if member.status == "left" or is_loopback(member.host):
+            continue
+        is_sibling = siblings.has(member.kind, member.port) and _is_ours(member.host)
+        if not (is_sibling and is_at_least(member.version, _TRANSLATES_SINCE)):
+            return True
+    return False
+
+
+def _is_ours(host: str) -> bool:
+    return can_bind(0, socket.SOCK_DGRAM, host)
+
+
+class OwnHost:
+    """Chooses the announced host. Create it before the service runs. It leaves other members alone."""
+
+    def __init__(self, config: Config, service: Service) -> None:
+        self._config, self._service = config, service
+        self._meeting_count = 0
+        self._bound = addresses_to_bind(config)
+        has_both = "0.0.0.0" in self._bound or (LOOPBACK in self._bound and len(self._bound) > 1)
+        self._siblings = Siblings.of(config) if has_both and all(map(is_address, self._bound)) else None
+        if self._siblings is not None:
+            DIALLED.find = self._host_for
+        if host := self.chosen():
+            service.core.update_meta(replace(service.core.meta, host=host), service.now_ms())
+
+    def chosen(self) -> str:
+        """The host to announce now; '' if the configuration decides."""
+        if self._siblings is None or self._config.text("cluster-announce-ip"):
+            return ""
+        others = (each for each in self._service.topology.members.values() if each.id != self._service.id)
+        return self._outward() if self._meeting_count or has_outsider(others, self._siblings) else LOOPBACK
+
+    async def run(self) -> None:
+        """Follows the members that come and go, until cancelled."""
+        while self._siblings is not None:
+            self._announce()
+            await self._service.wait_changed(self._service.topology.version)
+
+    @contextmanager
+    def meeting(self, host: str) -> Iterator[None]:
+        """For a CLUSTER MEET: the member at `host` calls back before it is listed."""
+        is_outside = not is_loopback(host)
+        self._meeting_count += is_outside
+        try:
+            self._announce()
+            yield
+        finally:
+            self._meeting_count -= is_outside
+            self._announce()
+
+    def _announce(self) -> None:
+        try:
+            host = self.chosen()
+        except OSError as error:
+            log.warning("cannot look up this machine's address, so the announced one stays: %s", error)
+            return
+        self._service.update_self(host=host or None)
+
+    def _outward(self) -> str:
+        """It is an IPv4 address, because the cluster bus listens in one family."""
+        return reachable([LOOPBACK, *(each for each in self._bound if ":" not in each and _is_ours(each))])
+
+    def _host_for(self, session: Session | None) -> str:
+        if self._config.text("cluster-announce-ip"):
+            return LOOPBACK
+        if session is None or is_channel_fd(session.fd):  # only the router knows what that client dialled
+            try:
+                return self._outward()
+            except OSError as error:
+                log.warning("cannot look up this machine's address for a client: %s", error)
+                return LOOPBACK
+        host = session.local_address.rpartition(":")[0].strip("[]")
+        return host if is_address(host) and not is_loopback(host) else LOOPBACK
