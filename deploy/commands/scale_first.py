@@ -72,7 +72,15 @@ async def wait_for_nodes(address: Address, shape: Shape, screen: Screen, stop: t
         if len(nodes) >= shape.nodes and trio.current_time() - since_s >= STEADY_S:
             return views
         lack = f"{shape} need {shape.nodes} nodes, and {len(nodes)} have joined"
+        silent = [str(at) for at, view in seen.items() if isinstance(view, str) and at != address]
+        if silent:
+            lack = f"{some(silent)} have joined, but do not answer this command"
         if trio.current_time() > deadline_s:
+            if silent and len(nodes) < shape.nodes:
+                raise Failed(
+                    f"{lack}: run it where it reaches each node. For containers, that is in the router's:"
+                    " docker compose exec (docs/operate/several-machines.md)"
+                )
             if len(nodes) >= shape.nodes:
                 raise Failed(
                     f"the members do not all reach each other: check the bus ports of {some(strangers)}"

@@ -47,6 +47,7 @@ from deploy.local.record import (
     RecordError,
     WantedNodes,
     existing_record,
+    read_record,
     write_wanted,
 )
 from deploy.local.reshaping import (
@@ -114,6 +115,7 @@ async def scale_until(
         may_evict: False keeps the shards if fewer have no room for the data.
     """
     try:
+        await _until_formed(directory, screen, stop)
         record = scalable(directory)
         Shape(1 if shards is None else shards, replicas or 0)  # refuses impossible numbers at once
         enter_own(directory, record.settings)
@@ -248,6 +250,16 @@ def _foretell(found: Forecast | None, shape: Shape, screen: Screen) -> None:
 
 def _numbers(shape: Shape) -> tuple[int, int]:
     return shape.shards, shape.replicas
+
+
+async def _until_formed(directory: Path, screen: Screen, stop: trio.Event) -> None:
+    """A new cluster serves, and so passes a container's health check, before its replicas are ready."""
+    while not stop.is_set():
+        record = read_record(directory)
+        if record is None or record.formed or record.launcher is None or not is_alive(record.launcher):
+            return
+        screen.progress("waiting for the cluster to finish its start")
+        await trio.sleep(POLL_INTERVAL_S)
 
 
 def scalable(directory: Path) -> ClusterRecord:

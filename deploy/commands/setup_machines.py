@@ -45,7 +45,7 @@ from deploy.machines.layout import (
     parse_tls_names,
     seeds_of,
 )
-from deploy.machines.member_config import check_shared, member_config
+from deploy.machines.member_config import INSTALLED, check_shared, member_config
 from deploy.machines.overrides import override_notes
 from node.config.config import Config, ConfigError
 from node.config.config_file import ConfigFile, UnreadableFile, read_typed, replace_file
@@ -403,8 +403,13 @@ def _next_steps(
     nodes = sum(each.kind == "node" for each in members)
     access = f"-u rediss://{members[0].address} --cacert {quoted(ca_file(directory))}"
     lines = [f"wrote the files for {len(members)} processes into {directory}"]
+    grapevine = "grapevine"
     if layout.subnet:
-        lines.append(f"start    docker compose --project-directory {quoted(directory)} up --detach")
+        compose = f"docker compose --project-directory {quoted(directory)}"
+        lines.append(f"start    {compose} up --detach")
+        if before is None:  # the host may reach only the published ports
+            grapevine = f"{compose} exec -e REDISCLI_AUTH {members[0].name} grapevine"
+            access = f"-u rediss://{members[0].address} --cacert {INSTALLED}/ca.crt"
     else:
         lines.append(
             f"start    copy {directory}/HOST to each machine, and run `sh HOST/provision` there as root"
@@ -413,7 +418,7 @@ def _next_steps(
     if before is None:
         shards = 1 if is_drop_in(shared.shared()) else max(1, nodes // 2)
         shape = f"--shards {shards} --replicas {min(1, nodes - 1)}"
-        lines.append(f"form     grapevine scale {shape} {access}")
+        lines.append(f"form     {grapevine} scale {shape} {access}")
     else:
         lines.append(f"apply    grapevine restart {access}   (if parameters or the wheel have changed)")
         dropped = [host for host in before.zones if host not in layout.zones]

@@ -43,6 +43,10 @@ def test_the_workflow_is_valid(workflow: Path) -> None:
     assert (done.returncode, done.stdout) == (0, ""), done.stderr
 
 
+def test_the_compose_file_runs_this_version() -> None:
+    assert f"grapevine:{GRAPEVINE_VERSION}}}" in (ROOT / "deploy/compose.yaml").read_text()
+
+
 def test_nothing_is_published_before_everything_is_tested() -> None:
     jobs = yaml.safe_load(WORKFLOW.read_text())["jobs"]
     assert set(jobs["publish"]["needs"]) == jobs.keys() - {"publish", "version"}

@@ -5,6 +5,7 @@ clients.
 import json
 import os
 import shutil
+import signal
 import subprocess
 import sys
 import zipfile
@@ -17,6 +18,7 @@ import pytest
 from chaos.hosts import HUB, ip, name
 from deploy.packaging.wheel import build_wheel
 from tests.cluster.namespaces import machines
+from tests.machines.docker import first_process
 from tests.machines.machine import HERE, ROOT, SCP, SSH, Machine, Workstation
 from tests.machines.recipes import blocks, listing
 from tests.support.waiting import wait_until
@@ -248,7 +250,9 @@ def save_journal(station, machine, place):
         file.write(text)
 
 
-def test_containers(tmp_path, wheels):
+@pytest.fixture
+def docker_host(tmp_path, wheels):
+    """A workstation with the image, and no route to its containers."""
     compose = shutil.which("docker-compose")
     if compose is None:
         pytest.skip("docker-compose is not on PATH")
@@ -258,12 +262,43 @@ def test_containers(tmp_path, wheels):
     subprocess.run([PYTHON, "-m", "venv", "--without-pip", image], check=True)
     pip = [sys.executable, "-m", "pip", "--python", image / "bin/python", "install", "-q", "--no-index"]
     subprocess.run([*pip, "--find-links", wheels, *(wheels / "dist").iterdir()], check=True)
+    return station
+
+
+@pytest.mark.parametrize("tool", ["run", "compose"])
+def test_one_container(tmp_path, docker_host, tool):
+    station = docker_host
+    (station.home / "deploy").mkdir()
+    shutil.copy(ROOT / "deploy/compose.yaml", station.home / "deploy")
+    by_run, by_compose = blocks("one-machine", "One container", {"127.0.0.1:6379:": "127.0.0.1:16000:"})
+    start, _, scale = (by_run if tool == "run" else by_compose).strip().rpartition("\n")
+    cli = "redis-cli -e -p 16000"
+    with machines(1), ExitStack() as stack:
+        stack.callback(station.run, "docker stop redis")
+        station.run(f"export GRAPEVINE_PORT=16000\n{start}")
+        assert station.run(f"{cli} mset a 1 b 2") == "OK\n"
+        station.run(scale)
+        assert station.run(f"{cli} incr a") == "2\n"
+
+        station.run(f"docker stop redis\n{start}")  # a new container, with another address
+        assert station.run(f"{cli} mget a b; {cli} incr b; {cli} save") == "2\n2\n3\nOK\n"
+
+        killed = first_process(tmp_path, "redis")
+        os.kill(int(killed), signal.SIGKILL)
+        wait_until(lambda: first_process(tmp_path, "redis") not in ("", killed))
+        wait_until(lambda: station.run(f"{cli} mget a b", check=False, quiet=True) == "2\n3\n", within_s=120)
+    assert [log for log in tmp_path.rglob("*.log") if "Traceback" in log.read_text()] == []
+
+
+def test_containers(tmp_path, docker_host):
+    station = docker_host
     with machines(7), ExitStack() as stack:
-        ip("-n", name(HUB), "addr", "add", "172.30.77.1/24", "dev", "br0")
         stack.callback(station.run, "docker compose --project-directory containers down")
         cluster = Cluster(station, "containers", "172.30.77.9")
         create, upgrade = blocks("several-machines", "Containers on one host")
         assert station.run(create).endswith("OK\n")
+
+        ip("-n", name(HUB), "addr", "add", "172.30.77.1/24", "dev", "br0")  # as a Linux host has
         cluster.whole(3, 1)
         cluster.fill()
         for restart in (upgrade.partition("\\")[0], upgrade):
