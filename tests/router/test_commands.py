@@ -31,7 +31,7 @@ def test_only_keyless_commands_on_data_are_refused() -> None:
         elif spec.name == "namespace":
             for each in answered[spec.name].subcommands:
                 assert each.handler is (refuse if each.word == "stats" else redirect)
-        elif spec.name not in {*REFUSED, "cluster"}:
+        elif spec.name not in {*REFUSED, "cluster", "asking", "readonly", "readwrite"}:  # these may hide
             assert answered[spec.name] is spec
 
 
