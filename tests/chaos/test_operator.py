@@ -32,6 +32,8 @@ LEFT_OUT = {
     " scale--cool-down",
     "tests/cluster/test_top.py": "disconnect",
     "tests/cluster/test_scale.py": "scale--ending",
+    "tests/cluster/test_drop_in.py": "up--drop-in",
+    "it abbreviates --dry-run": "up--dr",
     "it needs keys, a store or a log": "backup--encryption-key-file backups--encryption-key-file"
     " backups--no-encryption backups--from restore--encryption-key-file restore--until restore--skip-types",
 }
