@@ -87,11 +87,21 @@ import tomllib
 
 with open("pyproject.toml", "rb") as file:
     settings = tomllib.load(file)
-wanted = [*settings["build-system"]["requires"], *settings["project"]["dependencies"]]
-for extra in sys.argv[1:]:
-    wanted += settings["project"]["optional-dependencies"][extra]
-print(*wanted, sep="\n")
+extras = settings["project"]["optional-dependencies"]
+extras["rare"] = extras["lz4"] + extras["stemming"]
+needed = [each for each in settings["project"]["dependencies"] if each.partition(";")[0] not in extras["rare"]]
+extras["run"] = settings["build-system"]["requires"] + needed + extras["examples"]
+for part in sys.argv[1:]:
+    print(*extras[part], sep="\n")
 PY
+}
+
+# A cluster runs without these, so each gets a try of its own.
+install_rare() {
+    requirements rare | while read -r library; do
+        (pip_install --quiet --no-compile --prefer-binary "$library") 2>>"$log" ||
+            say "could not install $library: going on without its feature (docs/start/install.md; details: .venv/prepare.log)"
+    done
 }
 
 # A stamp is fresh when it was written for this very checkout, Python and variant, and nothing it depends on is newer.
@@ -161,10 +171,11 @@ for part in run $extras; do
 done
 if [ -n "$stale" ]; then
     : >"$log"
-    # shellcheck disable=SC2046  # a list of words
-    requirements $(echo "$stale" | sed 's/ run/ examples/') >.venv/requirements.txt || fail "cannot read pyproject.toml"
+    # shellcheck disable=SC2086  # a list of words
+    requirements run $stale >.venv/requirements.txt || fail "cannot read pyproject.toml"
     say "installing Python packages"
     pip_install --quiet --no-compile -r .venv/requirements.txt
+    install_rare
     # pip would use one processor for this. As with pip, a file that does not compile is no failure.
     "$python" -m compileall -q -j 0 -x 'site-packages/.*/(_?[Tt]ests|lexers)/' .venv/lib >>"$log" 2>&1
     for part in $stale; do printf '%s\n' "$identity" >".venv/.installed-$part"; done

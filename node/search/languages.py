@@ -62,7 +62,10 @@ def stemmer(language: str) -> Callable[[bytes], bytes]:
 
         stem_word = Stemmer.Stemmer(language, 0).stemWord
     except (ImportError, KeyError) as error:
-        raise CommandError(f"ERR cannot stem {language} words ({error}): install PyStemmer") from None
+        raise CommandError(
+            f"ERR cannot stem {language} words ({error}): run pip install 'PyStemmer=={STEMMER_RELEASE}.*' in"
+            " the environment of every node and router, or declare the TEXT fields NOSTEM"
+        ) from None
     _installed_release()
 
     def stem(word: bytes) -> bytes:

@@ -4,9 +4,11 @@ import os
 import shutil
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
 import pytest
+from packaging.markers import Marker
 
 ROOT = Path(__file__).resolve().parents[2]
 TOOLS = (
@@ -189,3 +191,39 @@ def test_a_compiled_module_that_is_gone_is_made_again_and_one_without_a_source_g
         assert (
             "compiling node/engine" in prepare(checkout, tools, CC=shutil.which("true") or "/bin/true").stdout
         )
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("missing", "other"), [("lz4", "PyStemmer"), ("PyStemmer", "lz4")])
+def test_a_rare_library_that_cannot_be_installed_stops_nothing(
+    checkout: Path, missing: str, other: str
+) -> None:
+    python = checkout / ".venv/bin/python"
+    python.parent.mkdir(parents=True)
+    python.write_text(
+        '#!/bin/sh\ncase "$*" in\n'
+        f'  "- "*) exec {sys.executable} "$@" ;;\n'
+        f"  *requirements.txt) ! grep -q {missing} .venv/requirements.txt ;;\n"
+        f"  *install*{missing}*) exit 1 ;;\n"
+        '  *install*) echo "$*" >>installed ;;\n'
+        "esac\n"
+    )
+    python.chmod(0o755)
+    (checkout / ".venv/pyvenv.cfg").write_text(f"command = python3 -m venv {checkout}/.venv\n")
+    (checkout / ".venv/.built").write_text(f"{checkout} release\n")
+    done = prepare(checkout, Path(os.environ["PATH"]))
+    assert done.returncode == 0, done.stderr
+    assert f"could not install {missing}" in done.stdout
+    assert other in (checkout / "installed").read_text()
+
+
+@pytest.mark.parametrize("minor", range(11, 16))
+def test_pip_installs_the_rare_libraries_unasked_where_they_have_wheels(minor: int) -> None:
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    installed = {
+        each.partition(";")[0]
+        for each in project["dependencies"]
+        if ";" not in each or Marker(each.partition(";")[2]).evaluate({"python_version": f"3.{minor}"})
+    }
+    for extra in ("lz4", "stemming"):
+        assert installed.issuperset(project["optional-dependencies"][extra]) == (minor < 15)

@@ -5,8 +5,11 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
 from typing import Final
+
+from node.engine.data.rdb_values import SnapshotError
 
 MAGIC: Final = b"VCS"
 ENVELOPE: Final = MAGIC + bytes((1, 1, 0, 1))
@@ -14,11 +17,20 @@ PIECE_BYTES: Final = 256 << 10
 
 
 class CompressedRdb:
-    """Decompresses a file from its first byte on. The input may be split anywhere."""
+    """Decompresses a file from its first byte on. The input may be split anywhere.
+
+    Raises:
+        SnapshotError: the library is not installed.
+    """
 
     def __init__(self) -> None:
-        from lz4.frame import LZ4FrameDecompressor  # noqa: PLC0415  (few nodes ever need it)
-
+        try:
+            from lz4.frame import LZ4FrameDecompressor  # noqa: PLC0415  (few nodes ever need it)
+        except ImportError as error:
+            raise SnapshotError(
+                f"the snapshot is compressed with LZ4 ({error}): run {sys.executable} -m pip install lz4,"
+                " or have Valkey write it with rdbcompression yes"
+            ) from None
         self._frame = LZ4FrameDecompressor()
         self._envelope = b""
         self.rest = b""  # the input after the end of the frame

@@ -2,6 +2,7 @@
 
 import json
 import random
+import sys
 
 import cbor2
 import pytest
@@ -136,6 +137,13 @@ def test_a_compressed_file_is_complete_only_with_its_frame():
     ):
         with pytest.raises(SnapshotError, match=reason):
             loaded(damaged)
+
+
+def test_without_lz4_a_compressed_file_says_what_to_install(monkeypatch):
+    data = foreign.compressed(foreign.snapshot())
+    monkeypatch.setitem(sys.modules, "lz4.frame", None)
+    with pytest.raises(SnapshotError, match="pip install lz4"):
+        loaded(data)
 
 
 def test_damage_is_refused_or_gives_a_sound_value():
