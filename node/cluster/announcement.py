@@ -39,7 +39,7 @@ ANNOUNCED: Final = (
 PREFERRED: Final = "cluster-preferred-endpoint-type"
 _HOSTNAME: Final = re.compile(r"[A-Za-z0-9.-]*\Z")
 _SIOCGIFADDR: Final = 0x8915
-_ROUTES: Final = Path("/proc/net/route")
+_SHORT_LIVED: Final = 0x01 | 0x20  # IFA_F_TEMPORARY and IFA_F_DEPRECATED
 
 
 def announced(config: Config, kind: str, port: int = 0) -> SelfMeta:
@@ -177,17 +177,20 @@ def is_address(host: str) -> bool:
 
 def reachable(addresses: list[str]) -> str:
     """The first address that other machines can reach; a loopback address if there is none."""
-    everywhere = ""
+    wildcards = []
     for address in addresses:
         if not is_address(address):
             return address  # a name; it is looked up when the bus starts
         known = ipaddress.ip_address(address)
         if known.is_unspecified:
-            everywhere = everywhere or address
+            wildcards.append(address)
         elif not known.is_loopback:
             return address
-    if everywhere:
-        return _own_address(everywhere) or ("::1" if ":" in everywhere else "127.0.0.1")
+    for everywhere in wildcards:
+        if address := _own_address(everywhere):
+            return address
+    if wildcards:
+        return "::1" if ":" in wildcards[0] else "127.0.0.1"
     return addresses[0]
 
 
@@ -195,21 +198,31 @@ def _own_address(everywhere: str) -> str:
     """An address of this machine, preferably on the default route's interface; '' without a network."""
     if ":" in everywhere:
         return _own_ipv6()
-    names = [name for _, name in socket.if_nameindex()]
     outward = _default_interface()
-    for name in sorted(names, key=lambda each: each != outward):
+    for name in sorted(_interfaces(), key=lambda each: each != outward):
         address = _ipv4_of(name)
         if address and not ipaddress.ip_address(address).is_loopback:
             return address
     return ""
 
 
-def _default_interface() -> str:
+def _interfaces() -> list[str]:
     try:
-        rows = [line.split() for line in _ROUTES.read_text().splitlines()[1:]]
+        return [name for _, name in socket.if_nameindex()]
+    except OSError:  # glibc asks over netlink, which the systemd units forbid
+        return [row[0].partition(":")[0] for row in _kernel_table("dev")[2:]]
+
+
+def _kernel_table(name: str) -> list[list[str]]:
+    """The words of each line of a file in /proc/net; none if the kernel lacks it."""
+    try:
+        return [line.split() for line in Path("/proc/net", name).read_text().splitlines()]
     except OSError:
-        return ""
-    return next((row[0] for row in rows if len(row) > 2 and row[1] == "00000000"), "")
+        return []
+
+
+def _default_interface() -> str:
+    return next((row[0] for row in _kernel_table("route") if len(row) > 2 and row[1] == "00000000"), "")
 
 
 def _ipv4_of(interface: str) -> str:
@@ -224,11 +237,7 @@ def _ipv4_of(interface: str) -> str:
 
 
 def _own_ipv6() -> str:
-    try:
-        rows = [line.split() for line in Path("/proc/net/if_inet6").read_text().splitlines()]
-    except OSError:
-        return ""
-    everyone = (
-        str(ipaddress.IPv6Address(int(row[0], 16))) for row in rows if row[3] == "00"
-    )  # scope 00 is global
-    return next(everyone, "")
+    outward = {row[-1] for row in _kernel_table("ipv6_route") if row[1] == "00"} - {"lo"}
+    rows = [row for row in _kernel_table("if_inet6") if row[3] == "00"]  # scope 00 is global
+    rows.sort(key=lambda row: (row[5] not in outward, bool(int(row[4], 16) & _SHORT_LIVED)))
+    return str(ipaddress.IPv6Address(int(rows[0][0], 16))) if rows else ""

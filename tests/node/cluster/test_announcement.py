@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import errno
 import ipaddress
 import random
+import socket
 from pathlib import Path
 
 import pytest
 
+from chaos import hosts
 from client.ports import free_port
 from gossip.config import GossipConfig
 from gossip.service import Service
 from node.cluster.announcement import announced, parse_seeds, watch_announcement
 from node.config.config import Config, SetError, StartError
+from tests.cluster.namespaces import machines
 from tests.node.cluster.parts import lines, members
 
 BOTH = pytest.mark.parametrize("kind", ["node", "router"])
@@ -49,6 +53,25 @@ def test_members_to_join_are_named_as_cluster_nodes_shows_them() -> None:
 def test_nobody_is_sent_to_every_address(kind: str, bind: str) -> None:
     host = ipaddress.ip_address(announced(config(f"bind={bind}"), kind).host)
     assert not host.is_unspecified
+
+
+@pytest.mark.slow
+def test_all_addresses_mean_the_outward_one_without_netlink_and_without_ipv4(monkeypatch) -> None:
+    def as_under_the_unit():
+        raise OSError(errno.EAFNOSUPPORT, "no netlink")
+
+    monkeypatch.setattr(socket, "if_nameindex", as_under_the_unit)
+    with machines(1), hosts.inside(1):
+        for line in (
+            "addr add 2001:db8::1/64 dev eth0 nodad",
+            "addr add 2001:db8::2/64 dev eth0 nodad preferred_lft 0",
+            "addr add 2001:db8:1::1/64 dev lo",
+            "-6 route add default dev eth0",
+        ):
+            hosts.ip("-n", hosts.name(1), *line.split())
+        assert announced(config("bind=* -::*"), "node").host == hosts.host(1)
+        hosts.ip("-n", hosts.name(1), "-4", "addr", "flush", "dev", "eth0")
+        assert announced(config("bind=* -::*"), "node").host == "2001:db8::1"
 
 
 def test_others_are_sent_where_they_can_come() -> None:
