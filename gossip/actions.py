@@ -108,10 +108,12 @@ class DuplicateFound:
 class Removed:
     """Another member removed us from the cluster (see `MemberCore.depart`).
 
-    `incarnation` is the incarnation of the leave claim that it made in our name.
+    `incarnation` is the incarnation of the leave claim that it made in our name. `was_absent`: we were down
+    or cut off then, so all that we know of the cluster is outdated.
     """
 
     incarnation: int
+    was_absent: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -92,9 +92,17 @@ class DuplicateCheck:
                 first = records[0].meta.bus_address, records
                 nursery.cancel_scope.cancel()
 
+        async def ask_each_address(name: str, bus_port: int) -> None:
+            try:
+                with trio.move_on_after(self._config.connect_timeout_ms / 1000):
+                    for host in await resolve(name):
+                        nursery.start_soon(ask, (host, bus_port))
+            except OSError as error:
+                _log.debug("the seed %s has no address: %r", name, error)
+
         async with trio.open_nursery() as nursery:
             for address in dict.fromkeys(asked):
-                nursery.start_soon(ask, address)
+                nursery.start_soon(ask_each_address, *address)
         return first
 
     async def _fetch(self, address: Address, timeout_ms: int) -> tuple[MemberRecord, ...] | None:
@@ -105,7 +113,7 @@ class DuplicateCheck:
         frame_bytes_max = self._config.frame_bytes_max
         try:
             with trio.move_on_after(timeout_ms / 1000):
-                async with await connect((await resolve(address[0]), address[1])) as stream:
+                async with await connect(address) as stream:
                     await send_frame(stream, request)
                     reader = FrameReader(stream, frame_bytes_max)
                     _sender, (records, _registers) = await read_half(reader, self._codec, frame_bytes_max)

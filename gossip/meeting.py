@@ -13,7 +13,7 @@ later. The asker retries.
 
 A removed member is empty and alone too, but only an operator brings it back. The `--join` of a member that
 restarts may still name it, so it replies BUSY to such an automatic meeting. An asker that is empty and alone
-may still found a cluster with it.
+may still found a cluster with it, unless there are other seeds, which lead to the real cluster.
 
 Keeping the lower id makes two members that meet each other at the same moment choose the same cluster.
 """
@@ -39,6 +39,7 @@ class MeetingSide:
         replaced: a recovery has replaced it, so it takes no new members.
         removed: its only member was removed from another cluster.
         misplaced: its member runs among those of another cluster, which a new member is looking for.
+        has_several_seeds: its member's `join` names several members, as that of a new member then does.
     """
 
     cluster: str
@@ -48,6 +49,7 @@ class MeetingSide:
     replaced: bool = False
     removed: bool = False
     misplaced: bool = False
+    has_several_seeds: bool = False
 
     @property
     def free(self) -> bool:
@@ -69,12 +71,13 @@ def judge_meeting(asker: MeetingSide, answerer: MeetingSide, *, automatic: bool 
         return BUSY, "that member has the directory of another cluster than its neighbours"
     if answerer.moving:
         return BUSY, ""
+    may_found = asker.free and not answerer.has_several_seeds
+    if answerer.free and answerer.removed and automatic and not may_found:
+        return BUSY, "that member was removed from its cluster: CLUSTER MEET adds it again"
     if asker.free and answerer.free:
         return (ADOPT_MINE if answerer.cluster < asker.cluster else ADOPTING_YOURS), ""
     if asker.free:
         return ADOPT_MINE, ""
-    if answerer.free and answerer.removed and automatic:
-        return BUSY, "that member was removed from its cluster: CLUSTER MEET adds it again"
     if answerer.free:
         return ADOPTING_YOURS, ""
     return REFUSED, (

@@ -50,6 +50,7 @@ from gossip.actions import (
 from gossip.config import GossipConfig
 from gossip.detector import Detector
 from gossip.exchange import as_news, as_value
+from gossip.former_members import LEAP, LOST, REMOVED
 from gossip.member_role import MemberRole
 from gossip.members import PRESENT, MemberStatus
 from gossip.messages import (
@@ -75,7 +76,7 @@ from gossip.register import Action as RegisterAction
 from gossip.register import Change, Decided, Learned, Promised, ProposalFailed, RegisterError
 from gossip.register import PersistVotes as RegisterPersist
 from gossip.register import SendVote as RegisterSend
-from gossip.removal import LEAP, dismissal, farewell
+from gossip.removal import dismissal, farewell, is_counted_on
 from gossip.saved_state import SavedState
 from gossip.timer_alignment import on_beat
 from gossip.topology import SHARD_PREFIX, ShardView, Topology, is_shard_register
@@ -133,6 +134,7 @@ class MemberCore:
         rolled_back: our state file was an old copy. We no longer vote, and the driver must stop the process.
         role: the callbacks of the node or router that we run in.
         before_removal: the last topology of the cluster that removed us, until we join or found another.
+            None if we were absent, and so have no clients to redirect.
         roll_call: None unless our process is about to exit.
     """
 
@@ -167,6 +169,9 @@ class MemberCore:
         if saved_state.registers is not None:
             self.voting.restore(saved_state.registers)
         self.voting.registers.reserve()
+        self._saved_incarnation = saved_state.incarnation
+        for record in saved_state.former:
+            self.detector.members.former.add(record, now_ms)
         self.detector.resume(saved_state.members, now_ms)
         self.detector.actions()  # discarded: there are no observers yet
         self._from_state_file = frozenset(each.member for each in saved_state.members)
@@ -254,11 +259,16 @@ class MemberCore:
             self.meta.shard_id,
             max(self.config.lease_ms, self._forgot_until_ms - self._now_ms),
             self.meta.bus_address,
+            self.detector.members.former.aged(self._now_ms, REMOVED, LOST),
         )
+
+    def records(self) -> tuple[MemberRecord, ...]:
+        """Our own record, those of the listed members, and those of the removed ones."""
+        return self.detector.records() + self.detector.members.former.aged(self._now_ms, REMOVED)
 
     def half(self) -> tuple[tuple[MemberRecord, ...], tuple[RegisterNews, ...]]:
         """Our half of a state exchange."""
-        return self.detector.records(), as_news(self.voting.decided)
+        return self.records(), as_news(self.voting.decided)
 
     def meeting_side(self) -> meeting.MeetingSide:
         """Our cluster's side of a meeting, from the member list and the slot map alone."""
@@ -292,7 +302,9 @@ class MemberCore:
             PeerError: its content is invalid.
         """
         self._see(now_ms)
-        if self._is_removal(envelope.news):
+        if (removal := self._dismissal(envelope.news)) is not None:
+            needs_state = removal.was_absent and self.meta.shard_id
+            self._out.append(ExchangeWith(source) if needs_state else removal)
             return
         self.detector.receive(envelope, source, now_ms)
         message, sender = envelope.message, envelope.sender
@@ -325,12 +337,16 @@ class MemberCore:
     ) -> None:
         """Merges the other member's half of a state exchange."""
         self._see(now_ms)
-        if self._is_removal(records):
-            return
-        self.company = self.company or teller != self.id
         for news in registers:
             self.learn(news)
+        removal = self._dismissal(records)
+        if removal and not (removal.was_absent and is_counted_on(self.id, self._build(None, 0), records)):
+            self._out.append(removal)
+            return
+        self.company = self.company or teller != self.id
+        revision = self.detector.members.former.revision
         self.detector.merge(records, teller, now_ms)
+        self._unsaved |= self.detector.members.former.revision != revision
 
     def tick(self, now_ms: int) -> None:
         """Does the due work of every core.
@@ -484,15 +500,13 @@ class MemberCore:
     # -- removal: see removal.py -------------------------------------------------------------------------
 
     def dismiss(self, member_id: str, now_ms: int) -> bool:
-        """Announces a member's permanent removal to all, including that member. False if it is not listed."""
+        """Announces a member's permanent removal to all, including that member. False if it is unknown."""
         listed = self.detector.members.get(member_id)
-        if listed is None:
+        record = self.detector.members.former.get(member_id) if listed is None else listed.record(now_ms)
+        if record is None:
             return False
         self._see(now_ms)
-        if listed.status is not MemberStatus.LEFT:
-            record = MemberRecord(
-                "", listed.id, listed.incarnation, listed.meta, listed.offset, listed.serial
-            )
+        if record.status != "left":
             self.detector.merge((farewell(record),), self.id, now_ms)
         gone = self.detector.members.get(member_id)
         if gone is not None:
@@ -503,24 +517,22 @@ class MemberCore:
     def _lease_moved(self) -> None:
         self.role.lease_moved()
 
-    def _is_removal(self, claims: Iterable[Claim | MemberRecord]) -> bool:
-        """Whether these claims remove us from the cluster. If so, the rest of the message is ignored."""
-        at = dismissal(self.id, self.detector.incarnation, claims)
-        if at is None or not self.role.may_go():
-            return False
-        self._out.append(Removed(at))
-        return True
+    def _dismissal(self, claims: Iterable[Claim | MemberRecord]) -> Removed | None:
+        """Our removal, if these claims hold one that we do not refuse at once."""
+        removal = dismissal(self.id, self.detector.incarnation, self._saved_incarnation, claims)
+        return removal if removal is not None and (removal.was_absent or self.role.may_go()) else None
 
     def depart(self, removal: Removed, now_ms: int) -> bool:
         """Forgets all members and our shard after a removal. The caller must then `move` to a new cluster.
 
         Returns False if we have already departed, have refuted the removal, or our role must stay.
         """
-        if removal.incarnation <= self.detector.incarnation or not self.role.may_go():
+        if removal.incarnation <= self.detector.incarnation or not (removal.was_absent or self.role.may_go()):
             return False
         self._see(now_ms)
-        last = self.fresh_topology()
-        self.before_removal = last.with_members([replace(last.members[self.id], shard_id="")])
+        if not removal.was_absent:
+            last = self.fresh_topology()
+            self.before_removal = last.with_members([replace(last.members[self.id], shard_id="")])
         self.detector.members.clear()
         self.update_meta(replace(self.meta, shard_id=""), now_ms)
         # Refute the removal locally. With an incarnation above it, we can later join a cluster again.

@@ -16,6 +16,7 @@ A dead or departed member stays listed for a while, so that operators see it and
 becomes a tombstone, which holds only the id and incarnation and keeps late claims from reviving it. Both
 lists are bounded. Exchanges and the state file say for how long a member has been dead. Otherwise its time
 would begin anew at each member that learns of it, and they would teach it to each other for ever.
+What must outlast a tombstone is in former_members.py.
 """
 
 from collections import OrderedDict
@@ -24,6 +25,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Final
 
+from gossip.former_members import FormerMembers
 from gossip.messages import Alive, Dead, Left, MemberClaim, MemberRecord, Meta, Suspect
 from gossip.suspicion import LocalError, Suspicion
 
@@ -254,6 +256,7 @@ class Members:
         dead_keep_ms: int,
     ) -> None:
         self.me = me
+        self.former = FormerMembers()
         self._suspicion_of = suspicion_of
         self._members_max = members_max
         self._tombstones_max = tombstones_max
@@ -299,9 +302,9 @@ class Members:
         return MemberStatus.BURIED if member in self._tombstones else MemberStatus.UNKNOWN
 
     def burial_of(self, member: str) -> Left | None:
-        """The claim that a buried member must refute to be listed again; None for any other."""
-        tombstone = self._tombstones.get(member)
-        return None if tombstone is None else Left(member, tombstone.incarnation)
+        """The claim that a buried or removed member must refute to be listed again; None for any other."""
+        incarnation = self._incarnation_of(member)
+        return None if incarnation < 0 or member in self._listed else Left(member, incarnation)
 
     # -- events -----------------------------------------------------------------------------------------
 
@@ -347,6 +350,8 @@ class Members:
                 )
                 if is_new and member in self._listed:
                     self._listed[member].earlier_ms = dead_ms
+        elif status == "left" and member not in self._listed:
+            self.former.add(MemberRecord(status, member, incarnation, claim.meta, -1, 0, dead_ms), now_ms)
         elif status == "left":
             changes.append(self.claim(Left(member, incarnation), now_ms))
         else:
@@ -366,6 +371,7 @@ class Members:
         self._listed.clear()
         self._suspects.clear()
         self._tombstones.clear()
+        self.former.clear()
         self._present = 0
 
     def tick(self, now_ms: int, keep: Callable[[str], bool]) -> list[Change]:
@@ -408,7 +414,7 @@ class Members:
         if listed is not None:
             return listed.incarnation
         tombstone = self._tombstones.get(member)
-        return -1 if tombstone is None else tombstone.incarnation
+        return max(self.former.removal_of(member), -1 if tombstone is None else tombstone.incarnation)
 
     def _happen(
         self, member: str, event: MemberEvent, now_ms: int, claim: MemberClaim, *, meta: Meta | None = None
@@ -453,6 +459,7 @@ class Members:
             raise LocalError(f"the claim {transition.claim} needs a meta")
         incarnation = transition.claim.incarnation
         if member not in self._listed:
+            self.former.discard(member)
             self._listed[member] = Member(member, transition.before, incarnation, meta, transition.now_ms)
 
         listed = self._listed[member]
@@ -486,7 +493,8 @@ class Members:
         transition.spread = transition.claim
 
     def _bury(self, transition: _Transition) -> None:
-        self._listed.pop(transition.member, None)
+        listed = self._listed.pop(transition.member)
+        self.former.add(listed.record(transition.now_ms), transition.now_ms)
         self._tombstones.pop(transition.member, None)
         if len(self._tombstones) >= self._tombstones_max:
             self._tombstones.popitem(last=False)

@@ -343,7 +343,7 @@ class Membership(ABC):
         self.carry_out()
 
     def forget(self, member_id: str) -> bool:
-        """Announces a member's permanent removal (see removal.py). Returns False if it is not listed.
+        """Announces a member's permanent removal (see removal.py). Returns False if it is unknown.
 
         Registers that name the member are not changed, so change them first (`Service.remove`).
         """

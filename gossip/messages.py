@@ -152,7 +152,8 @@ class MemberRecord:
         status: 'alive', 'suspect', 'dead' or 'left'.
         offset: the member's last known replication offset; -1 if unknown.
         serial: the highest known serial of its state file.
-        dead_ms: for how long it has been dead; 0 if it is not, and from versions before 0.9.
+        dead_ms: for how long it has been dead; 0 if it is not, and from versions before 0.9. For a
+            removed member that is no longer listed, the age of this record.
     """
 
     status: str

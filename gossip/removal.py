@@ -15,6 +15,11 @@ In its own cluster it continues with an incarnation above the leap. To rejoin, i
 member. A member may also refuse its removal, for example if it was just elected. It then refutes the leave
 claim like any accusation.
 
+A member that was down or cut off may still take itself for a primary, so its own opinion does not count. It
+asks for the cluster's state, and stays only if that still counts on its copy. It knows that it was absent if
+the claim is about an earlier run, or has two leaps, which a remover takes for a dead member. The others
+remember the claim for its return (former_members.py).
+
 Rejected: banning its id for a while, as Redis does. Here any unknown sender triggers a state exchange, so the
 member would be back when the ban ended.
 """
@@ -23,26 +28,28 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import replace
-from typing import Final
 
+from gossip.actions import Removed
+from gossip.former_members import LEAP
 from gossip.messages import Claim, Left, MemberRecord
 from gossip.saved_state import SavedState
 from gossip.topology import MemberView, Topology
 
-LEAP: Final = 1 << 32
-"""Larger than any incarnation reached in normal operation. 2 ** 30 leaps fit below INCARNATION_MAX."""
-
 
 def farewell(record: MemberRecord) -> MemberRecord:
     """The claim that is gossiped about a removed member."""
-    return replace(record, status="left", incarnation=record.incarnation + LEAP)
+    leaps = 2 if record.status == "dead" else 1
+    return replace(record, status="left", incarnation=record.incarnation + leaps * LEAP, dead_ms=0)
 
 
-def dismissal(me: str, incarnation: int, claims: Iterable[Claim | MemberRecord]) -> int | None:
-    """The incarnation of a leave claim that another member made in our name; None if there is none.
+def dismissal(
+    me: str, incarnation: int, saved_incarnation: int, claims: Iterable[Claim | MemberRecord]
+) -> Removed | None:
+    """Our removal, if another member has made a leave claim in our name.
 
     Args:
         incarnation: our own incarnation. The remover may have known a slightly older one.
+        saved_incarnation: the last one of our previous run.
     """
     for each in claims:
         if not isinstance(each, (Left, MemberRecord)) or (
@@ -50,8 +57,25 @@ def dismissal(me: str, incarnation: int, claims: Iterable[Claim | MemberRecord])
         ):
             continue
         if each.member == me and each.incarnation > incarnation + LEAP // 2:
-            return each.incarnation
+            known = each.incarnation - LEAP
+            was_dead = known > incarnation + LEAP // 2
+            return Removed(each.incarnation, was_absent=was_dead or known <= saved_incarnation)
     return None
+
+
+def is_counted_on(me: str, topology: Topology, records: Iterable[MemberRecord]) -> bool:
+    """Whether we lead slots, or are in sync with a primary that is down or has no data.
+
+    Args:
+        topology: with the newest registers.
+        records: of a member that was not absent.
+    """
+    with_data = {each.member for each in records if each.status == "alive" and each.offset >= 0}
+    return any(
+        me in (shard.primary, *shard.in_sync) and shard.primary not in with_data
+        for shard in topology.shards.values()
+        if topology.ranges_of(shard.id)
+    )
 
 
 def was_removed(saved_state: SavedState) -> bool:
@@ -59,7 +83,7 @@ def was_removed(saved_state: SavedState) -> bool:
 
     Such a member must not join by itself, even though its command line may still name seeds.
     """
-    return saved_state.incarnation >= LEAP and not saved_state.members
+    return saved_state.incarnation >= LEAP and not saved_state.members and not saved_state.former
 
 
 def voters_without(member_id: str, topology: Topology) -> tuple[str, ...] | None:

@@ -7,6 +7,7 @@
     shard_id                the shard whose data it holds
     lease_ms                how long the leases that its voter granted may run
     address                 its bus address; absent in files of versions before 0.6.0
+    former                  the removed and the lost members; absent before 0.10.0
 
 The shell writes it to disk before it sends any message that depends on it (state_writer.py, state.py). The
 simulator keeps it in memory.
@@ -32,6 +33,7 @@ class SavedState:
         shard_id: its shard, which a replica rejoins; '' for none.
         lease_ms: how long after a restart the leases that its voter granted may still run; 0 for none.
         address: the bus address that it announced; None if unknown.
+        former: see former_members.py.
     """
 
     fresh: bool
@@ -43,6 +45,7 @@ class SavedState:
     shard_id: str = ""
     lease_ms: int = 0
     address: Address | None = None
+    former: tuple[MemberRecord, ...] = ()
 
     def to_plain(self) -> dict[str, Plain]:
         """The state file's content."""
@@ -55,6 +58,7 @@ class SavedState:
             "shard_id": self.shard_id,
             "lease_ms": self.lease_ms,
             "address": self.address,
+            "former": tuple(record_to_plain(record) for record in self.former),
         }
 
     @classmethod
@@ -83,8 +87,16 @@ class SavedState:
                 address = host, port
             case _:
                 raise MessageError("its address is no host and port")
-        try:
-            records = tuple(record_from_plain(item) for item in members)
-        except PeerError as error:
-            raise MessageError(str(error)) from error
-        return cls(False, member_id, cluster_id, incarnation, records, registers, shard_id, lease_ms, address)
+        records, former = _records(members), _records(state.get("former", ()))
+        return cls(
+            False, member_id, cluster_id, incarnation, records, registers, shard_id, lease_ms, address, former
+        )
+
+
+def _records(items: Plain) -> tuple[MemberRecord, ...]:
+    if not isinstance(items, tuple):
+        raise MessageError("its members are no list")
+    try:
+        return tuple(record_from_plain(item) for item in items)
+    except PeerError as error:
+        raise MessageError(str(error)) from error

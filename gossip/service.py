@@ -67,12 +67,13 @@ from gossip.messages import (
     RegisterRound,
     TunnelHello,
 )
-from gossip.pacing import SMALL_CLUSTER, pause_ms, without_repeats
+from gossip.pacing import SMALL_CLUSTER, without_repeats
 from gossip.recovery_register import RECOVERY_REGISTER
 from gossip.register import Change, ChangeRefused, Learned, NoMajority, RegisterError
 from gossip.removal import voters_without, was_removed
 from gossip.repeats import Repeats
 from gossip.sealing import PLAIN, Keyring, Seal
+from gossip.seed_search import SeedSearch
 from gossip.state import Encryption, StateError
 from gossip.state_writer import StateWriter
 from gossip.tcp_exchanges import ExchangeHost, MeetRefused, TcpExchanges
@@ -97,7 +98,6 @@ BUS_PORT_OFFSET: Final = 10_000
 DATAGRAMS_PER_TURN: Final = 64  # about 4 ms of work
 TURNS_MAX: Final = 16  # after this many turns the timers run, even if more datagrams wait
 BACKLOG_MIN: Final = 128  # datagrams
-JOIN_PAUSES: Final = 3  # see pacing.py
 LOG_PAUSE_MS: Final = 10_000
 NOT_ADMITTED: Final = "its address is not allowed on the cluster bus (cluster-allow)"
 REPLACED: Final = "it belongs to the cluster that a recovery has replaced with ours"
@@ -138,9 +138,8 @@ class Service(Membership):
             state file, if there is one. Host and ports always come from here.
         directory: holds grapevine-state.msgpack. It is locked while this object lives.
         rng: the random source of the cores. The ids of a first start come from the operating system instead.
-        join: `(host, bus port)` of the members to join through. They are tried in turn until we get a message
-            from another member of our cluster. With several seeds, we are `forming` and keep meeting them
-            until our cluster has slots.
+        join: `(host, bus port)` of the members to join through (seed_search.py). With several seeds, we are
+            `forming` until our cluster has slots.
         keyring: the keys that encrypt messages; see `use_keys`.
         encryption: encrypts the state file; None if it is plain.
     Raises:
@@ -159,6 +158,8 @@ class Service(Membership):
         encryption: Encryption | None = None,
     ) -> None:
         self.join = tuple(join)
+        self.has_several_seeds = len(self.join) > 1
+        """Also set when one name turns out to stand for several machines."""
         self.join_error: str | None = None
         """Why joining was refused, if it was; it is not tried again then."""
         self.misplaced = False
@@ -205,7 +206,7 @@ class Service(Membership):
         """An error that the driving task must raise to stop this member."""
         self._pending: dict[int, _Pending] = {}
         self._left = False
-        self.forming: Callable[[], bool] = lambda: len(self.join) > 1 and not self.topology.ranges()
+        self.forming: Callable[[], bool] = self._is_forming
         """Whether our cluster is still being formed by members that started together.
 
         Until a slot is assigned, each of them may switch clusters as if it were alone, so all end up in one.
@@ -369,6 +370,7 @@ class Service(Membership):
         lives = self.core.detector.members.status_of(member_id) in PRESENT
         self.forget(member_id)
         if not lives:
+            self.save_soon()
             return
         with trio.move_on_after(DENIAL_MS / 1000):
             while self.core.detector.members.status_of(member_id) not in PRESENT:
@@ -398,7 +400,14 @@ class Service(Membership):
         """
         if self._conversations is None:
             raise OSError("the cluster bus is not running: start the service first")
-        return await self._conversations.meet((await resolve(host), bus_port))
+        conversations = self._conversations
+        *others, last = await resolve(host, like=self.core.meta.host)
+        for address in others:
+            try:
+                return await conversations.meet((address, bus_port))
+            except (OSError, trio.TooSlowError, PeerError) as error:
+                _log.info("cannot meet %s at %s, trying its next address: %r", host, address, error)
+        return await conversations.meet((last, bus_port))
 
     # -- running ----------------------------------------------------------------------------------------
 
@@ -414,9 +423,12 @@ class Service(Membership):
                 another process runs as this member.
         """
         with closing(self._state_writer), names_in_logs(lambda: self.core.topology.members):
-            host = await resolve(self.core.meta.host)
+            # A name in `bind` means its first IPv4 address, as for the client ports.
+            bind = [(await resolve(each))[0] for each in self._me.bind or (self.core.meta.host,)]
+            hosts = await resolve(self.core.meta.host, like=bind[0])
+            host = next((each for each in hosts if each in bind), hosts[0])
             await self._refuse_duplicate((host, self.bus_port))
-            listeners = await self._bind(self._me.bind or (host,), host)
+            listeners = await self._bind(bind, host)
             try:
                 self.core.update_meta(replace(self.core.meta, host=host), boottime_ms())
                 await self._state_writer.save(self.core.saved_state)
@@ -427,7 +439,8 @@ class Service(Membership):
                     )
                     nursery.start_soon(self._drive)
                     nursery.start_soon(self._write)
-                    nursery.start_soon(self._join)
+                    search = SeedSearch(self, self._conversations, Random(self._rng.getrandbits(64)))
+                    nursery.start_soon(search.run)
                     nursery.start_soon(self._go_when_removed)
                     nursery.start_soon(trio.serve_listeners, self._conversations.converse, listeners)
                     self.core.start(boottime_ms())
@@ -457,12 +470,11 @@ class Service(Membership):
         if other is not None:
             raise self._state_writer.duplicate(other)
 
-    async def _bind(self, bind: tuple[str, ...], announced: str) -> list[trio.SocketListener]:
+    async def _bind(self, bind: list[str], announced: str) -> list[trio.SocketListener]:
         """Listens on the `bind` addresses of the announced address's family. Members use no other."""
         port = self._me.bind_port or self.bus_port
-        addresses = [await resolve(address) for address in bind]
         family = family_of(announced)
-        addresses = [address for address in addresses if family_of(address) is family] or addresses
+        addresses = [address for address in bind if family_of(address) is family] or bind
         listeners: list[trio.SocketListener] = []
         try:
             for address in addresses:
@@ -492,7 +504,7 @@ class Service(Membership):
         return ExchangeHost(
             codec=self._codec,
             speak=self.core.detector.envelope,
-            records=self.core.detector.records,
+            records=self.core.records,
             registers=lambda: as_news(self.core.voting.decided),
             take=self._take,
             meeting_side=self._meeting_side,
@@ -737,23 +749,13 @@ class Service(Membership):
 
     # -- joining ----------------------------------------------------------------------------------------
 
-    async def _join(self) -> None:
-        """Joins through the seeds, until we get a message from another member of our cluster."""
-        conversations = self._conversations
-        assert conversations is not None
-        # Members that we know will answer first. That spares the seed an exchange with all that start.
-        if wait_ms := JOIN_PAUSES * pause_ms(len(self.core.detector.members)):
-            await trio.sleep(wait_ms / 1000)
-        if len(self.join) > 1:
-            await conversations.gather(self.seeds, self.forming, self._is_member)
-        self.join_error = await conversations.join(self.seeds, lambda: self.core.company)
-
-    def _is_member(self, bus: Address) -> bool:
-        members = self.topology.members.values()
-        return any(each.status == "alive" and (each.host, each.bus_port) == bus for each in members)
+    def _is_forming(self) -> bool:
+        return bool(self.join) and self.has_several_seeds and not self.topology.ranges()
 
     def _meeting_side(self) -> MeetingSide:
-        meeting_side = replace(self.core.meeting_side(), misplaced=self.misplaced)
+        meeting_side = replace(
+            self.core.meeting_side(), misplaced=self.misplaced, has_several_seeds=self.has_several_seeds
+        )
         return replace(meeting_side, alone=True) if self.forming() else meeting_side
 
     async def _wait_next_change(self) -> None:
@@ -780,6 +782,7 @@ class Service(Membership):
             if removal is None or not self.core.depart(removal, boottime_ms()):
                 continue
             _log.warning("this member was removed from cluster %s: it is alone now", self.cluster_id)
+            self.join = ()
             self.carry_out()
             self.core.role.removed()
             await self._move(secrets.token_hex(ID_BYTES), (), VoterSet(1, (self.id,)), {})

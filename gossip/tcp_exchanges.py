@@ -1,4 +1,4 @@
-"""Conversations over TCP: meeting, joining, exchanging state, fetching registers. Part of the trio shell.
+"""Conversations over TCP: meeting, exchanging state, fetching registers. Part of the trio shell.
 
     asker                                     answerer
       | -- Meet ------------------------------> |   judge_meeting decides
@@ -41,7 +41,7 @@ from gossip.messages import (
     RegisterNews,
     RegisterRound,
 )
-from gossip.transport import FrameReader, connect, resolve, send_frame
+from gossip.transport import FrameReader, connect, send_frame
 from gossip.tunnels import Tunnels
 from gossip.views import check_content
 from gossip.votes import VOTERS, MessageError, Value, VoterSet
@@ -50,8 +50,6 @@ ALL_REGISTERS: Final = "*"
 EXCHANGES_MAX: Final = 8
 JOBS_WAITING_MAX: Final = 32
 MEETING_PAUSE_MS: Final = 250
-JOIN_PAUSE_MS: Final = 250
-JOIN_PAUSE_MAX_MS: Final = 2_000
 
 Job: TypeAlias = Callable[[Address], Awaitable[None]]
 Half: TypeAlias = tuple[tuple[MemberRecord, ...], tuple[RegisterNews, ...]]
@@ -192,51 +190,6 @@ class TcpExchanges:
                     _log.debug("meeting %s:%d: %s", *address, reason)
                     await trio.sleep(MEETING_PAUSE_MS / 1000 * self._rng.random())
 
-    async def join(self, seeds: list[Address], has_company: Callable[[], bool]) -> str | None:
-        """Meets the `seeds` (bus addresses) in turn, until another member of our cluster has contacted us.
-
-        Returns None then, or the reason for a refusal. A refusal is not retried, because it needs an
-        operator.
-        """
-        pause_ms, logged = JOIN_PAUSE_MS, False
-        while seeds and not has_company():
-            for host, bus_port in seeds:
-                try:
-                    await self.meet((await resolve(host), bus_port), automatic=True)
-                except MeetRefused as error:
-                    _log.error("cannot join through %s, bus port %d: %s", host, bus_port, error)
-                    return str(error)
-                except (OSError, trio.TooSlowError, PeerError) as error:
-                    level = logging.DEBUG if logged or pause_ms < JOIN_PAUSE_MAX_MS else logging.WARNING
-                    _log.log(level, "cannot join through %s, bus port %d yet: %r", host, bus_port, error)
-                if has_company():
-                    return None
-            logged = pause_ms == JOIN_PAUSE_MAX_MS
-            await trio.sleep(pause_ms / 1000 * (0.5 + self._rng.random()))
-            pause_ms = min(JOIN_PAUSE_MAX_MS, pause_ms * 2)
-        return None
-
-    async def gather(
-        self, seeds: list[Address], forming: Callable[[], bool], is_member: Callable[[Address], bool]
-    ) -> None:
-        """Meets each seed that is not in our cluster, repeatedly, for as long as the cluster is `forming`.
-
-        Members that start at the same time find different seeds first, and so begin as several groups.
-        """
-        pause_ms, logged = JOIN_PAUSE_MS, set()
-        while forming():
-            for seed in seeds:
-                try:
-                    address = (await resolve(seed[0]), seed[1])
-                    if forming() and not is_member(address):
-                        await self.meet(address, automatic=True)
-                except (MeetRefused, OSError, trio.TooSlowError, PeerError) as error:
-                    if pause_ms == JOIN_PAUSE_MAX_MS and seed not in logged:
-                        logged.add(seed)
-                        _log.warning("cannot join through %s, bus port %d yet: %r", *seed, error)
-            await trio.sleep(pause_ms / 1000 * self._rng.random())
-            pause_ms = min(JOIN_PAUSE_MAX_MS, pause_ms * 2)
-
     def _meeting_side(self) -> meeting.MeetingSide:
         meeting_side = self._host.meeting_side()
         return replace(
@@ -247,6 +200,8 @@ class TcpExchanges:
 
     async def _meet(self, address: Address, automatic: bool) -> str:
         ours = self._meeting_side()
+        if ours.removed and automatic:
+            raise PeerError("cluster", "this member was removed from its cluster")
         if ours.replaced:
             raise MeetRefused(f"this member {meeting.REPLACED}")
         async with await self._connect(address) as stream:

@@ -43,9 +43,11 @@ def family_of(host: str) -> socket.AddressFamily:
     return socket.AF_INET6 if ipaddress.ip_address(host).version == 6 else socket.AF_INET
 
 
-async def resolve(host: str) -> str:
-    """The first IP address of `host`; itself when it is one already.
+async def resolve(host: str, *, like: str = "0.0.0.0") -> list[str]:
+    """All IP addresses of `host`, at least one; itself when it is one already.
 
+    Args:
+        like: an IP address. Those of its family come first.
     Raises:
         OSError: it cannot be resolved.
     """
@@ -56,8 +58,9 @@ async def resolve(host: str) -> str:
             found = await trio.socket.getaddrinfo(host, None, type=socket.SOCK_DGRAM)
         except UnicodeError:
             raise OSError(f"{host!a} is not a host name") from None
-        return str(found[0][4][0])
-    return host
+        addresses = dict.fromkeys(str(each[4][0]) for each in found)
+        return sorted(addresses, key=lambda each: (":" in each) != (":" in like))
+    return [host]
 
 
 @lru_cache(maxsize=4096)

@@ -287,8 +287,7 @@ class Router:
             stack.enter_context(memcached.bound())
             if carries:
                 self.ports.protocol = ProxyPort(self.proxy)
-            is_removed = self.cluster.health.is_removed
-            beside = [] if is_removed else self._bind_proxy_ports(stack)
+            beside = self._bind_proxy_ports(stack)
             async with trio.open_nursery() as nursery:
                 cluster_users = ClusterUsers(self.users, self.service, searches=self.searches)
                 await nursery.start(stop_on_signals, lambda _name, hurry: self.stop(now=hurry))
@@ -318,8 +317,6 @@ class Router:
                 self.ports.open()
                 for listener, protocol in beside:
                     self.ports.open_beside(self.pump, listener, protocol)
-                if is_removed:
-                    nursery.start_soon(self._open_proxy_ports_as_member, stack)
                 if memcached.wanted:
                     memcached.open(MemcachedProxyPort(self.proxy, self.engine, self.config, self.users))
                 nursery.start_soon(self._watch_ports)
@@ -366,14 +363,6 @@ class Router:
             for listener in stack.enter_context(listening(self.config, name))
         ]
 
-    async def _open_proxy_ports_as_member(self, stack: ExitStack) -> None:
-        """A removed router could only answer errors. A refused connection sends clients to the next one."""
-        log.warning("this router was removed: its proxy ports stay closed until it meets a cluster")
-        while self.cluster.health.is_removed:
-            await self.service.wait_changed(self.service.topology.version)
-        for listener, protocol in self._bind_proxy_ports(stack):
-            self.ports.open_beside(self.pump, listener, protocol)
-
     async def _console(self, nursery: trio.Nursery) -> "dict[str, Page]":
         """Starts the console and returns its pages, if `http-port` is set."""
         if self._start_console is None or not self.config.integer("http-port"):
@@ -419,7 +408,7 @@ class Router:
             await self.service.wait_changed(self._install_routes())
 
     async def _watch_ports(self) -> None:
-        """Until the stop: lets a launcher keep the ports, and turns clients away while it is cut off."""
+        """Until the stop: lets a launcher keep the ports, and turns clients away if cut off or removed."""
         health, looks = self.cluster.health, 0
         while not self._stop.is_set():
             now_ms = boottime_ms()
@@ -429,7 +418,8 @@ class Router:
             looks = looks + 1 if is_cut_off else 0
             backlog = self.config.integer("tcp-backlog") or BACKLOG
             KEPT.deposit()
-            self._cut_off.review(is_cut_off=looks >= CUT_OFF_LOOKS, backlog=backlog)
+            has_no_cluster = health.is_removed and not health.only_redirects
+            self._cut_off.review(is_cut_off=looks >= CUT_OFF_LOOKS or has_no_cluster, backlog=backlog)
             await trio.sleep((next_beat_ms(now_ms, IDLE_BEAT_MS) - now_ms) / 1000)
 
     async def _tick(self) -> None:

@@ -90,7 +90,8 @@ class PeerSearch:
 
         async def look_up(name: str) -> None:
             try:
-                found.add(await resolve(name))
+                # A pod has one address of each family, and its bus listens in the family that ours does.
+                found.add((await resolve(name, like=self._service.core.meta.host))[0])
             except OSError as error:  # the pod does not exist, or is not in DNS yet
                 log.debug("%s: %s", name, error)
 

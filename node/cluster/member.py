@@ -9,10 +9,13 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, nullcontext
 from typing import Protocol
+from urllib.parse import quote
 
 import trio
 
 from client.inspection.placement import Place, failure_domains, shared_domains
+from gossip.former_members import LOST, REMOVED
+from gossip.members import MemberStatus
 from gossip.service import Service
 from gossip.topology import Topology
 from node.cluster.health import ClusterHealth
@@ -89,6 +92,7 @@ class ClusterMember:
             self._about_nodes = [*self._voter_fields(), *self._placement_fields()]
             self._described = topology
         yield from self._about_routers
+        yield from self._former_fields()
         if self.health.is_removed:
             yield "grapevine_removed", 1
         if (wish := topology.wish) is not None and wish.spare and wish.asked is None:
@@ -108,6 +112,17 @@ class ClusterMember:
             yield "grapevine_routers_tls", ",".join(named)
         down = sorted(f"{each.id}@{each.host}:{each.port}" for each in routers if each.status == "dead")
         yield "grapevine_routers_down", ",".join(down)
+
+    def _former_fields(self) -> Iterator[tuple[str, object]]:
+        """For `grapevine remove`: the members that it can still remove, and where it has begun."""
+        members = self.service.core.detector.members
+        if lost := members.former.with_status(LOST):
+            named = sorted(f"{each.member}@{each.meta.host}:{each.meta.port}" for each in lost)
+            yield "grapevine_members_lost", ",".join(named)
+        removed = [each.meta for each in members.all_gone() if each.status is MemberStatus.LEFT]
+        removed += [each.meta for each in members.former.with_status(REMOVED)]
+        if names := {name for each in removed for name in (each.host, each.machine) if name}:
+            yield "grapevine_removed_from", ",".join(sorted(quote(name, safe=":") for name in names))
 
     def _placement_fields(self) -> Iterator[tuple[str, object]]:
         """At a primary with slots: whether one machine or zone has all copies of its shard."""

@@ -127,6 +127,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             lambda: self.wake(),  # noqa: PLW0108 (it is set later)
         )
         self.files = DataFiles()
+        self._was_removed_while_loading = False
         self.wake: Callable[[], None] = lambda: None
         self.on_route: Callable[[], None] = lambda: None
         self.background_jobs, self._migrate = background_jobs, migrate
@@ -226,6 +227,9 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             self._lead_data()
         elif self.election.is_returning or not self.is_replica:
             self.replication.stand_by(withheld=self.election.is_returning)
+        if self._was_removed_while_loading and self.election.state == "alone":
+            self.replication.data.discard()
+        self._was_removed_while_loading = False
         self.route()
         self.wake()
 
@@ -491,11 +495,15 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         )
 
     def removed(self) -> None:
-        when_open(self.forget_shard)
+        if self.copy.is_loading:
+            self._was_removed_while_loading = True
+            return
+        was_absent = self.service.core.before_removal is None
+        when_open(partial(self.forget_shard, is_deposed=was_absent))
 
-    def forget_shard(self) -> None:
-        """Cleans up after this node has left its shard. A former replica deletes its copy."""
-        was_replica = self.replication.is_replica
+    def forget_shard(self, *, is_deposed: bool = False) -> None:
+        """Cleans up after this node has left its shard. A replica or a deposed primary deletes its copy."""
+        was_replica = self.replication.is_replica or is_deposed
         self.observe()
         if was_replica:
             self._lead_data()  # ends the stream, even if our topology does not show yet that we have left

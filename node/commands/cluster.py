@@ -379,9 +379,17 @@ def forget(session: Session, args: list[bytes]) -> Reply:
     cluster of its own, and can rejoin with CLUSTER MEET."""
     member = _member(session)
     topology = member.topology
-    view = topology.members.get(shown(args[2]).lower())
+    member_id = shown(args[2]).lower()
+    view = topology.members.get(member_id)
+
+    async def remove() -> Reply:
+        await member.service.remove(member_id)
+        return OK
+
     if view is None:
-        raise CommandError(f"ERR Unknown node {shown(args[2])}")
+        if member.service.core.detector.members.former.get(member_id) is None:
+            raise CommandError(f"ERR Unknown node {shown(args[2])}")
+        return member.background_jobs.start(session, remove)
     if view.id == member.id:
         raise CommandError("ERR I tried hard but I can't forget myself...")
     mine = topology.shards.get(shard_id_of(topology, member.id))
@@ -403,11 +411,6 @@ def forget(session: Session, args: list[bytes]) -> Reply:
                 f"ERR not applied: the master of {view.id} is unavailable, so this replica may have the last"
                 " copy of its slots"
             )
-
-    async def remove() -> Reply:
-        await member.service.remove(view.id)
-        return OK
-
     return member.background_jobs.start(session, remove)
 
 

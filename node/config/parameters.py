@@ -508,7 +508,8 @@ CLUSTER_PARAMETERS = (
         "join", _TEXT, "", runtime=False, grapevine_only=True, per_process=True,
         doc="Members of the cluster to join, as `host:port` with their client ports, separated by commas or"
         " spaces. Add `@bus-port` for a member with a `cluster-port`. All members can have the same list, and"
-        " start in any order (docs/operate/several-machines.md). Empty: this member starts a new cluster.",
+        " start in any order (docs/operate/several-machines.md). Every address of a name is tried, also"
+        " later while a member is missing. Empty: this member starts a new cluster.",
     ),
     Parameter(
         "spread-databases", DatabaseNumbers(), "", grapevine_only=True,

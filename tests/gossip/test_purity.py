@@ -14,6 +14,7 @@ SHELLS = (
     "service",
     "transport",
     "tcp_exchanges",
+    "seed_search",
     "tunnels",
     "duplicate_check",
     "kernel",

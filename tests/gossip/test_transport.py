@@ -85,8 +85,8 @@ def test_no_network_error_stops_the_datagrams(code: int, pair: tuple[Datagrams, 
 
 
 async def test_names_are_resolved_and_addresses_kept() -> None:
-    assert await resolve("10.1.2.3") == "10.1.2.3"
-    assert family_of(await resolve("localhost")) in (socket.AF_INET, socket.AF_INET6)
+    assert await resolve("10.1.2.3") == ["10.1.2.3"]
+    assert family_of((await resolve("localhost"))[0]) is socket.AF_INET
 
 
 async def test_frames_come_back_however_they_were_cut() -> None:

@@ -43,7 +43,7 @@ class Village:
         self, name: str, *, join: str | None = None, kind: str = "node", zone: str = ""
     ) -> Service:
         port = self.ports.setdefault(name, free_port() + BUS_OFFSET)
-        seeds = [("127.0.0.1", self.ports[join])] if join else []
+        seeds = [("127.0.0.1", self.ports[each]) for each in (join or "").split()]
         meta = SelfMeta("127.0.0.1", port - BUS_OFFSET, bus_port=port, kind=kind, zone=zone)
         directory = self.directory / name
         service = Service(self.config, meta, directory, Random(name), join=seeds, keyring=self.keyring)

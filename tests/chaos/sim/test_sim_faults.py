@@ -12,8 +12,8 @@ from chaos.sim.network import Network, Weather
 from chaos.sim.process import CLUSTER_ID
 from chaos.sim.run import options_of, run
 from chaos.sim.scenario import KINDS, Fault
+from gossip.former_members import LEAP
 from gossip.members import MemberStatus
-from gossip.removal import LEAP
 from gossip.topology import SLOTS_REGISTER
 
 WITHIN_MS = 12_000

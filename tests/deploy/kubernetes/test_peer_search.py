@@ -21,9 +21,9 @@ class Pods:
         self._nursery, self._directory, self._port = nursery, directory, free_port()
         self.lookups, self.advised = 0, set()
 
-    async def resolve(self, name):
+    async def resolve(self, name, like):
         self.lookups += 1
-        return f"127.0.0.{int(name[5:-5]) + 2}"
+        return [f"127.0.0.{int(name[5:-5]) + 2}"]
 
     async def start(self, number, *, founds=False):
         me = SelfMeta(f"127.0.0.{number + 2}", self._port)

@@ -5,7 +5,7 @@ import pytest
 from deploy.local.encryption_key import encryption_key, make_encryption_key
 from deploy.local.plan import ClusterPlan
 from deploy.local.seed import choose_seed
-from gossip.removal import LEAP
+from gossip.former_members import LEAP
 from gossip.saved_state import SavedState
 from gossip.state import STATE_FILE, StateDirectory
 from node.config.key_file import load_keyring

@@ -1,0 +1,78 @@
+"""Remembers the members that are no longer listed, because their machines may boot again at any time.
+
+    removed   its record is the leave claim of removal.py. State exchanges carry it, so that a member that
+              joins years later still turns it away.
+    lost      it was dead for so long that it was buried. It may return, or an operator may remove it.
+
+Both kinds are in the state file, and are limited by their number, not by a time.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Final
+
+from gossip.messages import MemberRecord
+
+LEAP: Final = 1 << 32
+"""What a removal adds: more than any incarnation of normal operation. 2 ** 30 fit below INCARNATION_MAX."""
+REMOVED: Final = "left"
+LOST: Final = "dead"
+KEPT_MAX: Final = {REMOVED: 256, LOST: 64}
+"""By status. A record takes about 100 bytes in each write of the state file."""
+
+
+class FormerMembers:
+    """The last record of each. `dead_ms` is a record's age, so that all members drop the same ones first.
+
+    Attributes:
+        revision: counts the changes.
+    """
+
+    def __init__(self) -> None:
+        self._records: dict[str, MemberRecord] = {}
+        self._since_ms: dict[str, int] = {}
+        self.revision = 0
+
+    def get(self, member: str) -> MemberRecord | None:
+        return self._records.get(member)
+
+    def removal_of(self, member: str) -> int:
+        """The incarnation that the member must exceed to be listed again; -1 unless it was removed."""
+        record = self._records.get(member)
+        return record.incarnation if record is not None and record.status == REMOVED else -1
+
+    def with_status(self, status: str) -> list[MemberRecord]:
+        """Those that are REMOVED, or those that are LOST."""
+        return [each for each in self._records.values() if each.status == status]
+
+    def aged(self, now_ms: int, *statuses: str) -> tuple[MemberRecord, ...]:
+        """The records with these statuses, for a state exchange or the state file."""
+        return tuple(
+            replace(each, dead_ms=max(0, now_ms - self._since_ms[each.member]))
+            for status in statuses
+            for each in self.with_status(status)
+        )
+
+    def add(self, record: MemberRecord, now_ms: int) -> None:
+        """Keeps the record of an unlisted member, unless it is outdated or the member has left by itself."""
+        is_removed = record.status == REMOVED and record.incarnation >= LEAP
+        if not is_removed and record.status != LOST:
+            return
+        known = self._records.get(record.member)
+        if known is not None and known.incarnation >= record.incarnation:
+            return
+        self._records[record.member] = record
+        self._since_ms[record.member] = now_ms - record.dead_ms
+        self.revision += 1
+        alike = [each.member for each in self.with_status(record.status)]
+        if len(alike) > KEPT_MAX[record.status]:
+            self.discard(min(alike, key=self._since_ms.__getitem__))
+
+    def discard(self, member: str) -> None:
+        self._records.pop(member, None)
+        self._since_ms.pop(member, None)
+
+    def clear(self) -> None:
+        self._records.clear()
+        self._since_ms.clear()
