@@ -64,7 +64,7 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
     address = any_member(options)
 
     async def remove(stop: trio.Event) -> int:
-        found = await survey_when_ready(address, options.machine, screen, stop)
+        found = await survey_when_ready(address, options.machine, screen, stop, even_former=True)
         before = shape_of(
             [each for each in found.views if each.owned or each.primary_id] or found.views, None
         )
@@ -127,9 +127,9 @@ class _Removal:
             )
         members = [
             *(str(each.address) for each in found.here),
-            *(f"{at} (down)" for at in found.dead.values()),
+            *(f"{at} (down)" for at in (found.dead | found.lost).values()),
         ]
-        self.screen.note(f"to {after}, without {', '.join(sorted(members))}")
+        self.screen.note(f"to {after}, without {', '.join(sorted(members)) or self.machine}")
         if warning := await self._room_warning():
             self.screen.note(warning)
         harms = await harms_of({each.address: each for each in found.views}, {}, replicas=after.replicas)
@@ -151,6 +151,9 @@ class _Removal:
         try:
             for member_id, address in self.found.dead.items():
                 await self._forget(member_id, address)
+            for member_id in self.found.lost:
+                for view in self.found.remembering(member_id):
+                    await call_ok(view.address, "CLUSTER", "FORGET", member_id, timeout_ms=SHAPE_TIMEOUT_MS)
             # The members would fail over too, but while the voters change: clients may then wait a lease.
             for machine in {each.place.machine for each in self.found.here}:
                 failovers = failovers_to_drain(self.found.views, machine)

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
+from urllib.parse import unquote
 
 import trio
 
@@ -21,6 +22,9 @@ from deploy.operations.rolling import HEALTHY_S, POLL_S, is_loading
 if TYPE_CHECKING:
     from deploy.local.report import Reporter
 
+ROUTERS_DOWN: Final = "grapevine_routers_down"
+LOST: Final = "grapevine_members_lost"
+
 
 @dataclass(frozen=True, slots=True)
 class Survey:
@@ -29,35 +33,44 @@ class Survey:
     Attributes:
         here, elsewhere: the members that answer.
         dead: the machine's members that gossip has declared dead, by id.
+        lost: those that have been dead for too long to be listed.
         obstacles: why the machine cannot be taken out now. Its own faults are none: they may be the motive.
     """
 
     here: list[NodeView]
     elsewhere: list[NodeView]
     dead: dict[str, Address]
+    lost: dict[str, Address]
     obstacles: list[str]
 
     @property
     def views(self) -> list[NodeView]:
         return [*self.here, *self.elsewhere]
 
+    def remembering(self, member_id: str) -> list[NodeView]:
+        """The members that stay and know this lost one. Those that have joined since do not."""
+        return [each for each in self.elsewhere if member_id in _listed([each], LOST)]
+
     @property
     def has_all_routers(self) -> bool:
         return "router" in {each.role for each in self.here} - {each.role for each in self.elsewhere}
 
 
-async def survey_when_ready(address: Address, machine: str, reporter: Reporter, stop: trio.Event) -> Survey:
+async def survey_when_ready(
+    address: Address, machine: str, reporter: Reporter, stop: trio.Event, *, even_former: bool = False
+) -> Survey:
     """Waits until there is no obstacle, as after the reboot of another machine.
 
     Args:
         address: of any member.
         machine: its name in the cluster, its IP address, or a DNS name for that.
+        even_former: also accept a machine whose members are all removed, or lost long ago.
     Raises:
         Failed: there is no such machine, or no other one, or an obstacle stays for HEALTHY_S.
         Interrupted: `stop` was set.
     """
     seen = await members_at(address)
-    names = await _names_of(machine, seen)
+    names = await _names_of(machine, seen, even_former)
     deadline_s = trio.current_time() + HEALTHY_S
     while (found := divide(seen, names)).obstacles:
         if any(map(is_loading, seen.values())):
@@ -83,10 +96,12 @@ def divide(seen: Views, names: Collection[str]) -> Survey:
     hosts = {*names, *(each.address.host for each in here)} - {each.address.host for each in elsewhere}
     lines = dead_nodes(views)
     dead = {line.id: line.address for line in lines if line.address.host in hosts}
-    dead |= {router: at for router, at in _dead_routers(views).items() if at.host in hosts}
+    dead |= {router: at for router, at in _listed(views, ROUTERS_DOWN).items() if at.host in hosts}
+    listed = {*(each.id for each in views), *dead}
+    lost = {each: at for each, at in _listed(views, LOST).items() if at.host in hosts and each not in listed}
     silent = [at for at, each in seen.items() if isinstance(each, str) and at.host in hosts]
 
-    obstacles = [lost] if (lost := majority_trouble(seen)) else []
+    obstacles = [trouble] if (trouble := majority_trouble(seen)) else []
     obstacles += [
         f"{at} does not answer here, but the members have not declared it dead"
         for at in silent
@@ -101,26 +116,35 @@ def divide(seen: Views, names: Collection[str]) -> Survey:
         own = {str(at) for at in (*silent, *(each.address for each in here))}
         problems = [each for each in judge(seen, HEALTH) if each.row is None or each.row.address not in own]
         obstacles += summarize(problems, len(seen))
-    return Survey(here, elsewhere, dead, obstacles)
+    return Survey(here, elsewhere, dead, lost, obstacles)
 
 
-def _dead_routers(views: Collection[NodeView]) -> dict[str, Address]:
-    lists = (each.info.get("grapevine_routers_down", "").split(",") for each in views)
-    entries = (entry.partition("@") for each in lists for entry in each if entry)
+def _listed(views: Collection[NodeView], field: str) -> dict[str, Address]:
+    """The members that any view has in this field of INFO, by id."""
+    entries = (entry.partition("@") for entry in _entries(views, field))
     return {member_id: parse_address(address) for member_id, _, address in entries}
 
 
-async def _names_of(machine: str, seen: Views) -> set[str]:
+def _entries(views: Collection[NodeView], field: str) -> list[str]:
+    return [entry for each in views for entry in each.info.get(field, "").split(",") if entry]
+
+
+async def _names_of(machine: str, seen: Views, even_former: bool) -> set[str]:
     """What the members call this machine. Raises Failed unless it is exactly one of theirs."""
     views = [each for each in seen.values() if isinstance(each, NodeView)]
     if not any(each.cluster and each.ranges and not each.removed for each in views):
         raise Failed(f"{views[0].address} is no member of a cluster with slots: ask another member")
-    known = {at.host for at in (*seen, *_dead_routers(views).values())}
+    known = {at.host for at in (*seen, *_listed(views, ROUTERS_DOWN).values())}
     known |= {each.place.machine for each in views}
-    names = {machine} & known
+    former: set[str] = set()
+    if even_former:
+        former.update(at.host for at in _listed(views, LOST).values())
+        former.update(map(unquote, _entries(views, "grapevine_removed_from")))
+    names = {machine} & (known | former)
     if not names:
         with suppress(OSError, UnicodeError):  # it is no DNS name either
-            names = {str(each[4][0]) for each in await trio.socket.getaddrinfo(machine, None)} & known
+            hosts = {str(each[4][0]) for each in await trio.socket.getaddrinfo(machine.strip("[]"), None)}
+            names = hosts & known or hosts & former
     if not names:
         raise Failed(f"the cluster has no member on {machine}. It knows {', '.join(sorted(known))}")
     meant = {each.place.machine for each in views if each.address.host in names}

@@ -171,7 +171,35 @@ def test_a_lost_machine_is_replaced_and_another_is_removed(site):
 
     site.shut_down(C)
     assert "replicas missing: 2" in site.run(f"remove {C}")
-    assert "has no member on" in site.run(f"remove {C}", status=1)
+    assert f"{C} is removed" in site.run(f"remove {C}")
+    assert "has no member on" in site.run(f"drain {C}", status=1)
+    assert "has no member on" in site.run("remove 127.0.0.9", status=1)
+
+
+@pytest.mark.parametrize("persistence", ["appendonly=yes", "appendonly=no"])
+def test_a_lost_machine_that_was_removed_boots_and_stays_outside(site, persistence):
+    """It had a primary, a replica and a router, and all its members name the others as seeds."""
+    site.setup(A, B, C, "--set", persistence)
+    site.form("--shards 3 --replicas 1")
+    site.lose(A)
+    words = [sys.executable, "-m", "deploy.cli", "remove", A, "--shards", "2", *site.access(B)]
+    with AttachedProcess(words, cwd=HERE) as command, site.client(B, site.port) as member:
+        wait_until(lambda: "grapevine_removed_from" in member.info("cluster"), within_s=90)
+        command.kill()
+    site.run(f"remove {A} --shards 2")
+
+    def is_outside(port):
+        with site.client(A, port) as member:
+            return member.info("cluster").get("grapevine_removed") and not member.info("keyspace")
+
+    for _ in range(2):
+        site.start(A)
+        wait_until(lambda: all(map(is_outside, (site.router, site.port, site.port + 1))), within_s=30)
+        wait_until(lambda: not listens(A, site.proxy))
+        assert A not in site.run("status")
+        site.shut_down(A)
+    with site.client(B, site.proxy) as cache:
+        assert cache.mget(list(KEYS)) == list(KEYS.values())
 
 
 def test_a_machine_with_the_only_copy_gives_its_slots_away(site):

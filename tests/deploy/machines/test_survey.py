@@ -60,3 +60,9 @@ def test_a_named_machine_includes_its_dead_router():
 )
 def test_only_a_fit_replica_elsewhere_takes_over(seen, successors):
     assert [each.successor.address for each in failovers_to_drain(seen.values(), A.host)] == successors
+
+
+def test_a_member_that_was_lost_long_ago_is_removed_where_it_is_remembered():
+    found = divide(telling(C, grapevine_members_lost="r@2001:db8::9:1,s@2001:db8::8:1"), {"2001:db8::9"})
+    assert found.lost == {"r": ("2001:db8::9", 1)}
+    assert [each.address for each in found.remembering("r")] == [C]
