@@ -35,6 +35,7 @@ from client.inspection.problems import (
 from client.resp import as_bytes
 from client.settings import has_settings
 from client.text import many, plain
+from client.topology import parse_address
 from client.units import duration, percent
 from client.user_figures import sum_users
 
@@ -186,10 +187,10 @@ def _differences(views: Sequence[NodeView]) -> Iterator[Risk]:
 
 def _dead_routers(views: Sequence[NodeView]) -> Iterator[Risk]:
     lists = (each.info.get("grapevine_routers_down", "") for each in views)
-    running = {str(each.address) for each in views}
+    running = {each.address for each in views}
     for router in sorted({router for each in lists for router in each.split(",") if router}):
-        member_id, _, address = router.partition("@")
-        if address not in running:
+        member_id, _, named = router.partition("@")
+        if (address := parse_address(named)) not in running:
             yield Risk(
                 f"the router {address} is down",
                 f"Start it again. If it is gone for good, run CLUSTER FORGET {member_id} on any node.",

@@ -401,7 +401,8 @@ def _next_steps(
         return shlex.quote(str(path))
 
     nodes = sum(each.kind == "node" for each in members)
-    access = f"-u rediss://{members[0].address} --cacert {quoted(ca_file(directory))}"
+    url = shlex.quote(f"rediss://{members[0].address}")  # a shell takes the brackets of IPv6 for a pattern
+    access = f"-u {url} --cacert {quoted(ca_file(directory))}"
     lines = [f"wrote the files for {len(members)} processes into {directory}"]
     grapevine = "grapevine"
     if layout.subnet:

@@ -28,7 +28,11 @@ exec nsenter --all --target "$pid" {LOGIN} sh -c "cd; $*"
 """
 SCP = """#!/bin/sh
 [ "$1" = -rq ] || exit 2
-tar -C "$(dirname "$2")" -c "$(basename "$2")" | ssh "${3%:}" tar -x --no-same-owner
+case $3 in
+    *]:) target=$(echo "${3%:}" | tr -d '[]') ;;
+    *) target=${3%%:*} ;; # as in scp, the first colon ends the host
+esac
+tar -C "$(dirname "$2")" -c "$(basename "$2")" | ssh "$target" tar -x --no-same-owner
 """
 
 

@@ -4,6 +4,8 @@ clients.
 
 import json
 import os
+import re
+import shlex
 import shutil
 import signal
 import subprocess
@@ -175,6 +177,61 @@ def test_machines_come_and_go(tmp_path, site):
     (remove,) = blocks("several-machines", "Remove a machine")
     with station.losing_no_write("10.0.0.2", "10.0.0.3", "10.0.0.5"):
         assert "warning" not in station.run(remove)
+    cluster.whole(3, 3)
+    cluster.check_keys()
+
+
+def use_ipv6(station, hosts, place, *, only):
+    """Returns what runs a block of the page there: with IPv6 addresses, or with names that have both."""
+    for number, device, last in [(HUB, "br0", 254), *((each, "eth0", each) for each in hosts)]:
+        if only:
+            ip("-n", name(number), "-4", "addr", "flush", "dev", device)
+        keeps = f"echo 1 >/proc/sys/net/ipv6/conf/{device}/keep_addr_on_down"
+        ip("netns", "exec", name(number), "sh", "-c", keeps)
+        ip("-n", name(number), "addr", "add", f"2001:db8::{last}/64", "dev", device, "nodad")
+    records = ""
+    for number, machine in hosts.items():
+        records += f"2001:db8::{number} m{number}.example\n{machine.address} m{number}.example\n"
+        for alias in (f"2001:db8::{number}", f"m{number}.example"):
+            (place / f"{alias}.pid").symlink_to(f"{machine.address}.pid")
+    (station.home / "hosts").write_text(records)
+
+    def run(block, **options):
+        if only:
+            block = re.sub(r"10\.0\.0\.(\d):", r"[2001:db8::\1]:", block).replace("10.0.0.", "2001:db8::")
+        else:
+            block = re.sub(r"10\.0\.0\.(\d)", r"m\1.example", block)
+        script = f"mount --bind hosts /etc/hosts\n{block}"
+        return station.run(f"unshare --mount bash -ec {shlex.quote(script)}", **options)
+
+    return run
+
+
+@pytest.mark.parametrize("network", ["ipv6", "dual"])
+def test_other_networks(tmp_path, site, network):
+    station, hosts = site
+    run = use_ipv6(station, hosts, tmp_path, only=network == "ipv6")
+    cluster = Cluster(station, "cluster", "[2001:db8::2]" if network == "ipv6" else "10.0.0.2")
+    create, show = blocks("several-machines", "Create the cluster")
+    assert run(create).endswith("OK\n")
+    run(show)
+    cluster.whole(3, 3)
+    cluster.fill()
+    for heading in ("Change parameters or upgrade", "Drain a machine", "Add a machine"):
+        for block in blocks("several-machines", heading):
+            assert "warning" not in run(block)
+
+    hosts[1].power_off()
+    wait_until(lambda: not cluster.status()["healthy"], within_s=90)
+    run(show, check=False)
+    run(*blocks("several-machines", "Replace a machine"))
+    hosts[1].boot()
+    ask = "redis-cli -h 10.0.0.1 --tls --cacert cluster/tls/ca.crt -p $port info cluster"
+    ask_all = f"for port in 6379 7000 7001; do {ask}; done"
+    wait_until(lambda: run(ask_all, check=False, quiet=True).count("grapevine_removed:1") == 3, within_s=90)
+
+    assert "warning" not in run(*blocks("several-machines", "Remove a machine"))
+    run(show)
     cluster.whole(3, 3)
     cluster.check_keys()
 

@@ -9,6 +9,7 @@ HOST[:PORT], and port 26379 is a Sentinel port.
 
 import os
 import sys
+from urllib.parse import urlsplit
 
 from redis.cluster import ClusterNode, RedisCluster
 from redis.exceptions import RedisClusterException, RedisError
@@ -20,7 +21,7 @@ from chaos.checkers.losses import missing_writes
 
 def connect():
     ca_file, *routers = sys.argv[3:]
-    places = [(host, int(port or 6379)) for host, _, port in (each.partition(":") for each in routers)]
+    places = [(url.hostname, url.port or 6379) for url in (urlsplit(f"//{each}") for each in routers)]
     options = {"socket_timeout": 5, "password": os.environ.get("REDISCLI_AUTH")}
     tls = {"ssl": True, "ssl_ca_certs": ca_file} if ca_file else {}
     if places[0][1] == 26379:

@@ -109,6 +109,7 @@ def on_hosts(hosts):
         (in_zones("aaaa"), ""),
         (in_zones(" a b"), ""),
         (telling(A, grapevine_routers_down="id@10.0.0.1:6379"), "router 10.0.0.1:6379 is down.* FORGET id"),
+        (telling(A, grapevine_routers_down="id@2001:db8::1:6379"), r"router \[2001:db8::1\]:6379 is down"),
         (telling(A, with_router(), grapevine_routers_down="id@10.0.0.1:6379"), ""),
         ({**SAFE, C: replace(SAFE[C], clock=ClockReading(3605, 0.1))}, "10.0.0.3:7000 is 5 s ahead"),
         ({**SAFE, C: replace(SAFE[C], clock=ClockReading(0, 0.1))}, "10.0.0.3:7000 is 3,600 s behind"),
