@@ -94,7 +94,8 @@ def _member_to_ask(found: Survey) -> NodeView:
     able = [each for each in found.elsewhere if each.role != "router" and is_at_least(each.version, (0, 9))]
     if not able:
         raise Failed("a node on another machine must run 0.9 or later: upgrade first")
-    return min(able, key=lambda each: (not each.owned, each.loading))
+    # A primary that was cut off refutes its removal by 0.9 when it returns.
+    return min(able, key=lambda each: (not is_at_least(each.version, (0, 10)), not each.owned, each.loading))
 
 
 @dataclass(frozen=True, slots=True)

@@ -40,6 +40,8 @@ def test_only_the_newest_record_counts_and_only_a_removal_bars():
     ]:
         former.add(record(1, status, incarnation), 0)
         assert (former.removal_of(member), former.revision) == (barred, revision)
+    former.clear()
+    assert former.get(member) is None
 
 
 @pytest.mark.parametrize("base", [0, LEAP])
