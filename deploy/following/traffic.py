@@ -16,11 +16,12 @@ import trio
 
 from client.errors import Failed
 from client.inspection.node_view import NodeView
-from client.topology import parse_info
-from deploy.following.side import Layout, for_each, pairs, used_databases
+from client.topology import Address, parse_info
+from deploy.following.side import Layout, Side, for_each, pairs, used_databases
 from deploy.operations.monitor import parse_lines
 from gossip.slots import slot_of
 from node.commands import commands_by_name, find_command
+from node.engine.data.whole_databases import prefix_of
 from node.engine.requests.reply import CommandError
 from router.proxy.batches import Plan
 
@@ -44,6 +45,9 @@ class _Unit:
 class Traffic:
     """What is known of a server's requests. No I/O.
 
+    Args:
+        whole: a whole database, if the server is a node that shows its keys under their stored names.
+
     Attributes:
         used: the names of all commands that have run since the server's start.
         databases: those that have keys or clients. A queue without jobs has no key.
@@ -53,7 +57,8 @@ class Traffic:
         crossing: by database, the watched commands that would fail if it were spread.
     """
 
-    def __init__(self, used: set[str]) -> None:
+    def __init__(self, used: set[str], *, whole: int | None = None) -> None:
+        self._whole = whole
         self.used = used
         self.databases: set[int] = set()
         self.queues: set[int] = set()
@@ -104,6 +109,8 @@ class Traffic:
 
     def _note_request(self, database: int, client: bytes, spec: CommandSpec, words: list[bytes]) -> None:
         self._seen.add(spec.name)
+        if database == self._whole:
+            words = [word.removeprefix(prefix_of(database)) for word in words]
         slots = _slots_of(spec, words)
         if slots:
             self.requests[database] += 1
@@ -112,7 +119,7 @@ class Traffic:
             if self._script and (_needs_all_slots(spec) or not slots <= self._script.slots):
                 self.crossing[database].add(self._script.name)
             return
-        self._script = _Unit(spec.name, slots) if spec.proxy == "script" else None
+        self._script = _Unit(spec.name, slots) if spec.group == "scripting" else None
         if len(slots) > 1 and _needs_one_slot(spec):
             self.crossing[database].add(spec.name)
         if self._ends_crossing_transaction(client, spec, words, slots):
@@ -190,19 +197,22 @@ async def read_traffic(source: Layout, watch_s: float = 0) -> Traffic:
     # The clients of a cluster already keep to its slots.
     traffic = Traffic(set() if source.has_slots else await used_commands(source))
     traffic.databases.update(number for node in source.primaries for number in used_databases(source, node))
-    if source.has_slots:
-        return traffic
-    address = source.primaries[0].address
-    (clients,) = await source.side.pipeline(address, [("CLIENT", "LIST", "TYPE", "normal")])
+    if not source.has_slots:
+        await watch_server(traffic, source.side, source.primaries[0].address, watch_s)
+    return traffic
+
+
+async def watch_server(traffic: Traffic, side: Side, address: Address, watch_s: float) -> None:
+    """Adds one server's clients, and its requests during `watch_s`. Raises Failed if it does not answer."""
+    (clients,) = await side.pipeline(address, [("CLIENT", "LIST", "TYPE", "normal")])
     if isinstance(clients, bytes):
         traffic.note_clients(clients)
     deadline = trio.current_time() + watch_s
     while (began := trio.current_time()) < deadline:
         try:
-            lines = await source.side.monitor(address, deadline - began, WINDOW_BYTES)
+            lines = await side.monitor(address, deadline - began, WINDOW_BYTES)
         except Failed as error:
             traffic.refusal = str(error)
             break
         traffic.watched_s += trio.current_time() - began
         traffic.note_lines(lines)
-    return traffic

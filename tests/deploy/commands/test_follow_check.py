@@ -41,8 +41,12 @@ REQUESTS = (
     "EVAL redis.call('get',KEYS[1]) 1 a",
     "EVAL redis.call('get','b') 1 a",
     "EVAL redis.call('get','{a}b') 1 a",
+    *(f"{verb} get 1 a {key}" for verb in ("FCALL", "FCALL_RO") for key in ("b", "{a}b")),
     f"SET a {'x' * 100_000}; RENAME a b",
 )
+LIBRARY = """#!lua name=reads
+local function get(_, names) return redis.call('get', names[1]) end
+redis.register_function{function_name='get', callback=get, flags={'no-writes'}}"""
 # How many times to run a line of Lua, in which `r` is redis.call and `text(n)` a string of up to n bytes.
 DATA = {
     "counters": (100_000, "r('set', 'user:'..i..':visits', i % 100)"),
@@ -120,6 +124,8 @@ def queue_and_cache(port):
 @pytest.mark.parametrize("name", peers("redis-7.0", "redis-8", "valkey-9"))
 def test_a_request_forbids_spreading_exactly_if_the_proxy_refuses_it(name, new):
     with Peer(name=name) as old, socket.create_connection(at(old.port), 30) as monitor:
+        for port in (old.port, new.proxy_port):
+            new.node(port).function_load(LIBRARY, replace=True)
         lines = monitor.makefile("rb")
         monitor.sendall(b"MONITOR\r\n")
         assert lines.readline() == b"+OK\r\n"
@@ -129,6 +135,7 @@ def test_a_request_forbids_spreading_exactly_if_the_proxy_refuses_it(name, new):
             traffic.note_lines(list(takewhile(lambda line: b'"end"' not in line, lines)))
             assert bool(traffic.crossing) != works(new.proxy_port, text), text[:80]
         lines.close()
+    ask(new.proxy_port, "FUNCTION FLUSH")
 
 
 def test_without_a_cluster_it_ends_with_the_command_for_one(check):
