@@ -14,7 +14,8 @@ from gossip.votes import MessageError, Plain
 SETTINGS_REGISTER: Final = "shard/settings"
 NAMESPACES_ROW: Final = "namespaces-1"  # no parameter: what NAMESPACE SET and DEL have changed, in format 1
 CHANGING_ROW: Final = "changing-databases-1"  # no parameter: the databases whose kind is being changed
-NO_PARAMETERS: Final = frozenset({NAMESPACES_ROW, CHANGING_ROW})
+KIND_ROW: Final = "changing-kind-1"  # no parameter: the same for a database with keys (node/kinds/change.py)
+NO_PARAMETERS: Final = frozenset({NAMESPACES_ROW, CHANGING_ROW, KIND_ROW})
 
 
 @dataclass(frozen=True, slots=True)

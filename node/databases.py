@@ -6,9 +6,11 @@ node/engine/data/database_layout.py explains spread and whole. node/cluster/spre
 from __future__ import annotations
 
 import logging
+import sys
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from node.config.config import StartError
@@ -16,6 +18,7 @@ from node.engine.commands.keys import count_whole_keys
 from node.engine.data.database_layout import DatabaseLayout, Place
 from node.engine.data.whole_databases import home_of, prefix_of
 from node.engine.memory.checkpoints import is_halted
+from node.kinds.change import KindChange, Stage
 
 if TYPE_CHECKING:
     from node.config.config import Config
@@ -67,19 +70,24 @@ class MemberDatabases:
             one of its memcached clients.
     """
 
-    def __init__(self, config: Config, engine: Engine) -> None:
+    def __init__(self, config: Config, engine: Engine, *, is_router: bool = False) -> None:
         self._config, self._engine = config, engine
+        self._closed_in = (Stage.HOLDING, Stage.COPYING) if is_router else (Stage.COPYING,)
+        self._change: KindChange | None = None
         self._text = config.text(SETTING)
         self._is_deciding = False
         self._changing: frozenset[int] = frozenset()
         if engine.cluster and (reason := memcached_conflict(config, layout_of(config))):
             raise StartError(f"{SETTING} {self._text}: {reason}")
         config.watch([SETTING], self._take_setting)
+        config.after_change("maxmemory", self._make_room)
 
     @contextmanager
-    def deciding(self, changing: frozenset[int]) -> Iterator[None]:
+    def deciding(self, changing: frozenset[int], change: KindChange | None) -> Iterator[None]:
         """Apply the cluster's decision within this. `changing`: the databases that must refuse writes."""
-        self._is_deciding, self._changing = True, changing
+        if change is not None and change.stage in self._closed_in:
+            changing |= {change.target.number}
+        self._is_deciding, self._changing, self._change = True, changing, change
         try:
             yield
         finally:
@@ -111,8 +119,19 @@ class MemberDatabases:
         self._text = text
         self._install()
 
+    def _make_room(self) -> None:
+        """Keys that exist twice must not evict any. `memory-limit` still holds, and a tier has room."""
+        limit_bytes, evictor = self._config.integer("maxmemory"), self._engine.evictor
+        if limit_bytes and self._change is not None and self._engine.keyspace.tier is None:
+            limit_bytes = min(limit_bytes + self._change.extra_bytes, sys.maxsize)
+        if evictor.maxmemory_bytes not in (0, limit_bytes):
+            evictor.set_limit(limit_bytes)
+
     def _install(self) -> None:
         engine, layout = self._engine, layout_of(self._config)
+        if self._change is not None:
+            layout = replace(layout, reserved=self._change.target.number)
+        self._make_room()
         if not engine.cluster or (layout, self._changing) == (
             engine.database_layout,
             engine.changing_databases,
@@ -120,7 +139,7 @@ class MemberDatabases:
             return
         engine.set_database_layout(layout, self._changing)
         if reason := memcached_conflict(self._config, layout):  # it got that port after the cluster's change
-            log.warning("%s. Empty it and run: %s", reason, layout.command_for(0, whole=False))
+            log.warning("%s. Run: %s", reason, Place(0, whole=False).command)
         has_room = stored_count(self._config) > len(layout.spread)
         if engine.plain_clients_hint is None and (layout.isolated or has_room):
             engine.plain_clients_hint = _AT_A_ROUTER
@@ -159,7 +178,7 @@ def _wholes(engine: Engine, now_ms: int) -> dict[int, _Whole]:
     """The figures of the keys that have a database's prefix. Those of a large slot come from a sample."""
     keyspace, layout = engine.keyspace, engine.database_layout
     found = {}
-    for number in range(0 if layout.is_whole(0) else 1, layout.count if keyspace.size(0) else 0):
+    for number in range(0 if layout.is_prefixed(0) else 1, layout.count if keyspace.size(0) else 0):
         slot, prefix = home_of(number), prefix_of(number)
         if not (size := keyspace.slot_size(0, slot)):
             continue
@@ -197,10 +216,13 @@ def database_fields(engine: Engine, now_ms: int) -> Iterator[tuple[str, object]]
     keyspace, layout = engine.keyspace, engine.database_layout
     wholes = _wholes(engine, now_ms)
     if layout.isolated:  # otherwise a router with router-prefix-databases may have stored them
-        wholes = {number: each for number, each in wholes.items() if layout.is_whole(number)}
+        wholes = {number: each for number, each in wholes.items() if layout.is_prefixed(number)}
     for number, each in wholes.items():
-        yield f"whole_db{number}", f"keys={each.keys},bytes={each.bytes}"
+        if number != layout.reserved or layout.is_whole(number):
+            yield f"whole_db{number}", f"keys={each.keys},bytes={each.bytes}"
     for number in filter(keyspace.size, range(keyspace.shown_count)):
+        if number == layout.reserved and layout.is_whole(number):
+            continue
         inside = [] if number else list(wholes.values())
         if keys := keyspace.size(number) - sum(each.keys for each in inside):
             size_bytes = keyspace.database_bytes(number) - sum(each.bytes for each in inside)

@@ -78,6 +78,7 @@ from node.event_loop import drive_pump
 from node.follow.manager import FollowManager
 from node.follow.sockets import SourceSockets
 from node.halting import STOP_AFTER_MS, despite_halts, hold_during_halts, run_as_request
+from node.kinds.clearing import KindChanges
 from node.lifecycle.clock_jumps import ClockJumps
 from node.lifecycle.crash_report import crash_fields
 from node.lifecycle.daemon import log_to_stderr, settled
@@ -235,6 +236,7 @@ class Node:
         self.service: Service | None = None
         self.cluster: ClusterNode | None = None
         self.settings: ClusterSettings | None = None
+        self.kinds: KindChanges | None = None
         self.follow: FollowManager | None = None
         self._peers = ConnectedPeers(config)
         self.joined = trio.Event()  # set once `cluster` works
@@ -552,6 +554,8 @@ class Node:
         self.cluster = cluster
         assert self.settings is not None
         self.namespaces.voters = NamespaceVoters(cluster, self.settings)
+        self.kinds = KindChanges(self, cluster.shard_role, self.settings)
+        nursery.start_soon(self.kinds.run)
         self.follow = follow = FollowManager(
             cluster.shard_role,
             config,

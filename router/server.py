@@ -176,13 +176,14 @@ class Router:
             config, self.engine, self.pump, self.cluster.hosts, holds_keys=False, reserved=SHARED_DESCRIPTORS
         )
         self.users = users_of(self)
-        databases = MemberDatabases(config, self.engine)
+        databases = MemberDatabases(config, self.engine, is_router=True)
         self.settings = ClusterSettings(config, service, lambda: self.users.member_login, databases)
         config.require(NOT_FOR_PROXIES, self._check_proxy_mode)
         watch_renames(config, self.engine)
         self.endpoints = Endpoints(self.cluster, config, self.pump, self.users)
         self.proxy = Proxy(self.engine, self.pump, config)
         self.settings.on_applied = self.proxy.apply_settings
+        self.settings.pending_for = self.proxy.changing.pending
         self.users.on_login = self.proxy.states.on_login
         self.users.on_certified = self.proxy.states.on_certified
         self.users.watchers.append(self.proxy.states.on_users_changed)

@@ -10,10 +10,10 @@ from tests.support.import_graph import ROOT, imports
 # From the ground up. A file belongs to the longest entry that contains it.
 NODE = (
     *("config", "version.py", "manual.py", "halting.py", "event_loop.py", "write_refusals.py"),
-    *("databases.py", "slot_databases.py", "command_facts.py", "command_table.py"),
+    *("kinds/change.py", "databases.py", "slot_databases.py", "command_facts.py", "command_table.py"),
     *("network", "acl", "recorders", "engine_factory.py", "namespaces", "snapshots", "shard_state.py"),
     *("replication", "persistence", "memory", "tiering", "slots", "cluster", "backups", "follow"),
-    *("lifecycle", "context.py", "search", "search_hooks.py", "memcached", "monitoring", "commands"),
+    *("lifecycle", "context.py", "kinds", "search", "search_hooks.py", "memcached", "monitoring", "commands"),
     *("apply_config.py", "server.py", "__main__.py"),
 )
 ORDER = (

@@ -81,6 +81,13 @@ GROUPS: Final = {
             changing_actions=("set", "delete"),
         ),
         Command(
+            "database",
+            "spread a database over all shards, or make it whole, with its keys",
+            "deploy.commands.database",
+            talks=True,
+            changing_actions=("spread", "whole"),
+        ),
+        Command(
             "scale",
             "change the number of shards and replicas of a running cluster",
             "deploy.commands.scale",

@@ -33,6 +33,7 @@ from node.engine.requests.reply import BLOCKED, OK, CommandError, Failure, Reply
 from node.engine.requests.session import Session
 from node.engine.scripts.functions import library_codes
 from node.engine.sockets.pump import boottime_ms
+from node.kinds.change import UNDER_WAY
 from node.replication.manager import ReplicationManager
 from node.replication.sessions import Sessions
 from node.slot_databases import filled_slots, slot_size
@@ -267,7 +268,7 @@ class Backups:
         self._check_free(session)
         check_present(session, order)
         if not order.needs_empty_cluster:
-            self._check_undisturbed()
+            self.check_undisturbed()
         return {
             **self._status(place),
             b"database-count": engine.database_layout.count,
@@ -277,7 +278,7 @@ class Backups:
             b"room-bytes-max": room_bytes_max(engine, order),
         }
 
-    def _check_undisturbed(self) -> None:
+    def check_undisturbed(self) -> None:
         """Raises CommandError if keys arrive from other servers, or leave for them."""
         cluster, keyspace = self._cluster(), self._engine.keyspace
         if cluster is not None and cluster.topology.follow.mode != "none":
@@ -466,6 +467,8 @@ class Backups:
             CommandError: the node is not a primary, has no lease, or is handing its shard over.
         """
         place, cluster = self._current_place(), self._cluster()
+        if self._engine.database_layout.reserved is not None:  # its keys may exist twice
+            raise CommandError(f"TRYAGAIN {UNDER_WAY}")
         if cluster is not None and (not cluster.shard_role.has_lease or cluster.shard_role.handing_over):
             raise CommandError("TRYAGAIN this node does not lead its shard just now")
         return place

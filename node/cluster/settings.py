@@ -21,14 +21,22 @@ import trio
 from client.login import acting_as
 from client.settings import check_words
 from gossip.register import ChangeRefused, NoMajority
-from gossip.settings_register import CHANGING_ROW, NAMESPACES_ROW, SETTINGS_REGISTER, Setting, Settings
+from gossip.settings_register import (
+    CHANGING_ROW,
+    KIND_ROW,
+    NAMESPACES_ROW,
+    SETTINGS_REGISTER,
+    Setting,
+    Settings,
+)
 from node.cluster.applied_settings import AppliedSettings
 from node.cluster.shard_numbers import ShardNumbers
 from node.cluster.spread_databases import FREEZE_S, changing_in, check_members, to_freeze, wanted_text
 from node.config.cluster_parameters import compared_values, shared_parameter, shared_values
 from node.config.config import SetError
 from node.databases import SETTING, MemberDatabases, layout_of
-from node.network.inquiry import ask_members
+from node.kinds.change import KindChange, Step, change_in
+from node.network.inquiry import OLDER, POLL_S, ask_members
 
 if TYPE_CHECKING:
     from client.login import Login
@@ -73,6 +81,7 @@ class ClusterSettings:
 
     Attributes:
         on_applied: called after each decision has been applied.
+        pending_for: says why this member is not ready for the next step of a change of kind, or returns ''.
     """
 
     def __init__(
@@ -81,6 +90,7 @@ class ClusterSettings:
         self._config, self._service, self._login = config, service, login
         self.databases = databases
         self.on_applied: Callable[[], None] = lambda: None
+        self.pending_for: Callable[[KindChange | None], str] = lambda _change: ""
         self.applied = AppliedSettings(config)
         self._numbers = ShardNumbers()
         self._runs = False
@@ -91,7 +101,7 @@ class ClusterSettings:
         topology = self._service.topology
         if topology.settings is self.applied.decided:
             return
-        with self.databases.deciding(changing_in(topology.settings)):
+        with self.databases.deciding(changing_in(topology.settings), change_in(topology.settings)):
             is_new = self.applied.follow(topology)
         self.on_applied()
         if is_new and self._runs:
@@ -104,14 +114,22 @@ class ClusterSettings:
         task_status.started()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._keep_shard_numbers)
-            watched = None
+            watched = watched_kind = None
             while True:
                 version = self._service.topology.version
                 self.apply()
                 freeze = self.applied.decided.by_name.get(CHANGING_ROW)
                 if freeze != watched and freeze is not None and freeze.value is not None:
                     nursery.start_soon(self._end_abandoned, watched := freeze)
+                row, change = self.applied.decided.by_name.get(KIND_ROW), self.kind_change
+                if row != watched_kind and change is not None and change.surplus is None:
+                    nursery.start_soon(self._abort_abandoned, change, watched_kind := row)
                 await self._service.wait_changed(version)
+
+    def _leads_first_slot(self) -> bool:
+        topology = self._service.topology
+        first = topology.shards.get(topology.slot_owner(0))
+        return first is not None and first.primary == self._service.id
 
     async def _keep_shard_numbers(self) -> None:
         service, numbers = self._service, self._numbers
@@ -122,8 +140,7 @@ class ClusterSettings:
         while True:
             topology = service.topology
             numbers.follow(topology)
-            first = topology.shards.get(topology.slot_owner(0))
-            if numbers.are_stored or first is None or first.primary != service.id:
+            if numbers.are_stored or not self._leads_first_slot():
                 await service.wait_changed(topology.version)
                 continue
             try:
@@ -138,6 +155,18 @@ class ClusterSettings:
         await trio.sleep(FREEZE_S)
         while self.applied.decided.by_name.get(CHANGING_ROW) == freeze:
             await self._thaw(freeze)
+            await trio.sleep(RETRY_S)
+
+    async def _abort_abandoned(self, change: KindChange, row: Setting | None) -> None:
+        """Lets the clients of a database go on, if the tool that changes it does not renew this row."""
+        await trio.sleep(FREEZE_S)
+        if not self._leads_first_slot():  # proposals of all members at once would outbid each other
+            await trio.sleep(FREEZE_S)
+        while self.applied.decided.by_name.get(KIND_ROW) == row:
+            try:
+                await self.step_kind(change, Step.ABORT)
+            except (ChangeRefused, NoMajority) as error:  # another member has aborted it, or will
+                log.info("this member has not aborted the change of a database: %s", error)
             await trio.sleep(RETRY_S)
 
     async def _thaw(self, freeze: Setting) -> None:
@@ -158,6 +187,8 @@ class ClusterSettings:
         layout = layout_of(self._config)
         yield "grapevine_databases", layout.count
         yield "grapevine_databases_spread", layout.text
+        if (change := self.kind_change) is not None:
+            yield "grapevine_databases_change", change.text
         yield "grapevine_parameters", self._config.rendered(compared_values)
 
     async def set(self, pairs: Sequence[tuple[str, str]]) -> Outcome:
@@ -196,7 +227,7 @@ class ClusterSettings:
         freezes: list[Setting] = []
 
         def freeze(present: Settings) -> Mapping[str, str | None]:
-            if present.by_name.get(SETTING) != before or changing_in(present):
+            if present.by_name.get(SETTING) != before or changing_in(present) or change_in(present):
                 raise SetError(SETTING, "another change is under way: try again")
             freezes.append(Setting(" ".join(map(str, sorted(frozen))), present.revision + 1))
             return {CHANGING_ROW: freezes[-1].value}
@@ -211,7 +242,58 @@ class ClusterSettings:
             except SetError:
                 await self._thaw(own)
                 raise
+        with trio.move_on_after(CONFIRM_MS / 1000):  # then proxies close the clients that are still blocked
+            while frozen and await self.pending():  # noqa: ASYNC110
+                await trio.sleep(POLL_S)
         return await self._change(partial(_after_freeze, own, {SETTING: text}))
+
+    @property
+    def kind_change(self) -> KindChange | None:
+        """The change of a database with keys that is under way, as far as this member has applied it."""
+        return change_in(self.applied.decided)
+
+    async def step_kind(self, change: KindChange, step: Step) -> None:
+        """Votes on a step of node/kinds/change.py. Raises ChangeRefused or NoMajority."""
+
+        def values_for(present: Settings) -> Mapping[str, str | None]:
+            try:
+                after = change.after(step, change_in(present))
+            except ChangeRefused as refusal:  # the step that came first may have reached only a minority
+                raise _Overtaken(present) from refusal
+            if after is None:
+                return {KIND_ROW: None}
+            layout = layout_of(self._config, wanted_text(self._config, present.values().get(SETTING)))
+            new = layout.with_kind(after.target)
+            if step is Step.BEGIN and (new == layout or not layout.isolated or changing_in(present)):
+                raise ChangeRefused(f"{SETTING} has changed meanwhile")
+            return {KIND_ROW: after.text, **({SETTING: new.text} if step is Step.COMMIT else {})}
+
+        try:
+            await self._change(values_for)
+        except _Overtaken as overtaken:
+            raise ChangeRefused(str(overtaken.__cause__)) from None
+        if step is not Step.RENEW:
+            log.info("%s: %s", change.target.command, step)
+
+    def pending_here(self) -> dict[str, str]:
+        """This member's answer to `pending`."""
+        reason = self.pending_for(self.kind_change)
+        return {KIND_ROW: reason} if reason else {}
+
+    async def pending(self, *, only_primaries: bool = False) -> list[str]:
+        """Why members are not ready for the next step of the change. Of dead ones, only primaries count."""
+        service = self._service
+        with acting_as(self._login()):
+            answers = await ask_members(service, ["PENDING"], self.applied.decided.revision, CONFIRM_MS)
+        topology, reasons = service.topology, []
+        primaries = {topology.shards[shard].primary for *_, shard in topology.ranges()}
+        for member, answer in [*answers, (topology.members[service.id], self.pending_here())]:
+            matters = member.id in primaries or (member.usable and not only_primaries)
+            if answer and matters and (answer != OLDER or self.kind_change is not None):
+                reason = "it does not answer" if isinstance(answer, str) else answer[KIND_ROW]
+                reasons.append(f"{member.host}:{member.port}: {reason}")
+            primaries.discard(member.id)
+        return [*reasons, "a shard has no primary"] if primaries else reasons
 
     async def change_namespaces(self, edit: Callable[[str], str]) -> Outcome:
         """Like `set`, for NAMESPACES_ROW. `edit` runs within the vote, so concurrent changes all hold."""

@@ -24,6 +24,7 @@ from gossip.settings_register import CHANGING_ROW, Settings
 from node.config.config import SetError
 from node.databases import SETTING, layout_of, memcached_conflict, used_places
 from node.engine.data.database_layout import DatabaseLayout, Place
+from node.kinds.change import UNDER_WAY
 from node.network.endpoints import member_address
 from node.version import is_at_least
 
@@ -70,29 +71,34 @@ def indexed_databases(engine: Engine) -> set[int]:
     )
 
 
+def unsuitable(engine: Engine, config: Config, new: DatabaseLayout) -> str:
+    """Why this member's ports or search indexes forbid this layout; '' if they do not."""
+    for number in sorted(filter(new.is_whole, indexed_databases(engine)))[:1]:
+        return f"database {number} has a search index, which needs it spread. First drop it (FT.DROPINDEX)"
+    return memcached_conflict(config, new)
+
+
 def objection(session: Session, config: Config, text: str) -> str:
     """Why this member's keys or ports forbid this value; '' if nothing does."""
     keyspace, new = session.engine.keyspace, layout_of(config, text)
-    if reason := memcached_conflict(config, new):
+    if session.engine.database_layout.reserved is not None:
+        return f"{UNDER_WAY}: try again when that has finished"
+    if reason := unsuitable(session.engine, config, new):
         return reason
-    for number in sorted(filter(new.is_whole, indexed_databases(session.engine)))[:1]:
-        return f"database {number} has a search index, which needs it spread. First drop it (FT.DROPINDEX)"
     if any(map(keyspace.size, range(keyspace.shown_count, keyspace.database_count))):
         return "slots are migrating: try again when that has finished"
     old = session.engine.database_layout
     lost = [each.number for each in losses(old, new, used_places(session, max(old.count, new.count)))]
-    return _recipe(lost[0], sorted({*lost, *(old.spread ^ new.spread)})) if lost else ""
+    return _recipe(lost[0], old, new) if lost else ""
 
 
-def _recipe(used: int, changing: list[int]) -> str:
+def _recipe(used: int, old: DatabaseLayout, new: DatabaseLayout) -> str:
     """It names all databases that change, because other shards may have their keys."""
-    deletions = "; ".join(f"grapevine delete --db {number} --match '*'" for number in changing)
-    options = " ".join(f"--db {number}" for number in changing)
-    return (
-        f"database {used} has keys, which the change would hide. Stop the writers, and run: grapevine backup"
-        f" --to DIR; {deletions}; this command again; grapevine restore --replace {options} --from DIR."
-        " A cache needs neither the backup nor the restore"
-    )
+    problem, changing = f"database {used} has keys, which the change would hide", old.spread ^ new.spread
+    if used not in changing:
+        return f"{problem}: their stored names begin with {{dbN}}:. Move or delete them first"
+    commands = (Place(number, new.is_whole(number)).command for number in sorted(changing))
+    return f"{problem}. To take them along, run: {'; '.join(commands)}"
 
 
 async def check_members(service: Service, revision: int, text: str | None) -> None:

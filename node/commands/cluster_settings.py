@@ -47,6 +47,8 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
         like APPLIED, for the members' user with these rules: whether this member could still log in.
     APPLIED
         for other members: the revision that this one has seen, then each refused name and its reason.
+    PENDING
+        like APPLIED: why this member is not ready for the next step of `grapevine database`.
     OBJECTION [value]
         for other members: the revision that this one has seen, and why it cannot take this value of
         `spread-databases`, or its own one; '' if it can.
@@ -69,8 +71,9 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
     if word in (b"used", b"configured") and rest:
         _admit(session, "config|get", rest)
         return get(session, args[1:]) if word == b"used" else _configured(session, rest)
-    if word == b"applied" and not rest:
-        return _refusals(session, _settings(session).applied.refused)
+    if word in (b"applied", b"pending") and not rest:
+        settings = _settings(session)
+        return _refusals(session, settings.applied.refused if word == b"applied" else settings.pending_here())
     if word == b"check" and rest:
         return _check(session, rest)
     if word == b"check-login" and len(rest) == 1:

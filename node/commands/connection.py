@@ -112,7 +112,7 @@ def _from_router(session: Session, words: list[bytes]) -> Reply:
             return _take_script(session, integer(mark), kind, text)
         case [b"FLUSH-COST"]:
             spared = layout_for(session).for_flush(session.engine.database_layout)
-            shares = count_whole_keys(session, spared.whole, 1)
+            shares = count_whole_keys(session, spared.prefixed, 1)
             return session.engine.keyspace.size(0) if shares else 0
         case _:
             raise CommandError(SYNTAX_ERROR)

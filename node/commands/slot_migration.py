@@ -13,11 +13,13 @@ from gossip.slots import SLOT_COUNT
 from node.cluster.replies import is_hidden, leads
 from node.command_table import command
 from node.commands.arguments import SYNTAX_ERROR, integer, shown, wrong_subcommand
+from node.commands.database_kind import change_kind
 from node.context import node_of
 from node.engine.commands.keys import propagate_deletions
 from node.engine.data.hidden_databases import SERVED
 from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.requests.reply import OK, CommandError, Reply
+from node.kinds.change import UNDER_WAY
 from node.slot_databases import shift_slots, slot_size, used_databases
 from node.slots.inherited_marks import imports_slot
 from node.slots.move_rules import check_databases
@@ -156,7 +158,7 @@ def sync_slots(session: Session, args: list[bytes]) -> Reply:
     """CLUSTER SYNCSLOTS word ...: the migration protocol. Most words come from the source's primary.
 
     SHIFT comes from our own primary. EXPORT and COUNT come from a primary that wants to import our slots.
-    IMPORTS asks whether a key-by-key move to us goes on.
+    IMPORTS asks whether a key-by-key move to us goes on. KIND comes from a tool (database_kind.py).
     """
     word = args[2].lower()
     if word == b"shift":
@@ -169,6 +171,8 @@ def sync_slots(session: Session, args: list[bytes]) -> Reply:
     role = shard_role_of(session)
     if len(args) < 4:
         raise CommandError(SYNTAX_ERROR)
+    if word == b"kind":
+        return change_kind(session, role, args[3:])
     imports, name = role.migrations.imports, shown(args[3])
     match word, args[4:]:
         case b"count", []:
@@ -213,6 +217,8 @@ def flush_slot(session: Session, args: list[bytes]) -> Reply:
     slot = read_slot(args[2])
     if len(args) == 4 and args[3].lower() not in (b"async", b"sync"):
         raise CommandError(SYNTAX_ERROR)
+    if role is not None and session.engine.changing_databases:
+        raise CommandError(f"TRYAGAIN {UNDER_WAY}")
     if role is not None and slot in role.migrations.leaving():
         raise CommandError(f"TRYAGAIN Slot {slot} is being given to another shard: the voters are asked")
     engine = session.engine

@@ -73,7 +73,7 @@ class Catalog:
         if definitions or self._engine.keyspace.namespaces is not None:
             from node.engine.namespaces.namespaces import set_namespaces  # noqa: PLC0415
 
-            set_namespaces(self._engine, layout.limits(definitions))
+            set_namespaces(self._engine, layout.limits(definitions, self._engine.database_layout.reserved))
         known, self._warnings = self._warnings, self._find_warnings(layout, definitions)
         for text in sorted(self._warnings - known):
             log.warning("%s", text)

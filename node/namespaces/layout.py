@@ -79,8 +79,12 @@ class Layout(NamedTuple):
                 f" {self.memory_bytes} bytes that this node holds (maxmemory): a quota applies to each shard"
             )
 
-    def limits(self, definitions: Iterable[Definition]) -> list[Limits]:
-        """The argument of `set_namespaces`. Of two with the same prefix, the first one gets it."""
+    def limits(self, definitions: Iterable[Definition], reserved: int | None = None) -> list[Limits]:
+        """The argument of `set_namespaces`. Of two with the same prefix, the first one gets it.
+
+        Args:
+            reserved: see DatabaseLayout.
+        """
         from node.engine.namespaces.limits import Limits  # noqa: PLC0415
 
         limits: list[Limits] = []
@@ -93,9 +97,10 @@ class Layout(NamedTuple):
                 taken.update((database, prefix) for prefix in free)
                 limits.append(Limits(each.name, database, free, quota_bytes, each.evicts, *ttls_ms))
         # A namespace of database 0 must not reach into the proxy's other databases.
+        prefixed = sorted({*self.whole_databases, *(() if reserved is None else (reserved,))})
         spared = tuple(
             prefix
-            for prefix in map(prefix_of, self.whole_databases)
+            for prefix in map(prefix_of, prefixed)
             if (0, prefix) not in taken and any((0, prefix[:end]) in taken for end in range(len(prefix)))
         )
         return sorted(limits) + ([Limits(DEFAULT, 0, spared)] if spared else [])

@@ -244,6 +244,11 @@ class Persistence(DataFiles):
             self._save_due_ms = self._clock_ms() + quiet_ms
 
     @property
+    def is_save_due(self) -> bool:
+        """Whether the snapshot file that `save_soon` has asked for is still missing."""
+        return self._save_due_ms is not None
+
+    @property
     def last_save_s(self) -> int:
         """LASTSAVE: Unix time of the last good file, or of the start."""
         return self._status.saved_s
@@ -273,7 +278,7 @@ class Persistence(DataFiles):
         yield "rdb_last_load_keys_loaded", status.loaded_keys
         yield from self.log.info_fields()
         yield "grapevine_disk_failure", self.failure
-        yield "grapevine_rdb_save_due", self._save_due_ms is not None
+        yield "grapevine_rdb_save_due", self.is_save_due
         yield "grapevine_aof_dropped_bytes", status.dropped_bytes
         yield "grapevine_shutdown", "saving" if self._ending else "refused" if self._refused_to_end else "no"
         yield "grapevine_encryption_key", self._files.key_name

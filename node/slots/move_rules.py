@@ -16,6 +16,7 @@ from typing import Final
 
 from gossip.topology import ShardView, Topology
 from node.engine.requests.reply import CommandError
+from node.kinds.change import UNDER_WAY
 from node.slot_databases import spread_count
 from node.slots.slot_host import SlotHost
 from node.version import takes_moving_slots
@@ -69,6 +70,8 @@ def check_import(
     """
     if not _is_settled_primary(node):
         raise CommandError(NOT_NOW)
+    if node.engine.database_layout.reserved is not None:
+        raise CommandError(f"TRYAGAIN {UNDER_WAY}")
     if why := node.why_not_keeping:
         raise CommandError(f"TRYAGAIN this node cannot keep more slots: {why}")
     _check_replicas(node)

@@ -18,7 +18,7 @@ from client.topology import parse_address
 from gossip.slots import slot_of
 from node.command_facts import Timeout
 from node.commands import find_command
-from node.engine.proxy.backends import SILENT, UNKNOWN, Backend
+from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT, Backend
 from node.engine.proxy.blocking_commands import block_without_task, receipt_for
 from node.engine.requests.reply import UNBLOCKED, CommandError
 from router.proxy.attempts import Attempts, timed_out
@@ -190,6 +190,20 @@ class DedicatedConnections:
         self._pump = pump
         self._retries = retries
         self._blocks_ms: dict[NodeWait, float] = {}  # a crowd's timeouts are parsed only once
+        self.parked: dict[Client, trio.Event] = {}  # their blocking commands await a change of their database
+
+    def resume_parked(self) -> None:
+        """Call it when the databases that change their kind are others."""
+        for woken in self.parked.values():
+            woken.set()
+
+    async def _park(self, client: Client) -> None:
+        try:
+            while client.database_number in client.engine.changing_databases:
+                self.parked[client] = trio.Event()
+                await self.parked[client].wait()
+        finally:
+            del self.parked[client]
 
     def end_overdue(self, all_links: Iterable[NodeConnections], clients: Iterable[Client]) -> None:
         """Ends the borrowed connections whose reply is late by the router's timeout. Call it every second."""
@@ -253,6 +267,12 @@ class DedicatedConnections:
         failed_at: set[str] = set()
         while True:
             attempt: _Attempt | bytes
+            if first is None and client.database_number in engine.changing_databases:
+                await self._park(client)
+                links = client.pool.links
+                slot = slot_for(client, list(keys_of([words])), slot)
+                client.wrote_to(slot)
+                attempts, failed_at = Attempts(links, self._retries.timeout_ms(), why=UNSENT), set()
             if first is None:
                 attempt = await self._attempt(
                     client,

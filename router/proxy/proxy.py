@@ -40,6 +40,7 @@ from router.proxy import (
 from router.proxy.all_primaries import AllPrimaries
 from router.proxy.audit import audited
 from router.proxy.batches import Batches
+from router.proxy.changing_databases import ChangingDatabases
 from router.proxy.client_state import CHANGES, ClientStates
 from router.proxy.command_routing import needs_all_shards, routings_of, rule_of
 from router.proxy.confirmations import Confirmations, Doubtful, check_transaction
@@ -121,6 +122,7 @@ class Proxy:
         self._scripts = Scripts()
         self.states = ClientStates(engine, pump, self._new_pool, self._begin_task, timeout_ms)
         self._scripts.holds = ScriptSearch(self._scripts, self.states, self._begin_task).holds
+        self.changing = ChangingDatabases(engine, pump, self.states, self._dedicated)
         self._confirmations = Confirmations(pump, self.states.clients, timeout_ms)
         self._monitoring = Monitoring(
             process_with(engine), self.states, self._retries, self._begin_task, data_commands
@@ -243,12 +245,11 @@ class Proxy:
                 client.close_after_reply(conflict)
             elif identity == links.identity:
                 continue
-            elif client.is_idle or client in self._primaries.changers:
-                if client.is_watching:
-                    client.close_after_reply("its watched keys' database has changed its kind")
+            elif client in self._primaries.changers:
                 self.states.move(client, identity)
-            else:  # its requests are bound to their slots
-                self._pump.close(client, "its database has changed its kind")
+            else:
+                self.changing.move(client, identity)
+        self.changing.review()
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Runs the proxy's tasks and timeouts until cancelled."""
@@ -309,6 +310,8 @@ class Proxy:
             self.states.on_login(client, words[0], words[1])
         elif name == "crossslot":  # a report; the client is not blocked
             self._note_crossslot(client, words[0].decode())
+        elif name == "held":  # a report
+            self.changing.hold(client)
         elif name == "subscribes":  # a report
             self.states.changes.expect(client)
         elif client.subscribed and "while_subscribed" not in commands_by_name()[name].internal_flags:

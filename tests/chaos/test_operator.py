@@ -31,6 +31,7 @@ LEFT_OUT = {
     "it runs until Ctrl-C": "scale--auto scale--min scale--max scale--memory scale--load scale--after"
     " scale--cool-down",
     "tests/cluster/test_top.py": "disconnect",
+    "tests/cluster/test_database_kind.py": "database",
     "tests/cluster/test_scale.py": "scale--ending",
     "tests/cluster/test_drop_in.py": "up--drop-in",
     "it abbreviates --dry-run": "up--dr",
@@ -65,7 +66,7 @@ def test_the_steps_use_every_command_and_option_unless_there_is_a_reason() -> No
     left_out, unused = " ".join(LEFT_OUT.values()).split(), set()
     for name, parser in parsers.items():
         options = {each.option_strings[-1] for each in parser._actions if each.option_strings}
-        if name not in left_out:
+        if name.split()[0] not in left_out:
             unused |= {name, *(name + each for each in options - {*COMMON.split()})} - used
     assert unused == {each for each in left_out if "--" in each}
     assert all(

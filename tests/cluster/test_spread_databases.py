@@ -54,9 +54,7 @@ def test_errors_lead_to_the_remedy(cluster):
     refusal = last(plain, "SET a 1|RENAME a b")
     assert refusal.startswith("CROSSSLOT Keys in request don't hash to the same slot")
     assert refusal.endswith("run: grapevine database whole 0")
-    remedy = ("config", "set", "spread-databases", "none")
-    assert "grapevine delete --db 0" in run(cluster, *remedy).stderr
-    assert run(cluster, "delete", "--db", "0", "--match", "*", "--yes").returncode == 0
+    remedy = refusal.partition("run: grapevine ")[2].split()
     assert run(cluster, *remedy).returncode == 0
     assert ask(plain, "SET a 1|RENAME a b|KEYS *") == ["OK", "OK", ["b"]]
     launcher_says(cluster, "run: grapevine database whole 0")
@@ -208,13 +206,14 @@ def test_events_carry_the_number_of_their_database(cluster, spread):
             ]
 
 
-def test_a_client_that_waits_in_a_changed_database_is_disconnected(cluster):
+def test_a_client_that_waits_in_a_changed_database_waits_on(cluster):
     with open_socket(cluster.proxy_port, 30) as link, closing(Wire(link)) as wire:
         wire.call(b"SELECT", b"1")
         link.sendall(b"BLPOP jobs 0\r\n")
         wait_until(lambda: any(cluster.node(port).info()["blocked_clients"] for port in cluster.ports))
         assert last(cluster.proxy_port, "CONFIG SET spread-databases 1") == "OK"
-        assert link.recv(100) == b""
+        ask(cluster.proxy_port, "SELECT 1|LPUSH jobs x")
+        assert link.recv(100).endswith(b"\r\nx\r\n")
 
 
 def test_status_and_delete_know_each_database(cluster):
@@ -245,14 +244,11 @@ def test_a_backup_carries_the_setting(cluster, tmp_path):
     assert last(plain, "CONFIG GET spread-databases")[1] == "1"
 
 
-def test_the_refusal_says_how_a_database_with_keys_changes_its_kind(cluster, tmp_path):
+def test_the_refusal_says_how_a_database_with_keys_changes_its_kind(cluster):
     plain, change = cluster.proxy_port, "grapevine config set spread-databases 1"
     ask(plain, "MSET a 0 b 0|SELECT 1|MSET a 1 b 1|SELECT 2|SET a 2")
     refusal = " ".join(run(cluster, *change.split()[1:]).stderr.split())
-    recipe = refusal.partition("and run: ")[2].partition(". A cache")[0]
-    for line in (
-        recipe.replace("DIR", str(tmp_path / "saved")).replace("this command again", change).split("; ")
-    ):
+    for line in refusal.partition("run: ")[2].replace("spread 1", "spread 1 --watch 0").split("; "):
         done = run(cluster, *shlex.split(line)[1:], "--yes")
         assert done.returncode == 0, (line, done.stderr)
     assert last(plain, "RENAME a c|MGET b c") == ["0", "0"]

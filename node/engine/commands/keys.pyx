@@ -124,7 +124,7 @@ cdef int _dbsize(Session s) except -1:
         return s.reply_int64(_own_count(s))
     count = s.keyspace.count(s.database)
     if count and _shares_database(s):
-        count -= _whole_count(s, layout_of(s).whole, INT64_MAX)
+        count -= _whole_count(s, layout_of(s).prefixed, INT64_MAX)
     return s.reply_int64(count)
 
 
@@ -500,13 +500,13 @@ cdef bint _is_handing_over(Session s) except -1:
 
 
 cdef int _flushdb(Session s) except -1:
-    refusal = None if s.apply_stream else closed_refusal(s, 0)
+    refusal = None if s.apply_stream else closed_refusal(s, FLAG_WRITE)
     if refusal is not None:
         return s.reply_error_bytes(refusal)
     if s.key_prefix is not None or s.apply_stream or not _shares_database(s):
         return _flush(s, s.database, s.key_prefix is not None)
     # One step, so that no write to another database comes in between.
-    return _flush(s, 0, _whole_count(s, layout_of(s).for_flush(s.engine.database_layout).whole, 1) > 0)
+    return _flush(s, 0, _whole_count(s, layout_of(s).for_flush(s.engine.database_layout).prefixed, 1) > 0)
 
 
 # Counts the keys of these whole databases on this node, and may stop at `enough`.
@@ -532,6 +532,8 @@ cdef int64_t _whole_count(Session s, list numbers, int64_t enough) except -1:
 
 
 cdef int _flushall(Session s) except -1:
+    if s.engine.changing_databases and not s.apply_stream:  # keys that are on their way would survive it
+        return s.reply_error("TRYAGAIN spread-databases is being changed")
     return _flush(s, -1, False)
 
 
@@ -549,7 +551,7 @@ cdef int _delete_own(Session s) except -1:
         slot = cursor >> 32
         for index in range(_walk(s, &cursor, found)):
             name = entry_key(found[index])
-            if _is_own(s, &name) if layout is None else named_database(name) < 0 or not layout.is_whole(named_database(name)):
+            if _is_own(s, &name) if layout is None else named_database(name) < 0 or not layout.is_prefixed(named_database(name)):
                 names.append(span_bytes(entry_key(found[index])))
         checkpoint(LOOKUP_WORK)
         ends_slot = s.engine.cluster and s.key_prefix is None and cursor >> 32 != slot

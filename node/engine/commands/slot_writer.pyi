@@ -11,10 +11,18 @@ class SlotWriter:
     written_bytes: int
     """The number of bytes that `take` has returned so far."""
 
-    def __init__(self, keyspace: Keyspace, slots: Iterable[int], *, limit_bytes: int) -> None:
+    def __init__(
+        self,
+        keyspace: Keyspace,
+        slots: Iterable[int],
+        *,
+        limit_bytes: int,
+        databases: list[int] | None = None,
+    ) -> None:
         """
         Args:
             limit_bytes: the most output that may wait for `take`; beyond it the next `step` fails.
+            databases: None for all that clients see.
         """
 
     def close(self) -> None:

@@ -298,12 +298,12 @@ cdef class SlotWriter:
     cdef _CommandSink _sink
     cdef Snapshot _snapshot
 
-    def __init__(self, Keyspace keyspace not None, slots, *, Py_ssize_t limit_bytes):
+    def __init__(self, Keyspace keyspace not None, slots, *, Py_ssize_t limit_bytes, databases=None):
         self._sink = _CommandSink()
         self._sink.takes_commands = True
         self._sink.early_pieces = []
         self._sink.limit_bytes = limit_bytes
-        self._snapshot = Snapshot(keyspace, self._sink, databases=range(keyspace.shown_count), slots=slots)
+        self._snapshot = Snapshot(keyspace, self._sink, databases=databases or range(keyspace.shown_count), slots=slots)
 
     def close(self):
         self._snapshot.close()

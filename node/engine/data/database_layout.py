@@ -23,6 +23,19 @@ class Place(NamedTuple):
     number: int
     whole: bool
 
+    @property
+    def kind(self) -> str:
+        return "whole" if self.whole else "spread"
+
+    @property
+    def node_database(self) -> int:
+        return 0 if self.whole else self.number
+
+    @property
+    def command(self) -> str:
+        """The command that brings the database here, with its keys."""
+        return f"grapevine database {self.kind} {self.number}"
+
 
 @dataclass(frozen=True, slots=True)
 class DatabaseLayout:
@@ -32,12 +45,14 @@ class DatabaseLayout:
         isolated: database 0 refuses the stored names of whole databases. Otherwise it only leaves them out
             of its listings and flushes.
         zero_is_own: `router-database` has put the client into a database that it takes for 0.
+        reserved: a database that is changing its kind, and so may have keys in both places.
     """
 
     count: int
     spread: frozenset[int]
     isolated: bool = False
     zero_is_own: bool = False
+    reserved: int | None = None
 
     @classmethod
     def parse(cls, count: int, text: str, *, isolated: bool = True) -> DatabaseLayout:
@@ -58,9 +73,28 @@ class DatabaseLayout:
     def is_whole(self, number: int) -> bool:
         return 0 <= number < self.count and number not in self.spread
 
+    @property
+    def prefixed(self) -> list[int]:
+        """The numbers whose prefix takes a key out of a spread database 0."""
+        return [number for number in range(self.count) if self.is_prefixed(number)]
+
+    def is_prefixed(self, number: int) -> bool:
+        return self.is_whole(number) or number == self.reserved
+
+    def with_kind(self, place: Place) -> DatabaseLayout:
+        """The layout in which this place's database has that kind."""
+        numbers = {place.number}
+        return replace(self, spread=self.spread - numbers if place.whole else self.spread | numbers)
+
     def is_of_whole(self, name: bytes) -> bool:
         """Whether this key of the nodes' database 0 belongs to a whole database."""
-        return self.is_whole(database_of(name))
+        return self.is_prefixed(database_of(name))
+
+    def is_surplus(self, node_database: int, name: bytes) -> bool:
+        """Whether this stored key is in that place of the reserved database which clients do not use."""
+        whole = node_database == 0 and self.is_of_whole(name)
+        number = database_of(name) if whole else node_database
+        return number == self.reserved and whole != self.is_whole(number)
 
     def for_flush(self, cluster: DatabaseLayout) -> DatabaseLayout:
         """The layout whose whole databases FLUSHDB of database 0 spares.
@@ -71,14 +105,14 @@ class DatabaseLayout:
 
     def command_for(self, number: int, *, whole: bool) -> str:
         """The command that gives this database that kind, and leaves the others as they are."""
-        text = replace(self, spread=self.spread - {number} if whole else self.spread | {number}).text
+        text = self.with_kind(Place(number, whole)).text
         return "grapevine config set spread-databases " + (f'"{text}"' if " " in text else text)
 
     def crossslot_remedy(self, number: int) -> str:
         """What to do about CROSSSLOT in this database."""
         if self.is_whole(number):
             return f"database {number} is whole, so a request cannot use it together with another database"
-        command = f"grapevine database whole {number}"
+        command = Place(number, whole=True).command
         return f"database {number} is spread. To use any keys together, run: {command}"
 
     def cannot_take(self, number: int) -> str:

@@ -120,6 +120,8 @@ cdef inline int _take(Client client, Span raw) except -1:
         return WAITS
     if client.engine.pause_mode != PAUSE_NONE and _meets_pause(client, command):
         return WAITS
+    if client.engine.changing_databases and _meets_change(client, command):
+        return client._wait_for_replies(0)
     if _names_digest(client, command) and _waits_for_text(client):
         return client._wait_for_replies(0)
     if client.transaction is not None and is_queued(command):
@@ -170,6 +172,18 @@ cdef bint _follows_leaver(Client client, Command command, int routing) except -1
         for words in client.transaction.queued:
             keys.add_words(words)
     return (<Departures> client.departures).holds(client, keys, is_shared)
+
+
+# Whether the request must wait, because a database is changing its kind (router/proxy/changing_databases.py).
+cdef bint _meets_change(Client client, Command command) except -1:
+    if client.database_number not in client.engine.changing_databases and command.name != "flushall":
+        return False
+    if client.first != client.next:
+        return True
+    if command.name == "select" or not (command.databases or may_write(command)):
+        return False
+    client.pool.handle_in_python(client, "held", [])
+    return True
 
 
 cdef bint _meets_pause(Client client, Command command) except -1:
@@ -403,6 +417,10 @@ cdef class Client(Pipeline):
         parser_restart(parser)
         return TAKEN
 
+    @property
+    def has_request_under_way(self):
+        return self.first != self.next or self.blocked
+
     def pending_writes(self):
         """The keys of all its writes that have arrived, and are not answered yet."""
         cdef RequestKeys keys = RequestKeys(self, True)
@@ -435,6 +453,12 @@ cdef class Client(Pipeline):
         if transaction.slot != SEVERAL_SLOTS:
             self.wrote_to(max(transaction.slot, 0))
         return transaction.slot, transaction.queued
+
+    def set_transaction_slots(self, slots):
+        """Says which slots the queued keys have, after their database has changed its kind."""
+        self.transaction.slot = NO_SLOT
+        for slot in slots:
+            self.transaction.note_slot(slot)
 
     @property
     def queued(self):

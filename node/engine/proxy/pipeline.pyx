@@ -278,11 +278,6 @@ cdef class Pipeline(Requester):
         """What node connections remember for it. CLIENT LIST shows that."""
         return None if self.pool.state_of is None else self.pool.state_of(self)
 
-    @property
-    def is_idle(self):
-        """Whether it has no request under way and no open transaction."""
-        return self.first == self.next and not self.blocked and not self.in_waiting and self.transaction is None
-
     cpdef wrote_to(self, int slot):
         """Records that the client wrote to this slot with a command that ran alone."""
         self.written[slot >> 12] |= <uint64_t> 1 << (slot // SLOT_GROUP & 63)

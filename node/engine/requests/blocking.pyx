@@ -14,6 +14,7 @@ from node.engine.memory.checkpoints cimport CHECK_WORK, begin_work, checkpoint, 
 from node.engine.memory.decimals cimport parse_decimal
 from node.engine.requests.placement cimport WOKEN, misplaced
 from node.engine.requests.authorization cimport forbids
+from node.engine.requests.databases cimport closed_refusal
 from node.engine.requests.engine cimport LEAVING, PAUSE_ALL, PAUSE_WRITE, Engine
 from node.engine.requests.gate cimport EVERYTHING
 from node.engine.requests.held cimport HELD_LATE
@@ -210,11 +211,14 @@ cdef class Blocking(Call):
     def refusal(self):
         """Returns the error that must end this wait for keys, or None if the wait can continue.
 
-        The slot may have moved to another shard, or this node may have become a replica.
+        The slot may have moved to another shard, the database may be changing its kind, or this node may have become a replica.
         """
         cdef Engine engine = self.engine
         cdef int slot
         if engine.cluster:
+            closed = closed_refusal(self, FLAG_WRITE)
+            if closed is not None:
+                return closed
             slot = self._slot_of(self.waiting.keys[0])
             if not engine.importing[slot]:
                 elsewhere = route_slot(self, slot, self.command.flags, self.route_modes(), [])

@@ -34,7 +34,7 @@ cdef bint hides_keys(Call call) except -1:
 
 cdef bint is_foreign(Call call, Span name) except -1:
     cdef int number = named_database(name)
-    return number >= 0 and hides_keys(call) and layout_of(call).is_whole(number)
+    return number >= 0 and hides_keys(call) and layout_of(call).is_prefixed(number)
 
 
 cdef bytes whole_refusal(Call call, bytes beginning, int number):
@@ -50,10 +50,14 @@ cdef bytes closed_refusal(Call call, uint32_t flags):
         return None
     if flags & FLAG_PUBSUB:
         return None
+    layout = call.engine.database_layout
+    is_open = layout.is_whole(number) == (whole >= 0)
     if number in call.engine.changing_databases:
-        if not flags & (FLAG_WRITE | FLAG_MAY_REPLICATE):
+        if not flags & (FLAG_WRITE | FLAG_MAY_REPLICATE) and (is_open or number != layout.reserved):
             return None
         return b"TRYAGAIN spread-databases is being changed for database %d" % number
+    if is_open and number == layout.reserved:
+        return None
     if call.proxy_layout is not None:
         return b"TRYAGAIN the router and this node differ in spread-databases for database %d" % number
     if whole < 0:
@@ -108,7 +112,7 @@ def is_listed(Call call not None, bytes name not None, bytes pattern not None):
     if number < 0 or call.database != 0 or whole_database(call) >= 0:
         return True
     layout = layout_of(call)
-    if not layout.is_whole(number):
+    if not layout.is_prefixed(number):
         return True
     return not layout.isolated and (call.key_prefix is not None or seeks_stored_names(pattern))
 

@@ -147,7 +147,8 @@ cdef class Engine:
         self.database_layout, self.changing_databases = layout, changing
         self.closed_whole = changing | layout.spread if layout.isolated else changing
         for number in range(<int> sizeof(self.closed_spread)):
-            self.closed_spread[number] = CLOSED_AS_WHOLE if layout.is_whole(number) else number in changing
+            self.closed_spread[number] = CLOSED_AS_WHOLE if layout.is_prefixed(number) else number in changing
+        self.routes_changed = True  # for the clients that wait for keys
 
     def set_owners(self, list endpoints, list secure_endpoints=None):
         """Replaces the addresses that MOVED and ASK name, by owner index. At most 32,767.

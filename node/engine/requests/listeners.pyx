@@ -346,6 +346,8 @@ cdef class Listeners(HotKeys):
         if database >= self.engine.keyspace.shown_count:  # a hidden database, with the keys of a moving slot
             return 0
         whole = named_database(span_of(<const char *> key, len(key)))
+        if self.engine.database_layout.reserved is not None and self.engine.database_layout.is_surplus(database, key):
+            return 0
         if whole >= 0 and database == 0 and self.engine.cluster:
             layout = self.engine.database_layout
             if layout.is_whole(whole) if layout.isolated else whole > 0:  # without the setting, only routers know

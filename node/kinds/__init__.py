@@ -1,0 +1,1 @@
+"""The members' part in changing the kind of a database that has keys. change.py describes the steps."""

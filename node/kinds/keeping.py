@@ -1,0 +1,40 @@
+"""Whether a primary's writes so far would survive a failover and a restart."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from node.cluster.shard_role import ShardRole
+    from node.context import NodeContext
+
+
+def replicas_have(role: ShardRole, offset: int) -> bool:
+    """Whether each replica that could be promoted has the stream up to `offset`."""
+    shard, feeder = role.election.shard, role.replication.feeder
+    replicas = (member for member in shard.in_sync if member != role.id)
+    return all(feeder.is_drained(offset, member, on_disk=shard.synced) for member in replicas)
+
+
+class Keeping:
+    """Hurries the present data to the replicas and to the file that a restart would load.
+
+    An older snapshot file has the keys in a place that the layout no longer names. A crash would then cost
+    the whole database, and not only its last writes.
+    """
+
+    def __init__(self, node: NodeContext, role: ShardRole) -> None:
+        self._files, self._role = node.persistence, role
+        self._offset = node.engine.effects.offset
+        self._has_log = node.config.flag("appendonly")
+        role.replication.feeder.ask_offsets()
+        if not self._has_log:
+            self._files.save_soon()
+
+    def pending(self) -> str:
+        """What is still missing; '' if nothing is."""
+        if not (self._files.flush(self._offset) and self._files.holds(self._offset)):
+            return "it is writing its AOF"
+        if not self._has_log and self._files.is_save_due:
+            return "it is saving a snapshot"
+        return "" if replicas_have(self._role, self._offset) else "its replicas are catching up"
