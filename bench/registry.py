@@ -108,6 +108,7 @@ BENCHMARKS: Final = {
         "how long each command's long requests delay the lease", "tests.cluster.stall_figures"
     ),
     "short_connections": Benchmark("CPU time to connect, ask once and close", "bench.short_connections"),
+    "kind-pause": Benchmark("the pause while a database becomes spread or whole", "bench.kind_pause"),
     "sweep": Benchmark("CPU time of every command beside Redis", "bench.sweep"),
     "text": Benchmark("ranked text search beside tantivy and RediSearch", "bench.text_search"),
     "tiering": Benchmark("values on disk beside memcached's extstore and fio", "bench.tiering"),
