@@ -27,7 +27,9 @@ from manage.groups import plan_of
 from manage.maintenance import maintain
 from manage.metrics_collector import MetricsCollector, ring
 from manage.metrics_store import PERIOD_S, MetricsStore
+from manage.observed_group import ObservedGroup
 from manage.operations import perform
+from manage.operations.consequences import NeedsFigures
 from manage.operations.request import Request
 from manage.scaling import Scaler
 from manage.settings import ACCOUNT, ManagerSettings
@@ -106,9 +108,21 @@ class Manager:
         """
         if self._settings.s3 and names_store(operation, arguments):  # outside the lock: a store can be slow
             await trio.to_thread.run_sync(check_store, operation, arguments, abandon_on_cancel=True)
-        return await self._change(
-            lambda: perform(self.reconciler, service, operation, arguments, time.time(), region)
-        )
+        figures: dict[str, ObservedGroup] = {}
+
+        async def measure(group: Group) -> None:
+            figures[group.id] = await self._executor.observe(plan_of(group, self._settings))
+
+        while True:
+            try:
+                return await self._change(
+                    lambda: perform(
+                        self.reconciler, service, operation, arguments, time.time(), region, figures
+                    )
+                )
+            except NeedsFigures as needed:
+                async with trio.open_nursery() as nursery:  # the task that observes takes the group's login
+                    nursery.start_soon(measure, self.reconciler.state.groups[needed.group_id])
 
     def dry_run(self, service: str, requests: Sequence[tuple[str, Values]]) -> list[str]:
         """Tries operations in turn on a copy of the state, and returns the warnings among their events.

@@ -31,7 +31,7 @@ from manage.operations import (
     updates,
     users,
 )
-from manage.operations.consequences import Standing, check_consequences, standing_of
+from manage.operations.consequences import Figures, Standing, check_consequences, standing_of
 from manage.operations.fields import Arguments, check_all_read, check_offered
 from manage.operations.request import Handler, Request
 from manage.wire.faults import Fault, bad_value
@@ -58,12 +58,19 @@ OPERATIONS: Final[Mapping[tuple[str, str], Handler]] = {
 
 
 def perform(
-    reconciler: GroupReconciler, service: str, operation: str, values: Values, now_s: float, region: str = ""
+    reconciler: GroupReconciler,
+    service: str,
+    operation: str,
+    values: Values,
+    now_s: float,
+    region: str = "",
+    figures: Figures = None,
 ) -> Values | None:
     """Carries out a request that fits the model. `region`: see Request.
 
     Raises:
         Fault: it is refused. The state may have changed, and the caller takes that back.
+        NeedsFigures: likewise. The caller adds that group to `figures`, and tries again.
     """
     handler = OPERATIONS.get((service, operation))
     if handler is None:
@@ -81,14 +88,14 @@ def perform(
         result = handler(request)
     else:
         try:
-            result = _change_groups(handler, request)
+            result = _change_groups(handler, request, figures)
         except PlanError as error:  # a Port near the end of the range
             raise bad_value(str(error)) from None
     check_all_read(operation, arguments)
     return result
 
 
-def _change_groups(handler: Handler, request: Request) -> Values | None:
+def _change_groups(handler: Handler, request: Request, figures: Figures) -> Values | None:
     """Runs an operation, and refuses it if it harms a group."""
     state, settings = request.state, request.reconciler.settings
     before = {name: standing_of(state, group) for name, group in state.groups.items()}
@@ -100,7 +107,7 @@ def _change_groups(handler: Handler, request: Request) -> Values | None:
         if directory.exists():  # the new group would take these files over, and its deletion would erase them
             raise bad_value(f"{directory} exists, and the manager's state does not list it: move it away")
     for name, group in state.groups.items():
-        check_consequences(request, group, before.get(name, Standing()))
+        check_consequences(request, group, before.get(name, Standing()), figures)
     return result
 
 

@@ -5,6 +5,7 @@ Many operations can take memory or a user from a group, so none of them checks t
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
@@ -12,6 +13,7 @@ from client.units import size
 from deploy.local.plan import MEMCACHED
 from manage.following import ACCEPT_TAG
 from manage.groups import DEFAULT, hidden_users, memory_limit_bytes, users_of
+from manage.observed_group import ObservedGroup
 from manage.operations.node_checks import problem_of
 from manage.operations.request import Request
 from manage.operations.responses import UNOBSERVED
@@ -19,6 +21,17 @@ from manage.state import Group, ManagerState, User
 from manage.wire.faults import bad_combination
 
 SCALE_DOWN: Final = "scale-down"  # a word of ACCEPT_TAG
+
+# The groups that were observed for this request, by id. None: the last poll is good enough.
+Figures = Mapping[str, ObservedGroup] | None
+
+
+class NeedsFigures(Exception):
+    """The request takes memory from a group, which must be observed first: the last poll may be old."""
+
+    def __init__(self, group_id: str) -> None:
+        super().__init__(group_id)
+        self.group_id = group_id
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,13 +60,13 @@ def standing_of(state: ManagerState, group: Group) -> Standing:
     return Standing(problem_of(state, group), group.node_type, room_bytes, shards, users, hidden)
 
 
-def check_consequences(request: Request, group: Group, before: Standing) -> None:
+def check_consequences(request: Request, group: Group, before: Standing, figures: Figures) -> None:
     """Raises a Fault, or records a warning, for harm that the request adds. An older one can be mended."""
     after = standing_of(request.state, group)
     if after.problem and not before.problem:
         raise bad_combination(f"{group.id}: {after.problem}")
     _check_users(request, group, before, after)
-    _check_room(request, group, before, after)
+    _check_room(request, group, before, after, figures)
 
 
 def _check_users(request: Request, group: Group, before: Standing, after: Standing) -> None:
@@ -82,9 +95,17 @@ def _is_on(user: User) -> bool:
     return switches[-1:] == ["on"]
 
 
-def _needed_bytes(request: Request, group: Group, shards: int) -> int:
+def _needed_bytes(request: Request, group: Group, shards: int, figures: Figures) -> int:
     """What its fullest node would hold with `shards` node groups: its data, and a share of what moves."""
-    nodes = request.reconciler.observed.get(group.id, UNOBSERVED).nodes.values()
+    by_host = dict(
+        request.reconciler.observed.get(group.id, UNOBSERVED).nodes
+    )  # for nodes that are silent now
+    if figures is not None:
+        if group.id not in figures:
+            raise NeedsFigures(group.id)
+        by_host.update(figures[group.id].nodes)
+
+    nodes = by_host.values()
     fullest_bytes = max((node.needed_bytes for node in nodes), default=0)
     others = sorted(node.needed_bytes for node in nodes if node.role == "primary")[:-1]
     if group.engine == MEMCACHED or not others:  # memcached's keys do not move to the nodes that stay
@@ -93,11 +114,12 @@ def _needed_bytes(request: Request, group: Group, shards: int) -> int:
     return fullest_bytes + moved_bytes // shards
 
 
-def _check_room(request: Request, group: Group, before: Standing, after: Standing) -> None:
+def _check_room(request: Request, group: Group, before: Standing, after: Standing, figures: Figures) -> None:
     """A node type's name does not show its memory. Every other way to shrink a group says so by itself."""
-    shrinks = after.room_bytes < before.room_bytes or after.shards < before.shards
-    needed_bytes = _needed_bytes(request, group, after.shards)
-    if not shrinks or needed_bytes <= after.room_bytes:
+    if after.room_bytes >= before.room_bytes and after.shards >= before.shards:
+        return
+    needed_bytes = _needed_bytes(request, group, after.shards, figures)
+    if needed_bytes <= after.room_bytes:
         return
 
     text = (

@@ -1,5 +1,6 @@
 """Requests that would do other things than their callers mean."""
 
+from contextlib import nullcontext
 from dataclasses import replace
 
 import pytest
@@ -84,6 +85,25 @@ async def test_the_console_warns_before_it_asks(name, asked, warns):
     action = await ManagedCluster("prod", manager, prod.world, InProcessApi(manager)).plan(name, asked, {})
     assert ("does not fit" in action.text) == warns
     assert encode(state) == before
+
+
+@pytest.mark.parametrize(("polled_mb", "present_mb"), [(1, 600), (600, 1)])
+async def test_a_smaller_node_type_is_judged_by_what_the_nodes_hold_now(polled_mb, present_mb, tmp_path):
+    prod, present = filled(polled_mb), filled(present_mb).reconciler.observed["prod"]
+
+    class Executor(StepExecutor):
+        async def observe(self, plan):
+            return present
+
+    its_settings = replace(prod.reconciler.settings, directory=tmp_path)
+    manager = Manager(
+        prod.reconciler.state, its_settings, Executor(its_settings, prod.world), MetricsStore(None)
+    )
+    manager.reconciler.observed = prod.reconciler.observed
+    fits = present_mb < polled_mb
+    with nullcontext() if fits else pytest.raises(Fault, match="does not fit"):
+        await manager.perform("elasticache", MODIFY, {"ReplicationGroupId": "prod", "CacheNodeType": TYPE})
+    assert (manager.reconciler.state.groups["prod"].node_type == TYPE) == fits
 
 
 def test_multi_az_rests_while_a_group_has_no_replica():
