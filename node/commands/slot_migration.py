@@ -166,7 +166,7 @@ def sync_slots(session: Session, args: list[bytes]) -> Reply:
             raise CommandError("ERR CLUSTER SYNCSLOTS SHIFT is only valid in the replication stream")
         shift_slots(session.engine, integer(args[3]), integer(args[4]), map(int, args[5:]))
         if integer(args[4]) == SERVED and not session.engine.loading:
-            node_of(session).persistence.save_soon(QUIET_MS)  # the source deletes its copy now
+            node_of(session).persistence.save_soon(QUIET_MS)  # for the last changes of the move
         return OK
     role = shard_role_of(session)
     if len(args) < 4:
@@ -189,6 +189,10 @@ def sync_slots(session: Session, args: list[bytes]) -> Reply:
             return imports.take_state(session, name, kind.upper(), texts)
         case b"data", [data]:
             return imports.take(session, name, data)
+        case b"save", []:
+            return imports.save(session, name)
+        case b"saved", []:
+            return imports.saved(integer(args[3]))
         case b"prepare", []:
             return imports.prepare(session, name)
         case b"owned", []:

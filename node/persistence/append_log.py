@@ -242,8 +242,8 @@ class AppendLog:
         return (writer.written if self._awaited == "written" else writer.synced) >= offset
 
     def flush(self, offset: int) -> bool:
-        """Brings the next flush of `appendfsync everysec` forward. Returns whether `offset` needs no more."""
-        if self._writer is None or self._policy == "no" or self.synced >= offset:
+        """Brings the next flush forward, with any `appendfsync`. Returns whether `offset` needs no more."""
+        if self._writer is None or self.synced >= offset:
             return True
         if offset > self._flush_to:
             self._flush_to = offset

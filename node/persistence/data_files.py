@@ -16,6 +16,25 @@ class DataFiles:
         """Why the files cannot take on more data now; '' if they can."""
         return ""
 
+    @property
+    def keeps_data(self) -> bool:
+        """Whether there are `save` rules or an AOF."""
+        return False
+
+    @property
+    def is_saving(self) -> bool:
+        """Whether a snapshot file is being written."""
+        return False
+
+    def secure(self, offset: int) -> bool:
+        """Brings the files that a start would load up to this stream offset, safe from a power cut.
+
+        Returns:
+            Whether that is done, or there are no such files, or they cannot be written. Otherwise call again.
+        """
+        del offset
+        return True
+
     def holds(self, offset: int) -> bool:
         """Whether the AOF, if there is one, has the stream up to `offset` as safely as a reply requires."""
         del offset

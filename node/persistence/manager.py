@@ -36,7 +36,7 @@ from node.persistence.loading import Loader, LoadError, adopt_state, loading_fil
 from node.persistence.log_loading import LogLoader
 from node.persistence.manifest import BadLogManifest, LogManifest
 from node.persistence.rules import RETRY_S, due, parse_rules
-from node.replication.copy_states import CopyEvent
+from node.replication.copy_states import CopyEvent, CopyState
 from node.replication.failover_command import FOREVER_MS
 from node.replication.history import StreamPosition
 from node.replication.manager import ReplicationManager
@@ -162,6 +162,8 @@ class Persistence(DataFiles):
         self._ends_anyway = False
         self._enders: list[Session] = []  # the clients that sent SHUTDOWN
         self._saved_changes = 0
+        self._saved_position: StreamPosition | None = None  # of the last snapshot that we have written
+        self._tried_offset = -1  # for which `secure` has begun a snapshot
         self._save_due_ms: int | None = None  # set while the snapshot file must be replaced, see `save_soon`
         self._flushes = 0  # counts FLUSHALL, which outdates a running save
         self._switching = False  # the AOF is being turned on or off
@@ -237,7 +239,34 @@ class Persistence(DataFiles):
         return not self._config.flag("appendonly") or self.log.holds(offset)
 
     def flush(self, offset: int) -> bool:
-        return self.log.flush(offset)
+        return self._config.text("appendfsync") == "no" or self.log.flush(offset)
+
+    @property
+    def keeps_data(self) -> bool:
+        return bool(self._rules) or self._config.flag("appendonly")
+
+    @property
+    def is_saving(self) -> bool:
+        return self._save is not None
+
+    def secure(self, offset: int) -> bool:
+        if not self.keeps_data:
+            return True
+        if self._replication.offset < offset or not self._is_whole or self._ending:
+            return False
+        if self._config.flag("appendonly"):
+            return bool(self.log.failure) or (self.log.has_all and self.log.flush(offset))
+
+        saved = self._saved_position
+        if saved is not None and saved.id == self._replication.history.id and saved.offset >= offset:
+            return True
+        if self._save is not None:
+            return False
+        if not self._status.good and self._tried_offset == offset:
+            return True  # `stop-writes-on-bgsave-error` decides whether a primary takes slots then
+        self._tried_offset = offset
+        self.save_beside()
+        return False
 
     def save_soon(self, quiet_ms: int = 0) -> None:
         if self._rules:
@@ -703,7 +732,7 @@ class Persistence(DataFiles):
         with closing(await self._take_snapshot()) as snapshot:
             if not self._is_whole:  # a full sync or a restore has begun while the snapshot had to wait
                 raise SaveCancelled
-            save.snapshot = snapshot
+            save.snapshot, position = snapshot, self._replication.stream_position
             changes, flushes, due_ms = self._engine.keyspace.changes, self._flushes, self._save_due_ms
             try:
                 size_bytes = await write_snapshot(
@@ -720,7 +749,7 @@ class Persistence(DataFiles):
                 if save.wanted:
                     return None
                 raise
-        self._saved_changes = changes
+        self._saved_changes, self._saved_position = changes, position
         if (flushes, due_ms) == (self._flushes, self._save_due_ms):
             self._save_due_ms = None
         return snapshot.entry_count, size_bytes
@@ -819,6 +848,8 @@ class Persistence(DataFiles):
         try:
             if save and (trouble := await self._write(self._begin())):
                 return Failure(f"ERR {trouble}".encode())
+            if self._replication.copy.state is not CopyState.LEADING:
+                return Failure(f"ERR DEBUG RELOAD: the data {self._replication.copy.state.value}".encode())
             self._replication.data.happened(CopyEvent.RELOAD)
             take_back = shard_state.set_aside(engine)
             try:

@@ -2,6 +2,7 @@
 
     clients served   send our state besides keys (node/shard_state.py), then a snapshot of the slots, then
                      the changes since, in rounds; all at the pace of the target's replicas (import_pace.py)
+                     if we keep files, wait until the target's files have the slots (saved_first.py)
                      record in our shard's register that the slots may leave (ShardView.giving)
                      get the voters' promises for the new slot map
     writes held      send the last changes; wait until the target's replicas have everything
@@ -38,6 +39,7 @@ from node.replication.write_throttle import Lag
 from node.shard_state import EVAL_SCRIPTS, sent_with_slots
 from node.slot_databases import spread_count
 from node.slots.move_rules import may_export, too_old
+from node.slots.saved_first import until_saved
 from node.slots.slot_host import SlotHost
 from node.slots.slot_register import await_owners, gift, handover
 
@@ -58,6 +60,7 @@ HOLD_MS: Final = DRAIN_MS + VOTES_MS
 OWNER_MS: Final = 250  # we wait this long for the target to serve the slots, then redirect anyway
 RETRY_INTERVAL_MS: Final = 100
 POLL_INTERVAL_MS: Final = 1
+FILES_POLL_MS_MAX: Final = 250  # the pauses while the target saves grow to this
 READ_BYTES: Final = 1 << 20
 PIECE_BYTES: Final = 128 << 10  # the data in one command: about 1 ms of work for the target
 NEAR_BYTES: Final = 64 << 10  # the target has caught up when fewer bytes than this remain
@@ -129,6 +132,7 @@ class SlotExport:
         self._waiting: deque[bytes] = deque()
         self.remaining_bytes = 0
         self._sent_bytes = 0
+        self._files_poll_ms = 2 * POLL_INTERVAL_MS
         self._sent_state: dict[bytes, frozenset[bytes]] = {}  # the non-key state sent so far, by kind
 
     @property
@@ -152,6 +156,9 @@ class SlotExport:
             await self._send_state()
             await self._send_snapshot()
             await self._catch_up()
+            if self._node.files.keeps_data and self._sent_bytes:
+                await self._await_files()
+                await self._catch_up()
             await self._decide()
             self._enter("success")
         except MigrationAborted as error:
@@ -363,6 +370,25 @@ class SlotExport:
             await self._send_changes()
             if near:
                 return
+
+    async def _await_files(self) -> None:
+        """Waits until a power cut cannot take the slots from the target's shard."""
+        while (answer := await self._send_request(b"SAVE")).startswith(b"-TRYAGAIN"):
+            await self._keep_up()
+        if answer.startswith(b"-ERR syntax error"):
+            log.warning("%s runs an older version, which saves slots only after their move", self.target_id)
+        elif answer.startswith(b":"):
+            await until_saved(self._node, self.target_id, int(answer[1:]), self._keep_up)
+        else:
+            raise MigrationAborted(f"the target cannot save the slots: {_text(answer)}")
+
+    async def _keep_up(self) -> None:
+        self._files_poll_ms = min(2 * self._files_poll_ms, FILES_POLL_MS_MAX)
+        await self._node.background_jobs.pause(self._files_poll_ms)
+        self._check()
+        self._collect()
+        await self._send_changes()
+        await self._send(b"")  # fails if the target has given the import up
 
     # -- the decision
 

@@ -2,7 +2,7 @@
 Exported slots are hidden in the same way until their keys are dropped.
 
     ARRIVING   the snapshot and the changes since are being received
-    ARRIVED    the data is complete, in our AOF and on our replicas; the source is asking the voters
+    ARRIVED    every key is here; the source waits for our files (saved_first.py), or asks the voters
     SERVED     the slot is ours, and clients are served
 
 Each stage has its own databases (node/engine/data/hidden_databases.py).
@@ -79,6 +79,7 @@ class SlotImport:
     message: str = ""
     operation: str = field(default="IMPORT", init=False)
     remaining_bytes: int = field(default=0, init=False)
+    saves: bool = field(default=False, init=False)  # its source has sent SAVE
 
     @property
     def active(self) -> bool:
@@ -216,11 +217,36 @@ class SlotImports:
             not needs_ttl or any(map(keyspace.expiring, range(keyspace.database_count)))
         )
 
+    def save(self, session: Session, name: str) -> Reply:
+        """Moves the slots to ARRIVED, where a restart keeps them. Replies with the offset that has them.
+
+        Their further changes are applied there.
+
+        Raises:
+            CommandError: TRYAGAIN while another snapshot is being written, or is about to be.
+        """
+        found, engine = self._of(session, name), self._node.engine
+        # A slot that changes its stage must give all its keys to a running snapshot at once.
+        if self._node.files.is_saving or any(each.saves and each.active for each in self._live.values()):
+            raise CommandError("TRYAGAIN this node is saving other data")
+        self._shift(ARRIVING, ARRIVED, sorted(found.slots))
+        found.applier.database += (ARRIVED - ARRIVING) * engine.keyspace.shown_count
+        found.saves = True
+        engine.saving_slots.update(found.slots)
+        return engine.effects.offset
+
+    def saved(self, offset: int) -> Reply:
+        """Replies OK when our files have the stream up to `offset`, and TRYAGAIN until then. In any role."""
+        if not self._node.files.secure(offset):
+            raise CommandError("TRYAGAIN the files of this node do not have that offset yet")
+        return OK
+
     def prepare(self, session: Session, name: str) -> Reply:
         """Ends the transfer. Replies when our AOF and our replicas have the data too. The source may then
         ask the voters, and delete its copy."""
         found, node = self._of(session, name), self._node
         self._shift(ARRIVING, ARRIVED, sorted(found.slots))
+        node.engine.saving_slots.difference_update(found.slots)
         found.state, found.changed_ms = "occurring-failover", node.engine.now_ms
         feeder = node.replication.feeder
         copies = [member for member in node.election.shard.in_sync if member != node.id]
@@ -261,6 +287,7 @@ class SlotImports:
 
     def _end(self, found: SlotImport, why: str, state: str = "failed") -> None:
         self._live.pop(found.name, None)
+        self._node.engine.saving_slots.difference_update(found.slots)
         if found.active:
             found.state, found.message = state, why
             found.changed_ms = self._node.engine.now_ms
@@ -273,13 +300,18 @@ class SlotImports:
     def adopt(self) -> None:
         """Moves the ARRIVED slots that we now own to SERVED. A primary calls it before it serves them."""
         node = self._node
-        keyspace, topology, ours = node.engine.keyspace, node.topology, node.election.shard.id
+        topology, ours = node.topology, node.election.shard.id
         for found in self._live.values():
             if found.state == "occurring-failover" and topology.slot_owner(min(found.slots)) == ours:
                 found.state, found.changed_ms = "success", node.engine.now_ms
-        if slots := [slot for slot in filled_slots(keyspace, ARRIVED) if topology.slot_owner(slot) == ours]:
+        if slots := [slot for slot in self._prepared() if topology.slot_owner(slot) == ours]:
             self._shift(ARRIVED, SERVED, slots)
             node.files.save_soon(QUIET_MS)
+
+    def _prepared(self) -> list[int]:
+        """The ARRIVED slots that no source changes any more."""
+        engine = self._node.engine
+        return [slot for slot in filled_slots(engine.keyspace, ARRIVED) if slot not in engine.saving_slots]
 
     def flush(self, database: int) -> None:
         """Deletes the ARRIVED keys of a flushed database (-1: of all). They may be ours already.
@@ -288,10 +320,10 @@ class SlotImports:
         """
         keyspace = self._node.engine.keyspace
         if database < 0 or keyspace.shown_count == 1:
-            self._shift(ARRIVED, ARRIVING, filled_slots(keyspace, ARRIVED))
+            self._shift(ARRIVED, ARRIVING, self._prepared())
             return
         number = databases_of(keyspace, ARRIVED)[database]
-        for slot in keyspace.filled_slots(number):
+        for slot in self._prepared():
             count = keyspace.slot_size(number, slot)
             self._drop_some(number, keyspace.keys_in_slot(number, slot, count, ended=True))
 

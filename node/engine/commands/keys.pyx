@@ -496,7 +496,7 @@ cdef bint _is_handing_over(Session s) except -1:
     for slot in range(SLOT_COUNT):
         if s.engine.migrating_to[slot] <= LEAVING:
             return True
-    return s.keyspace.size(ARRIVED * s.keyspace.shown_count + s.database) > 0
+    return not s.engine.saving_slots.issuperset(s.keyspace.filled_slots(ARRIVED * s.keyspace.shown_count + s.database))
 
 
 cdef int _flushdb(Session s) except -1:

@@ -4,7 +4,7 @@ With `cluster-databases` N, a node has three stages of N databases each (node/sl
 
     0 to N-1      SERVED     the databases of clients
     N to 2N-1     ARRIVING   hidden: slots that are being imported or dropped
-    2N to 3N-1    ARRIVED    hidden: imported slots that wait for the vote
+    2N to 3N-1    ARRIVED    hidden: imported slots that wait for the disks, or for the vote
 
 Snapshots, the AOF and the replication stream use these numbers, so a reader must know the writer's N.
 """

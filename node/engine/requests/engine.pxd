@@ -82,6 +82,7 @@ cdef class Engine:
     cdef uint8_t closed_spread[1024]  # the same for spread databases, by number
     cdef public bytes plain_clients_hint  # tells a cluster client where whole databases are; None: errors are Redis's
     cdef public object on_moved  # callable(session), for each MOVED; or None
+    cdef readonly set saving_slots  # slots in ARRIVED whose source still sends their changes (node/slots/slot_import.py)
     cdef public int log_databases  # cluster-databases of the log file that is being loaded; else 0 (node/slot_databases.py)
     cdef readonly User default_user  # the user of connections that have not sent AUTH
     cdef public object acl_log  # denials are reported to its `denied` method; None: not logged

@@ -27,6 +27,7 @@ class Engine:
     plain_clients_hint: bytes | None
     on_moved: Callable[[Session], None] | None
     log_databases: int
+    saving_slots: set[int]
     default_user: User
     acl_log: Any  # receives the denials: node.acl.log.AclLog
     context: object  # after bind_context; node.context gives it its type

@@ -72,6 +72,7 @@ cdef class Engine:
         if not 1 <= databases <= 16384:
             raise ValueError("databases must be 1..16384")
         self.cluster = cluster
+        self.saving_slots = set()
         self.usable_databases = databases
         self.set_database_layout(DatabaseLayout(databases, frozenset(range(databases))))
         self.default_user = User(b"default", open=True)

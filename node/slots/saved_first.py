@@ -1,0 +1,65 @@
+"""A saved key stays saved: before slots leave a node that keeps files, the target's files must have them.
+
+After a power cut the voters still know the new owner, and the source deletes what its old files have of the
+slots. So the source waits, while it serves its clients, until the target and its in-sync replicas have the
+slots in a snapshot or a flushed AOF. The replicas count because one of them leads if its primary boots late.
+
+    SYNCSLOTS SAVE name      the target puts the slots where a restart keeps them, and names its stream offset
+    SYNCSLOTS SAVED offset   a copy brings its files up to that offset; TRYAGAIN until it has
+
+Rejected: saving after the vote. The source would have to keep its copy, and to merge it with later writes.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from node.network.member_requests import ask_member
+from node.slots.slot_host import SlotHost
+
+log = logging.getLogger("grapevine.cluster")
+
+ANSWER_MS: Final = 3_000  # after this silence we look whether the copy still counts, and ask again
+
+
+async def until_saved(
+    node: SlotHost, primary_id: str, offset: int, meanwhile: Callable[[], Awaitable[None]]
+) -> None:
+    """Waits until the files of that primary and of its in-sync replicas have its stream up to `offset`.
+
+    Args:
+        meanwhile: called between two rounds of questions. It pauses, and raises if the move has ended.
+    """
+    saved: set[str] = set()
+    while True:
+        for member_id in sorted(_copies(node, primary_id) - saved):
+            if await _has_saved(node, member_id, offset):
+                saved.add(member_id)
+        if _copies(node, primary_id) <= saved:
+            return
+        await meanwhile()
+
+
+def _copies(node: SlotHost, primary_id: str) -> set[str]:
+    shards = [each for each in node.topology.shards.values() if each.primary == primary_id]
+    return {primary_id, *(member_id for shard in shards for member_id in shard.in_sync)}
+
+
+async def _has_saved(node: SlotHost, member_id: str, offset: int) -> bool:
+    """Whether there is nothing more to wait for. A replica of an older version refuses the question."""
+    answers: list[bytes] = []
+
+    async def ask() -> None:
+        answers.extend(
+            await ask_member(node, member_id, [(b"CLUSTER", b"SYNCSLOTS", b"SAVED", b"%d" % offset)])
+        )
+
+    try:
+        if not await node.background_jobs.within(ANSWER_MS, ask()):
+            return False
+    except OSError as error:  # if it has died, it leaves the in-sync set
+        log.debug("cannot ask %s whether it has saved: %s", member_id, error)
+        return False
+    return not answers[0].startswith((b"-TRYAGAIN", b"-LOADING", b"-BUSY"))
