@@ -142,6 +142,7 @@ class _Restless(DataSet):
     def _apply_modes(self) -> None:
         super()._apply_modes()
         self._engine.keyspace.replica_mode = self.copy.is_linked or self.copy.is_loading
+        self._engine.keyspace.is_sealed = False
 
 
 class _KeepsHistory(DataSet):

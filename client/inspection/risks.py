@@ -85,6 +85,7 @@ def find_risks(members: Views) -> list[Risk]:
         *_hidden_keys(members),
         *_exposed_databases(clustered),
         *_lost_hits(shards),
+        *_divergences(views),
         *_throttled_writes(views),
         *_waiting_users(views),
         *(risk for view in views for risk in (*_backups(view), *_certificates(view), *_crossslot(view))),
@@ -305,6 +306,15 @@ def _lost_hits(shards: Sequence[NodeView]) -> Iterator[Risk]:
             "It evicts the wrong keys, or memory-limit keeps it below maxmemory. Check maxmemory-samples and"
             " MEMORY DOCTOR.",
         )
+
+
+def _divergences(views: Sequence[NodeView]) -> Iterator[Risk]:
+    for view in views:
+        if why := view.info.get("grapevine_last_divergence"):
+            yield Risk(
+                f"the copy on {view.address} has diverged from its primary, which costs a full sync: {why}",
+                "See its log, and docs/operate/failover.md. CONFIG RESETSTAT there clears this warning.",
+            )
 
 
 def _throttled_writes(views: Sequence[NodeView]) -> Iterator[Risk]:

@@ -1,7 +1,7 @@
 """The states of a node's data: whether it is whole, what clients get, and who may change it. No I/O.
 
-`MODES` says what each state means, and `TRANSITIONS` where each event leads. data_set.py derives the engine's
-modes from the state.
+`MODES` says what each state means, `TRANSITIONS` where each event leads, and `UNMOVED` where it changes
+nothing. Any other pair is a bug. data_set.py derives the engine's modes from the state.
 
 **Only a leader, or its stream, changes data.** An offset names one data set, and elections compare offsets.
 A copy that expired or evicted a key by itself would differ from others at the same offset, or outrank a copy
@@ -27,7 +27,7 @@ class CopyState(enum.Enum):
     FOLLOWING = "follows its primary's stream"
     UNLINKED = "waits for its primary's stream"
     HIDDEN = "waits for its primary's stream, and would mislead a reader"
-    DIVERGED = "could not apply its primary's stream"
+    DIVERGED = "differs from its primary's"
     SYNCING = "is being replaced by a full sync"
     SWAPPING = "is set aside during a full sync"
     SWAPPING_HIDDEN = "is set aside during a full sync, and would mislead a reader"
@@ -107,8 +107,6 @@ WITHOUT_PRIMARY: Final = (S.LEADING, S.UNDECIDED, S.WITHHELD)
 _WHOLE: Final = (*WITHOUT_PRIMARY, S.FOLLOWING, S.UNLINKED, S.HIDDEN)
 _NOT_WHOLE: Final = (S.DIVERGED, S.BROKEN, S.WITHHELD_BROKEN)
 
-# An event leaves the states that it does not list as they are. So a change of role waits for the end of
-# loading, when the role is applied again. It ends a full sync or a restore first.
 TRANSITIONS: Final[Mapping[CopyEvent, Mapping[CopyState, CopyState]]] = {
     E.LOAD: dict.fromkeys(_WHOLE, S.LOADING),
     E.RELOAD: {S.LEADING: S.RELOADING},
@@ -129,3 +127,35 @@ TRANSITIONS: Final[Mapping[CopyEvent, Mapping[CopyState, CopyState]]] = {
     E.RESTORE: {S.LEADING: S.RESTORING},
     E.RESTORE_ENDED: {S.RESTORING: S.LEADING},
 }
+
+_WITHOUT_LINK: Final = (S.UNLINKED, S.HIDDEN, S.DIVERGED, S.BROKEN)
+
+# A change of role waits for the end of loading, when the role is applied again. It ends a full sync or a
+# restore first.
+UNMOVED: Final[Mapping[CopyEvent, tuple[CopyState, ...]]] = {
+    E.LOAD: (S.LOADING, S.RELOADING),
+    E.OVERFLOW: (S.TRIMMING,),
+    E.WITHHOLD: FROM_DISK,
+    E.STEP_DOWN: (*FROM_DISK, *_WITHOUT_LINK, S.FOLLOWING),
+    E.FOLLOW: (*FROM_DISK, *_WITHOUT_LINK),
+    E.HIDE: (*FROM_DISK, S.HIDDEN, S.BROKEN),
+    E.LINK_UP: (S.FOLLOWING,),
+    E.LINK_DOWN: (*FROM_DISK, *_WITHOUT_LINK, S.UNDECIDED, S.WITHHELD, S.WITHHELD_BROKEN),
+}
+
+
+class UnlistedTransition(AssertionError):
+    """An event has come in a state in which it cannot happen."""
+
+
+def state_after(state: CopyState, event: CopyEvent) -> CopyState:
+    """The state that the event leads to.
+
+    Raises:
+        UnlistedTransition: neither table has the pair.
+    """
+    if state in TRANSITIONS[event]:
+        return TRANSITIONS[event][state]
+    if state in UNMOVED.get(event, ()):
+        return state
+    raise UnlistedTransition(f"{event.value}, while the data {state.value}")

@@ -1,7 +1,7 @@
 """Takes the engine's data through loads, full syncs, restores and changes of role.
 
-Each step is an event of copy_states.py. This is the only place that sets the engine's `loading` and
-`replica_mode`. It also sets `stale`, except for a leader, whose lease decides that.
+Each step is an event of copy_states.py. This is the only place that sets the engine's `loading`,
+`replica_mode` and `is_sealed`. It also sets `stale`, except for a leader, whose lease decides that.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from node.config.config import Config
 from node.engine.data.tag_metadata import sweep_again
 from node.engine.requests.engine import Engine
 from node.replication.actions import Position, Target
-from node.replication.copy_states import MODES, TRANSITIONS, CopyEvent, CopyState, Reads, Writer
+from node.replication.copy_states import MODES, CopyEvent, CopyState, Reads, Writer, state_after
 from node.replication.history import History, StreamPosition
 from node.replication.local_copy import Freshness, LocalCopy
 
@@ -41,6 +41,8 @@ class DataSet:
         copy: the state of the data, and what it holds of its shard.
         history: the replication id of our stream.
         loaded: the position of the files that this node has started from, if they have one.
+        stray: how the data has left its history, until a full sync or a new history ends that; else ''.
+        divergence_count, last_divergence: how often the data has differed from our primary's, and why.
         on_history: called when our replication id, or the shard or epoch of our data, has changed.
         on_replaced: called when our data was restored or discarded, which the stream does not show.
     """
@@ -50,6 +52,8 @@ class DataSet:
     ) -> None:
         self.history = History(new_id())
         self.loaded: StreamPosition | None = None
+        self.stray = self.last_divergence = ""
+        self.divergence_count = 0
         self.on_history: Callable[[], None] = lambda: None
         self.on_replaced: Callable[[], None] = lambda: None
         self.copy = LocalCopy(
@@ -75,7 +79,7 @@ class DataSet:
         """Takes the state that the event leads to, and sets the engine's modes for it."""
         before = self.copy.state
         self.note_offset()
-        self.copy.state = TRANSITIONS[event].get(before, before)
+        self.copy.state = state_after(before, event)
         self._resting_offset = self.offset
         if MODES[before].writer is not Writer.NODE:
             self._engine.stale = False  # a new leader begins with readable data
@@ -98,6 +102,7 @@ class DataSet:
         if engine.keyspace.replica_mode and not replica_mode:
             sweep_again(engine.keyspace)  # earlier sweeps have left invalidated keys to our primary
         engine.keyspace.replica_mode = replica_mode
+        engine.keyspace.is_sealed = writer in (Writer.STREAM, Writer.NOBODY) and not self.copy.is_syncing
         if writer is not Writer.NODE:
             hides = reads is Reads.STALE_DATA and not self._config.flag("replica-serve-stale-data")
             engine.stale = hides or reads is Reads.MASTERDOWN
@@ -105,17 +110,21 @@ class DataSet:
     def note_offset(self, applied_offset: int | None = None) -> None:
         """Passes the offset on to elections, and asserts that only a leader or its stream has moved it.
 
-        A failure is reported like a bug in a command: tests and the simulator fail, and a real node logs it.
+        A failure is reported like a bug in a command. It sets `stray`, so no stream continues this data.
 
         Args:
             applied_offset: how far our primary's stream has been applied, if it is connected.
         """
         copy, writer = self.copy, MODES[self.copy.state].writer
         expected = self._resting_offset if writer is Writer.NOBODY else applied_offset
-        if expected not in (None, self.offset) and self._engine.on_python_error is not None:
-            self._resting_offset = self.offset
-            text = f"the offset is {self.offset} instead of {expected}, while the data {copy.state.value}"
-            self._engine.on_python_error(OffsetMoved(text))
+        if expected not in (None, self.offset) and not self.stray:
+            self.stray = (
+                f"the offset is {self.offset} instead of {expected}, while the data {copy.state.value}"
+            )
+            if self._engine.on_python_error is not None:
+                self._engine.on_python_error(OffsetMoved(self.stray))
+        if self.stray:
+            return
         # What a node without a shard does to its data is not a write of the shard that the data came from.
         if writer is Writer.STREAM or (writer is Writer.NODE and copy.freshness is not Freshness.STORED):
             copy.advance(self.offset)
@@ -173,6 +182,9 @@ class DataSet:
         """Takes writes from now on, under a new history that continues the old one."""
         if self.copy.is_loading or self.copy.is_leading:
             return
+        self.note_offset()
+        if self.stray:  # the new history must not continue the old one
+            self.history, self.stray = History(self._new_id()), ""
         if not self.copy.is_whole:  # our replicas and the AOF have data that we have given up
             self._move_stream(self.offset + 1)
         self.happened(CopyEvent.LEAD)
@@ -192,6 +204,7 @@ class DataSet:
 
     def continues(self, target: Target, position: Position, proof_offset: int) -> None:
         """That primary's stream starts or resumes at `position`. See local_copy.py for `proof_offset`."""
+        self.note_offset()
         if position.offset != self.offset:
             self._move_stream(position.offset)
         self.happened(CopyEvent.LINK_UP)
@@ -199,8 +212,10 @@ class DataSet:
             self._fork(position.id, "the primary goes on under a new history")
         self.copy.follow(target.shard_id, target.epoch, proof_offset, position.offset)
 
-    def diverge(self) -> None:
+    def diverge(self, why: str) -> None:
         """Our primary's stream does not fit the data."""
+        self.divergence_count += 1
+        self.last_divergence = why
         self.happened(CopyEvent.DIVERGE)
         self.copy.lose()
 
@@ -225,7 +240,7 @@ class DataSet:
         self._engine.keyspace.drop_aside()
         self._take_back = lambda: None
         self._move_stream(position.offset)
-        self.history = History(position.id)
+        self.history, self.stray = History(position.id), ""
         self.happened(CopyEvent.SYNCED)
         log.info("full sync done: history %s at offset %d", position.id, position.offset)
 

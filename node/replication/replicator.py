@@ -150,8 +150,8 @@ class Replicator:
             return False
         self._note_progress()
         self.session = None
-        if session.applied_failure:  # a partial resync would skip the command that failed
-            self.differs(session.applied_failure)
+        if why := session.applied_failure or self._data.stray:  # a partial resync would keep the difference
+            self.differs(why)
             return True
         text = session.close_reason
         if text in ("", "closed by the client"):  # the pump calls any peer a client
@@ -174,12 +174,12 @@ class Replicator:
             self._ack_due_ms = on_beat(self._clock_ms() + period_ms, beat_ms, late_ms=0)
 
     def differs(self, text: str) -> None:
-        """Ends the link because a command of the stream failed and our data has diverged.
+        """Ends the link because our data has diverged. A full sync follows.
 
-        The failed command is never acknowledged.
+        A command of the stream that has failed is never acknowledged.
         """
         if self.link.state is LinkState.ONLINE:
-            self._data.diverge()
+            self._data.diverge(text)
         self._carry_out(self.link.spoiled(text, self._clock_ms()))
 
     def abandon_sync(self, reason: str) -> None:
@@ -221,7 +221,9 @@ class Replicator:
                 self._received_bytes = session.input_bytes
                 self.link.on_data(now_ms)
             self._note_progress()
-            if now_ms >= self._ack_due_ms:
+            if self._data.stray:
+                self.differs(self._data.stray)
+            elif now_ms >= self._ack_due_ms:
                 self.acknowledge()
         self._carry_out(self.link.tick(now_ms))
         due_ms = self.link.deadline_ms
@@ -331,6 +333,9 @@ class Replicator:
         self._owner.continues(stream.position, stream.proof_offset)
         if self.link.state is not LinkState.ONLINE:
             return  # the owner has stopped or redirected the link in that call
+        if self._data.stray:
+            self.differs(self._data.stray)
+            return
         target = self.link.target
         session = Session(self._engine, address=target.address if target is not None else "")
         session.database = self._stream_database

@@ -36,6 +36,9 @@ def info_fields(manager: ReplicationManager, now_ms: int) -> Iterator[tuple[str,
     yield "repl_backlog_size", manager.settings.backlog_bytes
     yield "repl_backlog_first_byte_offset", 0 if ring is None else ring.start + 1
     yield "repl_backlog_histlen", 0 if ring is None else ring.end - ring.start
+    if manager.data.divergence_count:
+        yield "grapevine_divergences", manager.data.divergence_count
+        yield "grapevine_last_divergence", " ".join(manager.data.last_divergence.split())
     throttle = manager.throttling.throttle
     slowest = throttle.waits_for(now_ms)
     yield "repl_throttle_active", int(bool(slowest))
@@ -54,8 +57,9 @@ def sync_fields(manager: ReplicationManager) -> Iterator[tuple[str, object]]:
 
 
 def reset_syncs(manager: ReplicationManager) -> None:
-    """CONFIG RESETSTAT: counts the syncs and the throttling from zero."""
+    """CONFIG RESETSTAT: counts the syncs, divergences and throttling from zero."""
     feeder, throttle = manager.feeder, manager.throttling.throttle
+    manager.data.divergence_count = 0
     throttle.activation_count = throttle.waited_ms = 0
     feeder.full_sync_count = feeder.partial_sync_count = feeder.refused_partial_count = 0
 

@@ -176,6 +176,7 @@ cdef class Entries:
     cdef public bint replica_mode  # expired entries are hidden but never deleted: the primary's DEL will come
     cdef bint keeps_expired  # import mode or a pause: a primary hides expired entries but keeps them, and evicts nothing
     cdef public bint applying  # the primary's stream is being applied, so no key counts as expired
+    cdef public bint is_sealed  # a change of a key raises ForbiddenChange, unless `applying` is set
     # These callbacks are None while they are not needed.
     cdef public object on_gone  # callable(database, key, GONE_*): a key or some of its fields expired or was evicted
     cdef public object on_new  # callable(database, key): a key was created

@@ -10,6 +10,9 @@ propagates a DEL, so replicas do not depend on their own clocks. A replica hides
 Changes. Every change calls before_change, which passes the old entry to the snapshots that still need it (snapshot.pyx), and
 stamps the current epoch. reclaim.pyx frees replaced and removed entries.
 
+Refusals. A copy that does not lead is sealed (node/replication/data_set.py): only its primary's stream may add, change or remove a
+key. In `replica_mode` no key is expired or evicted either. A caller that forgets to ask gets ForbiddenChange, and the key stays.
+
 This class stores strings. Subclasses add collections (collections.pyx) and whole-database operations (keyspace.pyx). At run time
 they are one object, so the split costs nothing.
 """
@@ -113,6 +116,18 @@ class SilentDisk(UnreadableValue):
 
 class DoesNotFit(MemoryError):
     """A write is refused before its first change. Its argument is the client's error, as bytes."""
+
+
+class ForbiddenChange(RuntimeError):
+    """A bug has tried to change a copy that only its primary may change."""
+
+
+cdef int _refuse(str what) except -1:
+    raise ForbiddenChange(f"this copy may not {what} a key by itself")
+
+
+cdef inline bint _forbids_changes(Entries entries) noexcept:
+    return entries.is_sealed and not entries.applying
 
 
 cdef class WriteGuard:
@@ -480,6 +495,8 @@ cdef class Entries:
     # --- changing ------------------------------------------------------------------------------------
 
     cdef int before_change(self, Database *database, uint32_t slot, Entry *entry) except -1:
+        if _forbids_changes(self):
+            _refuse("change")
         self.changes += 1
         if self.indexer is not None:
             self.indexer.key_changes(database, slot, entry)
@@ -547,6 +564,8 @@ cdef class Entries:
         return <uint64_t> compressed_plain_bytes(entry)
 
     cdef int announce_gone(self, Database *database, Entry *entry, int why) except -1:
+        if self.replica_mode:
+            _refuse("expire or evict")
         if self.on_gone is not None:
             self.on_gone(database.number, span_bytes(entry_key(entry)), why)
         if self.effects is not None and self.effects.active:
@@ -562,6 +581,9 @@ cdef class Entries:
         cdef Entry *old
         cdef int why = GONE_DELETED
         if word == NULL:
+            if _forbids_changes(self):
+                reclaim_entry(&self.reclaim, fresh)
+                _refuse("add")
             if table_insert(&self.store, table, key.hash, fresh) == NULL:
                 reclaim_entry(&self.reclaim, fresh)
                 raise MemoryError("no memory to grow a slot's table")

@@ -86,6 +86,12 @@ cdef Ending _last_resort(Evictor evictor) except? EXHAUSTED:
     return EXHAUSTED if evictor.keyspace.compressor.make_room(evictor.limit_bytes, BEFORE_REFUSING) == SPILL_IMPOSSIBLE else COMPRESSES
 
 
+# Only its primary deletes keys, so a copy can only compress. Returns SPILL_*.
+cdef int _step_of_copy(Evictor evictor) except -1:
+    evictor.accept_excess()
+    return SPILL_IMPOSSIBLE if evictor.keyspace.compressor is None else evictor.keyspace.compressor.keep_up(FOR_A_COPY)
+
+
 # It begins with the memory in use in `_left_bytes`.
 cdef inline Ending _step(Evictor evictor) except? EXHAUSTED:
     cdef Keyspace keyspace = evictor.keyspace
@@ -303,8 +309,7 @@ cdef class Evictor(WriteGuard):
         cdef int _count
         require_open()
         if self.limit_bytes == 0 or keyspace.replica_mode:
-            self.accept_excess()
-            return keyspace.compressor is not None and keyspace.compressor.keep_up(FOR_A_COPY) == SPILL_LATER
+            return _step_of_copy(self) == SPILL_LATER
         if keyspace.tier is not None and keyspace.tier.is_overfull() and self.evicts and not keyspace.keeps_expired:
             for _count in range(INDEXED_EVICTIONS_PER_CALL):
                 if not keyspace.tier.is_overfull() or not self.evict_one():
@@ -326,6 +331,8 @@ cdef class Evictor(WriteGuard):
         cdef bint was_behind = self.is_behind
         cdef int64_t excess_bytes
         cdef Ending ending
+        if keyspace.replica_mode:
+            return _step_of_copy(self) != SPILL_IMPOSSIBLE
         self.is_behind, self._left_bytes = False, wanted_bytes
         if wanted_bytes > leap_bytes and self.policy != EVICT_NOTHING and not keyspace.keeps_expired and keyspace.tier is None:
             evict_giants(<Victims> self.victims, self)

@@ -74,6 +74,7 @@ cdef Entry *put_item(
 
 
 cdef Entry *put_notes(Entries entries, int database, Key *key, uint32_t client_flags, uint64_t cas, uint8_t state) except NULL:
+    cdef bint is_sealed = entries.is_sealed
     cdef Database *opened = entries.open_database(database)
     cdef uint64_t *word = table_find(&opened.table[key.slot], key.hash, key.name)
     cdef Entry *entry
@@ -84,7 +85,11 @@ cdef Entry *put_notes(Entries entries, int database, Key *key, uint32_t client_f
     if word == NULL:
         raise KeyError("notes for a string that is not there")
     entry = word_entry(word[0])
-    entries.before_change(opened, key.slot, entry)
+    entries.is_sealed = False  # a read gives a string its first cas, on each copy by itself
+    try:
+        entries.before_change(opened, key.slot, entry)
+    finally:
+        entries.is_sealed = is_sealed
     _advance_cas(entries, cas)
     if entry_encoding(entry) == ENCODING_LARGE:
         entry_value(entry).client_flags = client_flags

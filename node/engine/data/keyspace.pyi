@@ -24,6 +24,7 @@ class Keyspace:
     """Databases that clients see. Higher numbers hold slots that are being imported."""
     cluster: bool
     replica_mode: bool
+    is_sealed: bool
     applying: bool
     hits: int
     misses: int

@@ -66,7 +66,6 @@ cdef class Session(Blocking):
 
     # --- its user's rate limit (rate_limits.pyx) -----------------------------------------------------------
     cdef readonly bint waits_for_limit  # it is stalled, and in `limit_queue`
-    cdef bint waits_unheard  # the request that waits wants no reply
     cdef bint has_token  # the limit has admitted its next request
     cdef object limit_queue  # where it waits, or has waited last; or None
     cdef int64_t limit_share  # how many more requests it may run ahead of those that wait there

@@ -132,6 +132,7 @@ def on_hosts(hosts):
         (telling(A, grapevine_backup_age_seconds=str(9999 * 3600)), "for 9999 hours"),
         (telling(C, grapevine_clock_offset_ms="2000"), ""),
         (telling(A, repl_throttle_waits_for="replica b:1"), "slows down writes until replica b:1 has"),
+        (telling(B, grapevine_last_divergence="it is ahead"), "costs a full sync: it is ahead"),
         (with_clock(2.375), ""),
         (with_clock(2.5), "is 2 s ahead"),
         (holding(89, 100), ""),

@@ -4,9 +4,20 @@ import tempfile
 from pathlib import Path
 
 import pytest
+from node.engine.data.entries import ForbiddenChange
 
 from node.engine.data.digest import digest
-from node.replication.copy_states import MODES, TRANSITIONS, CopyEvent, CopyState, Reads, Writer
+from node.replication.copy_states import (
+    MODES,
+    TRANSITIONS,
+    UNMOVED,
+    CopyEvent,
+    CopyState,
+    Reads,
+    UnlistedTransition,
+    Writer,
+    state_after,
+)
 from node.replication.data_set import OffsetMoved
 from tests.support.in_process import call, pipeline, start_node
 from tests.support.live_files import copy_files
@@ -19,6 +30,14 @@ def test_every_state_has_modes_and_can_be_entered_and_left():
     moves = [(old, new) for each in TRANSITIONS.values() for old, new in each.items() if old is not new]
     assert set(MODES) == {old for old, _ in moves} == {new for _, new in moves} == set(CopyState)
     assert set(TRANSITIONS) == set(CopyEvent)
+
+
+def test_a_transition_that_no_table_lists_is_refused():
+    assert all(TRANSITIONS[event].keys().isdisjoint(states) for event, states in UNMOVED.items())
+    assert state_after(CopyState.LOADING, CopyEvent.FOLLOW) is CopyState.LOADING
+    assert state_after(CopyState.UNLINKED, CopyEvent.LINK_UP) is CopyState.FOLLOWING
+    with pytest.raises(UnlistedTransition, match="resumes, while the data differs"):
+        state_after(CopyState.DIVERGED, CopyEvent.LINK_UP)
 
 
 def test_rights_are_gained_only_by_the_events_that_prove_them():
@@ -53,8 +72,56 @@ async def test_a_copy_that_stands_by_evicts_nothing_and_a_moved_offset_is_notice
     assert [type(each) for each in errors] == [OffsetMoved]
     assert node.replication.copy.offset == offset
 
+    history = node.replication.history
     node.replication.become_primary()
+    assert node.replication.history.second_id != history.id
     await until(lambda: not node.engine.keyspace.size(0))
+
+
+@pytest.fixture
+async def copies(nursery, tmp_path):
+    """A primary, its replica and the replica's address. Both have the key `k`."""
+    primary, address = await start_node(nursery, tmp_path)
+    await call(address, "SET k v")
+    replica, its_address = await start_node(nursery, tmp_path, f"replicaof=127.0.0.1 {address.port}")
+    await until(lambda: replica.replication.link_up)
+    return primary, replica, its_address
+
+
+async def test_the_key_space_of_a_replica_refuses_changes(copies):
+    primary, replica, _ = copies
+    keyspace = replica.engine.keyspace
+    for name in (b"k", b"new"):
+        with pytest.raises(ForbiddenChange):
+            keyspace.set(0, name, b"other")
+    with pytest.raises(ForbiddenChange):
+        keyspace.delete(0, b"k")
+    assert digest(keyspace) == digest(primary.engine.keyspace)
+
+    replica.replication.become_primary()
+    assert keyspace.delete(0, b"k")
+
+
+@pytest.mark.parametrize("link", ["up", "closing", "down"])
+async def test_a_replica_that_has_diverged_takes_a_full_sync_and_says_so(copies, link):
+    primary, replica, address = copies
+    errors, replication = [], replica.replication
+    replica.engine.on_python_error = errors.append
+    if link == "down":
+        replication.freeze()
+    replica.engine.keyspace.clear(0)
+    replica.engine.effects.append(0, [b"FLUSHDB"])
+    if link == "down":
+        replication.stay()
+    elif link == "closing":
+        replica.pump.close(replication.replicator.session, "the test says so")
+
+    await until(lambda: primary.replication.feeder.full_sync_count == 2 and replication.link_up)
+    assert await call(address, "GET k") == b"v"
+    assert [type(each) for each in errors] == [OffsetMoved]
+    assert b"grapevine_last_divergence:the offset is" in await call(address, "INFO replication")
+    await call(address, "CONFIG RESETSTAT")
+    assert b"divergence" not in await call(address, "INFO replication")
 
 
 @pytest.fixture
