@@ -4,7 +4,8 @@
 
 A seed chooses the limit, the policy, tiering and a few rows. `Scene.check` holds the promises: a refused
 request has changed nothing, only what cannot fit is refused, and the limit holds at rest. A replica follows.
-Each seed also makes a long run of one kind of write (long_runs.py).
+Each seed also makes a long run of one kind of write (long_runs.py), and one with two features
+(feature_pairs.py).
 """
 
 import argparse
@@ -12,9 +13,7 @@ import os
 import random
 import tempfile
 from collections import Counter
-from itertools import count
 
-from node.commands.syntax import parse
 from node.engine.data.audit import audit
 from node.engine.data.digest import digest
 from node.engine.namespaces.limits import Limits
@@ -22,7 +21,9 @@ from node.engine.namespaces.namespaces import set_namespaces
 from node.engine.tiering.disk import Disk
 from node.engine.tiering.tier import Tier
 from node.memcached.listener import make_memcached
+from tests.support.drawn_requests import MEMCACHED, Drawing
 from tests.support.engines import Clocked
+from tests.support.feature_pairs import pair_problems
 from tests.support.long_runs import run_problems
 from tests.support.protocol import request
 from tests.support.tiering import KEYED_ROWS, building, type_for
@@ -34,12 +35,6 @@ RESULT_BYTES = (50, 50, 30_000, LIMIT // 8, LIMIT * 3 // 4, 2 * LIMIT)
 LIMITS = ("maxmemory", "quota", "protected", "memory-limit")
 POLICIES = ("allkeys-s3fifo", "allkeys-lru", "allkeys-lfu", "volatile-lru", "volatile-ttl", "noeviction")
 FORMS = ("alone", "alone", "transaction", "script", "late in a script", "burst")
-MEMCACHED = (
-    *(b"%b @ 0 0 #\r\n$\r\n" % verb for verb in (b"set", b"add", b"replace", b"append", b"prepend")),
-    *(b"cas @ 0 0 # 1\r\n$\r\n", b"ms @ #\r\n$\r\n", b"ms @ # MA N9\r\n$\r\n", b"ma @ N9\r\n"),
-    *(b"incr @ 1\r\n", b"decr @ 1\r\n", b"mg @ v N9\r\n", b"get @\r\n", b"gets @\r\n", b"gat 9 @\r\n"),
-    *(b"touch @ 9\r\n", b"delete @\r\n", b"md @\r\n"),
-)
 WRITES = [row for row in KEYED_ROWS if "denyoom" in row.flags]
 REPEATING = [row for row in WRITES if "..." in row.arguments]
 # They keep only hashes of their arguments. All others are refused if the arguments alone cannot fit.
@@ -47,62 +42,10 @@ SKETCHES = ("hyperloglog", "bloom")
 CALL = b"return redis.call(unpack(ARGV))"
 MARK_AND_CALL = b"redis.call('SET', KEYS[1], 1, 'EX', 60) " + CALL
 SCRIPT_WORDS_MAX = 7_000  # of Lua's unpack
-WORDS = {
-    **dict.fromkeys(("seconds", "milliseconds", "ttl"), b"99999"),
-    "path": b"$",
-    "id": b"*",
-    "min": b"0",
-    "max": b"-1",
-    "error-rate": b"0.01",
-    "encoding": b"u8",
-}
 
 
 def is_move(row):
     return len(row.key_specs) == 2 and "delete" in row.key_specs[0].access
-
-
-class Drawing:
-    """One request of a row, whose result has roughly `result_bytes` if the row allows that."""
-
-    def __init__(self, chance, row, result_bytes, has_many):
-        self.chance, self.row, self.result_bytes = chance, row, result_bytes
-        self.repeats = max(result_bytes // 60 if has_many else chance.choice((1, 3, 100)), 1)
-        self.text_bytes = 1 if self.repeats > 100 else max(result_bytes // self.repeats, 1)
-        self.numbers = count()
-        self.words = [*row.name.encode().split(b"|"), *self._all(parse(row.arguments), 1)]
-
-    def _all(self, arguments, repeats):
-        words = []
-        for each in arguments:
-            if each.optional and self.chance.random() > (0.9 if each.multiple else 0.15):
-                continue
-            times = self.repeats if each.multiple and repeats == 1 else 1
-            if each.name in ("numkeys", "numfields"):
-                words.append(b"%d" % self.repeats)
-                continue
-            for at in range(times):
-                words += [each.token.encode()] if each.token and (at == 0 or each.multiple_token) else []
-                words += self._one(each, repeats * times)
-        return words
-
-    def _one(self, argument, repeats):
-        chance, name = self.chance, argument.name
-        if argument.kind in ("block", "oneof"):
-            children = argument.children
-            return self._all(children if argument.kind == "block" else [chance.choice(children)], repeats)
-        if argument.kind == "pure-token":
-            return []
-        if argument.kind == "key" and repeats > 3:
-            return [b"n:%d" % next(self.numbers)]
-        if argument.kind == "key":
-            return [chance.choice((b"n:source", b"n:source", b"n:new", b"n:expired"))]
-        if name in ("offset", "capacity"):
-            return [b"%d" % (self.result_bytes * (8 if self.row.group == "bitmap" else 1))]
-        if name in WORDS or argument.kind != "string":
-            return [WORDS.get(name, b"1")]
-        text = (b"%d" % next(self.numbers)).ljust(1 if name == "field" else self.text_bytes, b"x")
-        return [b'"%b"' % text if name == "json" else text]
 
 
 class Scene:
@@ -120,7 +63,7 @@ class Scene:
         self.engine.evictor.set_policy(self.policy)
         self.engine.effects.resize(1 << 25)
         self.engine.effects.activate()
-        self.replica.engine.keyspace.replica_mode = True
+        self.replica.engine.keyspace.replica_mode = self.replica.engine.keyspace.is_sealed = True
         self.replica.session.start_applying(0)
         self.offset = 0
         if self.is_tiered:
@@ -323,7 +266,7 @@ def main():
     options, counts = parser.parse_args(), Counter()
     for seed in range(options.first, options.first + options.seeds):
         found = problems(seed, compression=options.compression) + run_problems(seed, options.compression)
-        for promise, where in found:
+        for promise, where in found + pair_problems(seed):
             counts[promise] += 1
             print(f"{promise}: {where}", flush=True)
     print(dict(counts) or "nothing found")

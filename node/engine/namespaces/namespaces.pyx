@@ -28,7 +28,7 @@ from node.engine.requests.key_positions cimport KeyPositions, find_keys, listed_
 from node.engine.requests.registry cimport (
     DATABASES_COPY, DATABASES_MOVE, FLAG_ASKING, FLAG_DENYOOM, FLAG_HASHES, FLAG_PUSHES, FLAG_REPLACES, KEY_WRITE, Command, KeyRun,
 )
-from node.engine.requests.room cimport waits_for_room
+from node.engine.requests.room cimport overdraws, waits_for_room
 from node.engine.requests.session cimport Session
 from node.engine.structures.reclaim cimport reclaim_waits
 
@@ -240,9 +240,13 @@ cdef class Namespaces(Quotas):
         cdef int database = _selected(s), target = database, first = row.first_key, last
         cdef bint grows = row.flags & FLAG_DENYOOM != 0
         cdef KeyRun *run = row.key_runs
+        cdef Account account
         if row.get_keys is not None:
             return self._moving_refusal(s, row, is_full) if grows else None
         if first == row.last_key and row.databases != DATABASES_MOVE:
+            if row.growth and 0 < first < s.argc:
+                account = <Account> account_of_name(self, database, s.argv[first])
+                grows = overdraws(s, row, account.tally.used_bytes, account.quota_bytes)
             return self._run_refusal(s, row, database, first, first, 1, is_full) if grows and 0 < first < s.argc else None
         if row.databases == DATABASES_MOVE or row.databases == DATABASES_COPY:
             target = _target_database(s, row)

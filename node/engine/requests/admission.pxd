@@ -16,7 +16,7 @@ from node.engine.requests.call cimport Call
 from node.engine.requests.placement cimport FROM_CLIENT, Origin, misplaced
 from node.engine.requests.registry cimport FLAG_DENYOOM, FLAG_LOADING, FLAG_MAY_REPLICATE, FLAG_STALE, FLAG_WRITE, Command
 from node.engine.requests.authorization cimport no_data_error
-from node.engine.requests.room cimport end_overdue_slice, waits_for_room
+from node.engine.requests.room cimport end_overdue_slice, overdraws_node, waits_for_room
 
 
 # Returns the error, or None if the command may run. An empty result means that it must wait; only a client's request can.
@@ -32,6 +32,8 @@ cdef inline bytes cannot_serve(Call call, Command command, uint32_t flags, Origi
         refusal = _make_room(call, command, flags)
         if refusal is not None:
             return refusal
+        if origin == FROM_CLIENT and command.growth and overdraws_node(call, command):  # a script asks before its first change
+            return memory_refusal(call, command)
     # PING reveals no data. If it failed, liveness probes would restart the replica before its full sync could finish.
     if call.engine.stale and not flags & FLAG_STALE and command.name != "ping":
         return no_data_error()

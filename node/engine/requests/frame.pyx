@@ -28,6 +28,7 @@ from node.engine.requests.registry cimport (
     FLAG_WRITE,
     Command,
 )
+from node.engine.requests.room cimport overdraws_node
 from node.engine.requests.routers cimport partial_refusal
 from node.engine.requests.leases cimport with_lease
 from node.engine.memory.span cimport Span, span_bytes, span_to_int64
@@ -49,6 +50,8 @@ cdef bytes _first_write_refusal(Frame frame, Command command):
     cdef Session session = frame.session
     cdef bytes refusal
     if frame.past_limit and command.flags & FLAG_DENYOOM and not frame.wrote:
+        return memory_refusal(session, command)
+    if command.growth and not session.must_finish and overdraws_node(session, command):
         return memory_refusal(session, command)
     if session.keyspace.namespaces is None or session.must_finish:
         return None

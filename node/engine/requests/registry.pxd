@@ -42,6 +42,12 @@ cdef enum:
     TIMING_SHIFT_MAX = 45  # 2^48 ticks are about a day; longer calls go into the last class
     TIMING_CLASSES = (TIMING_SHIFT_MAX + 2) * 8
 
+# Whether a write without FLAG_DENYOOM can add lasting memory all the same (room.pyx).
+cdef enum Growth:
+    GROWS_HARDLY = 0
+    GROWS_INTO_INDEX = 1  # it renames or moves a key
+    GROWS = 2
+
 # How a command accesses a key, for ACL key permissions.
 cdef enum:
     KEY_READ = 1
@@ -79,6 +85,7 @@ cdef class Command:
     cdef public object handler  # a Python handler, or None
     cdef readonly int arity
     cdef uint32_t flags
+    cdef Growth growth
     cdef readonly int first_key
     cdef readonly int last_key
     cdef readonly int key_step

@@ -70,6 +70,20 @@ cdef dict _DATABASES = {
 }
 
 
+# A full node needs these to get rid of data: the TTLs of keys, and what the workers of queues do.
+_KEY_EXPIRY = frozenset({"expire", "pexpire", "expireat", "pexpireat", "persist", "getex"})
+_QUEUE_GROUPS = frozenset({"list", "set", "sorted-set", "stream"})
+
+
+# A write counts as growing unless it is known not to, so a new command is limited without a word in its row.
+cdef Growth _growth_of(object spec) except *:
+    if not spec.key_specs or spec.name in _KEY_EXPIRY or spec.group in _QUEUE_GROUPS:
+        return GROWS_HARDLY
+    if spec.name in ("rename", "renamenx", "move"):
+        return GROWS_INTO_INDEX
+    return GROWS_HARDLY if "delete" in spec.key_specs[0].access else GROWS
+
+
 cdef class Command:
     def __init__(self, object spec, dict compiled, str parent="", Command inherit=None):
         self.spec = spec
@@ -107,6 +121,8 @@ cdef class Command:
                 self.flags |= FLAG_REPLACES
             elif spec.group == "list":
                 self.flags |= FLAG_PUSHES
+        elif self.flags & FLAG_WRITE:
+            self.growth = _growth_of(spec)
         self.first_key = spec.first_key
         self.last_key = spec.last_key
         self.key_step = spec.key_step

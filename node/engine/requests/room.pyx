@@ -6,19 +6,27 @@ room is behind, and no further write begins until it has caught up. So memory ex
 The waiting write stays in its input. The pump makes room in slices, between which it serves reads and renews the lease, and then
 resumes the writers in the order in which they came.
 
+A full node still takes the writes that Redis does not mark `denyoom`. Here some of them add much: a field's TTL turns a small or
+compressed hash into a plain table. They may overdraw a limit by an eighth, and are then refused like any other write.
+
 Rejected: making all the room at once. One large value can cost millions of tiny keys, and that takes seconds.
 """
 
-from libc.stdint cimport uint64_t
+from libc.stdint cimport int64_t, uint64_t
 
+from node.engine.data.evictor cimport EVICT_NOTHING, Evictor
+from node.engine.data.keyspace cimport Key
 from node.engine.memory.checkpoints cimport progress
+from node.engine.memory.entry cimport Entry, is_compressed
 from node.engine.requests.engine cimport PAUSE_NONE
-from node.engine.requests.registry cimport FLAG_DENYOOM, FLAG_MAY_REPLICATE, FLAG_PUBSUB, FLAG_WRITE
+from node.engine.requests.registry cimport FLAG_DENYOOM, FLAG_MAY_REPLICATE, FLAG_PUBSUB, FLAG_WRITE, GROWS, GROWS_INTO_INDEX
 from node.engine.requests.session cimport Session
 
 cdef enum:
     SLICE_US = 250
     READ_GROWTH_PARTS = 32  # of the limit
+    OVERDRAFT_PARTS = 8
+    OVERDRAFT_BYTES_MIN = 65536  # tables grow in steps, which can be most of a tiny limit
 
 
 cdef inline bint _quotas_are_behind(Engine engine) noexcept:
@@ -49,9 +57,40 @@ cdef bint _catch_up(Engine engine, uint64_t end_ticks) except -1:
     return True
 
 
+cdef inline bint _grows(Engine engine, Command command) noexcept:
+    return command.growth == GROWS or (command.growth == GROWS_INTO_INDEX and engine.keyspace.indexer is not None)
+
+
+cdef bint overdraws(Call call, Command command, int64_t used_bytes, int64_t limit_bytes) noexcept:
+    return _grows(call.engine, command) and used_bytes - limit_bytes > max(limit_bytes // OVERDRAFT_PARTS, <int64_t> OVERDRAFT_BYTES_MIN)
+
+
+cdef bint _has_compressed_key(Call call, Command command) except -1:
+    cdef Entry *entry
+    cdef Key key
+    if not 0 < command.first_key < call.argc:
+        return False
+    key = call.key_at(command.first_key)
+    entry = call.keyspace.find_key(call.database, &key)
+    return entry != NULL and is_compressed(entry)
+
+
+cdef bint overdraws_node(Call call, Command command) except -1:
+    cdef Evictor evictor = call.engine.evictor
+    cdef bint is_full = evictor.refuses_writes()
+    if evictor.limit_bytes == 0 or not _grows(call.engine, command):
+        return False
+    if is_full and evictor.room_refusal(0) is not None:  # memory-limit leaves no overdraft
+        return True
+    # A transaction that was admitted runs to its end, unless it unpacks values: a few words each could multiply the memory.
+    if call.running_script_or_multi and (<Session> call).id >= 0:
+        is_full = (is_full or evictor.policy == EVICT_NOTHING) and _has_compressed_key(call, command)
+    return is_full and overdraws(call, command, <int64_t> call.keyspace.wanted_bytes(), evictor.limit_bytes)
+
+
 # Any command on a key may make a compressed value plain. Those wait only once that has added much.
 cdef bint _may_add(Engine engine, Command command, uint32_t flags) noexcept:
-    if flags & FLAG_DENYOOM or flags & (FLAG_MAY_REPLICATE | FLAG_PUBSUB) == FLAG_MAY_REPLICATE:
+    if flags & FLAG_DENYOOM or _grows(engine, command) or flags & (FLAG_MAY_REPLICATE | FLAG_PUBSUB) == FLAG_MAY_REPLICATE:
         return True
     if engine.keyspace.compressor is None or not engine.evictor.is_behind or not (command.first_key > 0 or flags & FLAG_WRITE):
         return False

@@ -313,7 +313,7 @@ cdef bint _read_changed(Index index, int64_t *budget_ns) except -1:
         budget_ns[0] -= DOCUMENT_NS
         document = documents.take_changed()
         entry = _key_of(index, document, &stage)
-        if entry != NULL and is_cold(entry):  # only the backfill waits for the disk
+        if entry != NULL and (is_cold(entry) or _awaits_room(index, document)):  # only the backfill waits for the disk, or for memory
             _backfill_from(index, document.slot)
             entry = NULL
         try:
@@ -482,6 +482,16 @@ cdef int64_t _excess_bytes(Engine engine) noexcept:
             return 0
         limit_bytes += 2 * limit_bytes // OVERDRAFT_PARTS
     return 0 if limit_bytes == 0 else <int64_t> engine.keyspace.wanted_bytes() - limit_bytes
+
+
+# An indexed value stays plain and in RAM. Where memory is short, a write such as HDEL must not get ahead of the backfill.
+cdef bint _awaits_room(Index index, const Document *document) noexcept:
+    cdef Keyspace keyspace = index.keyspace
+    cdef int64_t limit_bytes
+    if document.slot <= index.backfill_slot or (keyspace.compressor is None and keyspace.tier is None):
+        return False
+    limit_bytes = (<_Indexer> keyspace.indexer).engine.evictor.limit_bytes
+    return 0 < limit_bytes + limit_bytes // OVERDRAFT_PARTS < <int64_t> keyspace.wanted_bytes()
 
 
 cdef bint _may_backfill_for_client(Engine engine) noexcept:

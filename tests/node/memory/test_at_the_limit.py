@@ -5,6 +5,7 @@ import pytest
 from node.engine.namespaces.limits import Limits
 from tests.support.at_the_limit import LIMIT, problems
 from tests.support.engines import Clocked, answers
+from tests.support.feature_pairs import PAIRS, pair_problems
 from tests.support.long_runs import KINDS, run_problems
 from tests.support.namespace_engine import shared, write
 
@@ -37,6 +38,45 @@ def test_a_long_run_of_one_kind_of_write(seed, compression):
 @pytest.mark.parametrize("compression", ["", "value"])
 def test_long_runs_of_every_kind_of_write(compression):
     assert [each for seed in range(len(KINDS)) for each in run_problems(seed, compression)] == []
+
+
+@pytest.mark.long
+def test_every_pair_of_features():
+    assert [each for seed in range(3 * len(PAIRS)) for each in pair_problems(seed)] == []
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    ("features", "policy", "kind", "row", "form"),
+    [
+        (("compression", "late index"), "allkeys-lru", "hash", "hget", "alone"),
+        (("compression", "late index"), "noeviction", "hash", "expire", "alone"),
+        (("compression", "index of new names"), "noeviction", "json", "rename", "alone"),
+        (("compression", "tags"), "noeviction", "hash", "hexpire", "transaction"),
+        (("compression", "tags"), "volatile-lru", "hash", "hpexpire", "script"),
+        (("quota", "tags"), "allkeys-lru", "small hash", "hexpire", "alone"),
+    ],
+)
+def test_pairs_of_features_that_meet_at_the_limit(features, policy, kind, row, form):
+    assert pair_problems(0, features=features, policy=policy, kind=kind, row=row, form=form) == []
+
+
+def test_an_overdrawn_node_refuses_what_grows_and_takes_what_frees():
+    ours = shared(policy="noeviction", maxmemory=LIMIT)
+    answers(ours, "HSET h a 1 b 2|VADD v VALUES 1 1 e|XADD s 1-1 f v|XGROUP CREATE s g 0")
+    write(ours, b"key", range(3000))
+    ours.engine.evictor.set_limit(1)
+    for line in ("HEXPIRE h 9 FIELDS 1 a", "HGETEX h EX 9 FIELDS 1 a", "VSETATTR v e {}", "TAG h t"):
+        assert "OOM" in repr(answers(ours, line))
+    freeing = "HDEL h a|EXPIRE h 9|RENAME h i|XREADGROUP GROUP g c STREAMS s >|XACK s g 1-1|VREM v e|DEL i"
+    assert "OOM" not in repr(answers(ours, freeing))
+
+
+def test_a_transaction_that_overdraws_the_node_still_gives_its_fields_their_ttl():
+    ours = shared(policy="noeviction", maxmemory=LIMIT)
+    ours.call(b"SET", b"ballast", bytes(LIMIT * 3 // 4))
+    writes = [[b"HSET", b"h", b"a", bytes(LIMIT // 2)], b"HEXPIRE h 9 FIELDS 1 a".split()]
+    assert ours.pipeline([[b"MULTI"], *writes, [b"EXEC"]])[-1] == b"*2\r\n:1\r\n*1\r\n:1\r\n"
 
 
 @pytest.mark.parametrize("name", [b"ZADD", b"MSET", b"SADD"])

@@ -10,8 +10,8 @@ from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb import Decoder, SnapshotWriter
 from node.memcached.listener import make_memcached
 from tests.fuzz.grammar import KEYS
-from tests.support.at_the_limit import MEMCACHED
 from tests.support.collections_oracle import Rolled, difference, families, paired, script, smaller
+from tests.support.drawn_requests import MEMCACHED
 from tests.support.engines import Clocked, answers, commands
 from tests.support.oracle import COMPRESSED, same
 from tests.support.records import record

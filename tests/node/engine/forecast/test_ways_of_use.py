@@ -6,7 +6,7 @@ import pytest
 
 from node.engine.data.audit import audit
 from node.monitoring.hit_ratio import node_fields
-from tests.support.at_the_limit import Drawing
+from tests.support.drawn_requests import Drawing
 from tests.support.namespace_engine import shared
 from tests.support.tiering import KEYED_ROWS, building, type_for
 from tests.support.ways_of_use import EVENTS, WAYS, Application, after_event, forecasts, measured
