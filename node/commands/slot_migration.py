@@ -162,12 +162,7 @@ def sync_slots(session: Session, args: list[bytes]) -> Reply:
     """
     word = args[2].lower()
     if word == b"shift":
-        if not session.apply_stream:
-            raise CommandError("ERR CLUSTER SYNCSLOTS SHIFT is only valid in the replication stream")
-        shift_slots(session.engine, integer(args[3]), integer(args[4]), map(int, args[5:]))
-        if integer(args[4]) == SERVED and not session.engine.loading:
-            node_of(session).persistence.save_soon(QUIET_MS)  # for the last changes of the move
-        return OK
+        return _shift(session, args)
     role = shard_role_of(session)
     if len(args) < 4:
         raise CommandError(SYNTAX_ERROR)
@@ -198,6 +193,15 @@ def sync_slots(session: Session, args: list[bytes]) -> Reply:
         case b"owned", []:
             return imports.owned(name)
     raise CommandError(SYNTAX_ERROR)
+
+
+def _shift(session: Session, args: list[bytes]) -> Reply:
+    if not session.apply_stream:
+        raise CommandError("ERR CLUSTER SYNCSLOTS SHIFT is only valid in the replication stream")
+    shift_slots(session.engine, integer(args[3]), integer(args[4]), map(int, args[5:]))
+    if integer(args[4]) == SERVED and not session.engine.loading:
+        node_of(session).persistence.save_soon(QUIET_MS)  # for the last changes of the move
+    return OK
 
 
 def _sent_ranges(word: bytes) -> Ranges:
