@@ -377,10 +377,11 @@ class Membership(ABC):
         return "open" if voting.pre_vote is None else voting.pre_vote.verdict
 
     def no_lease_since(self, shard: ShardView, epoch: int) -> Verdict:
-        """Runs `pre_vote`. Returns whether it proves that no primary after that of `epoch` has served."""
-        self.pre_vote(shard)
-        voting = self.core.voting
-        return "open" if voting.pre_vote is None else voting.pre_vote.no_lease_since(epoch, voting.voter_set)
+        """Whether the running `pre_vote` proves that no primary after that of `epoch` has served."""
+        vote = self.core.voting.pre_vote
+        if vote is None or vote.shard_id != shard.id:
+            return "open"
+        return vote.no_lease_since(epoch, self.core.voting.voter_set, self.now_ms())
 
     def release_lease(self) -> None:
         """Gives up our lease and notifies the voters, so that a successor need not wait for its expiry.

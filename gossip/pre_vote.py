@@ -83,12 +83,17 @@ class PreVote:
         if wait_ms > 0:
             self.due_ms = min(self.due_ms, now_ms + wait_ms)
 
-    def no_lease_since(self, epoch: int, voters: VoterSet) -> Verdict:
-        """Whether a majority has granted no lease for a later epoch; `no` if none can be left to say so."""
-        sure = {voter for voter, answer in self._answers.items() if 0 <= answer.leased_epoch <= epoch}
+    def no_lease_since(self, epoch: int, voters: VoterSet, now_ms: int) -> Verdict:
+        """Whether a majority has granted no lease for a later epoch; `no` if none can be left to say so.
+
+        A reply counts for one lease from its request, because we may have stood still before we read it.
+        """
+        oldest_ms = now_ms - self._lease_ms
+        recent = {voter: answer for voter, answer in self._answers.items() if answer.sent_ms > oldest_ms}
+        sure = {voter for voter, answer in recent.items() if 0 <= answer.leased_epoch <= epoch}
         if voters.has_quorum(sure):
             return "yes"
-        silent = set(voters.everyone()) - self._answers.keys() - {self._primary}
+        silent = set(voters.everyone()) - recent.keys() - {self._primary}
         return "open" if voters.has_quorum(sure | silent) else "no"
 
     def count(self, voters: VoterSet) -> bool:

@@ -372,7 +372,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
     async def _carry(self, proposal: Propose) -> None:
         register = shard_register(proposal.shard_id)
         try:
-            decided = await self.service.propose(register, proposal.change)
+            decided = await self.service.propose(register, self._unused_epoch.guard(proposal.change))
         except (ChangeRefused, NoMajority) as error:
             log.warning("shard %s: %s", proposal.shard_id, error)
             self.react(self.election.failed(str(error), self.service.now_ms()))

@@ -6,6 +6,9 @@ primary's epoch, its copy lacks nothing. The voters say so in their answers to a
 """
 
 from gossip.membership import Membership
+from gossip.pre_vote import Verdict
+from gossip.register import Change, ChangeRefused
+from gossip.votes import Plain
 from node.cluster.election import Election
 
 
@@ -28,11 +31,31 @@ class UnusedEpoch:
     def tick(self) -> bool:
         """Asks the voters if need be. Returns True if their answers have just become a proof."""
         election, shard = self._election, self._election.shard
-        if election.state == "standing":  # a new lease would end the proposal
+        if election.state == "standing":  # `guard` takes over
             return False
-        verdict = self._service.no_lease_since(shard, election.copy.epoch) if self.is_asking else "open"
+        verdict: Verdict = "open"
+        if self.is_asking:
+            self._service.pre_vote(shard)
+            verdict = self._service.no_lease_since(shard, election.copy.epoch)
         if verdict == "no":
             self._refuted = (shard.id, shard.epoch)
         was_proven = election.unused_epoch == shard.epoch
         election.unused_epoch = shard.epoch if verdict == "yes" else None
         return verdict == "yes" and not was_proven
+
+    def guard(self, change: Change) -> Change:
+        """Makes each round of a deposed primary's campaign check the proof. Returns other changes as given.
+
+        The successor may wake up, serve and fail while the proposal waits for the voters.
+        """
+        shard, copy = self._election.shard, self._election.copy
+        if not copy.is_deposed:
+            return change
+
+        def guarded(data: Plain) -> Plain:
+            changed = change(data)
+            if changed != data and self._service.no_lease_since(shard, copy.epoch) != "yes":
+                raise ChangeRefused(f"primary {shard.primary[:8]} may have taken writes that this node lacks")
+            return changed
+
+        return guarded

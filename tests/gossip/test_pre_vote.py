@@ -47,9 +47,10 @@ def test_only_a_majority_that_reports_its_leases_proves_an_epoch_unused(
     voting, vote = house.voting, house.voting.pre_vote
     assert vote is not None
     assert voting.renewals(house.now_ms, 0)
-    assert vote.no_lease_since(1, voting.voter_set) == "open"
+    assert vote.no_lease_since(1, voting.voter_set, house.now_ms) == "open"
     voting.on_grant(LeaseGrant("s", 1, house.now_ms, 0, 0, leased_epoch), Q, house.now_ms)
-    assert vote.no_lease_since(1, voting.voter_set) == verdict
+    assert vote.no_lease_since(1, voting.voter_set, house.now_ms) == verdict
+    assert vote.no_lease_since(1, voting.voter_set, house.now_ms + 1_000) == "open"
 
 
 def test_former_voters_may_have_granted_a_lease_for_any_known_epoch() -> None:

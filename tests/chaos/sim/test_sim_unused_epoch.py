@@ -47,3 +47,27 @@ def test_a_successor_that_has_served_is_waited_for(voters_restart: bool) -> None
     assert not shard.within(8_000, lambda: shard.takes_writes(shard.primary))
     assert role_of(shard.primary).copy.is_deposed
     assert process_of(shard.primary).core.voting.pre_vote is None
+
+
+@pytest.mark.parametrize("away", ["paused", "cut off"])
+@pytest.mark.parametrize("state", ["waiting", "standing"])
+def test_a_proof_ends_when_the_successor_serves_after_all(state: str, away: str) -> None:
+    shard = BusyShard("failover-patience-ms=0")
+    cluster, successor = shard.cluster, shard.replicas[0]
+    ask_to_lead(shard)
+    assert shard.within(1_000, lambda: acceptances(shard) >= 1)
+    cluster.pause(successor)
+    assert shard.within(20_000, lambda: role_of(shard.primary).election.state == state)
+
+    if away == "paused":
+        cluster.pause(shard.primary)
+    else:
+        shard.network.part([shard.primary.number], range(4))
+    cluster.resume(successor)
+    assert shard.within(1_000, lambda: shard.takes_writes(successor))
+    shard.within(3_000)
+    cluster.kill(successor)
+    shard.within(1_100)  # its lease ends
+    shard.network.heal()
+    cluster.resume(shard.primary)
+    assert not shard.within(8_000, lambda: shard.takes_writes(shard.primary))
