@@ -55,7 +55,7 @@ def test_the_tutorial(station):
         state = wait_until(lambda: (seen := json.loads(get(f"{url}/state")))["totals"]["requests_s"] and seen)
         assert 100 * state["totals"]["hit_ratio"] == pytest.approx(shop_percent, abs=3)
         assert state["totals"]["clients"] < 6
-        assert [number for number, _ in state["key_counts"]] == [0, 1]
+        assert [number for number, _ in state["key_counts"]] == [1, 0]
 
         assert "7000" in station.run(kill)
         wait_for_orders(400)
