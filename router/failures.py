@@ -9,11 +9,17 @@ if TYPE_CHECKING:
 
 
 def failed_shards(before: Topology, now: Topology) -> list[str]:
-    """The shards of `before` whose primary has since been replaced, or has restarted, without a handover."""
+    """The shards of `before` whose primary has since been replaced, or has restarted, without a handover.
+
+    A primary of 0.9 does not record its handover, which therefore counts as a failure.
+    """
     return [name for name, old in before.shards.items() if _has_failed(old, now.shards.get(name, old))]
 
 
 def _has_failed(old: ShardView, new: ShardView) -> bool:
-    if not old.primary or (new.primary, new.epoch) == (old.primary, old.epoch):
+    # A shard without a primary is not founded yet, or has given its slots away and was dissolved.
+    if not (old.primary and new.primary):
+        return False
+    if (new.primary, new.epoch) == (old.primary, old.epoch):
         return False
     return not (new.intact_since and new.has_writes_of(old.epoch))

@@ -18,19 +18,13 @@ import trio
 from client.resp import ReplyParser, encode_command
 from node.engine.requests.reply import UNBLOCKED
 from node.network.endpoints import member_address
+from router.failures import failed_shards
 from router.proxy.attempts import Attempts
 from router.proxy.dedicated_connections import send_and_watch, shortened
 from router.proxy.fan_out import fewest
 from router.proxy.node_connections import BROKEN, LoginRefused
 from router.proxy.retries import POLL_INTERVAL_S, REFUSALS, gather
-from router.proxy.unconfirmed_writes import (
-    NOTHING,
-    Demand,
-    UnconfirmedWrites,
-    Writes,
-    failed_shards,
-    groups_of,
-)
+from router.proxy.unconfirmed_writes import NOTHING, Demand, UnconfirmedWrites, Writes, groups_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -90,7 +84,7 @@ class Confirmations:
         self._owned = {each: groups_of(topology.ranges_of(each)) for each in topology.shards}
         if before is None:
             return
-        for shard_id in failed_shards(before.shards, topology.shards):
+        for shard_id in failed_shards(before, topology):
             has_same_primary = before.shards[shard_id].primary == topology.shards[shard_id].primary
             if has_same_primary and not owned_before[shard_id]:  # a new shard begins as after a restart
                 continue

@@ -6,11 +6,9 @@ its neighbour was, which errs on the safe side. No I/O.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
-
-from gossip.topology import ShardView
 
 SLOT_GROUP: Final = 64  # as in pipeline.pyx
 
@@ -21,15 +19,6 @@ def groups_of(ranges: Iterable[tuple[int, int]]) -> int:
     for first, last in ranges:
         groups |= (2 << last // SLOT_GROUP) - (1 << first // SLOT_GROUP)
     return groups
-
-
-def failed_shards(before: Mapping[str, ShardView], after: Mapping[str, ShardView]) -> Iterator[str]:
-    """The shards whose primary may lack writes that were acknowledged `before`."""
-    for shard_id, old in before.items():
-        new = after.get(shard_id)
-        # A shard without a primary is not founded yet, or has given its slots away and was dissolved.
-        if new is not None and old.primary and new.primary and not new.has_writes_of(old.epoch):
-            yield shard_id
 
 
 class Demand(NamedTuple):

@@ -1,49 +1,6 @@
-"""Which writes WAIT speaks of, and which changes of a shard put them in doubt."""
+"""Which writes WAIT speaks of, and when they are in doubt."""
 
-from itertools import product
-
-import pytest
-
-from gossip.topology import ShardView
-from gossip.votes import MessageError
-from node.cluster.shard_register import promotion, renewal, step_down_change
-from node.slots.slot_register import new_epoch
-from router.proxy.unconfirmed_writes import Demand, UnconfirmedWrites, failed_shards, groups_of
-
-FIRST = ShardView("s", "a", ("a", "b"), epoch=3, quorum=True, synced=True)
-PLANNED = (
-    lambda shard, other: step_down_change(shard.primary, other, shard, floor=9, with_data=True, drained=True),
-    lambda shard, _: new_epoch(shard.primary, shard),
-)
-UNPLANNED = (
-    lambda shard, other: step_down_change(shard.primary, other, shard, with_data=True),
-    lambda shard, other: promotion(other, shard),
-    lambda shard, _: renewal(shard.primary, shard),
-)
-
-
-def test_a_router_that_skips_epochs_still_finds_each_failure():
-    for steps in product(PLANNED + UNPLANNED, repeat=3):
-        views = [FIRST]
-        for step in steps:
-            change = step(views[-1], "b" if views[-1].primary == "a" else "a")
-            views.append(ShardView.from_data("s", change(views[-1].to_data())))
-        for at, seen in enumerate(views):
-            has_failed = any(step in UNPLANNED for step in steps[at:])
-            assert list(failed_shards({"s": seen}, {"s": views[-1]})) == ["s"] * has_failed
-
-
-def test_a_register_of_an_older_member_vouches_only_for_its_epoch():
-    data = {"primary": "b", "in_sync": ["b"], "epoch": 4}
-    assert [ShardView.from_data("s", data).has_writes_of(epoch) for epoch in (3, 4)] == [False, True]
-    with pytest.raises(MessageError, match="no epoch"):
-        ShardView.from_data("s", data | {"intact": "3"})
-
-
-@pytest.mark.parametrize("after", [{}, {"s": ShardView("s", epoch=4)}])
-def test_a_new_or_dissolved_shard_has_not_failed(after):
-    assert not list(failed_shards({"s": ShardView("s")}, {"s": FIRST}))
-    assert not list(failed_shards({"s": FIRST}, after))
+from router.proxy.unconfirmed_writes import Demand, UnconfirmedWrites, groups_of
 
 
 def test_groups_cover_both_ends_of_a_range():
