@@ -8,6 +8,10 @@ as one closed connection and one slow reconnect. If no node is reachable in time
 gets an error with the reason. A client that closes meanwhile is still relayed in its turn, unless the primary
 has failed: it may have written again through another router.
 
+Relayed bytes cannot be sent again. So before a planned failover pauses the primary, new connections wait, and
+the primary answers and closes the relayed ones. Both begin together: a relayed client that went on could
+overtake the write of a waiting one.
+
 TLS passes through: the client sees the node's certificate.
 """
 
@@ -19,7 +23,7 @@ import re
 import socket
 from collections.abc import Awaitable, Callable, Container, Iterable
 from contextlib import ExitStack, closing
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from itertools import pairwise
 from typing import TYPE_CHECKING, Final, TypeAlias
@@ -30,15 +34,16 @@ from client.call import call, connect
 from client.connection import NoAnswer
 from client.tls import present_tls
 from client.topology import Address, BadView, parse_info
+from node.cluster.relaying_routers import ANSWER_MS
 from node.engine.proxy.pump import has_closed, unread_bytes
-from node.engine.requests.reply import ROUTER_NAME
+from node.engine.requests.reply import OK, ROUTER_NAME, Reply
 from node.engine.sockets.connections import DENIED, NOT_ALLOWED
 from node.network.client_networks import ClientNetworks
 from node.network.listeners import listening
 from node.network.overflow import SHARED_NAME
 from router.failures import failed_shards
 from router.node_identity import is_stranger
-from router.relay_sockets import accept_clients, dial, keep_alive
+from router.relay_sockets import accept_clients, dial, keep_alive, serve_client
 from router.single_shard import (
     PrimaryAddress,
     address_of,
@@ -64,6 +69,7 @@ HOLD_S: Final = 15.0  # how long a new connection waits for a primary
 FULL_SOCKET_BYTES: Final = 32 * 1024  # behind this much unread input, a close may not have arrived
 PROBE_TIMEOUT_MS: Final = 1_000  # short, because clients wait during a probe
 RETRY_INTERVAL_MS: Final = 10
+DRAIN_INTERVAL_S: Final = 0.001
 DIAL_S: Final = 2.0
 FIRST_BYTE_S: Final = 5.0  # a TLS client sends at once; a plain client in a pool may stay silent
 LOGIN_S: Final = 10  # a client that has not logged in by then may be evicted for a new one
@@ -72,6 +78,9 @@ NO_PRIMARY: Final = "MASTERDOWN no primary serves just now"
 NO_MAJORITY: Final = (
     "MASTERDOWN this router reaches no majority of voters and does not know the primary: try another"
 )
+# Every user may send HELLO.
+GREETING: Final = ("HELLO", 2, "SETNAME", SHARED_NAME, "SETNAME", ROUTER_NAME)
+HANDS_OVER: Final = (b"hands_over", 1)  # in the reply to it
 TLS_BEGINS: Final = b"\x16"  # a TLS handshake record; no Redis request starts with this byte
 PORT_AND_COMMAND: Final = re.compile(r" addr=\S*:(\d+) .* cmd=(\S+)")  # in a line of CLIENT LIST
 
@@ -91,19 +100,29 @@ class Upstream:
     reads: bool
 
 
+@dataclass(slots=True)
+class _Place:
+    """A new client's place in the line to the primary."""
+
+    connects: trio.Event = field(default_factory=trio.Event)
+    done: trio.Event = field(default_factory=trio.Event)
+
+
 class PrimaryWatch:
     """Tracks the current primary, and whether it serves.
 
     Attributes:
         primary: the decided primary, or None.
         serves: it has confirmed that it serves, and no connection to it has failed since.
+        in_handover: a planned failover has begun, and no primary has confirmed since that it serves.
         changed: set, and then replaced, when these attributes or the topology change.
     """
 
     def __init__(self, cluster: ClusterMember) -> None:
         self._cluster = cluster
         self.primary: PrimaryAddress | None = None
-        self.serves = False
+        self.serves = self.in_handover = False
+        self._handover_count = 0
         self.changed = trio.Event()
 
     def decide(self, primary: PrimaryAddress | None) -> None:
@@ -115,6 +134,12 @@ class PrimaryWatch:
         """Records that a connection to this primary failed, or that gossip holds it dead."""
         if primary == self.primary and self.serves:
             self._set(serves=False)
+
+    def note_handover(self) -> None:
+        """Records that the primary is about to hand over."""
+        self.in_handover = True
+        self._handover_count += 1
+        self._set(serves=False)
 
     def _set(self, *, serves: bool) -> None:
         self.serves = serves
@@ -128,13 +153,14 @@ class PrimaryWatch:
     async def run(self) -> None:
         """Polls the primary until it serves, and again after a failover or a failed connection."""
         while True:
-            primary = self.primary
+            primary, handover_count = self.primary, self._handover_count
             if primary is None or self.serves:
                 await self.changed.wait()
             elif await _serves(primary, self._cluster.topology):
-                if primary == self.primary:
+                if (primary, handover_count) == (self.primary, self._handover_count):
+                    self.in_handover = False
                     self._set(serves=True)
-            else:
+            elif primary == self.primary:
                 await trio.sleep(RETRY_INTERVAL_MS / 1000)
 
     async def serving(self) -> PrimaryAddress:
@@ -170,8 +196,7 @@ async def _serves(primary: PrimaryAddress, topology: Topology) -> bool:
         port = primary.port_for(secure=present_tls() is not None)
         async with connect(Address(primary.host, port), PROBE_TIMEOUT_MS) as connection:
             reply = await connection.request("CLUSTER", "INFO")
-            # Every user may send HELLO.
-            hello = await connection.request("HELLO", 2, "SETNAME", SHARED_NAME, "SETNAME", ROUTER_NAME)
+            hello = await connection.request(*GREETING)
             state = parse_info(reply, connection.address).get("cluster_state")
     except (NoAnswer, BadView):
         return False
@@ -179,10 +204,19 @@ async def _serves(primary: PrimaryAddress, topology: Topology) -> bool:
     named = next((value for name, value in fields if name == b"cluster_id"), None)
     if is_stranger(named, topology.cluster_id, is_dead=_is_dead(primary, topology)):
         return False
-    return state == "ok" and (b"role", b"master") in fields
+    return state == "ok" and (b"role", b"master") in fields and HANDS_OVER not in fields
 
 
-async def _ask(node: PrimaryAddress, *words: str | int) -> object:
+async def _hands_over(primary: PrimaryAddress) -> bool:
+    try:
+        hello = await _ask(primary, *GREETING)
+    except NoAnswer as error:
+        log.info("cannot confirm a handover: %s", error)
+        return False
+    return isinstance(hello, list) and HANDS_OVER in pairwise(hello)
+
+
+async def _ask(node: PrimaryAddress, *words: str | bytes | int) -> object:
     address = Address(node.host, node.port_for(secure=present_tls() is not None))
     return await call(address, *words, timeout_ms=PROBE_TIMEOUT_MS)
 
@@ -214,12 +248,13 @@ class Endpoints:
         self._cluster, self._config = cluster, config
         self._pump, self._users = pump, users
         self._accepting = trio.CancelScope()
+        self._acceptors: trio.Nursery | None = None  # the parent of the clients that have no node yet
         self._tunnels = NodeTunnels(pump)
         self._listeners: list[socket.socket] = []
         self._resumed: trio.Event | None = None  # while the ports are suspended
         self._is_stopping = False
         self._held: set[socket.socket] = set()  # the clients that have no node yet
-        self._last_held: trio.Event | None = None  # set when the last that waits for the primary is done
+        self._last_held: _Place | None = None
         self._failure_count = 0
         self._next_eviction_s = 0.0
         self._networks = ClientNetworks(config, cluster.hosts)
@@ -255,6 +290,8 @@ class Endpoints:
                     nursery.start_soon(self.watch.run)
                     nursery.start_soon(self._watch_topology)
                 self._listeners = [listener for listener, _ in doors]
+                if self._config.integer("router-primary-port"):
+                    self._cluster.on_handover = self.prepare_handover
                 task_status.started()
                 while not self._is_stopping:
                     await self._accept(doors)
@@ -268,7 +305,11 @@ class Endpoints:
             async with trio.open_nursery() as acceptors:
                 for listener, lead in doors:
                     acceptors.start_soon(accept_clients, listener, partial(self._welcome, lead))
-                await trio.sleep_forever()
+                self._acceptors = acceptors
+                try:
+                    await trio.sleep_forever()
+                finally:
+                    self._acceptors = None
 
     def refuse_connections(self) -> None:
         """Closes the ports, and the clients that have no node yet. The relayed ones stay."""
@@ -327,6 +368,47 @@ class Endpoints:
         primary = self.watch.primary
         return replicas or frozenset([primary.member_id] if primary else ())
 
+    # -- a planned failover ----------------------------------------------------------------------------------
+
+    async def prepare_handover(self) -> Reply:
+        """Holds new connections, and returns when the primary has answered and closed the relayed ones.
+
+        Any client can send the notice, and it may be late. So nothing happens unless the primary confirms it.
+        """
+        primary = self.watch.primary
+        if primary is not None and await _hands_over(primary) and primary == self.watch.primary:
+            self.watch.note_handover()
+            with trio.move_on_after(ANSWER_MS / 1000):
+                await self._end_relayed(Upstream(primary, reads=False))
+        return OK
+
+    async def _end_relayed(self, led: Upstream) -> None:
+        """Relays the input that has arrived by now, and then a close."""
+        ends = {each: each.input_bytes + unread_bytes(each.fd) for each in self.carrier.unfinished(led)}
+        while clients := [each for each in self.carrier.unfinished(led) if each in ends]:
+            for client in clients:
+                if client.input_ended or client.input_bytes < ends[client]:
+                    continue
+                if client.input_bytes or client.output_bytes or self._acceptors is None:
+                    self._pump.end_input(client)
+                else:
+                    self._take_back(client, self._acceptors)
+            await trio.sleep(DRAIN_INTERVAL_S)
+
+    def _take_back(self, client: Carried, acceptors: trio.Nursery) -> None:
+        """Treats a client that has sent nothing as a new one. Its write may be on its way."""
+        fd = self._pump.detach(client, "it waits for the next primary")
+        if fd >= 0:
+            welcome = partial(self._welcome, self._to_primary)
+            acceptors.start_soon(serve_client, socket.socket(fileno=fd), welcome)
+
+    async def _until_it_sends(self, client: socket.socket) -> None:
+        """In a handover, a client gets its place with its first byte, so that writes keep their order."""
+        while self.watch.in_handover and not unread_bytes(client.fileno()):
+            with trio.move_on_after(PROBE_TIMEOUT_MS / 1000):
+                await trio.lowlevel.wait_readable(client)
+                return
+
     # -- one client ------------------------------------------------------------------------------------------
 
     async def _welcome(self, lead: Lead, client: socket.socket) -> None:
@@ -358,23 +440,36 @@ class Endpoints:
             self._held.remove(client)
 
     async def _relay(self, lead: Lead, client: socket.socket, secure: bool) -> None:
-        failure_count, ahead, done = self._failure_count, None, trio.Event()
-        is_held = not (self.watch.serves and self._cluster.health.reaches_majority)
+        failure_count, ahead, place = self._failure_count, None, _Place()
         # Trio wakes tasks in any order, but a client's retry must not overtake its closed connection.
-        if lead == self._to_primary and (is_held or self._last_held is not None):
-            ahead, self._last_held = self._last_held, done
+        if lead == self._to_primary:
+            await self._until_it_sends(client)
+            ahead, self._last_held = self._last_held, place
         try:
-            led, server = await lead(secure)
-            with closing(server):
-                if ahead is not None:
-                    await ahead.wait()
-                is_outdated = not led.reads and led.to != self.watch.primary
-                if not is_outdated and (failure_count == self._failure_count or not _may_have_closed(client)):
-                    self.carrier.carry(client, server, led)
+            while True:
+                if lead == self._to_primary:
+                    await self._until_it_may_connect(place, ahead)
+                led, server = await lead(secure)
+                with closing(server):
+                    if ahead is not None and not ahead.done.is_set():
+                        await ahead.done.wait()
+                    if led.reads or (led.to == self.watch.primary and not self.watch.in_handover):
+                        if failure_count == self._failure_count or not _may_have_closed(client):
+                            self.carrier.carry(client, server, led)
+                        return
+                place.connects = trio.Event()
         finally:
-            done.set()
-            if self._last_held is done:
+            place.connects.set()
+            place.done.set()
+            if self._last_held is place:
                 self._last_held = None
+
+    async def _until_it_may_connect(self, place: _Place, ahead: _Place | None) -> None:
+        """A node reads waiting connections in the order in which they were opened."""
+        await self.watch.serving()
+        if ahead is not None and not ahead.connects.is_set():
+            await ahead.connects.wait()
+        place.connects.set()
 
     def _is_full(self) -> bool:
         if self._pump.spare_descriptors < 2 * (len(self._held) + 1):  # for a client and its way to the node

@@ -46,10 +46,11 @@ async def accept_clients(
                     log.error("cannot accept a client: %s", error.strerror)
                     await trio.sleep(NO_ROOM_PAUSE_S)
             else:
-                nursery.start_soon(_serve, client, welcome)
+                nursery.start_soon(serve_client, client, welcome)
 
 
-async def _serve(client: socket.socket, welcome: Callable[[socket.socket], Awaitable[None]]) -> None:
+async def serve_client(client: socket.socket, welcome: Callable[[socket.socket], Awaitable[None]]) -> None:
+    """Runs `welcome`, and then closes the socket unless it was detached."""
     with client, boundary("a relayed connection"):
         client.setblocking(False)
         _set_options(client)

@@ -84,6 +84,10 @@ class TcpRelay(Generic[Label]):
         """The clients that their nodes know by one of these ports."""
         return {client for client, (_, node) in self._pairs.items() if node.port in ports}
 
+    def unfinished(self, label: Label) -> list[Carried]:
+        """The clients with this label that their node has not closed."""
+        return [each for each, (its, node) in self._pairs.items() if its == label and not node.input_ended]
+
     def cut(self, chosen: Callable[[Label], bool]) -> None:
         """Closes the pairs whose label is `chosen`. Clients still get the replies received so far."""
         for node in [node for label, node in self._pairs.values() if chosen(label)]:

@@ -158,6 +158,8 @@ class SimulatedWire:
 class SimulatedShardRole(ShardRole):
     """Stands in for the ClusterMember that commands use on a real node."""
 
+    on_handover = None  # a simulated router has no primary endpoint
+
     tags: NodeTags
 
     @property
@@ -517,6 +519,11 @@ class Node:
         """Closes their clients instead, so the outcome is *unknown* to them."""
         while self._withheld:
             self.close(self._withheld.popitem()[0], "the lease ended before the reply could leave")
+
+    def backlog(self, earlier: dict[Session, int] | None = None) -> dict[Session, int]:
+        """Always empty, because a simulated request runs when it arrives."""
+        del earlier
+        return {}
 
     def resume_stalled(self) -> None:
         """Resumes the paused clients, as the pump does."""

@@ -6,7 +6,7 @@ A router uses this class directly. A node extends it in member_node.py.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AbstractContextManager, nullcontext
 from typing import Protocol
 from urllib.parse import quote
@@ -51,6 +51,7 @@ class ClusterMember:
         self.preferred_endpoint = "ip"
         self.meeting: Callable[[str], AbstractContextManager[object]] = nullcontext  # around a CLUSTER MEET
         self.tags: TagInvalidator | None = None
+        self.on_handover: Callable[[], Awaitable[Reply]] | None = None  # of a router with a primary endpoint
         self._described: Topology | None = None  # the source of the next two
         self._about_routers: list[tuple[str, object]] = []
         self._about_nodes: list[tuple[str, object]] = []

@@ -1,6 +1,7 @@
 """The primary's side of a planned failover, which hands the shard to a chosen replica (the successor).
 
     clients served   | connect to the successor and let it catch up; get promises from a majority of voters
+                     | the routers empty their primary endpoints; run the requests that have arrived
     clients held     | send the last bytes; release the lease; the voters accept; the successor leads
     clients released | they are redirected to the successor, which holds them until its first lease
 
@@ -31,9 +32,11 @@ from typing import TYPE_CHECKING, Final
 from client.resp import encode_command
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import ShardView, shard_register
+from node.cluster.relaying_routers import RelayingRouters
 from node.cluster.shard_register import step_down_change
 from node.halting import recent_halt_ms
 from node.network.member_requests import dial_within
+from node.replication.received_requests import run_received
 from node.slots.slot_register import nomination
 
 if TYPE_CHECKING:
@@ -45,6 +48,7 @@ log = logging.getLogger("grapevine.cluster")
 STEP_MS: Final = 5000  # for one step with a slow replica; Redis's limit for a manual failover
 VOTES_MS: Final = 5000  # for one vote. Disks may stall, and holding clients is better than refusing them
 LOG_MS: Final = 3000  # for our AOF. It is within VOTES_MS, so that a disk that hangs cannot keep the shard
+RECEIVED_MS: Final = 750  # for the requests that have arrived; also within VOTES_MS
 VOTES_MAX: Final = 3
 SUCCESSOR_LEADS_MS: Final = 250  # the least that we wait for the successor to lead, before we redirect
 ATTEMPT_MS: Final = 3 * STEP_MS + VOTES_MAX * VOTES_MS  # a very slow attempt; 20 - 30 ms is typical
@@ -86,6 +90,7 @@ class PlannedFailover:
         self._shard = shard
         self._successor = shard.successor
         self._line: PeerConnection | None = None  # the connection to the successor
+        self._routers = RelayingRouters(node)
         self._began_ms = node.service.now_ms()
         self._paused_ms = 0
         self._drained_ms = 0
@@ -111,6 +116,8 @@ class PlannedFailover:
         except (ChangeRefused, NoMajority) as error:
             log.warning("shard %s: handing over failed: %s", self._shard.id, error)
         finally:
+            self._node.serving.refuses_relays = False
+            self._routers.close()
             self._on_end(self._retry_ms if self._node.election.leads else 0)
             if self._line is not None:
                 await self._line.close()
@@ -122,8 +129,10 @@ class PlannedFailover:
         node = self._node
         if self._successor not in self._shard.in_sync:
             raise NotReady("it is not in sync")
-        if recent_halt_ms(node.engine, self._began_ms):
-            self._hold_clients()
+        has_halted = recent_halt_ms(node.engine, self._began_ms)
+        await self._routers.connect()
+        if has_halted:
+            await self._hold_clients()
         await self._catch_up()  # first, because a login at a frozen successor would take the whole limit
         try:
             self._line = await dial_within(node, self._successor, STEP_MS)
@@ -149,8 +158,19 @@ class PlannedFailover:
         attached = self._node.replication.feeder.source.attached()
         return self._is_usable(replica_id) and any(each.member_id == replica_id for each in attached)
 
-    def _hold_clients(self) -> None:
+    def _require_lead(self) -> None:
+        ours = self._node.election
+        if not ours.leads or ours.shard.epoch != self._shard.epoch:
+            raise NotReady("this node does not lead it any more")
+
+    async def _hold_clients(self) -> None:
+        """First runs what is on its way, because a client that has closed cannot be redirected."""
         node = self._node
+        if not self._paused_ms:
+            node.serving.refuses_relays = True
+            await self._routers.drain()
+            await run_received(node.engine, node.replication.pump, node.background_jobs, RECEIVED_MS)
+        self._require_lead()
         node.serving.handing_over = True
         self._paused_ms = self._paused_ms or node.service.now_ms()
         node.serving.serve_or_not()
@@ -218,10 +238,8 @@ class PlannedFailover:
 
     async def _let_go(self) -> None:
         """Pauses clients, waits until the successor has the last writes, and releases our lease."""
-        node, ours = self._node, self._node.election
-        if not ours.leads or ours.shard.epoch != self._shard.epoch:
-            raise NotReady("this node does not lead it any more")
-        self._hold_clients()
+        node = self._node
+        await self._hold_clients()
         await self._catch_up()
         await node.background_jobs.within(STEP_MS, self._until_confirmed())
         await node.background_jobs.within(LOG_MS, self._until_logged())
@@ -282,7 +300,7 @@ class PlannedFailover:
     async def _withdraw(self, why: str) -> None:
         """Resumes clients, then withdraws the nomination."""
         log.warning("shard %s stays with this primary: %s", self._shard.id, why)
-        self._node.serving.handing_over = False
+        self._node.serving.handing_over = self._node.serving.refuses_relays = False
         self._node.serving.serve_or_not()
 
         async def propose() -> None:

@@ -78,6 +78,7 @@ class Serving:
         state: as of the last `serve_or_not`.
         handing_over: a planned failover is holding our clients. Topology changes are ignored until it ends.
             Call `serve_or_not` after a change.
+        refuses_relays: a planned failover wants the routers to hold the clients of their primary endpoints.
         awaits_replicas: we refuse clients, because a write would run and then not be confirmed.
         learn_missed: fetches the tag invalidations that we missed while not serving. Returns True if another
             shard answered.
@@ -95,7 +96,7 @@ class Serving:
         self._engine, self._replication, self._election = engine, replication, election
         self._health, self._service = health, health.service
         self._jobs, self._on_lease = jobs, on_lease
-        self.handing_over = self.awaits_replicas = False
+        self.handing_over = self.refuses_relays = self.awaits_replicas = False
         self.state = State.FOLLOWING
         self._held = Held.NONE
         self._epoch = 0  # of the replies that the pump may withhold

@@ -48,7 +48,11 @@ def hello(session: Session, args: list[bytes]) -> Reply:
     of databases, and the cluster's `spread-databases`.
 
     HELLO ROUTER is a proxy's first command at a node. It says that the proxy counts and limits the requests.
+
+    HELLO HANDOVER tells a router of a planned failover (node/cluster/relaying_routers.py).
     """
+    if args[1:] == [b"HANDOVER"] and _has_login(session) and (member := process_of(session).cluster):
+        return OK if member.on_handover is None else member.background_jobs.start(session, member.on_handover)
     if args[1:] == [b"ROUTER"] and isinstance(process_of(session).cluster, ClusterNode):
         session.is_metered = False
         return OK
@@ -204,6 +208,8 @@ def greet(session: Session, args: list[bytes], *, unauthenticated: bool) -> dict
         greeting[b"flush_mark"] = scripts_in(node.engine).cache.flush_mark
         if node.cluster is not None:  # see router/node_identity.py
             greeting[b"cluster_id"] = node.cluster.service.cluster_id.encode()
+        if isinstance(node.cluster, ClusterNode) and node.cluster.shard_role.serving.refuses_relays:
+            greeting[b"hands_over"] = 1  # see router/endpoints.py
         if node.engine.keyspace.tier is not None:
             greeting[b"tiering"] = 1  # see router/proxy/tiering_connections.py
     return greeting

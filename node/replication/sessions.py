@@ -38,6 +38,10 @@ class Sessions(Protocol):
         """Closes the clients of those replies instead."""
         ...
 
+    def backlog(self, earlier: dict[Session, int] | None = None) -> dict[Session, int]:
+        """The clients whose input waits for its turn, and where it ends; or what is left of `earlier`."""
+        ...
+
     def resume_stalled(self) -> None:
         """Resumes the clients that a pause held back."""
         ...

@@ -35,6 +35,7 @@ from node.engine.requests.reply import CommandError
 from node.engine.requests.slot_changes import SlotChanges
 from node.halting import recent_halt_ms
 from node.network.member_requests import LoginRefused, dial_within
+from node.replication.received_requests import run_received
 from node.replication.write_throttle import Lag
 from node.shard_state import EVAL_SCRIPTS, sent_with_slots
 from node.slot_databases import spread_count
@@ -55,6 +56,7 @@ CONNECT_MS: Final = 5_000
 READY_MS: Final = 10_000  # the time for the target to lead a shard and be ready for the slots
 ANSWER_MS: Final = 60_000  # the time for the target to answer one command
 DRAIN_MS: Final = 1_000  # the longest time for which writes are held while the last changes are sent
+RECEIVED_MS: Final = 250  # for the requests that have arrived; their changes must fit into DRAIN_MS
 VOTES_MS: Final = 5_000
 HOLD_MS: Final = DRAIN_MS + VOTES_MS
 OWNER_MS: Final = 250  # we wait this long for the target to serve the slots, then redirect anyway
@@ -410,10 +412,12 @@ class SlotExport:
 
         async def hold() -> None:
             nonlocal began_ms
+            await self._run_received()
             began_ms = node.service.now_ms()
             await self._hold(began_ms)
 
         if recent_halt_ms(node.engine, node.service.now_ms()) > DRAIN_MS // 10:
+            await self._run_received()
             node.engine.pause(node.service.now_ms() + HOLD_MS, True, "failover")
         try:
             await node.service.propose(shard_register(shard.id), gift(node.id, shard, mark))
@@ -433,6 +437,10 @@ class SlotExport:
             node.engine.release_slots(list(self.ranges))
             node.engine.unpause("failover")
             node.replication.pump.resume_stalled()
+
+    async def _run_received(self) -> None:
+        node = self._node
+        await run_received(node.engine, node.replication.pump, node.background_jobs, RECEIVED_MS)
 
     async def _hold(self, began_ms: int) -> None:
         """Holds writes to the slots, and sends the last changes to the target. Then holds reads too."""

@@ -27,7 +27,7 @@ from node.engine.proxy.hot import Hot
 from node.engine.proxy.memcached_client import MemcachedClient
 from node.engine.proxy.pump import ProxyPump
 from node.engine.requests.engine import Engine
-from node.engine.requests.reply import CommandError, Failure
+from node.engine.requests.reply import BLOCKED, CommandError, Failure
 from node.network.boundary import boundary
 from node.network.endpoints import member_address
 from router.failures import failed_shards
@@ -352,6 +352,8 @@ class Proxy:
             reply = run_here(client, words)
         except CommandError as error:
             return client.unblock(error.failure)
+        if reply is BLOCKED:  # a background job answers
+            return None
         if name in ("hello", "reset"):
             self._use_login(client, name)
         if name == "hello" and isinstance(reply, dict):

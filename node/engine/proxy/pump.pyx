@@ -147,11 +147,16 @@ cdef class ProxyPump(Pump):
             self.close(session, "the server is stopping")
         self.interrupt()
 
-    cdef int _hang_up(self, Session session, str reason) except -1:
+    def detach(self, Session session not None, str reason):
+        """Ends a session, and returns its open socket's descriptor. Without a free one, it closes the socket and returns -1."""
         cdef int fd = dup(session.fd)
         if fd >= 0:
             self.poller.remove(session.fd)  # the copy would keep it there
         Pump.close(self, session, reason)
+        return fd
+
+    cdef int _hang_up(self, Session session, str reason) except -1:
+        cdef int fd = self.detach(session, reason)
         if fd >= 0:
             self.on_hang_up(fd)
         return 0

@@ -32,6 +32,7 @@ from node.engine.memory.checkpoints cimport progress, require_open
 from node.engine.structures.effects cimport NOBODY_READS, READER_FEEDS
 from node.engine.requests.call cimport is_client
 from node.engine.requests.engine cimport Engine
+from node.engine.sockets.channels cimport channel_at
 from node.engine.sockets.poller cimport (
     EPOLLERR,
     EPOLLHUP,
@@ -51,7 +52,7 @@ from node.engine.sockets.outflow cimport holds_clients, why_broken
 from node.engine.requests.rate_limits cimport serve_limit_queues
 from node.engine.requests.room cimport serve_waiting_writers
 from node.engine.requests.routers cimport is_router
-from node.engine.requests.session cimport Session
+from node.engine.requests.session cimport Session, waits_briefly
 from node.engine.memory.smoothed_clock cimport SteadyClock
 from node.engine.sockets.tls cimport tls_accept, tls_established, tls_peer_certificate
 from node.engine.sockets.ticks cimport CLOCK_BOOTTIME, CLOCK_MONOTONIC, CLOCK_REALTIME, clock_us, processor_ticks
@@ -59,7 +60,14 @@ from node.engine.sockets.tunnels cimport TUNNEL_TAG, Tunnels
 
 from node.engine.requests.rate_limits import BACKLOG_FULL, beyond_backlog
 
+
+cdef extern from "sys/ioctl.h" nogil:
+    int ioctl(int fd, unsigned long request, ...)
+    enum:
+        FIONREAD
+
 cdef enum:
+    ACCEPT_ROUNDS_MAX = 64  # to empty a listener's queue, which a storm of connections may refill
     EVENTS_PER_TURN = 128  # of sockets, and as many of channels
     TURN_US = 1000  # time per turn for sockets with events
     WOKEN_US = 500  # time per turn for woken sessions
@@ -160,6 +168,33 @@ cdef int _resume_in_turn(Pump pump) except -1:
         in_turn += [each for each in pump._waiting_writers if each in queued]
         pump._ready.clear()
         pump._ready.extend(in_turn)
+    return 0
+
+
+cdef Py_ssize_t _unread_bytes(Session session) noexcept:
+    cdef int count = 0
+    if channel_at(session.fd) != NULL:
+        return channel_at(session.fd).inbox.used_bytes
+    return count if ioctl(session.fd, FIONREAD, &count) == 0 else 0
+
+
+# Whether the session has input that only waits for its turn. An incomplete request, or one behind a blocked one, does not count.
+cdef bint _awaits_turn(Session session) except -1:
+    if session.fd < 0 or session.blocked or session.waits_for_limit:
+        return False
+    if session.stalled:
+        return waits_briefly(session)
+    if session.in_ready or session.deferred_events:
+        return True
+    return session.interest & EPOLLIN != 0 and _unread_bytes(session) > 0
+
+
+cdef int _accept_all(Pump pump, int listener) except -1:
+    for _ in range(ACCEPT_ROUNDS_MAX):
+        count = len(pump.sessions)
+        pump._accept(listener)
+        if len(pump.sessions) == count:
+            break
     return 0
 
 
@@ -602,6 +637,31 @@ cdef class Pump(Inflow):
         _resume_in_turn(self)
         if self.engine.waiters.due:
             self.interrupt()
+
+    def backlog(self, dict earlier=None):
+        """The clients whose input waits for its turn, each with the offset at which that input ends.
+
+        It accepts waiting connections first. Proxies are left out, because they send a refused request elsewhere.
+
+        Args:
+            earlier: an earlier result. Only what is left of it is returned.
+        """
+        cdef Session session
+        cdef dict found = {}
+        require_open()
+        if earlier is not None:
+            for session, end in earlier.items():
+                if session.input_bytes - session.waiting_bytes() < end and _awaits_turn(session):
+                    found[session] = end
+            return found
+
+        for listener, is_watched in list(self._listeners.items()):
+            if is_watched:
+                _accept_all(self, listener)
+        for session in self.sessions.values():
+            if is_client(session) and not is_router(session) and _awaits_turn(session):
+                found[session] = session.input_bytes + _unread_bytes(session)
+        return found
 
     def may_idle(self, Session session not None):
         """Whether `timeout` spares this connection: it listens, or it is a router's, which times its own clients."""

@@ -1,0 +1,152 @@
+"""Clients that send a write and close, while real processes hand over a shard or move a slot."""
+
+import signal
+import socket
+import time
+from collections.abc import Iterator
+from itertools import count
+
+import pytest
+
+from bench.harness.writer import Writer
+from deploy.local.processes import identify, send_signal
+from gossip.slots import slot_of
+from tests.cluster import shard_events
+from tests.cluster.group import Group, running_group
+from tests.cluster.local import LocalCluster, raw, running_cluster
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
+
+BUSY_S = 0.2
+
+
+@pytest.fixture(scope="module")
+def group(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Group]:
+    with running_group(tmp_path_factory.mktemp("group"), replicas=2) as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
+    with running_cluster(
+        tmp_path_factory.mktemp("cluster"), shards=2, memcached=True, secured=False
+    ) as running:
+        yield running
+
+
+def connect(port: int) -> socket.socket:
+    return socket.create_connection(("127.0.0.1", port), 30)
+
+
+def slow_request() -> bytes:
+    """Too short to count as a long request. It is quick after BUSY_S, so a pipeline ends in time."""
+    script = "local t=redis.call('time') if t[1]+t[2]/1e6<%f then for i=1,200000 do end end"
+    return b'EVAL "%b" 0\r\n' % (script % (time.time() + BUSY_S)).encode()
+
+
+def primary_of(group: Group) -> int | None:
+    """The primary's port, once both replicas are in sync."""
+    for port in group.nodes:
+        info = group.info(port)
+        is_whole = info.get("connected_slaves") == 2 and str(info["grapevine_in_sync"]).count(",") == 2
+        if info["role"] == "master" and is_whole:
+            return port
+    return None
+
+
+def hand_over(group: Group, before=lambda primary: None) -> None:
+    primary = wait_until(lambda: primary_of(group), "the group is whole")
+    successor = next(port for port in group.nodes if port != primary)
+    with group.client(successor) as client:
+        before(primary)
+        client.execute_command("GRAPEVINE", "CLUSTER", "FAILOVER")
+    wait_until(lambda: primary_of(group) == successor, "the successor leads")
+
+
+@pytest.mark.parametrize("tunnels", ["yes", pytest.param("no", marks=pytest.mark.long)])
+def test_writes_at_the_endpoint_run_once_and_in_order(group: Group, tunnels: str) -> None:
+    def push(_number: int) -> None:
+        with connect(group.primary) as sock:
+            time.sleep(0.002)  # so that some handovers begin between the connect and the write
+            sock.sendall(b"RPUSH %b %d\r\n" % (tunnels.encode(), next(numbers)))
+        time.sleep(0.002)
+
+    numbers = count()
+    with group.client(group.router) as router:
+        router.config_set("router-tunnels", tunnels)
+    with Writer(push):
+        for _ in range(3):
+            hand_over(group)
+    with group.client(group.primary) as client:
+        assert [int(each) for each in client.lrange(tunnels, 0, -1)] == list(range(next(numbers)))
+
+
+def test_a_connection_that_has_sent_nothing_goes_to_the_successor(group: Group) -> None:
+    with connect(group.primary) as sock:
+        hand_over(group)
+        sock.sendall(b"INCR silent\r\n")
+        assert sock.recv(100) == b":1\r\n"
+
+
+def test_a_false_notice_of_a_handover_closes_nobody(group: Group) -> None:
+    with connect(group.primary) as sock, connect(group.router) as router:
+        for _ in range(2):
+            sock.sendall(b"PING\r\n")
+            assert sock.recv(100) == b"+PONG\r\n"
+            router.sendall(b"HELLO HANDOVER\r\n")
+            assert router.recv(100) == b"+OK\r\n"
+
+
+def test_a_primary_runs_what_it_has_received_before_it_hands_over(group: Group) -> None:
+    def send(primary: int) -> None:
+        with connect(primary) as sock:
+            sock.sendall(b"CLIENT REPLY OFF\r\n" + slow_request() * 300 + b"INCR received\r\n")
+
+    hand_over(group, send)
+    with group.client(group.primary) as client:
+        assert client.get("received") == b"1"
+
+
+@pytest.mark.long
+def test_a_frozen_router_does_not_prevent_a_handover(group: Group) -> None:
+    router = identify(int(group.info(group.router)["process_id"]))
+    try:
+        hand_over(group, lambda _: send_signal(router, signal.SIGSTOP))
+    finally:
+        send_signal(router, signal.SIGCONT)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("event", "key"), [("handover", "b"), ("move", "c")])
+def test_a_node_runs_what_it_has_received_and_then_redirects(
+    cluster: LocalCluster, event: str, key: str
+) -> None:
+    primary, replica = shard_events.copies_of(cluster, key)
+    target_id = shard_events.id_of(cluster, shard_events.copies_of(cluster, "a")[0])
+    source, successor, slot = cluster.node(primary), cluster.node(replica), slot_of(key.encode())
+    write = b"INCR %b\r\n" % key.encode()
+    with connect(primary) as sock:
+        sock.sendall(b"CLIENT REPLY OFF\r\n" + (slow_request() + write) * 300)
+    if event == "move":
+        source.execute_command("CLUSTER MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target_id)
+    else:
+        successor.execute_command("CLUSTER FAILOVER")
+    wait_until(lambda: shard_events.copies_of(cluster, key)[0] != primary, "the key has another node")
+    assert raw(primary, f"INCR {key}")[0].startswith("-MOVED")
+    assert cluster.node(shard_events.copies_of(cluster, key)[0]).get(key) == b"300"
+
+
+@pytest.mark.long
+def test_writes_at_the_memcached_port_run_once(cluster: LocalCluster) -> None:
+    def increment(_number: int) -> None:
+        with connect(cluster.memcached_port) as sock:
+            sock.sendall(b"incr f 1 noreply\r\n")
+        time.sleep(0.004)
+
+    assert raw(cluster.memcached_port, "set f 0 0 1\r\n0") == ["STORED"]
+    with Writer(increment) as writer:
+        for beside in "ab":
+            shard_events.hand_over(cluster, "f")
+            shard_events.move_slot(cluster, "f", beside)
+    assert raw(cluster.memcached_port, "incr f 0") == [str(writer.count)]
