@@ -63,7 +63,7 @@ def test_the_tutorial(station):
 
         advice = " ".join(station.run(advise).split())
         assert re.search(r"Hits are .*in place of", advice)
-        assert "could fail" not in advice
+        assert "not all keys may be evicted" in advice  # the orders have no expiry
 
         station.run(scale)
         assert len(primaries()) == 3
