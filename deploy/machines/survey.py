@@ -140,11 +140,13 @@ async def _names_of(machine: str, seen: Views, even_former: bool) -> set[str]:
     if even_former:
         former.update(at.host for at in _listed(views, LOST).values())
         former.update(map(unquote, _entries(views, "grapevine_removed_from")))
-    names = {machine} & (known | former)
+    names = {machine} & known
     if not names:
         with suppress(OSError, UnicodeError):  # it is no DNS name either
             hosts = {str(each[4][0]) for each in await trio.socket.getaddrinfo(machine.strip("[]"), None)}
             names = hosts & known or hosts & former
+    # This comes last, because only its address leads to the dead members that a machine still has.
+    names = names or {machine} & former
     if not names:
         raise Failed(f"the cluster has no member on {machine}. It knows {', '.join(sorted(known))}")
     meant = {each.place.machine for each in views if each.address.host in names}

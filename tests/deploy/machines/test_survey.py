@@ -6,7 +6,7 @@ import pytest
 
 from client.topology import Address
 from deploy.machines.primaries import failovers_to_drain
-from deploy.machines.survey import divide
+from deploy.machines.survey import _names_of, divide
 from tests.support.views import node_views
 
 # Two primaries, and their replicas.
@@ -66,3 +66,10 @@ def test_a_member_that_was_lost_long_ago_is_removed_where_it_is_remembered():
     found = divide(telling(C, grapevine_members_lost="r@2001:db8::9:1,s@2001:db8::8:1"), {"2001:db8::9"})
     assert found.lost == {"r": ("2001:db8::9", 1)}
     assert [each.address for each in found.remembering("r")] == [C]
+
+
+@pytest.mark.parametrize("field", ["grapevine_routers_down", "grapevine_members_lost"])
+async def test_a_name_leads_to_the_rest_of_a_machine_that_is_partly_removed(field):
+    seen = telling(C, grapevine_removed_from="127.0.0.1,localhost", **{field: "r@127.0.0.1:1"})
+    found = divide(seen, await _names_of("localhost", seen, even_former=True))
+    assert list(found.dead | found.lost) == ["r"]
