@@ -39,7 +39,7 @@ class MeetingSide:
         replaced: a recovery has replaced it, so it takes no new members.
         removed: its only member was removed from another cluster.
         misplaced: its member runs among those of another cluster, which a new member is looking for.
-        has_several_seeds: its member's `join` names several members, as that of a new member then does.
+        has_several_seeds: its member's `join` names several members. An asker of 0.9 does not say so.
     """
 
     cluster: str
@@ -71,7 +71,7 @@ def judge_meeting(asker: MeetingSide, answerer: MeetingSide, *, automatic: bool 
         return BUSY, "that member has the directory of another cluster than its neighbours"
     if answerer.moving:
         return BUSY, ""
-    may_found = asker.free and not answerer.has_several_seeds
+    may_found = asker.free and not (asker.has_several_seeds or answerer.has_several_seeds)
     if answerer.free and answerer.removed and automatic and not may_found:
         return BUSY, "that member was removed from its cluster: CLUSTER MEET adds it again"
     if asker.free and answerer.free:

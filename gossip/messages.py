@@ -315,12 +315,14 @@ class Meet:
         alone: the sender's cluster has no other member.
         owns_slots: a slot of the sender's cluster is assigned.
         automatic: the sender is trying its seeds. Senders before 0.8 do not say so.
+        has_several_seeds: it has other addresses to try. Senders before 0.10 do not say so.
     """
 
     claim: MemberRecord
     alone: bool
     owns_slots: bool
     automatic: bool = False
+    has_several_seeds: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -587,7 +589,7 @@ WIRE: Final[dict[int, tuple[type[Any], tuple[_Field, ...]]]] = {
     10: (LeaseRelease, (_TEXT, _INTEGER, _INTEGER, _INTEGER)),
     11: (Exchange, (_RECORDS, _REGISTERS, _FLAG)),
     12: (Fetch, (_NAMES,)),
-    13: (Meet, (_RECORD, _FLAG, _FLAG, _FLAG)),
+    13: (Meet, (_RECORD, _FLAG, _FLAG, _FLAG, _FLAG)),
     14: (MeetAnswer, (_TEXT, _LONG_TEXT, _RECORD)),
     15: (Forgot, (_INTEGER,)),
     16: (TunnelHello, (_TEXT, _PORT, _FLAG)),

@@ -425,7 +425,9 @@ class Service(Membership):
         with closing(self._state_writer), names_in_logs(lambda: self.core.topology.members):
             # A name in `bind` means its first IPv4 address, as for the client ports.
             bind = [(await resolve(each))[0] for each in self._me.bind or (self.core.meta.host,)]
-            hosts = await resolve(self.core.meta.host, like=bind[0])
+            # All members need one family. Given a choice, those of 0.9 take the resolver's first.
+            has_both_families = len(set(map(family_of, bind))) > 1
+            hosts = await resolve(self.core.meta.host, like=None if has_both_families else bind[0])
             host = next((each for each in hosts if each in bind), hosts[0])
             await self._refuse_duplicate((host, self.bus_port))
             listeners = await self._bind(bind, host)

@@ -207,7 +207,8 @@ class TcpExchanges:
         async with await self._connect(address) as stream:
             reader = self._reader(stream)
             mine = self._host.records()[0]
-            await self._send_request(stream, Meet(mine, ours.alone, ours.owns_slots, automatic))
+            request = Meet(mine, ours.alone, ours.owns_slots, automatic, ours.has_several_seeds)
+            await self._send_request(stream, request)
             envelope = await _read(reader, self._host.codec, self._config.frame_bytes_max)
             answer, other = envelope.message, envelope.sender
             if not isinstance(answer, MeetAnswer):
@@ -328,7 +329,9 @@ class TcpExchanges:
     async def _answer_meet(
         self, stream: trio.SocketStream, reader: FrameReader, envelope: Envelope, asked: Meet, source: Address
     ) -> None:
-        asker = meeting.MeetingSide(envelope.cluster, asked.alone, asked.owns_slots)
+        asker = meeting.MeetingSide(
+            envelope.cluster, asked.alone, asked.owns_slots, has_several_seeds=asked.has_several_seeds
+        )
         verdict, text = meeting.judge_meeting(asker, self._meeting_side(), automatic=asked.automatic)
         answer = MeetAnswer(verdict, text, self._host.records()[0])
         if verdict == meeting.ADOPT_MINE:

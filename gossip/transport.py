@@ -43,11 +43,11 @@ def family_of(host: str) -> socket.AddressFamily:
     return socket.AF_INET6 if ipaddress.ip_address(host).version == 6 else socket.AF_INET
 
 
-async def resolve(host: str, *, like: str = "0.0.0.0") -> list[str]:
+async def resolve(host: str, *, like: str | None = "0.0.0.0") -> list[str]:
     """All IP addresses of `host`, at least one; itself when it is one already.
 
     Args:
-        like: an IP address. Those of its family come first.
+        like: an IP address. Those of its family come first. None keeps the resolver's order.
     Raises:
         OSError: it cannot be resolved.
     """
@@ -59,6 +59,8 @@ async def resolve(host: str, *, like: str = "0.0.0.0") -> list[str]:
         except UnicodeError:
             raise OSError(f"{host!a} is not a host name") from None
         addresses = dict.fromkeys(str(each[4][0]) for each in found)
+        if like is None:
+            return list(addresses)
         return sorted(addresses, key=lambda each: (":" in each) != (":" in like))
     return [host]
 

@@ -88,7 +88,7 @@ messages: Any = st.one_of(
         st.booleans(),
     ),
     st.builds(Fetch, st.lists(texts, max_size=3).map(tuple)),
-    st.builds(Meet, records, st.booleans(), st.booleans(), st.booleans()),
+    st.builds(Meet, records, st.booleans(), st.booleans(), st.booleans(), st.booleans()),
     st.builds(MeetAnswer, texts, texts, records),
 )
 vitals = st.builds(Vitals, numbers, numbers, numbers, numbers, numbers, numbers)

@@ -34,10 +34,11 @@ class Site(trio.abc.HostnameResolver):
     async def getnameinfo(self, *_rest):
         raise NotImplementedError
 
-    async def start(self, name, host, *seeds, nursery=None):
+    async def start(self, name, host, *seeds, nursery=None, bind=()):
         trio.socket.set_custom_hostname_resolver(self)
         join = [(each, self.bus_port) for each in seeds]
-        service = Service(CONFIG, SelfMeta(host, self._port), self._directory / name, Random(name), join=join)
+        me = SelfMeta(host, self._port, bind=bind)
+        service = Service(CONFIG, me, self._directory / name, Random(name), join=join)
         await (nursery or self._nursery).start(service.run)
         return service
 
@@ -77,6 +78,29 @@ async def test_any_address_of_a_name_will_do(site, seed):
 async def test_a_member_listens_where_its_client_ports_do_if_its_name_has_both_families(site):
     site.records["me"] = ["::1", *at(2)]
     assert [(await site.start("me", "me")).core.meta.host] == at(2)
+
+
+@pytest.mark.parametrize("bind", [("::1", *at(2)), (*at(2), "::1")])
+@pytest.mark.parametrize("records", [("::1", *at(2)), (*at(2), "::1")])
+async def test_with_both_families_bound_the_resolver_chooses_as_for_older_members(site, records, bind):
+    site.records["me"] = records
+    assert (await site.start("me", "me", bind=bind)).core.meta.host == records[0]
+
+
+@pytest.mark.parametrize("seeds", [["cache"], at(3, 2)])
+async def test_a_new_member_passes_a_removed_one_that_has_no_list_of_seeds(site, seeds):
+    first = await site.start("first", *at(2))
+    await take_slots(first)
+    removed = await site.start("removed", *at(3, 2))
+    await until(lambda: are_together([first, removed]))
+    await first.remove(removed.id)
+    await until(lambda: removed.cluster_id != first.cluster_id)
+    alone_in = removed.cluster_id
+
+    site.records["cache"] = at(3, 2)
+    new = await site.start("new", *at(4), *seeds)
+    await until(lambda: are_together([first, new]))
+    assert (removed.cluster_id, list(removed.topology.members)) == (alone_in, [removed.id])
 
 
 @pytest.mark.extended
