@@ -254,7 +254,7 @@ class RollingRestart:
             touched.append(view.address)
             views = await self.restart_one(view)
             waiting.remove(view.address)
-            changes = describe_changes(before, await own_parameters(view))
+            changes = describe_changes(before, await own_parameters(views.get(view.address, view)))
             self._reporter.note(f"{self._names[view.address]} restarted{changes}")
         return len(waiting)
 

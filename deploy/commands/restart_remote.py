@@ -104,7 +104,7 @@ async def _roll(
         waiting.remove(view.address)
         version = views[view.address].version
         upgraded = "" if version == view.version else f"; version {view.version} -> {version}"
-        changes = describe_changes(before, await own_parameters(view))
+        changes = describe_changes(before, await own_parameters(views[view.address]))
         reporter.note(f"{view.address} restarted{upgraded}{changes}")
     versions = " and ".join(sorted({view.version for view in views.values()}, key=numbers_of))
     reporter.note(
