@@ -220,13 +220,15 @@ def restore(
 
 
 async def fill(address: Address, source: BackupSource, reporter: Reporter) -> None:
-    """Restores the keys into an empty cluster. On return, clients are served and the replicas begin to sync.
+    """Restores the keys into an empty cluster, and waits for its replicas and its files.
 
     Raises:
         Failed: the restore failed. The cluster is empty again, unless the message says otherwise.
     """
     left_out = await missing_state(address, source)
-    await _fill(Members(address), source, reporter, INTO_EMPTY)
+    members = Members(address)
+    filled = await _fill(members, source, reporter, INTO_EMPTY)
+    await _until_whole(members, filled, source, reporter)
     name_left_out(left_out, source, reporter)
 
 

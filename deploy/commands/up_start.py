@@ -32,11 +32,12 @@ from deploy.commands.restore import fill
 from deploy.local.adoption import find_running
 from deploy.local.bind import with_loopback
 from deploy.local.default_user import Unconfirmed, WantedPassword, password_hint, require_password
-from deploy.local.drop_in import PRESET, data_of_redis, port_of_redis, with_preset
+from deploy.local.drop_in import PRESET, data_of_redis, is_drop_in, port_of_redis, with_preset
 from deploy.local.encryption_key import key_file_in_use, make_encryption_key
 from deploy.local.fork_server import ForkServer
 from deploy.local.launcher import Launcher, StartFailed
 from deploy.local.logs import LOG_BYTES_MAX
+from deploy.local.node_directory import has_data, set_aside
 from deploy.local.password import (
     empty_password_notice,
     make_password,
@@ -168,10 +169,10 @@ def _foreseen_harms(options: UpOptions) -> list[str]:
     return harms
 
 
-def _launch(options: UpOptions, reporter: Reporter) -> int:
-    """Runs a launcher in this process until it is stopped."""
+def _launch(options: UpOptions, reporter: Reporter, private_fds: Sequence[int] = ()) -> int:
+    """Runs a launcher in this process until it is stopped. `private_fds`: see ForkServer.fork."""
     forks = (options.fork or _is_large(options)) and not options.dry_run
-    fork_server = ForkServer.fork() if forks else None  # before there are threads
+    fork_server = ForkServer.fork(private_fds) if forks else None  # before there are threads
     try:
         lock = _take_directory(options)
         with contextlib.closing(contextlib.ExitStack()) as backup_files:  # they must not see our errors
@@ -227,7 +228,9 @@ class _Start:
 
     def run(self, fork_server: ForkServer | None) -> None:
         """Plans and checks the cluster, writes its files, and supervises it until it is stopped."""
-        if self._options.drop_in and self._known is None:
+        if self._known is not None:
+            self._refuse_unfilled(self._known)
+        elif self._options.drop_in:
             self._take_place_of_redis()
         source = self._open_backup() if self._options.restore else None
         self._options = with_preset(self._options, self._known)
@@ -246,6 +249,15 @@ class _Start:
         except StartFailed:
             self._take_back()
             raise
+
+    def _refuse_unfilled(self, known: ClusterRecord) -> None:
+        """A drop-in's router starts once the data is loaded. Nodes without it would be served empty."""
+        has_router = f"router-{known.router_port}" in self._running
+        if is_drop_in(known.settings) and not (known.formed or has_router):
+            raise UpError(
+                f"the first start in {self._directory} was interrupted, and its nodes may lack their data:"
+                f" run grapevine down --dir {self._directory}, and repeat that start"
+            )
 
     def _take_place_of_redis(self) -> None:
         """Completes the options with the port and the data that redis-server would take."""
@@ -354,7 +366,7 @@ class _Start:
 
     def _write_record(self, record: ClusterRecord) -> None:
         if self._failed_start is not None:
-            _forget_failed_start(self._failed_start, self._directory)
+            self._forget_failed_start(self._failed_start)
         if self._running:
             self._reporter.note(_taken_over(self._options, self._running))
 
@@ -364,6 +376,15 @@ class _Start:
             if not self._running:
                 raise cannot_write(self._directory, error) from None
             self._reporter.note(str(cannot_write(self._directory, error)))  # the launcher tries again
+
+    def _forget_failed_start(self, before: ClusterRecord) -> None:
+        """Drops the shape of a cluster that never became ready, and sets aside what it has loaded."""
+        plan = before.plan(self._directory)
+        needs_empty_nodes = bool(self._options.restore) or is_drop_in(before.settings)
+        for directory in map(plan.process_directory, plan.processes()):
+            (directory / STATE_FILE).unlink(missing_ok=True)
+            if needs_empty_nodes and has_data(directory, last_settings(before.settings)):
+                self._reporter.note(f"the data of the unfinished start is in {set_aside(directory)}")
 
     def _supervise(
         self,
@@ -529,13 +550,6 @@ def _check_router(options: UpOptions, known: ClusterRecord, running: Mapping[str
         )
 
 
-def _forget_failed_start(before: ClusterRecord, directory: Path) -> None:
-    """Deletes the state files of a cluster that never became ready. They hold no data, only its old shape."""
-    plan = before.plan(directory)
-    for process in plan.processes():
-        (plan.process_directory(process) / STATE_FILE).unlink(missing_ok=True)
-
-
 def _detached(options: UpOptions, screen: Screen) -> int:
     """Runs the launcher in its own session, and returns when the launcher is ready or has failed.
 
@@ -557,7 +571,7 @@ def _detached(options: UpOptions, screen: Screen) -> int:
         os.setsid()
         for descriptor, stream in ((os.open(os.devnull, os.O_RDONLY), 0), (log, 1), (log, 2)):
             os.dup2(descriptor, stream)
-        return _launch(options, PipeReporter(writing))
+        return _launch(options, PipeReporter(writing), [writing])
     os.close(writing)
     os.close(log)
     try:

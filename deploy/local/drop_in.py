@@ -113,19 +113,27 @@ def data_of_redis(config: Config) -> Path | None:
     """The log or else the snapshot of a Redis with this configuration; None if it has neither.
 
     Raises:
-        OSError: its directory cannot be read.
-        PlanError: its log is a single file, which `restore` does not take.
+        OSError: its log's directory cannot be read.
+        PlanError: its directory is missing or unreadable, or its log is a single file.
     """
     directory = Path(config.text("dir")).absolute()
+    try:
+        found = set(directory.iterdir())
+    except OSError as error:  # that must not pass for a Redis without data
+        raise PlanError(
+            f"cannot look for Redis's data in {directory} ({error.strerror}): correct dir or its permissions,"
+            " or name the data with --restore"
+        ) from None
+
     if config.flag("appendonly"):
         log, name = directory / config.text("appenddirname"), config.text("appendfilename")
-        if (log / f"{name}.manifest").is_file():
+        if log in found and log / f"{name}.manifest" in log.iterdir():
             return log
-        if (directory / name).is_file():
+        if directory / name in found:
             raise PlanError(
                 f"{directory / name} is the log of a Redis before version 7: let that server SAVE, and name"
                 " its snapshot with --restore"
             )
 
     snapshot = directory / config.text("dbfilename")
-    return snapshot if snapshot.is_file() else None
+    return snapshot if snapshot in found else None

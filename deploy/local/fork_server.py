@@ -86,13 +86,19 @@ class ForkServer:
         self._answers, self._answered = trio.open_memory_channel[dict[str, Any]](1)
 
     @classmethod
-    def fork(cls) -> Self:
-        """Forks the server, which loads the program in parallel with the caller."""
+    def fork(cls, private_fds: Sequence[int] = ()) -> Self:
+        """Forks the server, which loads the program in parallel with the caller.
+
+        Args:
+            private_fds: descriptors that must close when the caller dies, so no child may inherit them.
+        """
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         sys.stdout.flush()
         sys.stderr.flush()
         if os.fork() == 0:
             ours.close()
+            for descriptor in private_fds:
+                os.close(descriptor)
             with contextlib.suppress(ConnectionError):  # the launcher was killed
                 _serve(theirs)
             os._exit(0)

@@ -2,6 +2,7 @@
 
 import shutil
 import tempfile
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
@@ -23,6 +24,13 @@ def clear_directory(directory: Path) -> None:
             path.unlink()
     if directory.exists() and not any(directory.iterdir()):
         directory.rmdir()
+
+
+def has_data(directory: Path, settings: Mapping[str, str]) -> bool:
+    """Whether a node with these settings has left a snapshot or a log there."""
+    snapshot = directory / settings.get("dbfilename", "dump.rdb")
+    log = directory / settings.get("appenddirname", "appendonlydir")
+    return snapshot.is_file() or log.is_dir()
 
 
 def set_aside(directory: Path) -> Path | None:

@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import signal
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
@@ -12,7 +13,9 @@ from redis import Redis
 from chaos.scenarios.watch import way_in
 from client.ports import free_ports
 from client.topology import Address
-from deploy.local.record import existing_record
+from deploy.local.adoption import find_running
+from deploy.local.processes import is_alive, send_signal
+from deploy.local.record import existing_record, read_record
 from tests.cluster.asking import ask, last, until
 from tests.cluster.local import grapevine, launched, running_cluster
 from tests.support.oracle import RedisServer
@@ -118,3 +121,60 @@ def test_it_starts_from_a_log_once_and_keeps_its_shards_and_data(tmp_path):
     with launched(home, *options):
         assert last(port, "AUTH secret|RENAME a b|GET b") == "new"
         assert existing_record(home).shards == 3
+
+
+def kill(*keys):
+    for key in keys:
+        send_signal(key, signal.SIGKILL)
+    wait_until(lambda: not any(map(is_alive, keys)))
+
+
+def router_fails(home, start):
+    assert "cannot listen" in grapevine(*start, "--set", "unixsocket=/dev/null/socket").stderr
+
+
+def launcher_dies(home, start):
+    with ThreadPoolExecutor(1) as pool:
+        first = pool.submit(grapevine, *start)
+        wait_until(lambda: (record := read_record(home)) and len(record.started) == 2)
+        kill(existing_record(home).launcher)
+    assert first.result().returncode == 1
+    assert "run grapevine down" in grapevine(*start).stderr
+
+
+def power_fails(home, start):
+    assert grapevine(*start, "--replicas", "0").returncode == 0
+    record = existing_record(home)
+    kill(record.launcher, *find_running(record.plan(home), record).values())
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("appendonly", ["no", "yes"])
+@pytest.mark.parametrize("mishap", [router_fails, launcher_dies, power_fails])
+def test_the_data_arrives_whatever_ends_the_first_start(tmp_path, mishap, appendonly):
+    with RedisServer("--enable-debug-command", "yes") as old:
+        _, directory = last(old.port, "DEBUG POPULATE 1000|SAVE|CONFIG GET dir")
+        shutil.copy(f"{directory}/dump.rdb", tmp_path)
+    home, ports = tmp_path / "cluster", free_ports(3)
+    (tmp_path / "redis.conf").write_text(f"port {ports[2]}\ndir {tmp_path}\nappendonly {appendonly}\n")
+    options = ("--drop-in", "--fork", "--config", str(tmp_path / "redis.conf"), "--port", str(ports[0]))
+
+    try:
+        mishap(home, ("up", "--detach", "--dir", str(home), *options))
+    finally:
+        grapevine("down", "--dir", str(home))
+    with launched(home, *options):
+        assert last(ports[2], "DBSIZE") == 1000
+
+
+@pytest.mark.long
+def test_a_cluster_is_converted_as_the_manual_says(tmp_path):
+    with launched(tmp_path, "--fork", "--shards", "1", "--port", "0"):
+        record = existing_record(tmp_path)
+        last(record.port, "SET a 1")
+        run(record.router_port, "database", "whole", "0", "--yes")
+        preset = ("--set", "router-mode=proxy", "--set", "router-hide-cluster=yes")
+        report = grapevine("restart", "--dir", str(tmp_path), *preset).stdout
+
+        assert f"router-{record.router_port} restarted; router-mode 'redirect' -> 'proxy';" in report
+        assert last(record.router_port, "RENAME a b|GET b") == "1"

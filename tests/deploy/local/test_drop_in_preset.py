@@ -68,6 +68,11 @@ def test_a_stale_snapshot_never_stands_in_for_a_log(tmp_path):
     assert (data("no"), data("yes")) == (tmp_path / "dump.rdb", tmp_path / "appendonlydir")
 
 
+def test_a_missing_directory_is_no_redis_without_data(tmp_path):
+    with pytest.raises(PlanError, match="cannot look for Redis's data"):
+        data_of_redis(Config.load(None, [f"dir={tmp_path}/unmounted"]))
+
+
 @pytest.mark.parametrize("command", ["up", "setup"])
 def test_the_abbreviation_of_a_dry_run_stays_one(command):
     options = build_parser().parse_args([command, "--dr"])
