@@ -104,7 +104,9 @@ def resolve(options: UpOptions, record: ClusterRecord | None, free_router_port: 
 def _new_cluster(options: UpOptions, free_router_port: int) -> ClusterRecord:
     _check_threads(options, options.engine, threaded=False)
     plain = options.cluster_mode is False
-    has_password = options.auth or bool(last_settings(options.settings).get("requirepass"))
+    given = last_settings(options.settings)
+    has_users_of_redis = options.drop_in and bool(given.get("aclfile"))  # their passwords are unknown here
+    has_password = options.auth or bool(given.get("requirepass")) or has_users_of_redis
     has_own_login = has_password and not own_config(options.directory).exists()
 
     wanted = ClusterRecord(

@@ -178,3 +178,17 @@ def test_a_cluster_is_converted_as_the_manual_says(tmp_path):
 
         assert f"router-{record.router_port} restarted; router-mode 'redirect' -> 'proxy';" in report
         assert last(record.router_port, "RENAME a b|GET b") == "1"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("default", ["off", "on >secret ~* &* +@all"])
+def test_the_users_of_an_aclfile_keep_their_logins(tmp_path, default):
+    (tmp_path / "users.acl").write_text(f"user default {default}\nuser shop on >grapes ~* +@all\n")
+    (tmp_path / "redis.conf").write_text(f"dir {tmp_path}\naclfile {tmp_path}/users.acl\n")
+    home, options = tmp_path / "cluster", ("--drop-in", "--fork", "--config", str(tmp_path / "redis.conf"))
+
+    for starts in (1, 2):
+        with launched(home, *options, "--port", "0"):
+            port = existing_record(home).router_port
+            assert "NOAUTH" in str(last(port, "GET starts"))
+            assert last(port, "AUTH shop grapes|INCR starts") == starts
