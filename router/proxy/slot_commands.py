@@ -24,6 +24,7 @@ from router.proxy.split import split
 
 # In SCAN's cursor (node/engine/commands/scan.pyx).
 AT_TARGET: Final = 1 << 52  # the slot moves key by key, and its owner sends this cursor on with ASK
+IN_WHOLE: Final = 1 << 51  # ours, among the passes, which no node counts for a proxy's SCAN
 DIGITS_MAX: Final = 20
 
 
@@ -41,16 +42,27 @@ async def ask_named_slot(retries: Retries, request: Request) -> bytes:
 async def scan(retries: Retries, request: Request) -> bytes:
     """One SCAN, at the owner of the cursor's slot. Raises CommandError for an invalid cursor."""
     links, (name, cursor, *options) = request.links, request.words
+    if scan_slot(cursor) is not None and int(cursor) & IN_WHOLE:
+        # If the database has been spread since, the keys that are still due lie in all slots.
+        cursor = b"%d" % (int(cursor) - IN_WHOLE if links.identity.whole else 0)
+
     # With the sign, a node refuses a slot that has left it, and `ask` finds the new owner.
     signed = encode_command(name, b"+" + cursor if cursor.isdigit() else cursor, *options)
     if links.identity.whole:
-        return await retries.ask(links, home_of(links.identity.database), signed)
+        return _marked_as_whole(await retries.ask(links, home_of(links.identity.database), signed))
     slot = scan_slot(cursor)
     if slot is None:
         raise CommandError("ERR invalid cursor")
     reply = await retries.ask(links, slot, signed)
     ends = (last for first, last, _ in links.routes.ranges if first <= slot <= last)
     return scanned(reply, slot if int(cursor) & AT_TARGET else next(ends, slot))
+
+
+def _marked_as_whole(reply: bytes) -> bytes:
+    if reply.startswith(b"-"):
+        return reply
+    _, _, digits, keys = reply.split(b"\r\n", 3)
+    return reply if digits == b"0" else encode_array([encode_bulk(b"%d" % (int(digits) | IN_WHOLE)), keys])
 
 
 def scan_slot(cursor: bytes) -> int | None:
@@ -62,7 +74,7 @@ def scan_slot(cursor: bytes) -> int | None:
 
 
 def _slot_in(cursor: int) -> int:
-    return (cursor & ~AT_TARGET) >> SLOT_BITS
+    return (cursor & ~(AT_TARGET | IN_WHOLE)) >> SLOT_BITS
 
 
 def scanned(reply: bytes, last: int) -> bytes:

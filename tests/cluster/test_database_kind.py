@@ -445,3 +445,16 @@ def test_large_compressed_and_cold_values(tmp_path, settings):
             status, text = run(cluster, f"database {line}")
             assert status == 0, text
             assert [name for name, value in values.items() if client.get(name) != value] == []
+
+
+@pytest.mark.long
+def test_a_scan_misses_no_key(cluster):
+    client = cluster.node(cluster.router_port, db=1)
+    client.mset({f"key:{each}": 1 for each in range(KEYS)})
+    for kind in ("spread", "whole"):
+        cursor, seen = client.scan(0)
+        change(cluster, kind, 1)
+        while cursor:
+            cursor, more = client.scan(cursor, count=100)
+            seen += more
+        assert len(set(seen)) == KEYS, kind
