@@ -29,7 +29,7 @@ from node.backups.primaries import TRY_AGAIN, first_failure
 from node.cluster.spread_databases import FREEZE_S
 from node.databases import SETTING
 from node.engine.data.database_layout import Place
-from node.kinds.change import SINCE, KindChange, Stage, Step
+from node.kinds.change import SINCE, UNDER_WAY, KindChange, Stage, Step
 from node.version import is_at_least
 
 T = TypeVar("T")
@@ -65,12 +65,15 @@ class DatabaseChange:
         Args:
             waits: for the end of an earlier change. Otherwise that is a failure.
         """
+        return await self._when_settled(self._plan_for, waits=waits)
+
+    async def _when_settled(self, work: Callable[[Sequence[NodeView]], Awaitable[T]], *, waits: bool) -> T:
         deadline = trio.current_time() + HEALED_S
         while True:
             try:
                 shards = await self._shards()
                 if not (earlier := _unfinished(shards)):
-                    return await self._plan_for(shards)
+                    return await work(shards)
                 if not waits:
                     raise Failed(f"another change is under way ({earlier})")
                 self._progress(earlier)
@@ -94,9 +97,16 @@ class DatabaseChange:
             try:
                 await _Attempt(plan, self._progress).run()
             except (NotYet, NoAnswer) as error:
-                troubles.append(str(error))
+                if UNDER_WAY not in str(error):  # otherwise another command came first, and we wait our turn
+                    troubles.append(str(error))
                 self._progress(f"beginning again: {error}")
-            self.pause_s = trio.current_time() - began
+                continue
+            finally:
+                self.pause_s = trio.current_time() - began
+
+            # No new plan: it would undo a later command that has changed the database back.
+            await self._when_settled(_nothing, waits=True)
+            return
 
     async def _shards(self) -> list[NodeView]:
         members = await members_at(await first_answering(self._members))
@@ -125,6 +135,10 @@ class DatabaseChange:
                 return ShardFacts.parse(view, await _ask(node, KindChange("-", target), "CHECK"))
 
         return KindPlan(target, await _together([partial(facts_of, each) for each in shards]))
+
+
+async def _nothing(_shards: Sequence[NodeView]) -> None:
+    await trio.lowlevel.checkpoint()
 
 
 def _unfinished(shards: Sequence[NodeView]) -> str:

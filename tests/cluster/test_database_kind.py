@@ -458,3 +458,13 @@ def test_a_scan_misses_no_key(cluster):
             cursor, more = client.scan(cursor, count=100)
             seen += more
         assert len(set(seen)) == KEYS, kind
+
+
+@pytest.mark.long
+def test_commands_at_once_take_turns(cluster):
+    before = filled(cluster)
+    with ThreadPoolExecutor(6) as pool:
+        lines = (f"database spread {number} --watch 0" for number in (0, 1, 1, 2, 3, 4))
+        for status, text in pool.map(lambda line: run(cluster, line), lines):
+            assert status == 0, text
+    assert contents(cluster) == before
