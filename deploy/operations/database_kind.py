@@ -41,6 +41,7 @@ HEALED_S: Final = 60.0  # for all shards to have a primary and their slots, whil
 RENEW_S: Final = FREEZE_S / 4
 POLL_S: Final = 0.02
 LOOK_S: Final = 0.2
+WORD_BYTES: Final = 1 << 19  # below the lowest `proto-max-bulk-len`, which one key may exceed
 KIND: Final = ("CLUSTER", "SYNCSLOTS", "KIND")
 
 
@@ -222,7 +223,8 @@ class _Attempt:
 
         async def write(node: Connection, queue: trio.MemoryReceiveChannel[bytes]) -> None:
             async for share in queue:
-                await self._ask(node, "WRITE", share)
+                words = (share[at : at + WORD_BYTES] for at in range(0, len(share), WORD_BYTES))
+                await self._ask(node, "WRITE", *words)
 
         async with trio.open_nursery() as nursery:
             for node, (_, shares) in zip(writers, queues, strict=True):

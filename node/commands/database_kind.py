@@ -41,7 +41,7 @@ def change_kind(session: Session, role: ShardRole, words: list[bytes]) -> Reply:
     STEP name       votes on a step
     PENDING         why some members are not ready for the next step
     OPEN slots ...  begins this primary's part, and replies with its invalidated tags
-    TAGS text ..., READ, WRITE commands, SEAL
+    TAGS text ..., READ, WRITE part ..., SEAL
                     see ShardCopy
     """
     node = node_of(session)
@@ -82,8 +82,8 @@ def _copy(session: Session, copy: ShardCopy, word: bytes, arguments: list[bytes]
             return copy.take_tags(texts)
         case b"read", []:
             return copy.read()
-        case b"write", [commands]:
-            return copy.write(session, commands)
+        case b"write", parts:
+            return copy.write(session, b"".join(parts))
         case b"seal", []:
             return copy.seal()
     raise CommandError(SYNTAX_ERROR)

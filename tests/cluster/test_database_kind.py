@@ -468,3 +468,17 @@ def test_commands_at_once_take_turns(cluster):
         for status, text in pool.map(lambda line: run(cluster, line), lines):
             assert status == 0, text
     assert contents(cluster) == before
+
+
+@pytest.mark.long
+def test_a_key_may_be_larger_than_an_argument(cluster):
+    client = cluster.node(cluster.router_port, db=1)
+    for _ in range(30):
+        client.xadd("stream", {"field": os.urandom(100_000)})
+    entries = client.xrange("stream")
+    try:
+        client.config_set("proto-max-bulk-len", "1mb")
+        change(cluster, "spread", 1)
+        assert client.xrange("stream") == entries
+    finally:
+        client.config_set("proto-max-bulk-len", "512mb")
