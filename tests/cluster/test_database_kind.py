@@ -482,3 +482,14 @@ def test_a_key_may_be_larger_than_an_argument(cluster):
         assert client.xrange("stream") == entries
     finally:
         client.config_set("proto-max-bulk-len", "512mb")
+
+
+@pytest.mark.long
+def test_no_slot_begins_to_move_key_by_key(cluster):
+    def begin_move():
+        assert last(target, f"CLUSTER SETSLOT 0 IMPORTING {last(source, 'CLUSTER MYID')}").startswith(
+            "TRYAGAIN"
+        )
+
+    source, target = primary_of(cluster, 0), primary_of(cluster, 16383)
+    change(cluster, "spread", 1, switching=begin_move)
