@@ -70,7 +70,7 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
         return 1
     if options.dry_run:
         return 0
-    return _perform(change, target, screen) if screen.goes_on() else 1
+    return _perform(change, target, options.accept, screen) if screen.goes_on() else 1
 
 
 def _check(plan: KindPlan, options: argparse.Namespace, screen: Screen) -> None:
@@ -98,10 +98,10 @@ def _check(plan: KindPlan, options: argparse.Namespace, screen: Screen) -> None:
         raise Failed(refusal(problems))
 
 
-def _perform(change: DatabaseChange, target: Place, screen: Screen) -> int:
+def _perform(change: DatabaseChange, target: Place, accepted: list[str], screen: Screen) -> int:
     status = 0
     try:
-        trio.run(change.run)
+        trio.run(partial(change.run, may_overfill="memory" in accepted))
         screen.quiet()
         screen.note(
             f"database {target.number} is {target.kind}. Its clients waited for {change.pause_s:.1f} s"

@@ -9,6 +9,7 @@ from __future__ import annotations
 import secrets
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack
+from dataclasses import replace
 from functools import partial
 from typing import Final, TypeVar
 
@@ -85,8 +86,12 @@ class DatabaseChange:
                 self._progress(f"waiting: {error}")
             await trio.sleep(LOOK_S)
 
-    async def run(self) -> None:
-        """Returns when the database has its new kind, and the original keys are deleted."""
+    async def run(self, *, may_overfill: bool = False) -> None:
+        """Returns when the database has its new kind, and the original keys are deleted.
+
+        Args:
+            may_overfill: switch even if the copy leaves a shard above `maxmemory`.
+        """
         troubles: list[str] = []
         while (plan := await self.plan()) is not None:
             if len(troubles) == ATTEMPTS_MAX:
@@ -96,7 +101,7 @@ class DatabaseChange:
             await _set_layout(plan.shards[0].view)
             began = trio.current_time()
             try:
-                await _Attempt(plan, self._progress).run()
+                await _Attempt(plan, self._progress, may_overfill=may_overfill).run()
             except (NotYet, NoAnswer) as error:
                 if UNDER_WAY not in str(error):  # otherwise another command came first, and we wait our turn
                     troubles.append(str(error))
@@ -166,8 +171,8 @@ async def _set_layout(view: NodeView) -> None:
 class _Attempt:
     """One way from `begin` to `commit`."""
 
-    def __init__(self, plan: KindPlan, progress: Callable[[str], None]) -> None:
-        self._plan, self._progress = plan, progress
+    def __init__(self, plan: KindPlan, progress: Callable[[str], None], *, may_overfill: bool) -> None:
+        self._plan, self._progress, self._may_overfill = plan, progress, may_overfill
         self._change = KindChange(secrets.token_hex(8), plan.target, plan.extra_bytes)
         self._addresses = [each.view.address for each in plan.shards]
 
@@ -204,14 +209,24 @@ class _Attempt:
         await self._ask(voter, "STEP", Step.FREEZE)
         for text in {text for reply in tags for text in _strings(reply)}:
             await _together([partial(self._ask, each, "TAGS", text) for each in writers])
-        await self._copy(readers, writers)
+        self._check_fit(await self._copy(readers, writers))
 
         self._progress("securing the copy")
         await _together([partial(self._seal, each) for each in writers])
         await self._until_ready(voter)
         await _together([partial(self._seal, each) for each in writers])  # no shard has failed meanwhile
 
-    async def _copy(self, readers: list[Connection], writers: list[Connection]) -> None:
+    def _check_fit(self, sent_bytes: list[int]) -> None:
+        """Large keys and hash tags can bring a shard much more than the plan has foreseen."""
+        finding = next(replace(self._plan, sent_bytes=sent_bytes).memory_findings(()), None)
+        if finding is not None and not self._may_overfill:
+            raise Failed(
+                f"with its part of the copy, {finding.text}. Raise maxmemory, or add --accept memory"
+            )
+
+    async def _copy(self, readers: list[Connection], writers: list[Connection]) -> list[int]:
+        """Returns the bytes that each writer got."""
+        sent_bytes = dict.fromkeys(writers, 0)
         queues = [trio.open_memory_channel[bytes](1) for _ in writers]
 
         async def read(node: Connection) -> None:
@@ -225,6 +240,7 @@ class _Attempt:
             async for share in queue:
                 words = (share[at : at + WORD_BYTES] for at in range(0, len(share), WORD_BYTES))
                 await self._ask(node, "WRITE", *words)
+                sent_bytes[node] += len(share)
 
         async with trio.open_nursery() as nursery:
             for node, (_, shares) in zip(writers, queues, strict=True):
@@ -232,6 +248,7 @@ class _Attempt:
             await _together([partial(read, each) for each in readers])
             for queue, _ in queues:
                 queue.close()
+        return list(sent_bytes.values())
 
     async def _seal(self, node: Connection) -> None:
         while reason := await self._ask(node, "SEAL"):

@@ -66,10 +66,15 @@ class ShardFacts:
 
 @dataclass(frozen=True)
 class KindPlan:
-    """The estimates take keys to spread evenly. A node aborts the change if its copy does not fit."""
+    """Estimates. A node aborts the change if its copy does not fit.
+
+    Attributes:
+        sent_bytes: the commands that each shard got. Before the copy, keys are taken to spread evenly.
+    """
 
     target: Place
     shards: Sequence[ShardFacts]
+    sent_bytes: Sequence[int] = ()
 
     @cached_property
     def keys(self) -> int:
@@ -104,6 +109,8 @@ class KindPlan:
         """This shard's part of the copy."""
         if self.target.whole:
             return self.size_bytes if shard is self.home else 0
+        if any(self.sent_bytes):
+            return self.size_bytes * self.sent_bytes[self.shards.index(shard)] // sum(self.sent_bytes)
         return self.size_bytes * len(slot_set(parse_slots(shard.slots))) // SLOT_COUNT
 
     def capacity_bytes(self, shard: ShardFacts) -> int:

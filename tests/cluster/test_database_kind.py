@@ -493,3 +493,21 @@ def test_no_slot_begins_to_move_key_by_key(cluster):
 
     source, target = primary_of(cluster, 0), primary_of(cluster, 16383)
     change(cluster, "spread", 1, switching=begin_move)
+
+
+@pytest.mark.long
+def test_uneven_keys_do_not_overfill_a_shard_unasked(cluster):
+    home = primary_of(cluster, home_of(1))
+    other = next(each for each in range(16) if primary_of(cluster, home_of(each)) != home)
+    clients = [cluster.node(cluster.router_port, db=each) for each in (1, other)]
+    try:
+        clients[0].config_set("maxmemory", "12mb", "maxmemory-policy", "allkeys-lru")
+        for client in clients:
+            client.mset({f"a{{db{other}}}{each}": os.urandom(1000) for each in range(7000)})
+        assert "it fits" in run(cluster, "database spread 1 --watch 0 --dry-run")[1]
+        assert_refused(cluster, "spread 1 --watch 0", "--accept memory")
+        assert_stored_once(cluster, 14_000)
+        assert run(cluster, "database spread 1 --watch 0 --accept memory")[0] == 0
+        wait_until(lambda: sum(each.dbsize() for each in clients) < 14_000, "evictions")
+    finally:
+        clients[0].config_set("maxmemory", "0")
