@@ -120,7 +120,8 @@ class KindChanges:
             await trio.sleep(0 if has_room else POLL_S)
         check()
         keeping = Keeping(self._node, role)
-        while keeping.pending():
+        # A failing disk must not hold up the end: backups and slot moves, which rescue the keys, wait for it.
+        while keeping.pending_at_replicas() if self._node.persistence.failure else keeping.pending():
             await trio.sleep(POLL_S)
             check()
         self._cleared = change

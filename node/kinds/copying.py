@@ -59,6 +59,8 @@ def check_shard(node: NodeContext, role: ShardRole, target: Place) -> None:
         raise CommandError(f"ERR {MIXED_DATABASES}")
     if node.follow.feeds.connected_count:
         raise CommandError("ERR another cluster follows this one, and may lose the keys: end that first")
+    if failure := node.persistence.failure:
+        raise CommandError(f"ERR it cannot write the copy to disk: {failure}")
     if not leads_stream(node.engine):
         raise CommandError(NOT_NOW)
     node.backups.check_undisturbed()
@@ -159,8 +161,6 @@ class ShardCopy:
         """Call it after the last write, until it is empty: what must happen before the original may go."""
         self._check()
         check_shard(self._node, self._role, self.change.target)
-        if failure := self._node.persistence.failure:
-            raise CommandError(f"ERR it cannot write the copy to disk: {failure}")
         self._keeping = self._keeping or Keeping(self._node, self._role)
         return self._keeping.pending().encode()
 

@@ -37,4 +37,8 @@ class Keeping:
             return "it is writing its AOF"
         if not self._has_log and self._files.is_save_due:
             return "it is saving a snapshot"
+        return self.pending_at_replicas()
+
+    def pending_at_replicas(self) -> str:
+        """Like `pending`, without this node's files."""
         return "" if replicas_have(self._role, self._offset) else "its replicas are catching up"

@@ -511,3 +511,23 @@ def test_uneven_keys_do_not_overfill_a_shard_unasked(cluster):
         wait_until(lambda: sum(each.dbsize() for each in clients) < 14_000, "evictions")
     finally:
         clients[0].config_set("maxmemory", "0")
+
+
+@pytest.mark.long
+def test_a_failing_disk_leaves_backups_possible(tmp_path):
+    settings = (*AS_ONE_SERVER, "appendonly=no", "save=3600 1")
+    with running_cluster(tmp_path / "c", shards=1, replicas=0, settings=settings) as cluster:
+        before = filled(cluster)
+        until(cluster.port, "SAVE", ["OK"])
+        (file,) = cluster.directory.rglob("dump.rdb")
+        file.unlink()
+        file.mkdir()
+        try:
+            assert_refused(cluster, "spread 1 --watch 0", "cannot write the copy")
+            wait_until(lambda: "grapevine_databases_change" not in last(cluster.port, "INFO cluster"))
+            status, text = run(cluster, f"backup --to {tmp_path / 'backup'}")
+            assert status == 0, text
+            assert_refused(cluster, "spread 1 --watch 0 --dry-run", "cannot write the copy")
+            assert contents(cluster) == before
+        finally:
+            file.rmdir()
