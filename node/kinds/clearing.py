@@ -119,9 +119,9 @@ class KindChanges:
             role.replication.feeder.ask_offsets()
             await trio.sleep(0 if has_room else POLL_S)
         check()
-        keeping = Keeping(self._node, role)
+        keeping, files = Keeping(self._node, role), self._node.persistence
         # A failing disk must not hold up the end: backups and slot moves, which rescue the keys, wait for it.
-        while keeping.pending_at_replicas() if self._node.persistence.failure else keeping.pending():
+        while keeping.pending_at_replicas() if files.keeping_failure else keeping.pending():
             await trio.sleep(POLL_S)
             check()
         self._cleared = change

@@ -59,7 +59,7 @@ def check_shard(node: NodeContext, role: ShardRole, target: Place) -> None:
         raise CommandError(f"ERR {MIXED_DATABASES}")
     if node.follow.feeds.connected_count:
         raise CommandError("ERR another cluster follows this one, and may lose the keys: end that first")
-    if failure := node.persistence.failure:
+    if failure := node.persistence.keeping_failure:
         raise CommandError(f"ERR it cannot write the copy to disk: {failure}")
     if not leads_stream(node.engine):
         raise CommandError(NOT_NOW)

@@ -230,6 +230,12 @@ class Persistence(DataFiles):
         return self._status.trouble if self._save_stops_writes else ""
 
     @property
+    def keeping_failure(self) -> str:
+        """Like `failure`, but also while writes go on although a restart needs the snapshot that fails."""
+        needs_snapshot = bool(self._rules) and not self._config.flag("appendonly")
+        return self._status.trouble if needs_snapshot and not self._status.good else self.failure
+
+    @property
     def trouble(self) -> str:
         if refusal := self._write_refusal:
             return refusal.decode().partition(" ")[2].partition(". ")[0]

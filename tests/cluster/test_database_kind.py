@@ -514,8 +514,9 @@ def test_uneven_keys_do_not_overfill_a_shard_unasked(cluster):
 
 
 @pytest.mark.long
-def test_a_failing_disk_leaves_backups_possible(tmp_path):
-    settings = (*AS_ONE_SERVER, "appendonly=no", "save=3600 1")
+@pytest.mark.parametrize("stops", ["yes", "no"])
+def test_a_failing_disk_leaves_backups_possible(tmp_path, stops):
+    settings = (*AS_ONE_SERVER, "appendonly=no", "save=3600 1", f"stop-writes-on-bgsave-error={stops}")
     with running_cluster(tmp_path / "c", shards=1, replicas=0, settings=settings) as cluster:
         before = filled(cluster)
         until(cluster.port, "SAVE", ["OK"])
