@@ -721,6 +721,8 @@ class Election:
         late = event.now_ms >= deadline_ms
         # The offset of stored data from an older epoch is not comparable: that history may have forked.
         enough = self.copy.stored[1] if self.copy.stored[0] == self.shard.epoch else -1
+        if self.shard.quorum and not self.copy.has_acknowledged(self.shard, self.member_id):
+            enough = -1  # a replica may have confirmed more than it has announced
         # An offset that we know from other members or from our state file may predate that member's restart.
         # We rely on it only after the deadline. Otherwise, after a restart of all nodes, primaries would hand
         # over to replicas that are empty too.

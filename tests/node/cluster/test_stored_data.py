@@ -60,7 +60,6 @@ def stored(member_id: str, offset: int, epoch: int = 1, **more: object) -> objec
         (100, [stored(Q, 500, 0), stored(R, 90)], P),  # of an older epoch: its history may have forked
         (500, [stored(Q, 90, 1), stored(R, 80)], P),
         (100, [member(Q, offset=101, epoch_seen=1), stored(R, 200)], Q),  # it kept its memory
-        (100, [member(Q, offset=100, epoch_seen=1), stored(R, 90)], P),
         (None, [stored(Q, 10), stored(R, 90)], R),
     ],
 )
@@ -71,6 +70,13 @@ def test_once_all_were_heard_the_one_with_most_leads(
     if mine is None:  # nothing tells it from a shard that never had any, so it hopes for somebody with memory
         assert given == []
         given = election.tick(POLICY.return_wait_ms)
+    assert chosen(given, shard) == leads
+
+
+@pytest.mark.parametrize("announced", [0, 99, 100])
+@pytest.mark.parametrize(("shard", "leads"), [(SHARD, P), (QUORUM, Q)])
+def test_with_quorum_memory_beats_a_snapshot_whatever_offset_was_announced(shard, leads, announced):
+    _, given = returning(shard, 100, member(Q, offset=announced, epoch_seen=1), stored(R, 90))
     assert chosen(given, shard) == leads
 
 
