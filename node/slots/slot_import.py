@@ -418,15 +418,15 @@ class SlotImports:
         return [slot for slot in slots if slot not in giving and owners[slot] != node.election.shard.id]
 
     async def _drop(self, stage: int, slots: list[int]) -> None:
-        keyspace = self._node.engine.keyspace
+        node, keyspace = self._node, self._node.engine.keyspace
         for slot, number in product(slots, used_databases(keyspace, stage)):
-            while self._node.election.leads and (
-                names := keyspace.keys_in_slot(number, slot, KEYS_PER_SLICE, ended=True)
-            ):
+            while node.election.leads and node.has_lease and (count := keyspace.slot_size(number, slot)):
                 if any(slot in each.slots for each in self._live.values()):
                     break  # the slot became empty while we paused, and these keys belong to a new import
-                self._drop_some(number, names)
-                await self._node.background_jobs.pause(0)
+                self._drop_some(number, keyspace.keys_in_slot(number, slot, KEYS_PER_SLICE, ended=True))
+                if keyspace.slot_size(number, slot) == count:
+                    return  # a paused node keeps its expired keys, so `tend` tries again
+                await node.background_jobs.pause(0)
 
     def _drop_some(self, number: int, names: list[bytes]) -> None:
         engine = self._node.engine

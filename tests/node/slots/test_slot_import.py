@@ -168,6 +168,16 @@ async def test_unconfirmed_keys_go_with_their_connection_also_at_the_replicas(sh
     assert replicated(target).endswith(request([b"DEL", b"k"]))
 
 
+async def test_old_keys_are_not_dropped_without_a_lease(shards, autojump_clock):
+    source = shards.source
+    source.call("SET k v")
+    source.imports.dismiss([SLOT])
+    for source.has_lease in (False, True):
+        assert source.imports.drops(SLOT)
+        await source.tend()
+    assert not source.imports.drops(SLOT)
+
+
 async def test_a_slot_can_leave_again_before_its_old_keys_are_dropped(shards):
     for key in ("{k}1", "{k}2"):
         shards.source.call(f"SET {key} v")
