@@ -12,7 +12,7 @@ from typing import Final
 
 import trio
 
-from chaos.launching import launched
+from chaos.launching import grapevine, launched
 from client.call import call_ok, connect
 from client.errors import Failed
 from client.ports import free_ports
@@ -45,7 +45,7 @@ async def _measure(proxy: Address, keys: int) -> None:
             for number in (0, 1):
                 nursery.start_soon(_write, proxy, number, longest_s)
             command = ["database", kind, "0", "--yes", f"--port={proxy.port}"]
-            await trio.run_process([sys.executable, "-m", "deploy.cli", *command])
+            await trio.to_thread.run_sync(grapevine, command)
             nursery.cancel_scope.cancel()
         if (found := await call_ok(proxy, "DBSIZE")) != keys + 1:
             raise Failed(f"{found!r} keys are left of {keys + 1}")
@@ -66,3 +66,7 @@ async def _write(proxy: Address, number: int, longest_s: list[float]) -> None:
                 raise Failed(f"a client of database {number} got {reply!r}")
             longest_s[number] = max(longest_s[number], trio.current_time() - began)
             await trio.sleep(0.01)
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

@@ -13,7 +13,7 @@ import trio
 from gossip.register import ChangeRefused, NoMajority
 from gossip.settings_register import SETTINGS_REGISTER, Settings
 from node.context import leads_stream
-from node.engine.data.places import delete_some
+from node.engine.commands.places import delete_some
 from node.kinds.change import KindChange, Step, change_in
 from node.kinds.copying import AHEAD_BYTES, ShardCopy
 from node.kinds.keeping import Keeping, replicas_have

@@ -15,9 +15,9 @@ from node.cluster.spread_databases import unsuitable
 from node.config.namespace_definitions import DEFAULT
 from node.context import leads_stream, node_of
 from node.databases import used_places
+from node.engine.commands.places import NameTaken, Renamer
 from node.engine.commands.slot_writer import SlotWriter
 from node.engine.data.hidden_databases import SERVED
-from node.engine.data.places import NameTaken, Renamer
 from node.engine.data.rdb import SnapshotError
 from node.engine.data.snapshot import SnapshotBusy
 from node.engine.data.whole_databases import home_of, prefix_of

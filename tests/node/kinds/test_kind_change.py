@@ -8,8 +8,8 @@ import pytest
 from client.resp import encode_command
 from gossip.register import ChangeRefused
 from gossip.settings_register import KIND_ROW, NO_SETTINGS
+from node.engine.commands.places import NameTaken, Renamer
 from node.engine.data.database_layout import DatabaseLayout, Place
-from node.engine.data.places import NameTaken, Renamer
 from node.kinds.change import KindChange, Stage, Step, change_in
 
 CHANGE = KindChange("ours", Place(1, whole=False), 5)
