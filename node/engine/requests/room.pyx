@@ -18,6 +18,7 @@ from node.engine.data.evictor cimport EVICT_NOTHING, Evictor
 from node.engine.data.keyspace cimport Key
 from node.engine.memory.checkpoints cimport progress
 from node.engine.memory.entry cimport Entry, is_compressed
+from node.engine.memory.span cimport span_is, span_to_int64
 from node.engine.requests.engine cimport PAUSE_NONE
 from node.engine.requests.registry cimport FLAG_DENYOOM, FLAG_MAY_REPLICATE, FLAG_PUBSUB, FLAG_WRITE, GROWS, GROWS_INTO_INDEX
 from node.engine.requests.session cimport Session
@@ -61,8 +62,39 @@ cdef inline bint _grows(Engine engine, Command command) noexcept:
     return command.growth == GROWS or (command.growth == GROWS_INTO_INDEX and engine.keyspace.indexer is not None)
 
 
+# Whether argv[at] is a TTL that deletes at once. `unit_ms` is that of a Unix time, and 0 for a duration.
+cdef bint _is_past(Call call, int at, int64_t unit_ms) noexcept:
+    cdef int64_t value = 0
+    if call.keyspace.keeps_expired or not span_to_int64(call.argv[at], &value):
+        return False
+    return value <= (call.keyspace.now_ms // unit_ms if unit_ms else 0)
+
+
+# Whether it is a command for the TTLs of fields that only reads, deletes, or takes a TTL away.
+cdef bint _leaves_no_ttl(Call call, Command command) noexcept:
+    cdef int64_t field_count = 0
+    if call.argc < 5:
+        return False
+    if command.name in ("hexpire", "hpexpire"):
+        return _is_past(call, 2, 0)
+    if command.name in ("hexpireat", "hpexpireat"):
+        return _is_past(call, 2, 1000 if command.name == "hexpireat" else 1)
+    if command.name != "hgetex":
+        return command.name == "hpersist"
+
+    if span_is(call.argv[2], "FIELDS"):  # an option may follow the fields
+        return span_to_int64(call.argv[3], &field_count) and field_count == call.argc - 4
+    if span_is(call.argv[2], "EXAT"):
+        return _is_past(call, 3, 1000)
+    if span_is(call.argv[2], "PXAT"):
+        return _is_past(call, 3, 1)
+    return span_is(call.argv[2], "PERSIST") or _is_past(call, 3, 0)
+
+
 cdef bint overdraws(Call call, Command command, int64_t used_bytes, int64_t limit_bytes) noexcept:
-    return _grows(call.engine, command) and used_bytes - limit_bytes > max(limit_bytes // OVERDRAFT_PARTS, <int64_t> OVERDRAFT_BYTES_MIN)
+    if used_bytes - limit_bytes <= max(limit_bytes // OVERDRAFT_PARTS, <int64_t> OVERDRAFT_BYTES_MIN):
+        return False
+    return _grows(call.engine, command) and not _leaves_no_ttl(call, command)
 
 
 cdef bint _has_compressed_key(Call call, Command command) except -1:
@@ -81,7 +113,7 @@ cdef bint overdraws_node(Call call, Command command) except -1:
     if evictor.limit_bytes == 0 or not _grows(call.engine, command):
         return False
     if is_full and evictor.room_refusal(0) is not None:  # memory-limit leaves no overdraft
-        return True
+        return not _leaves_no_ttl(call, command)
     # A transaction that was admitted runs to its end, unless it unpacks values: a few words each could multiply the memory.
     if call.running_script_or_multi and (<Session> call).id >= 0:
         is_full = (is_full or evictor.policy == EVICT_NOTHING) and _has_compressed_key(call, command)

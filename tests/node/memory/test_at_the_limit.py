@@ -72,6 +72,23 @@ def test_an_overdrawn_node_refuses_what_grows_and_takes_what_frees():
     assert "OOM" not in repr(answers(ours, freeing))
 
 
+@pytest.mark.parametrize(
+    "line",
+    [
+        *("HPERSIST h", "HGETEX h", "HGETEX h PERSIST", "HGETEX h PXAT 1", "HGETEX h EX 0"),
+        *("HEXPIRE h 0", "HPEXPIRE h 0", "HEXPIREAT h 1", "HPEXPIREAT h 1"),
+    ],
+)
+def test_an_overdrawn_node_takes_field_commands_that_leave_no_ttl(line):
+    ours = shared(policy="noeviction", maxmemory=LIMIT)
+    answers(ours, "HSET h a 1 b 2")
+    write(ours, b"key", range(3000))
+    ours.engine.evictor.set_limit(1)
+    assert "OOM" not in repr(answers(ours, f"{line} FIELDS 1 a"))
+    for growing in ("HEXPIREAT h 9999999999", "HGETEX h EXAT 9999999999", "HPEXPIRE h 1"):
+        assert "OOM" in repr(answers(ours, f"{growing} FIELDS 1 b"))
+
+
 def test_a_transaction_that_overdraws_the_node_still_gives_its_fields_their_ttl():
     ours = shared(policy="noeviction", maxmemory=LIMIT)
     ours.call(b"SET", b"ballast", bytes(LIMIT * 3 // 4))
