@@ -33,7 +33,7 @@ class Keeping:
 
     def pending(self) -> str:
         """What is still missing; '' if nothing is."""
-        if not (self._files.flush(self._offset) and self._files.holds(self._offset)):
+        if not (self._files.log.flush(self._offset) and self._files.holds(self._offset)):
             return "it is writing its AOF"
         if not self._has_log and self._files.is_save_due:
             return "it is saving a snapshot"
