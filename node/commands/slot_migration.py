@@ -186,8 +186,8 @@ def sync_slots(session: Session, args: list[bytes]) -> Reply:
             return imports.take(session, name, data)
         case b"save", []:
             return imports.save(session, name)
-        case b"saved", []:
-            return imports.saved(integer(args[3]))
+        case b"saved", [] | [b"ANYWAY"]:
+            return imports.saved(integer(args[3]), anyway=len(args) > 4)
         case b"prepare", []:
             return imports.prepare(session, name)
         case b"owned", []:

@@ -18,7 +18,12 @@ class DataFiles:
 
     @property
     def keeps_data(self) -> bool:
-        """Whether there are `save` rules or an AOF."""
+        """Whether there are `save` rules or an AOF, or the data `is_saved_by_hand`."""
+        return False
+
+    @property
+    def is_saved_by_hand(self) -> bool:
+        """Whether this process has written a snapshot, although it has neither rules nor an AOF."""
         return False
 
     @property
@@ -26,13 +31,16 @@ class DataFiles:
         """Whether a snapshot file is being written."""
         return False
 
-    def secure(self, offset: int) -> bool:
+    def secure(self, offset: int, *, anyway: bool = False) -> bool:
         """Brings the files that a start would load up to this stream offset, safe from a power cut.
+
+        Args:
+            anyway: write a snapshot even if this node keeps no data so far.
 
         Returns:
             Whether that is done, or there are no such files, or they cannot be written. Otherwise call again.
         """
-        del offset
+        del offset, anyway
         return True
 
     def holds(self, offset: int) -> bool:

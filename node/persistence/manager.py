@@ -97,6 +97,7 @@ class _SaveStatus:
     took_s: int = -1
     trouble: str = ""  # why the last save has failed
     saves: int = 0
+    without_rules: bool = False  # there were no `save` rules when the last file was written
     failures: int = 0  # consecutive failures
     loaded_keys: int = 0
     loaded_expired: int = 0
@@ -249,14 +250,18 @@ class Persistence(DataFiles):
 
     @property
     def keeps_data(self) -> bool:
-        return bool(self._rules) or self._config.flag("appendonly")
+        return bool(self._rules) or self._config.flag("appendonly") or self.is_saved_by_hand
+
+    @property
+    def is_saved_by_hand(self) -> bool:
+        return self._status.without_rules and not self._rules and not self._config.flag("appendonly")
 
     @property
     def is_saving(self) -> bool:
         return self._save is not None
 
-    def secure(self, offset: int) -> bool:
-        if not self.keeps_data:
+    def secure(self, offset: int, *, anyway: bool = False) -> bool:
+        if not (self.keeps_data or (anyway and self.has_file)):
             return True
         if self._replication.offset < offset or not self._is_whole or self._ending:
             return False
@@ -730,6 +735,7 @@ class Persistence(DataFiles):
             status.saved_ms, status.saved_s = self._clock_ms(), int(self._now_s())
             status.took_s = (status.saved_ms - save.began_ms) // 1000
             status.saves += 1
+            status.without_rules = not self._rules
         self._judge_writes()
         return trouble
 

@@ -6,22 +6,21 @@ slots in a snapshot or a flushed AOF. The replicas count because one of them lea
 
     SYNCSLOTS SAVE name      the target puts the slots where a restart keeps them, and names its stream offset
     SYNCSLOTS SAVED offset   a copy brings its files up to that offset; TRYAGAIN until it has
+        [ANYWAY]             even without `save` rules, because the source is saved by hand too
 
 Rejected: saving after the vote. The source would have to keep its copy, and to merge it with later writes.
 """
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Awaitable, Callable
 from typing import Final
 
 from node.network.member_requests import ask_member
 from node.slots.slot_host import SlotHost
 
-log = logging.getLogger("grapevine.cluster")
-
 ANSWER_MS: Final = 3_000  # after this silence we look whether the copy still counts, and ask again
+UNHEARD_MS: Final = 20_000  # a copy that has died leaves the in-sync set long before this
 
 
 async def until_saved(
@@ -31,12 +30,22 @@ async def until_saved(
 
     Args:
         meanwhile: called between two rounds of questions. It pauses, and raises if the move has ended.
+
+    Raises:
+        OSError: a copy that still counts cannot be asked.
     """
     saved: set[str] = set()
+    unheard_since_ms: dict[str, int] = {}
     while True:
         for member_id in sorted(_copies(node, primary_id) - saved):
-            if await _has_saved(node, member_id, offset):
-                saved.add(member_id)
+            try:
+                if await _has_saved(node, member_id, offset):
+                    saved.add(member_id)
+                unheard_since_ms.pop(member_id, None)
+            except OSError as error:
+                now_ms = node.service.now_ms()
+                if now_ms - unheard_since_ms.setdefault(member_id, now_ms) >= UNHEARD_MS:
+                    raise OSError(f"cannot ask {member_id} whether it has saved the slots: {error}") from None
         if _copies(node, primary_id) <= saved:
             return
         await meanwhile()
@@ -48,18 +57,18 @@ def _copies(node: SlotHost, primary_id: str) -> set[str]:
 
 
 async def _has_saved(node: SlotHost, member_id: str, offset: int) -> bool:
-    """Whether there is nothing more to wait for. A replica of an older version refuses the question."""
+    """Whether there is nothing more to wait for. Raises OSError if the member does not say."""
+    words = (b"CLUSTER", b"SYNCSLOTS", b"SAVED", b"%d" % offset)
+    question = (*words, b"ANYWAY") if node.files.is_saved_by_hand else words
     answers: list[bytes] = []
 
     async def ask() -> None:
-        answers.extend(
-            await ask_member(node, member_id, [(b"CLUSTER", b"SYNCSLOTS", b"SAVED", b"%d" % offset)])
-        )
+        answers.extend(await ask_member(node, member_id, [question]))
 
-    try:
-        if not await node.background_jobs.within(ANSWER_MS, ask()):
-            return False
-    except OSError as error:  # if it has died, it leaves the in-sync set
-        log.debug("cannot ask %s whether it has saved: %s", member_id, error)
+    if not await node.background_jobs.within(ANSWER_MS, ask()):
+        raise OSError(f"no answer within {ANSWER_MS} ms")
+    if answers[0].startswith((b"+OK", b"-ERR syntax error")):  # an older version does not know the question
+        return True
+    if answers[0].startswith((b"-TRYAGAIN", b"-LOADING", b"-BUSY")):
         return False
-    return not answers[0].startswith((b"-TRYAGAIN", b"-LOADING", b"-BUSY"))
+    raise OSError(answers[0][1:].decode("utf-8", "replace"))

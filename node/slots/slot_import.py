@@ -235,9 +235,9 @@ class SlotImports:
         engine.saving_slots.update(found.slots)
         return engine.effects.offset
 
-    def saved(self, offset: int) -> Reply:
+    def saved(self, offset: int, *, anyway: bool) -> Reply:
         """Replies OK when our files have the stream up to `offset`, and TRYAGAIN until then. In any role."""
-        if not self._node.files.secure(offset):
+        if not self._node.files.secure(offset, anyway=anyway):
             raise CommandError("TRYAGAIN the files of this node do not have that offset yet")
         return OK
 

@@ -6,13 +6,16 @@ from random import Random
 import pytest
 
 from client.resp import encode_command
+from node.engine.requests.reply import CommandError
 from node.engine.requests.session import Session
+from node.kinds.keeping import Keeping
 from tests.chaos.sim.scenes import BusyShard, process_of, role_of
 
 pytestmark = pytest.mark.slow
 
 PERSISTENCE = {
     "snapshots": ("save=900 1",),
+    "by hand": (),
     "everysec": ("appendonly=yes",),
     "no flushes": ("appendonly=yes", "appendfsync=no"),
     "always": ("appendonly=yes", "appendfsync=always"),
@@ -38,6 +41,8 @@ class Move(BusyShard):
         say(self.primary, b"SET", self.name, b"saved")
         self.within(100)
         for process in self.cluster.processes():
+            if persistence == "by hand" and role_of(process.machine).election.shard.id != "s0":
+                continue  # as in a new shard
             files = process.node.persistence
             (files.rewrite_log if files.log.on else files.save_beside)()
             process.settle()
@@ -99,7 +104,7 @@ def test_a_power_cut_at_every_step(persistence, target_is_late):
 
 
 @pytest.mark.parametrize("target_is_late", [False, True])
-@pytest.mark.parametrize("persistence", ["snapshots", "no flushes"])
+@pytest.mark.parametrize("persistence", ["snapshots", "by hand", "no flushes"])
 def test_a_power_cut_right_after_the_vote(persistence, target_is_late):
     move = Move(persistence)
     assert move.within(5_000, lambda: move.export.state == "success")
@@ -144,3 +149,26 @@ def test_a_replica_that_cannot_save_does_not_stop_the_move(dies):
     if dies:
         move.cluster.kill(replica)
     assert move.within(20_000, lambda: move.export.state == "success")
+
+
+def test_a_replica_that_refuses_the_question_has_not_saved():
+    move = Move("snapshots")
+    (replica,) = move.cluster.replicas_of(move.target)
+
+    def refuse(_offset, **_options):
+        raise CommandError("ERR max number of clients reached")
+
+    role_of(replica).migrations.imports.saved = refuse
+    assert move.within(40_000, lambda: not move.export.active)
+    assert move.export.state == "failed"
+    assert "max number of clients" in move.export.message
+    assert (move.value(), move.owner()) == (b"saved", move.primary)
+
+
+def test_a_change_of_kind_flushes_a_log_that_is_never_flushed_otherwise():
+    move = Move("no flushes")
+    say(move.primary, b"SET", move.name, b"the copy")
+    node = process_of(move.primary).node
+    offset, keeping = node.engine.effects.offset, Keeping(node, role_of(move.primary))
+    assert move.within(5_000, lambda: not keeping.pending())
+    assert node.persistence.log.synced >= offset
