@@ -70,6 +70,7 @@ FULL_SOCKET_BYTES: Final = 32 * 1024  # behind this much unread input, a close m
 PROBE_TIMEOUT_MS: Final = 1_000  # short, because clients wait during a probe
 RETRY_INTERVAL_MS: Final = 10
 DRAIN_INTERVAL_S: Final = 0.001
+HANDSHAKE_MS: Final = 250  # in a handover, from a TLS client's connect to its first request
 DIAL_S: Final = 2.0
 FIRST_BYTE_S: Final = 5.0  # a TLS client sends at once; a plain client in a pool may stay silent
 LOGIN_S: Final = 10  # a client that has not logged in by then may be evicted for a new one
@@ -378,9 +379,24 @@ class Endpoints:
         primary = self.watch.primary
         if primary is not None and await _hands_over(primary) and primary == self.watch.primary:
             self.watch.note_handover()
+            led = Upstream(primary, reads=False)
             with trio.move_on_after(ANSWER_MS / 1000):
-                await self._end_relayed(Upstream(primary, reads=False))
+                if primary.port == primary.tls_port:
+                    await self._await_handshakes(led)
+                await self._end_relayed(led)
         return OK
+
+    async def _await_handshakes(self, led: Upstream) -> None:
+        """Lets the newest clients get to their first request. TLS hides when they have, so their age decides.
+
+        They overtake no write if all clients use TLS, because a waiting one is still in its handshake.
+        """
+        began_s, began_ms = trio.current_time(), self._pump.engine.monotonic_now_ms
+        while clients := self.carrier.unfinished(led):
+            wait_ms = max(each.created_ms for each in clients) + HANDSHAKE_MS - began_ms
+            if trio.current_time() >= began_s + wait_ms / 1000:
+                return
+            await trio.sleep(RETRY_INTERVAL_MS / 1000)
 
     async def _end_relayed(self, led: Upstream) -> None:
         """Relays the input that has arrived by now, and then a close."""

@@ -10,6 +10,7 @@ import redis
 
 from client.ports import free_ports
 from deploy.local.processes import ProcessKey, identify, send_signal
+from tests.cluster.access import connect
 from tests.cluster.local import grapevine, launched
 from tests.support.waiting import wait_until
 
@@ -26,7 +27,7 @@ class Group:
     sentinel: int
 
     def client(self, port: int, **options: object) -> redis.Redis:
-        return redis.Redis("127.0.0.1", port, socket_timeout=30, **options)
+        return connect(port, socket_timeout=30, **options)
 
     def up(self, *words: str) -> None:
         done = grapevine("up", "--detach", "--fork", "--dir", str(self.directory), *words)

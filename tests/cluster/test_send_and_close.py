@@ -5,13 +5,16 @@ import socket
 import time
 from collections.abc import Iterator
 from itertools import count
+from pathlib import Path
 
 import pytest
 
 from bench.harness.writer import Writer
+from client.tls import trusting
 from deploy.local.processes import identify, send_signal
+from deploy.local.tls_files import ca_file
 from gossip.slots import slot_of
-from tests.cluster import shard_events
+from tests.cluster import access, shard_events
 from tests.cluster.group import Group, running_group
 from tests.cluster.local import LocalCluster, raw, running_cluster
 from tests.support.waiting import wait_until
@@ -80,6 +83,28 @@ def test_writes_at_the_endpoint_run_once_and_in_order(group: Group, tunnels: str
             hand_over(group)
     with group.client(group.primary) as client:
         assert [int(each) for each in client.lrange(tunnels, 0, -1)] == list(range(next(numbers)))
+
+
+@pytest.mark.long
+def test_a_tls_client_gets_from_its_handshake_to_its_write(tmp_path: Path) -> None:
+    def push(number: int) -> None:
+        with context.wrap_socket(connect(group.primary)) as sock:
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # or the close discards the write
+            time.sleep(0.02)  # so that most handovers begin here
+            sock.sendall(b"AUTH %b\r\nRPUSH jobs %d\r\n" % (access.PASSWORD.encode(), number))
+
+    ports: list[int] = []
+    with (
+        access.securing(tmp_path, lambda: ports),
+        running_group(tmp_path, "--tls", "--set", "write-durability=quorum") as group,
+    ):
+        ports += [*group.nodes, group.primary]
+        context = trusting(str(ca_file(tmp_path)))
+        with Writer(push) as writer:
+            for _ in range(3):
+                hand_over(group)
+        with group.client(group.primary) as client:
+            assert [int(each) for each in client.lrange("jobs", 0, -1)] == list(range(1, writer.count + 1))
 
 
 def test_a_connection_that_has_sent_nothing_goes_to_the_successor(group: Group) -> None:
