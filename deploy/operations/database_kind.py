@@ -39,6 +39,8 @@ ATTEMPTS_MAX: Final = 3
 REPLY_MS: Final = 15_000
 READY_S: Final = 5.0  # for members to get ready while clients wait
 HEALED_S: Final = 60.0  # for all shards to have a primary and their slots, while clients are served
+SEALED_S: Final = 60.0  # for a shard's files and replicas while clients wait, plus the time for its size
+SLOW_DISK_BYTES_PER_S: Final = 10_000_000
 RENEW_S: Final = FREEZE_S / 4
 POLL_S: Final = 0.02
 LOOK_S: Final = 0.2
@@ -251,7 +253,16 @@ class _Attempt:
         return list(sent_bytes.values())
 
     async def _seal(self, node: Connection) -> None:
+        """Raises Failed if a disk hangs, because another attempt would only hold the clients again."""
+        largest_bytes = max(map(self._plan.peak_bytes, self._plan.shards))
+        limit_s = SEALED_S + largest_bytes / SLOW_DISK_BYTES_PER_S
+        deadline = trio.current_time() + limit_s
         while reason := await self._ask(node, "SEAL"):
+            if trio.current_time() > deadline:
+                raise Failed(
+                    f"{node.address}: {_text(reason)}; gave up after {limit_s:.0f} s."
+                    " Check the disks and the replicas of that shard"
+                )
             self._progress(f"waiting for {node.address}: {_text(reason)}")
             await trio.sleep(POLL_S)
 

@@ -24,7 +24,7 @@ from node.engine.data.whole_databases import home_of, prefix_of
 from node.engine.requests.reply import OK, CommandError, Reply
 from node.engine.requests.slot_import import arriving_session
 from node.kinds.change import SINCE, KindChange
-from node.kinds.keeping import Keeping, replicas_have
+from node.kinds.keeping import Keeping, ShardSave, replicas_have
 from node.memory.compression import loaded_bytes
 from node.namespaces.statistics import statistics
 from node.recorders.audit_log import quoted
@@ -104,6 +104,7 @@ class ShardCopy:
         self._writer: SlotWriter | None = None
         self._has_more = True
         self._keeping: Keeping | None = None
+        self._save: ShardSave | None = None
 
     def tags(self) -> list[bytes]:
         """The invalidations that this shard knows. They go ahead of its keys."""
@@ -161,12 +162,15 @@ class ShardCopy:
         """Call it after the last write, until it is empty: what must happen before the original may go."""
         self._check()
         check_shard(self._node, self._role, self.change.target)
+        self._save = self._save or ShardSave(self._role)
         self._keeping = self._keeping or Keeping(self._node, self._role)
-        return self._keeping.pending().encode()
+        return (self._save.pending() or self._keeping.pending()).encode()
 
     def close(self) -> None:
         if self._writer is not None:
             self._writer.close()
+        if self._save is not None:
+            self._save.close()
 
     def _standing(self) -> object:
         shard = self._role.election.shard

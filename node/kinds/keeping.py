@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
+
+from node.engine.requests.reply import CommandError
+from node.slots.saved_first import until_saved
 
 if TYPE_CHECKING:
     from node.cluster.shard_role import ShardRole
     from node.context import NodeContext
+
+ASK_EVERY_MS: Final = 50
 
 
 def replicas_have(role: ShardRole, offset: int) -> bool:
@@ -42,3 +47,47 @@ class Keeping:
     def pending_at_replicas(self) -> str:
         """Like `pending`, without this node's files."""
         return "" if replicas_have(self._role, self._offset) else "its replicas are catching up"
+
+
+class ShardSave:
+    """Has a primary and its in-sync replicas bring their files up to the present, all at the same time.
+
+    After a power cut, a replica leads with its own files if its primary boots late.
+    """
+
+    def __init__(self, role: ShardRole) -> None:
+        self._role, self._offset = role, role.engine.effects.offset
+        self._saved_by: set[str] = set()
+        self._failure = ""
+        self._is_asking = self._is_closed = False
+
+    def pending(self) -> str:
+        """What is still missing; '' if nothing is. Raises CommandError if a replica cannot be asked."""
+        if self._failure:
+            raise CommandError(f"ERR {self._failure}")
+        if self._members() <= self._saved_by:
+            return ""
+        if not self._is_asking:
+            self._is_asking = self._role.background_jobs.start_own(self._ask)
+        return "its shard is writing the copy to disk"
+
+    def close(self) -> None:
+        """Ends the questions. Snapshots that have begun go on."""
+        self._is_closed = True
+
+    def _members(self) -> set[str]:
+        return {self._role.id, *self._role.election.shard.in_sync}
+
+    async def _ask(self) -> None:
+        try:
+            await until_saved(self._role, self._role.id, self._offset, self._pause)
+            self._saved_by = self._members()
+        except (OSError, CommandError) as error:
+            self._failure = str(error)
+        finally:
+            self._is_asking = False
+
+    async def _pause(self) -> None:
+        await self._role.background_jobs.pause(ASK_EVERY_MS)
+        if self._is_closed:
+            raise OSError("the change has ended")

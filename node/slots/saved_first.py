@@ -58,6 +58,8 @@ def _copies(node: SlotHost, primary_id: str) -> set[str]:
 
 async def _has_saved(node: SlotHost, member_id: str, offset: int) -> bool:
     """Whether there is nothing more to wait for. Raises OSError if the member does not say."""
+    if member_id == node.id:
+        return node.files.secure(offset)
     words = (b"CLUSTER", b"SYNCSLOTS", b"SAVED", b"%d" % offset)
     question = (*words, b"ANYWAY") if node.files.is_saved_by_hand else words
     answers: list[bytes] = []

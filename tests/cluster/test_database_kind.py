@@ -8,6 +8,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from itertools import count
+from pathlib import Path
 
 import pytest
 import trio
@@ -365,6 +366,36 @@ def test_the_keys_survive_a_crash_of_all_members(tmp_path, files, step):
         change(cluster, "spread", 0)
         assert contents(cluster) == before
         assert_stored_once(cluster)
+
+
+@pytest.mark.long
+def test_the_replicas_files_have_the_copy_at_the_switch(tmp_path):
+    """The power fails just after the vote, and the replicas lead because only they have files."""
+
+    def read_files():
+        for port in nodes(cluster):
+            node = cluster.node(port)
+            if node.info("replication")["role"] == "slave":
+                file = Path(node.config_get("dir")["dir"], "dump.rdb")
+                at_switch[file] = file.read_bytes()
+
+    at_switch = {}
+    settings = (*AS_ONE_SERVER, "appendonly=no", "save=3600 1")
+    with running_cluster(tmp_path, shards=2, restart=False, settings=settings) as cluster:
+        before = filled(cluster)
+        assert_stored_once(cluster)
+        for port in nodes(cluster):
+            until(port, "SAVE", ["OK"])
+        change(cluster, "spread", 1, switching=read_files)
+
+        wait_until(lambda: not kill_leftovers(tmp_path))
+        for file in tmp_path.rglob("dump.rdb"):
+            file.unlink()
+        for file, data in at_switch.items():
+            file.write_bytes(data)
+        assert up(cluster).returncode == 0
+        assert [last(cluster.router_port, f"SELECT {each}|DBSIZE") for each in (0, 1)] == [KEYS + 9] * 2
+        assert contents(cluster) == before
 
 
 @pytest.mark.long
