@@ -284,5 +284,7 @@ class Operator:
             if self._events.now_ms >= ends_ms:
                 if any(map(cluster.waits_for_operator, cluster.newest_topology().shards)):
                     return
+                if marked := self._marked():
+                    raise Violation(f"served: slot {min(marked)} is still open {limit_ms} ms after healing")
                 raise Violation(f"served: slot {unread[0].slot} is not served {limit_ms} ms after healing")
             self._events.run_until(self._events.now_ms + POLL_MS)

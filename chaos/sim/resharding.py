@@ -21,9 +21,11 @@ from node.snapshots.slot_marks import IMPORTING, MIGRATING, STABLE
 if TYPE_CHECKING:
     from chaos.sim.cluster import Cluster
     from chaos.sim.process import Process
+    from node.network.background_jobs import PeerConnection
 
 STEP_MS: Final = (0, 200)  # between two commands
 KEYS: Final = 10
+CONNECT_MS: Final = 3_000
 MIGRATE_MS: Final = 1_000
 TRIES: Final = 20  # attempts for a key that keeps changing
 STEPS_MAX: Final = 4  # IMPORTING, MIGRATING, some keys, all keys
@@ -120,7 +122,7 @@ class Resharding:
         try:
             owner.node.cluster.manual_moves.mark(STABLE, slot)
             for holder in holders:
-                line = await owner.node.jobs.dial(*holder.client_address)
+                line = await _connect(owner, holder)
                 for key in holder.node.engine.keyspace.keys_in_slot(0, slot, 1_000):
                     if owner.node.engine.keyspace.exists(0, key):
                         await line.ask(encode_command(b"ASKING") + encode_command(b"DEL", key), b"\r\n", 2)
@@ -209,7 +211,7 @@ class Resharding:
         self, tool: Process, giver: Process, taker: Process, slot: int, *, only_some: bool = False
     ) -> None:
         """`tool`: the process that runs this job. Only its own connections tell it of the giver's death."""
-        line = await tool.node.jobs.dial(*giver.client_address)
+        line = await _connect(tool, giver)
         host, port = taker.client_address
         try:
             for _ in range(TRIES):
@@ -231,3 +233,15 @@ class Resharding:
         finally:
             await line.close()
         raise CommandError("ERR its keys change all the time")
+
+
+async def _connect(tool: Process, node: Process) -> PeerConnection:
+    """Raises OSError after CONNECT_MS, because a simulated dial into a cut is never answered."""
+    lines: list[PeerConnection] = []
+
+    async def dial() -> None:
+        lines.append(await tool.node.jobs.dial(*node.client_address))
+
+    if not await tool.node.jobs.within(CONNECT_MS, dial()):
+        raise OSError(f"connecting to {node.life} timed out")
+    return lines[0]
