@@ -115,6 +115,9 @@ class ManualMoves:
         if kind == IMPORTING:
             self._misplaced_keys.note_import(slot)
         self.pass_on()
+        engine = self._node.engine
+        if kind == MIGRATING and engine.effects.active:  # no ASK leaves before the mark is durable
+            engine.gate.note_written(engine.effects.offset)
 
     def pass_on(self) -> None:
         """Sends new marks to our replicas. Call it before anything else changes."""

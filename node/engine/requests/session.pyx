@@ -20,7 +20,7 @@ from node.engine.requests.dispatch cimport DISPATCHED, STALLED, dispatch_command
 from node.engine.requests.replica_apply cimport Applied
 from node.engine.requests.authorization cimport must_log_in, unauthenticated_limits
 from node.engine.requests.blocking cimport Blocking
-from node.engine.requests.call cimport NOTHING_RUNS, Call, SessionKind, make_source
+from node.engine.requests.call cimport NOTHING_RUNS, Call, SessionKind, is_client, make_source
 from node.engine.memory.buf cimport buf_append, buf_drop_front, buf_free
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.key_positions cimport KeyPositions, find_keys
@@ -582,7 +582,15 @@ cdef class Session(Blocking):
         # Do not use reply_error_bytes, which would count the failure against the previous command.
         self.count_error(text)
         resp_line(&self.out, 45, span_of(PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text)))
-        return 0 if self.running_script_or_multi else self.mute(mark)
+        if self.running_script_or_multi:
+            return 0
+        self.mute(mark)
+
+        # ASK waits like a read. A failover could undo the slot's mark or the key's removal, and so hide a write at the target.
+        if self.engine.gate.written > self.engine.gate.committed and text.startswith(b"ASK "):
+            if self.out.used_bytes > mark and is_client(self):
+                self.hold(mark, self.engine.gate.written, False)
+        return 0
 
     cdef int _reject(self, Command command, bytes text) except -1:
         """Refuses a known command. A refused EXEC discards the transaction."""

@@ -192,3 +192,49 @@ def take_over(scene: Scene, successor: Process) -> None:
     successor.node.jobs.start_own(partial(do))
     scene.until(lambda: scene.leads(shard) and scene.leader(shard) is successor)
     scene.until(lambda: not scene.cluster.trouble())
+
+
+def test_no_client_is_sent_to_the_target_before_the_replica_has_the_mark() -> None:
+    """A promoted replica without the mark would hide what the target has acknowledged."""
+    scene = Scene(0)
+    cluster, events = scene.cluster, scene.events
+    source, target = scene.leader("s0"), scene.leader("s1")
+    key = next(key for key in cluster.keys if key.shard == "s0")
+    (replica,) = cluster.replicas_of(source.machine)
+    write = encode_command(b"SET", key.name, b"v")
+    plain, transaction = (Session(source.node.engine, address="client") for _ in range(2))
+    scene.until(lambda: source.node.engine.gate.settled)
+    assert transaction.feed(encode_command(b"MULTI") + write) == b"+OK\r\n+QUEUED\r\n"
+
+    cluster.pause(replica)
+    source.node.cluster.manual_moves.mark(MIGRATING, key.slot, target.id)
+    source.settle()
+    events.run_until(events.now_ms + 100)
+    assert plain.feed(write) == b""
+    assert transaction.feed(encode_command(b"EXEC")) == b""
+
+    cluster.resume(replica)
+    scene.until(lambda: source.node.engine.gate.settled)
+    assert key.slot in process_of(replica).node.cluster.routes.migrating
+    assert plain.take_output().startswith(b"-ASK ")
+    assert transaction.take_output().startswith(b"-ASK ")
+
+
+def test_a_fix_that_began_in_a_cut_does_not_keep_its_slot_open() -> None:
+    scene = Scene(0)
+    cluster, events = scene.cluster, scene.events
+    owner, holder = scene.leader("s0"), scene.leader("s1")
+    slot = next(key.slot for key in cluster.keys if key.shard == "s0")
+    holder.node.cluster.manual_moves.mark(IMPORTING, slot, owner.id)
+    tool = Resharding(cluster, Random(0))
+
+    cluster.network.part([owner.machine.number], [holder.machine.number])
+    tool.fix()
+    events.run_until(events.now_ms + 100)
+    cluster.network.heal()
+
+    def is_fixed() -> bool:
+        tool.fix()
+        return slot not in holder.node.cluster.routes.importing
+
+    scene.until(is_fixed)
