@@ -48,8 +48,6 @@ from node.engine.vectors.search cimport (
     vector_search_step,
 )
 
-from msgspec.json import encode as encode_json
-
 from node.engine.requests.reply import CommandError
 
 COPIED_BYTES_MAX = 256 << 20  # the most value bytes that one search holds; maxmemory does not count them
@@ -95,9 +93,16 @@ cdef inline int64_t _hit_bytes(const Hit *hit) noexcept:
     return <int64_t> (sizeof(Hit) + 3 * sizeof(Hit *)) + hit.name.len_bytes + hit.text.len_bytes
 
 
+cdef object _encode_json = None  # every server loads this module, and msgspec takes a megabyte
+
+
 # In this range msgspec writes the same digits as `repr`, five times as fast.
 cdef bytes _score_text(double score):
-    return encode_json(score) if 1e-4 <= score < 1e15 else repr(score).encode()
+    global _encode_json
+    if _encode_json is None:
+        from msgspec.json import encode
+        _encode_json = encode
+    return _encode_json(score) if 1e-4 <= score < 1e15 else repr(score).encode()
 
 
 cdef bint _accepts(void *search, void *document) noexcept:

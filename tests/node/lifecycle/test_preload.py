@@ -13,7 +13,12 @@ from tests.support.import_graph import ROOT
 LOADED = """
 import sys, {server}, node.commands, node.engine.requests.listeners
 from node.lifecycle.preload import preload
-preload()
+kept = preload()
+for name, module in list(sys.modules.items()):
+    if name.partition(".")[0] in ("node", "router", "gossip", "client") and hasattr(module, "__path__"):
+        module.__path__ = []  # as if the files were gone
+for name in kept:
+    __import__(name)
 print(*sys.modules)
 """
 
