@@ -86,6 +86,8 @@ def test_up_tls_and_all_that_comes_to_it(tmp_path: Path, monkeypatch: pytest.Mon
         assert record is not None
         killed = next(each for each in record.started if each.port == first)
         os.kill(killed.key.pid, 9)
+        # A dying process accepts and then resets, and Python 3.11's wrap_socket can leak such a socket.
+        wait_until(lambda: not is_alive(killed.key), "the primary has ended")
         with RedisCluster(host="localhost", port=router, password=password, ssl=True) as cluster:
             wait_until(lambda: writes(cluster), "writes go on", within_s=30)
             assert [cluster.strlen(f"k{number}") for number in range(200)] == [n * 100 for n in range(200)]
