@@ -70,17 +70,25 @@ cdef bint _is_past(Call call, int at, int64_t unit_ms) noexcept:
     return value <= (call.keyspace.now_ms // unit_ms if unit_ms else 0)
 
 
+cdef extern from "Python.h":
+    int PyUnicode_CompareWithASCIIString(object text, const char *other)  # unlike ==, it cannot raise
+
+
+cdef bint _is_named(Command command, const char *name) noexcept:
+    return PyUnicode_CompareWithASCIIString(command.name, name) == 0
+
+
 # Whether it is a command for the TTLs of fields that only reads, deletes, or takes a TTL away.
 cdef bint _leaves_no_ttl(Call call, Command command) noexcept:
     cdef int64_t field_count = 0
     if call.argc < 5:
         return False
-    if command.name in ("hexpire", "hpexpire"):
+    if _is_named(command, "hexpire") or _is_named(command, "hpexpire"):
         return _is_past(call, 2, 0)
-    if command.name in ("hexpireat", "hpexpireat"):
-        return _is_past(call, 2, 1000 if command.name == "hexpireat" else 1)
-    if command.name != "hgetex":
-        return command.name == "hpersist"
+    if _is_named(command, "hexpireat") or _is_named(command, "hpexpireat"):
+        return _is_past(call, 2, 1000 if _is_named(command, "hexpireat") else 1)
+    if not _is_named(command, "hgetex"):
+        return _is_named(command, "hpersist")
 
     if span_is(call.argv[2], "FIELDS"):  # an option may follow the fields
         return span_to_int64(call.argv[3], &field_count) and field_count == call.argc - 4
