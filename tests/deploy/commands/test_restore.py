@@ -135,6 +135,7 @@ async def shards(nursery, tmp_path, monkeypatch):
             assert not any(each.connection.usable for each in opened)
 
     run.received = ([], [])
+    monkeypatch.setattr(module, "_until_whole", AsyncMock())  # they have neither replicas nor files
     (tmp_path / "part").write_bytes(b"data")
     for name, value in (("RETRY_INTERVAL_S", 0), ("POLL_INTERVAL_S", 0)):
         monkeypatch.setattr(module, name, value)

@@ -33,6 +33,7 @@ SHELLS = (
     "replicator",
     "manager",
     "older_compression",
+    "received_requests",
     "replica_databases",
     "replica_of",
     "report",
