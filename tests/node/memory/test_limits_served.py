@@ -284,6 +284,9 @@ def test_the_kernel_does_not_kill_a_node_with_default_settings(tmp_path):
 def test_a_router_survives_a_reply_beyond_its_limit(servers):
     target = servers["proxy"]
     with limited(target.busy_port, "0") as admin, ExitStack() as stack:
+        # Only the router is to lack room. The node may still hold the buffers of earlier tests.
+        admin.config_set("memory-limit", "1gb")
+        stack.callback(admin.config_set, "memory-limit", "256mb")
         admin.setrange("huge", 120 * MB, "x")
         link = holding(stack, target.busy_port, encode_command(b"GET", b"huge"))
         assert b"memory-limit" in link.recv(1000)
