@@ -39,11 +39,15 @@ def test_the_launcher_waits_while_its_processes_keep_the_cores_busy() -> None:
 
     with ExitStack() as stack:
         busy = [
-            stack.enter_context(subprocess.Popen(["sh", "-c", "while :; do :; done"]))
+            stack.enter_context(
+                subprocess.Popen(["sh", "-c", "echo; while :; do :; done"], stdout=subprocess.PIPE)
+            )
             for _ in range(usable_cores())
         ]
         pids = [each.pid for each in busy]
         try:
+            for each in busy:
+                each.stdout.readline()  # a shell that is starting may wait for the disk
             assert not trio.run(returns_within, pids, 60, 0.3)
             assert trio.run(returns_within, pids, 0.1, 30)
         finally:
