@@ -116,6 +116,7 @@ class PrimaryWatch:
         primary: the decided primary, or None.
         serves: it has confirmed that it serves, and no connection to it has failed since.
         in_handover: a planned failover has begun, and no primary has confirmed since that it serves.
+        change_count: grows with each new primary and each handover.
         changed: set, and then replaced, when these attributes or the topology change.
     """
 
@@ -123,12 +124,13 @@ class PrimaryWatch:
         self._cluster = cluster
         self.primary: PrimaryAddress | None = None
         self.serves = self.in_handover = False
-        self._handover_count = 0
+        self.change_count = 0
         self.changed = trio.Event()
 
     def decide(self, primary: PrimaryAddress | None) -> None:
         """Records a new primary from the topology."""
         self.primary = primary
+        self.change_count += 1
         self._set(serves=False)
 
     def doubt(self, primary: PrimaryAddress) -> None:
@@ -139,7 +141,7 @@ class PrimaryWatch:
     def note_handover(self) -> None:
         """Records that the primary is about to hand over."""
         self.in_handover = True
-        self._handover_count += 1
+        self.change_count += 1
         self._set(serves=False)
 
     def _set(self, *, serves: bool) -> None:
@@ -154,11 +156,11 @@ class PrimaryWatch:
     async def run(self) -> None:
         """Polls the primary until it serves, and again after a failover or a failed connection."""
         while True:
-            primary, handover_count = self.primary, self._handover_count
+            primary, change_count = self.primary, self.change_count
             if primary is None or self.serves:
                 await self.changed.wait()
             elif await _serves(primary, self._cluster.topology):
-                if (primary, handover_count) == (self.primary, self._handover_count):
+                if (primary, change_count) == (self.primary, self.change_count):
                     self.in_handover = False
                     self._set(serves=True)
             elif primary == self.primary:
@@ -465,11 +467,13 @@ class Endpoints:
             while True:
                 if lead == self._to_primary:
                     await self._until_it_may_connect(place, ahead)
+                change_count = self.watch.change_count
                 led, server = await lead(secure)
                 with closing(server):
                     if ahead is not None and not ahead.done.is_set():
                         await ahead.done.wait()
-                    if led.reads or (led.to == self.watch.primary and not self.watch.in_handover):
+                    # A node that leads again has closed the connections of its earlier term.
+                    if led.reads or (change_count == self.watch.change_count and not self.watch.in_handover):
                         if failure_count == self._failure_count or not _may_have_closed(client):
                             self.carrier.carry(client, server, led)
                         return

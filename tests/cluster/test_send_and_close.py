@@ -86,6 +86,29 @@ def test_writes_at_the_endpoint_run_once_and_in_order(group: Group, tunnels: str
 
 
 @pytest.mark.long
+def test_a_slow_router_loses_no_write_when_a_former_primary_leads_again(group: Group) -> None:
+    def push(_number: int) -> None:
+        with connect(group.primary) as sock:
+            sock.sendall(b"RPUSH slow %d\r\n" % next(numbers))
+        time.sleep(0.004)
+
+    def stutter(_number: int) -> None:
+        send_signal(router, signal.SIGSTOP)
+        time.sleep(0.018)
+        send_signal(router, signal.SIGCONT)
+        time.sleep(0.006)
+
+    numbers, router = count(), identify(int(group.info(group.router)["process_id"]))
+    with Writer(push), Writer(stutter):
+        for _ in range(3):
+            hand_over(group)
+    sent = next(numbers)
+    with group.client(group.primary) as client:
+        wait_until(lambda: client.llen("slow") >= sent, "all writes have run")
+        assert sorted(map(int, client.lrange("slow", 0, -1))) == list(range(sent))
+
+
+@pytest.mark.long
 def test_a_tls_client_gets_from_its_handshake_to_its_write(tmp_path: Path) -> None:
     def push(number: int) -> None:
         with context.wrap_socket(connect(group.primary)) as sock:
