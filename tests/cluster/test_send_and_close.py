@@ -67,6 +67,7 @@ def hand_over(group: Group, before=lambda primary: None) -> None:
     wait_until(lambda: primary_of(group) == successor, "the successor leads")
 
 
+@pytest.mark.alone  # on a starved machine, a connection can fall a few places behind
 @pytest.mark.parametrize("tunnels", ["yes", pytest.param("no", marks=pytest.mark.long)])
 def test_writes_at_the_endpoint_run_once_and_in_order(group: Group, tunnels: str) -> None:
     def push(_number: int) -> None:
