@@ -13,7 +13,7 @@ from pathlib import Path
 from statistics import mean
 from typing import Any, Final
 
-from bench import exchange_tables, rate_limits, shape_tables
+from bench import exchange_tables, rate_limits, readme_table, shape_tables
 from bench.harness import plots
 from bench.harness.markdown import table
 from bench.harness.paired import Ratio
@@ -266,8 +266,7 @@ def storm_part(data: Data) -> Part:
 
     rows = [[server, *map(" / ".join, zip(*figures, strict=True))] for server, figures in runs.items()]
     text = [
-        "A client sends GETs before and during the expiry. One pause of the machine can change such a tail,"
-        " so each cell shows every run. The picture shows the last.",
+        "A client sends GETs before and during the expiry. A cell shows every run, and the picture the last.",
         "",
     ]
     text += table(["server", "all gone after s", "p99.9 before, us", "p99.9 during, us"], rows)
@@ -318,10 +317,12 @@ def peers_part(data: Data) -> Part:
     return text, {"peers.svg": picture}
 
 
-def _ratio_table(rows: Data, *, with_mean: bool = True) -> list[str]:
+def _means(rows: Data) -> dict[str, float]:
+    return {title: mean(row[title] for row in rows.values()) for title in next(iter(rows.values()))}
+
+
+def _ratio_table(rows: Data) -> list[str]:
     titles = list(next(iter(rows.values())))
-    if with_mean:
-        rows = {**rows, "**mean**": {title: mean(row[title] for row in rows.values()) for title in titles}}
     return table(
         ["", *titles], [[name, *(f"{row[title]:.1%}" for title in titles)] for name, row in rows.items()]
     )
@@ -329,7 +330,7 @@ def _ratio_table(rows: Data, *, with_mean: bool = True) -> list[str]:
 
 def eviction_part(data: Data) -> Part:
     traces, held = data["traces"], data["keys_held"].values()
-    sizes = "; ".join(f"{name} {each['requests']:,} for {each['objects']:,}" for name, each in traces.items())
+    requests_max = max(each["requests"] for each in traces.values())
     authors = [text for names, text in TRACE_CREDITS.items() if not traces.keys().isdisjoint(names)]
     ours, *peers = next(iter(held))
     shares = [row[peer] / row[ours] for row in held for peer in peers]
@@ -340,23 +341,20 @@ def eviction_part(data: Data) -> Part:
         "The peers' LRU counts seconds, which is coarse for a replay at full speed. So *exact lru* is a model"
         " with a perfect order, and as many keys as the cluster that holds the most.",
         "",
-        *_ratio_table(data["hit_ratios"]),
+        *_ratio_table({**data["hit_ratios"], "**mean**": _means(data["hit_ratios"])}),
         "![hit ratios](results/eviction.svg)",
         "",
-        " ".join([f"Requests for objects: {sizes}.", *authors]),
+        " ".join([f"A trace has up to {requests_max:,} requests.", *authors]),
         "",
-        f"Other shapes with equal memory, without replicas, on the first {data['shape_requests']:,} requests."
-        " The last is one shard with half of its keys under one hash tag.",
+        f"The mean in other shapes with equal memory, without replicas, on the first"
+        f" {data['shape_requests']:,} requests. The last has half of its keys under one hash tag.",
         "",
-        *_ratio_table(data["shapes"]),
-        "With tiering, the share of all reads that RAM answers. Cold keys take a part of that RAM.",
-        "",
-        *_ratio_table(data["tiering"]),
+        *_ratio_table({"hits": _means(data["shapes"]), "hits in RAM, with tiering": _means(data["tiering"])}),
         f"After an event, on {data['events']['case']}. A turnover lasts until the run without an event has"
-        " missed as many keys as the cache holds. A successor has seen no reads, so it does not know the hot"
-        " keys at first. The four shards share the memory of the three.",
+        " missed as many keys as the cache holds. A successor does not know the hot keys at first."
+        " The four shards share the memory of the three.",
         "",
-        *_ratio_table(data["events"]["hit_ratios"], with_mean=False),
+        *_ratio_table(data["events"]["hit_ratios"]),
     ]
     groups = [
         (name, {title: ratio * 100 for title, ratio in row.items()})
@@ -465,7 +463,7 @@ PARTS: Final[Sequence[tuple[str, str, Callable[[Data], Part]]]] = (
 INTRODUCTION: Final = """# Results
 
 Each section compares Grapevine with its peers in one run, with clients and servers on the same machine.
-`grapevine bench all NAME` repeats the section NAME, and `results/NAME.json` has its full data and its commit.
+`grapevine bench all NAME` repeats the section NAME, and `results/NAME.json` has more figures.
 [Benchmarking](../internals/benchmarking.md) has the method.
 
 A cell with three values lists Grapevine/Redis/Valkey.
@@ -523,15 +521,14 @@ def make(kept: Path, page: Path) -> list[str]:
 
 
 def with_figures(readme: str, kept: Path) -> str:
-    """The text of the README, with the table between its marks made from the kept figures."""
-    data = json.loads((kept / "shapes.json").read_text())
-    if "costs" not in data:
-        return readme
+    """The text of the README, with the table between its marks made from the kept figures.
+
+    Raises:
+        ValueError: a row of the table has no figures.
+    """
+    shapes, exchanges = (json.loads((kept / f"{name}.json").read_text()) for name in ("shapes", "exchanges"))
     before, after = readme[: readme.index(BEGIN)], readme[readme.index(END) :]
-    lines = shape_tables.readme_lines(data)
-    if (exchanges := kept / "exchanges.json").exists():
-        lines += exchange_tables.readme_lines(json.loads(exchanges.read_text()))
-    return "\n".join([before + BEGIN, "", *lines, after])
+    return "\n".join([before + BEGIN, "", *readme_table.lines(shapes, exchanges), after])
 
 
 def main(words: Sequence[str] | None = None) -> int:
@@ -552,7 +549,11 @@ def main(words: Sequence[str] | None = None) -> int:
         return 1
     missing = make(kept, options.page)
     if options.page == PAGE and README.exists():
-        README.write_text(with_figures(README.read_text(), kept))
+        try:
+            README.write_text(with_figures(README.read_text(), kept))
+        except ValueError as error:
+            print(f"{README} is unchanged: {error}", file=sys.stderr)
+            return 1
     print(f"{options.page}" + (f" (no figures: {', '.join(missing)})" if missing else ""))
     return 0
 

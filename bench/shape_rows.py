@@ -1,14 +1,15 @@
 """The rows of `grapevine bench shapes`: which exist, which are published, and what is kept of one."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from itertools import product
-from typing import Final
+from typing import Any, Final
 
 from bench.harness.deployments import SHAPES
 from bench.harness.load import PROGRAM
 from bench.harness.mixes import APPLICATIONS, MIXES
+from bench.harness.paired import OURS
 
 SAME_OPENSSL: Final = "redis-system"  # the system's redis-server, which loads the same OpenSSL as its Python
 
@@ -56,6 +57,7 @@ class Cost:
         hit_ratio: absent if nothing was read.
         evictions: for one request.
         absent: why a server has no figures.
+        version: of Grapevine. A file can hold the rows of several runs.
     """
 
     name: str
@@ -66,10 +68,19 @@ class Cost:
     evictions: dict[str, float] = field(default_factory=dict)
     openssl: dict[str, str] = field(default_factory=dict)
     absent: dict[str, str] = field(default_factory=dict)
+    version: str = ""
 
     @property
     def row(self) -> Row:
         return Row(*self.name.split("/"))
+
+
+def kept_costs(data: Mapping[str, Any]) -> list[Cost]:
+    """The rows of a result file. A row without a version of its own gets the file's."""
+    costs = [Cost(**each) for each in data.get("costs", ())]
+    for cost in costs:
+        cost.version = cost.version or data["versions"].get(OURS, "")
+    return costs
 
 
 def _rows(shape: str, mixes: Sequence[str], loads: Sequence[str], *, checked: bool = False) -> list[Row]:

@@ -1,6 +1,6 @@
-"""The figures of `grapevine bench shapes` as Markdown: their part of results.md, and the README's table."""
+"""The figures of `grapevine bench shapes` as Markdown: their part of results.md."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import replace
 from statistics import fmean
 from typing import Any, Final
@@ -11,7 +11,7 @@ from bench.harness.markdown import table
 from bench.harness.mixes import APPLICATIONS, MIXES
 from bench.harness.paired import NOT_SETTLED, OURS, PEERS, PRECISION, Ratio, ratio_of, to_better_peer
 from bench.harness.servers import OTHER_INSTALLATION
-from bench.shape_rows import LOADS, SAME_OPENSSL, Cost, Row
+from bench.shape_rows import LOADS, SAME_OPENSSL, Cost, Row, kept_costs
 
 Costs = Mapping[Row, Cost]
 Versions = Mapping[str, str]
@@ -20,18 +20,12 @@ LEGEND: Final = (
     f" `{NOT_SETTLED}` where the rounds ended before the interval was within {PRECISION:.0%}."
 )
 SHARD: Final = "one of three shards, full and evicting, with a replica and a password"
-README_LOSSES: Final = 4
 CREDITS: Final = (
-    "The applications are written for this benchmark after the descriptions of the *playbook* suites in"
+    "The applications follow the descriptions of the *playbook* suites in"
     " [redis-benchmarks-specification](https://github.com/redis/redis-benchmarks-specification), with fewer"
-    " keys and another kind of rate limiter. Twitter's clusters are drawn from the mean sizes, operations,"
-    " TTLs and skew in [cache-trace](https://github.com/twitter/cache-trace)'s statistics for March 2020."
-    " No trace is replayed."
+    " keys and another rate limiter. Twitter's clusters are drawn from"
+    " [cache-trace](https://github.com/twitter/cache-trace)'s statistics for March 2020, and not replayed."
 )
-
-
-def _costs(data: Mapping[str, Any]) -> Costs:
-    return {cost.row: cost for cost in (Cost(**each) for each in data["costs"])}
 
 
 def _named(server: str, versions: Versions) -> str:
@@ -61,16 +55,13 @@ def _each(figures: Mapping[str, float], digits: int, scale: float = 1.0) -> str:
     return "/".join(cells) if figures else "-"
 
 
-def _means_us(cost: Cost) -> dict[str, float]:
-    return {name: fmean(rounds) for name, rounds in cost.cpu_us.items()}
-
-
 def _title(row: Row) -> str:
     return MIXES[row.mix].title + ("" if row.shape == "shard" else f" on {SHAPES[row.shape].title}")
 
 
 def _table(costs: Costs, versions: Versions, *, shards: bool) -> list[str]:
     lines = []
+    several_versions = len({cost.version for cost in costs.values()}) > 1
     for row, cost in costs.items():
         if SHAPES[row.shape].shard != shards or row.client:
             continue
@@ -79,44 +70,34 @@ def _table(costs: Costs, versions: Versions, *, shards: bool) -> list[str]:
             cells[f"with {PROGRAM}"] = _ratio(costs.get(replace(row, client=PROGRAM)))
         if OTHER_INSTALLATION in versions:
             cells[f"of {_named(OTHER_INSTALLATION, versions)}"] = _ratio(cost, OTHER_INSTALLATION)
-        cells |= {"CPU us": _each(_means_us(cost), 1), "thousand/s": _each(cost.requests_per_s, 0, 1e-3)}
+        cells["thousand/s"] = _each(cost.requests_per_s, 0, 1e-3)
         if shards:
             cells["hits %"] = _each(cost.hit_ratio, 0, 100)
-            cells["evictions per 1,000"] = _each(cost.evictions, 0, 1000)
+        if several_versions:
+            cells["version"] = cost.version
         lines.append(cells)
     return table([*lines[0]], [[*cells.values()] for cells in lines]) if lines else ["Not measured.", ""]
 
 
 def _tls(costs: Costs, versions: Versions) -> list[str]:
-    measured = [cost for row, cost in costs.items() if row.shape == "tls" and cost.cpu_us]
-    if not measured:
+    cost = costs.get(Row("tls", "connect", "one"))
+    if cost is None or not cost.cpu_us:
         return []
-    loaded = {name: version for cost in measured for name, version in cost.openssl.items()}
-    others = [name for name in (*PEERS, SAME_OPENSSL) if name in loaded]
-    rows = [
-        [
-            MIXES[cost.row.mix].title, LOADS[cost.row.load].title, cost.row.client or "ours",
-            *(_shown(ratio_of(cost.cpu_us[OURS], cost.cpu_us.get(name, ()))) for name in others),
-        ]
-        for cost in measured
-    ]  # fmt: skip
-    libraries = "; ".join(f"{_named(name, versions)} has {version}" for name, version in loaded.items())
+    ratios = "; ".join(
+        f"{ratio_of(cost.cpu_us[OURS], cost.cpu_us[name])} to {_named(name, versions)} with {openssl}"
+        for name, openssl in cost.openssl.items()
+        if name in (*PEERS, SAME_OPENSSL)
+    )
     return [
-        "### TLS",
-        "",
-        f"With TLS the servers' versions of OpenSSL are compared too: {libraries}.",
-        "",
-        *table(["", "connections", "client", *(f"to {_named(name, versions)}" for name in others)], rows),
-        f"The SETs are measured on open connections. A whole run of {PROGRAM} also pays for its handshakes,"
-        " so its ratio lies between that of the SETs and that of connecting: the shorter the run, the nearer"
-        " to the second. The ratio to a peer with Grapevine's OpenSSL shows how much is due to that library.",
+        "Connecting with TLS compares two versions of OpenSSL, and not two servers. Grapevine has"
+        f" {cost.openssl[OURS]}, and its ratio is {ratios}. The SETs use open connections.",
         "",
     ]
 
 
 def page_lines(data: Mapping[str, Any]) -> list[str]:
     """The section of the results page."""
-    costs, versions = _costs(data), data["versions"]
+    costs, versions = {cost.row: cost for cost in kept_costs(data)}, data["versions"]
     mixes = [[mix.title, mix.about, f"{mix.held:,}", f"{mix.skew:g}"] for mix in APPLICATIONS.values()]
     return [
         f"A ratio is Grapevine's CPU time for a request, divided by that of the better peer. {LEGEND}",
@@ -124,10 +105,8 @@ def page_lines(data: Mapping[str, Any]) -> list[str]:
         "### A full shard",
         "",
         f"The load goes to {SHARD}. Redis and Valkey run in cluster mode and evict by LRU, and Grapevine by"
-        " its default policy. All four processes count, but only while the load runs."
-        " Each server's `maxmemory` is what it needs for about the same keys. Hits and evictions"
-        " differ with the policy, and because the peers count their clients' buffers against that limit."
-        " TLS is for clients only.",
+        " its default policy. All four processes count. Each server's `maxmemory` is what it needs for about"
+        " the same keys, but the peers count their clients' buffers against it. TLS is for clients only.",
         "",
         *_table(costs, versions, shards=True),
         *table(["mix", "requests", "keys held", "Zipf exponent"], mixes),
@@ -135,39 +114,8 @@ def page_lines(data: Mapping[str, Any]) -> list[str]:
         "",
         "### A stand-alone node",
         "",
-        "Every full node evicts by LRU.",
+        "A *full* node evicts by LRU. A *bare* one has no TLS and no files.",
         "",
         *_table(costs, versions, shards=False),
         *_tls(costs, versions),
-    ]
-
-
-def _losses(costs: Costs, shown: Sequence[Row]) -> list[list[str]]:
-    """The other rows in which Grapevine costs more with either client, the worst first."""
-    ratios = {row: ratio.value for row, cost in costs.items() if (ratio := to_better_peer(cost.cpu_us))}
-    worst: dict[Row, Row] = {}
-    for row in sorted(ratios, key=lambda row: -ratios[row]):
-        if round(ratios[row], 2) > 1 and row not in shown:
-            worst.setdefault(replace(row, client=""), row)
-    return [[_title(row), LOADS[row.load].title, _ratio(costs[row])] for row in worst.values()]
-
-
-def readme_lines(data: Mapping[str, Any]) -> list[str]:
-    """GET and SET on a full shard, and the other rows that Grapevine loses by most."""
-    costs, versions, machine = _costs(data), data["versions"], data["machine"]
-    peers = " and ".join(_named(peer, versions) for peer in PEERS if peer in versions)
-    headline = [
-        row
-        for row in costs
-        if row.shape == "shard" and row.mix in ("set", "get") and row.load in ("fifty", "pipelined")
-    ]
-    rows = [[f"{_title(row)} on a full shard", LOADS[row.load].title, _ratio(costs[row])] for row in headline]
-    losses = _losses(costs, headline)
-    left_out = len(losses[README_LOSSES:])
-    return [
-        f"CPU time per request, divided by that of the better of {peers}, with its 95% interval"
-        f" ({machine['cpu']}, {machine['cores']} cores). **Bold** is where Grapevine loses."
-        + (" The results have smaller losses too." if left_out else ""),
-        "",
-        *table(["work", "connections", "ratio"], rows + losses[:README_LOSSES]),
     ]

@@ -32,7 +32,7 @@ from bench.harness.probe import Probe
 from bench.harness.result_files import write_figures
 from bench.harness.servers import Kind, installed_kind, newest_kinds, redis_kind
 from bench.harness.turns import TakeTurn, Turn, access, probe_turns, redis_benchmark_turns
-from bench.shape_rows import LOADS, PUBLISHED, SAME_OPENSSL, Cost, Row, select
+from bench.shape_rows import LOADS, PUBLISHED, SAME_OPENSSL, Cost, Row, kept_costs, select
 from chaos.launching import ServerFailed
 from client.resp import encode_command
 from deploy.local.certificates import make_certificates
@@ -263,7 +263,8 @@ def line(cost: Cost, kinds: Sequence[Kind]) -> str:
 def save(path: Path, cost: Cost, kinds: Sequence[Kind]) -> None:
     """Adds a row to a result file, or replaces it there. The file's other rows stay."""
     kept = json.loads(path.read_text()) if path.exists() else {}
-    costs = {each["name"]: each for each in kept.get("costs", ())} | {cost.name: asdict(cost)}
+    cost = replace(cost, version=next(kind.version for kind in kinds if kind.ours))
+    costs = {each.name: asdict(each) for each in (*kept_costs(kept), cost)}
     versions = kept.get("versions", {}) | {kind.name: kind.version for kind in kinds}
     write_figures(path, {"versions": versions, "costs": [*costs.values()]}, kinds)
 

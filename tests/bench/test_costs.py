@@ -8,10 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from bench import shape_tables
+from bench import readme_table, shape_tables
 from bench.harness.mixes import APPLICATIONS, MIXES
+from bench.harness.servers import grapevine_kind
 from bench.registry import main
-from bench.shape_rows import PUBLISHED, Cost, select
+from bench.shape_rows import PUBLISHED, Cost, kept_costs, select
+from bench.shapes import save
 
 pytestmark = pytest.mark.skipif(
     not (shutil.which("redis-server") and shutil.which("redis-benchmark")), reason="needs Redis's programs"
@@ -117,10 +119,31 @@ def test_the_tables_show_losses_and_what_is_not_known():
         Cost("bare/info/one/redis-benchmark", "", {"grapevine": [3], "redis": [2]}),
     ]
     data = {"costs": [*map(asdict, found)], "versions": {"redis": "8"}, "machine": {"cpu": "", "cores": 2}}
+    lines = shape_tables.page_lines(data)
     assert {
-        "| SET 256 B on a full shard | 50 | 0.50 (0.50-0.50) |",
-        "| SET 256 B on a full shard | 50, pipeline 16 | failed |",
-        "| INFO on a bare node | 1 | **1.50?** |",
-    } <= set(shape_tables.readme_lines(data))
-    assert "| 3.0 us; no JSON in this build of Redis |" in "".join(shape_tables.page_lines(data))
-    assert "| INFO on a bare node | 1 | 0.50? | **1.50?** | 1.0/2.0/- | - |" in shape_tables.page_lines(data)
+        "| SET 256 B | 50 | 0.50 (0.50-0.50) | - | - |",
+        "| SET 256 B | 50, pipeline 16 | failed | - | - |",
+        "| INFO on a bare node | 1 | 0.50? | **1.50?** | - |",
+    } <= set(lines)
+    assert "| 3.0 us; no JSON in this build of Redis |" in "".join(lines)
+
+
+def test_a_row_keeps_its_version_when_another_is_measured_again(tmp_path):
+    path, ours = tmp_path / "shapes.json", grapevine_kind()
+    old, new = (Cost(f"shard/{mix}/fifty", "", {"grapevine": [1], "redis": [2]}) for mix in ("set", "get"))
+    path.write_text(json.dumps({"versions": {"grapevine": "0.8.0"}, "costs": [asdict(old), asdict(new)]}))
+    save(path, new, [ours])
+    data = json.loads(path.read_text())
+    assert [cost.version for cost in kept_costs(data)] == ["0.8.0", ours.version]
+    assert "| SET 256 B | 50 | 0.50? | - | - | 0.8.0 |" in shape_tables.page_lines(data)
+
+
+def test_the_readme_has_plain_ratios_and_leaves_out_no_row():
+    costs = [asdict(Cost(name, "", {"grapevine": [1.38], "redis": [1]})) for name in readme_table.SHAPES]
+    exchanges = {"rows": {name: {"ratios": {"both": {"value": 3.59}}} for name in readme_table.EXCHANGES}}
+    lines = readme_table.lines({"costs": costs, "versions": {}}, exchanges)
+    assert {"| INFO | 1.4 |", "| GET through the proxy | 3.6 |"} <= set(lines)
+    with pytest.raises(ValueError, match="shard/get/fifty"):
+        readme_table.lines({"costs": costs[1:], "versions": {}}, exchanges)
+    with pytest.raises(ValueError, match="get of grapevine bench exchanges"):
+        readme_table.lines({"costs": costs, "versions": {}}, {"rows": {}})

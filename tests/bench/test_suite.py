@@ -131,8 +131,8 @@ def test_the_page_is_what_the_kept_figures_say(tmp_path: Path) -> None:
 
 def test_the_readme_is_what_the_kept_figures_say() -> None:
     readme = results_page.README.read_text()
-    assert "| SET 256 B on a full shard |" in readme
-    assert results_page.with_figures(readme.replace("| SET 256 B on", "|"), results_page.KEPT) == readme
+    assert "| SET, pipelined |" in readme
+    assert results_page.with_figures(readme.replace("| SET, pipelined", "|"), results_page.KEPT) == readme
 
 
 def test_bars_are_as_long_as_their_figures() -> None:
