@@ -82,7 +82,7 @@ def test_watching_and_persistence(local):
         with station.losing_no_write():
             assert "grapevine_leads" in station.run(metrics, quiet=True)
             _, turn_on, save = commands("persistence", "Persistence")
-            local.at_each(turn_on, "primary", "replica")
+            assert "the cluster has set appendonly" in station.run(turn_on)
             wait_until(lambda: "aof_rewrite_in_progress:0" in local.ask("info persistence"))
             assert "started" in station.succeeds(save)
             local.at_each(*commands("durability", "Durability"), "primary", "replica")
