@@ -1,5 +1,5 @@
 """The retry policy for the Kubernetes API, shared by pods and `grapevine manage`
-(docs/operate/kubernetes.md).
+(docs/reference/kubernetes.md).
 
 A request may take effect although its response is lost, so every request must be safe to repeat.
 """

@@ -195,7 +195,7 @@ def test_the_application_is_served(
 
 
 def upgrade(release: FilledRelease) -> None:
-    """With fewer than five pods, docs/operate/upgrading.md lets the routers wait for the nodes."""
+    """With fewer than five pods, docs/reference/older-upgrades.md lets the routers wait for the nodes."""
 
     def hold_routers(count: int) -> None:
         patch = {"spec": {"updateStrategy": {"rollingUpdate": {"partition": count}}}}
