@@ -5,6 +5,11 @@
 What they need is installed below .frameworks, so the first run takes minutes. A job is a program of its own:
 it finds the server by REDIS_PORT and REDIS_MODE, and ends with 0 when all that it checked was so. With
 `--on peer` the same runs against redis-server: what fails there, too, is no fault of ours.
+
+On Debian, Sidekiq needs ruby and ruby-sidekiq, and Rails ruby-activesupport and ruby-redis. PHP needs
+php-cli, php-memcached, php-redis, php-nrk-predis, php-symfony-cache and php-illuminate-{cache,redis,queue}.
+The whole applications need mediawiki, php-sqlite3, php-redis, rspamd and postgresql, whose services can stay
+off. Gitea needs micromamba, and the Java clients JDK 17.
 """
 
 from __future__ import annotations
