@@ -1,5 +1,5 @@
-"""Replies of Redis 8 and Valkey 9 that differ from ours on purpose. docs/use/clients.md lists them for
-users.
+"""Replies of Redis 8 and Valkey 9 that differ from ours on purpose. docs/reference/compatibility.md lists
+them for users.
 """
 
 from __future__ import annotations

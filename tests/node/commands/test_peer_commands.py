@@ -10,7 +10,7 @@ from tests.support.command_table import ALL, IN_7_0, facts, plain, tokens
 from tests.support.oracle import RedisServer, Wire, decoded
 from tests.support.peers import NEWEST, PROGRAMS, peers
 
-# Patterns for a command, or for a command and one of its options. docs/reference/compatibility.md lists them too.
+# Patterns for a command, or for a command and one of its options. docs/reference/compatibility.md has them.
 MISSING = {
     "module|*load*": "modules cannot be loaded",
     "ar*": "the array type of Redis 8.8",
