@@ -35,8 +35,8 @@ from chaos.workloads.history import HistoryFull
 from chaos.workloads.writers import Load
 from client.connection import ConnectionLost, NotConnected
 from client.topology import Address, BadView, is_loopback
-from deploy.commands.access import add_credentials, enter, enter_directory, url
-from deploy.commands.common_options import PASSWORD_WARNING, command_parsers
+from deploy.access_options import PASSWORD_WARNING, add_credentials, enter, enter_directory, url
+from deploy.commands.common_options import command_parsers
 from node.config.argument_parser import Parser
 
 Plan = hurt_primary.Plan | stutter.Plan

@@ -16,7 +16,7 @@ from client.ports import LOCAL_HOST
 from client.topology import Address
 from console.members import observe_cluster
 from console.pages import Console
-from deploy.commands.access import add_access
+from deploy.access_options import add_access
 from deploy.commands.target import any_member
 from node.lifecycle.daemon import log_to_stderr
 from node.monitoring.http import serve_http

@@ -28,7 +28,7 @@ from console.scaling import plan_scale, with_room_warning
 from console.sessions import LoginSession, is_here
 from deploy.advice.harms import harms_of
 from deploy.advice.unknown_users import unknown_users_in
-from deploy.commands.backups import find_kept
+from deploy.backups.kept_backups import find_kept
 from deploy.operations.rolling import canonical
 from node.command_table import CommandSpec
 from node.monitoring.http import HttpRequest, HttpResponse, Page

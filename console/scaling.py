@@ -23,15 +23,15 @@ from client.errors import Failed
 from client.inspection.node_view import NodeView, Views
 from client.topology import Address, BadView
 from console.actions import ActionFailed, ConfirmedAction
-from deploy.commands.rebalance import room_warning
-from deploy.commands.scale_local import forecast, scalable
-from deploy.commands.scale_remote import reach
 from deploy.local.ports import cluster_directory
 from deploy.local.record import RecordError, read_record
 from deploy.local.report import Reporter
 from deploy.local.reshaping import foresee
 from deploy.local.spawn import grapevine_argv, last_words
 from deploy.machines.roles import planned_nodes
+from deploy.operations.rebalancing import room_warning
+from deploy.operations.scale_local import forecast, scalable
+from deploy.operations.scale_remote import reach
 from gossip.shape import Shape, ShapeError
 
 READ_BYTES: Final = 4_096

@@ -12,7 +12,6 @@ from client.errors import Failed
 from client.slot_moves import Progress, move_slots
 from client.tls import trusting
 from client.topology import BadView
-from deploy.commands.rebalance import see
 from deploy.following.check import check
 from deploy.following.findings import accepting
 from deploy.following.follower import promote, read_progress, start
@@ -23,6 +22,7 @@ from deploy.following.switch_core import SwitchOptions, Undecided
 from deploy.local.plan import ClusterPlan
 from deploy.local.reshaping import nodes_of
 from deploy.local.tls_files import ca_file
+from deploy.operations.rebalancing import see
 from manage.following import ACCEPT_TAG
 from manage.groups import login_of
 from manage.observed_group import ObservedGroup

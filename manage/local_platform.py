@@ -19,7 +19,6 @@ import trio
 
 from client.ports import is_free
 from client.topology import Address
-from deploy.commands.down import down
 from deploy.local.adoption import Adopted, find_running, holder
 from deploy.local.encryption_key import make_encryption_key
 from deploy.local.password import own_config
@@ -27,6 +26,7 @@ from deploy.local.plan import MEMCACHED, ClusterPlan, last_settings
 from deploy.local.processes import identify, send_signal
 from deploy.local.record import RecordError, read_record
 from deploy.local.spawn import grapevine_argv
+from deploy.operations.shutdown import down
 from manage.certificate_authority import share_ca
 from manage.encryption import offer, offered, offered_settings, require, send_to_all
 from manage.groups import configuration

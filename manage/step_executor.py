@@ -24,8 +24,8 @@ from client.login import log_in_task_as
 from client.settings import set_at_process
 from client.tls import present_tls, speak_tls_in_task, trusting
 from client.topology import Address
+from deploy.backups.backup import save
 from deploy.backups.backup_files import files_with
-from deploy.commands.backup import save
 from deploy.local.plan import MEMCACHED, ClusterPlan
 from deploy.local.tls_files import ca_file
 from manage.encryption import offered

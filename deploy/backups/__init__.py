@@ -1,1 +1,1 @@
-"""Backup files on the machine that runs `grapevine backup` or `grapevine restore`."""
+"""Takes, lists, verifies and restores backups, for the commands, the console and the manager."""

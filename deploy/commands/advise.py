@@ -13,9 +13,9 @@ from client.inspection.cluster_view import ClusterView
 from client.inspection.discovery import discover, explain_no_answer
 from client.topology import Address
 from client.units import duration, percent, size
+from deploy.access_options import add_access
 from deploy.advice.compression import compression_advice
 from deploy.advice.hit_ratio import Measured, hit_ratio_advice
-from deploy.commands.access import add_access
 from deploy.commands.target import any_member
 
 if TYPE_CHECKING:

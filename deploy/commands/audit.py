@@ -11,7 +11,7 @@ import trio
 
 from client.errors import Failed
 from client.inspection.discovery import members_at
-from deploy.commands.access import add_access
+from deploy.access_options import add_access
 from deploy.commands.common_options import whole_number
 from deploy.commands.target import any_member
 from deploy.operations.audit_entries import collect, merged

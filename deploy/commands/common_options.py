@@ -7,12 +7,11 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from deploy.commands.access import add_access
+from deploy.access_options import add_access
 from deploy.commands.table import CHANGING, TALKING
 from node.config.argument_parser import Parser
 
 DIRECTORY: Final = Path(".cluster")
-PASSWORD_WARNING: Final = "Warning: Using a password with '-a' on the command line interface may not be safe."
 
 
 class BadOptions(Exception):

@@ -23,9 +23,9 @@ from client.settings import (
     values_at,
 )
 from client.topology import Address
+from deploy.access_options import add_access
 from deploy.advice.harms import harms_of
 from deploy.advice.unknown_users import unknown_users_in
-from deploy.commands.access import add_access
 from deploy.commands.target import any_member
 from node.config.argument_parser import Parser
 from node.config.cluster_parameters import shared_parameter, shared_values

@@ -11,7 +11,7 @@ import trio
 
 from client.errors import Failed
 from client.units import duration, size
-from deploy.commands.access import add_access
+from deploy.access_options import add_access
 from deploy.commands.common_options import database, whole_number
 from deploy.commands.target import any_member
 from deploy.following.findings import accepting, refusal, unaccepted

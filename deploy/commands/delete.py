@@ -14,7 +14,7 @@ from client.errors import Failed
 from client.inspection.databases import selection_of
 from client.inspection.discovery import explain_no_answer
 from client.topology import Address
-from deploy.commands.access import add_access
+from deploy.access_options import add_access
 from deploy.commands.common_options import database
 from deploy.commands.target import any_member
 from deploy.operations.pattern_deletion import PatternDeletion, glob_of

@@ -11,9 +11,9 @@ import trio
 from client.errors import Failed
 from client.inspection.discovery import members_at
 from client.text import many, unescape
+from deploy.access_options import add_access
 from deploy.activity.disconnection import RECONNECTS, Disconnection, Selection
 from deploy.activity.polls import poll
-from deploy.commands.access import add_access
 from deploy.commands.common_options import BadOptions
 from deploy.commands.target import any_member
 

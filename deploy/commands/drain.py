@@ -16,14 +16,14 @@ import trio
 from client.errors import Failed
 from client.slot_moves import Interrupted
 from client.topology import Address
+from deploy.access_options import add_access
 from deploy.advice.harms import harms_of
-from deploy.commands.access import add_access
-from deploy.commands.consent import is_accepted
 from deploy.commands.target import any_member
 from deploy.local.interrupts import until_interrupted
 from deploy.machines.failovers import fail_over
 from deploy.machines.primaries import failovers_to_drain, successors_of
 from deploy.machines.survey import Survey, survey_when_ready
+from deploy.operations.consent import is_accepted
 
 if TYPE_CHECKING:
     from deploy.commands.screen import Screen

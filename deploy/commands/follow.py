@@ -18,9 +18,8 @@ from client.login import Login, present_login
 from client.tls import open_stream, present_tls, trusting, using_tls
 from client.topology import Address, BadView, parse_address
 from client.units import size
-from deploy.commands.access import Url, add_access, password_file, url
+from deploy.access_options import Url, add_access, password_file, url
 from deploy.commands.backup_options import add_skip_types
-from deploy.commands.consent import is_accepted
 from deploy.commands.follow_progress import await_copy, show_progress
 from deploy.commands.target import named_member
 from deploy.following.advice import HEADINGS, Advice, carried_settings
@@ -51,6 +50,7 @@ from deploy.following.way_back import (
 )
 from deploy.local.interrupts import until_interrupted
 from deploy.local.tls_files import ca_file
+from deploy.operations.consent import is_accepted
 
 if TYPE_CHECKING:
     from deploy.commands.screen import Screen

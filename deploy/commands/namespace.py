@@ -13,7 +13,7 @@ from client.errors import Failed
 from client.inspection.discovery import shards_at
 from client.inspection.namespace_usage import total_usage
 from client.units import size
-from deploy.commands.access import add_access
+from deploy.access_options import add_access
 from deploy.commands.common_options import database
 from deploy.commands.target import any_member
 from deploy.operations.namespaces import (

@@ -3,36 +3,16 @@
 from __future__ import annotations
 
 import argparse
-from collections.abc import Collection, Mapping, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
-import trio
-
-from client.errors import Failed
-from client.inspection.cluster_view import slot_text
-from client.inspection.discovery import discover, explain_no_answer
-from client.inspection.health import SPARES_ALLOWED, STATUS, find_troubles
-from client.inspection.namespace_usage import node_usage
-from client.inspection.node_view import NodeView
-from client.inspection.slot_weights import MEASURES, slot_sizes, slot_weights
-from client.slot_moves import Interrupted, move_slots
-from client.topology import Address
-from deploy.commands.access import add_access
-from deploy.commands.consent import is_accepted
-from deploy.commands.placement import repair_placement
+from deploy.access_options import add_access
 from deploy.commands.target import any_member
-from deploy.local.interrupts import until_interrupted
-from deploy.local.reshaping import dead_nodes, missed_replicas, nodes_of, shortages
-from deploy.machines.failovers import spread_primaries
-from gossip.slots import slot_ranges
-from node.slots.shape_planner import PlannedNode, some
-from node.slots.slot_balance import Move, plan_moves
-from node.version import takes_moving_slots
+from deploy.operations.rebalancing import (
+    rebalance,
+)
 
 if TYPE_CHECKING:
     from deploy.commands.screen import Screen
-
-RANGES_SHOWN: Final = 6
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -54,155 +34,3 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 def run(options: argparse.Namespace, screen: Screen) -> int:
     address = any_member(options)
     return rebalance(address, screen, by=options.by, dry_run=options.dry_run, use_empty=options.use_empty)
-
-
-def rebalance(address: Address, screen: Screen, *, by: str, dry_run: bool, use_empty: bool) -> int:
-    """Returns 0 when every shard has its share.
-
-    Args:
-        by: one of MEASURES.
-        use_empty: nodes without a role also get a share, and become shards.
-    """
-    try:
-        return trio.run(until_interrupted, _Rebalance(address, screen, by, dry_run, use_empty).run)
-    except Failed as error:
-        screen.failed(str(error))
-        return 1
-
-
-class _Rebalance:
-    def __init__(self, address: Address, screen: Screen, by: str, dry_run: bool, use_empty: bool) -> None:
-        self._by = by
-        self._address = address
-        self._screen = screen
-        self._dry_run = dry_run
-        self._use_empty = use_empty
-
-    async def run(self, stop: trio.Event) -> int:
-        try:
-            await self._move_slots(stop)
-            await repair_placement(self._address, self._screen, stop, dry_run=self._dry_run)
-            await spread_primaries(self._address, self._screen, stop, dry_run=self._dry_run)
-        except Interrupted:
-            self._screen.note(
-                "interrupted: the cluster is consistent, and the remaining slots were not moved"
-            )
-            return 130
-        return 0
-
-    async def _move_slots(self, stop: trio.Event) -> None:
-        views = await see(self._address, needs_slots=False, needs_all=False)
-        if any(view.plain for view in views.values()):
-            raise Failed("cluster mode is disabled here, so there is one shard: see grapevine enable-cluster")
-        nodes = nodes_of(dict(enumerate(views[at] for at in sorted(views))), {})
-        wanted = [node for node in nodes if node.slots or (self._use_empty and not node.primary_id)]
-        owned = {node.id: node.slots for node in nodes if node.slots}
-        shape = next((view.shape for view in views.values() if view.shape is not None), None)
-        if shape is not None and len(wanted) > max(shape.shards, len(owned)):
-            raise Failed(
-                f"--use-empty would make {len(wanted)} shards, and the cluster would return to its"
-                f" wanted shape of {shape.shards}. Use grapevine scale --shards N, or send CLUSTER SHAPE NONE"
-            )
-        primaries, measure = [view.address for view in views.values() if view.owned], MEASURES[self._by]
-        weights = await slot_weights(primaries, measure) if measure else None
-        moves = plan_moves(owned, [node.id for node in wanted], weights)
-        if not moves:
-            self._screen.note(f"all {len(wanted)} shards are already balanced")
-            return
-        check_versions(moves, views)
-        check_copies(missed_replicas(views.values(), moves))
-        show_moves(self._screen, nodes, moves, views)
-        if warning := await room_warning(nodes, moves, views.values()):
-            self._screen.note(warning)
-            if not await is_accepted(self._screen, (), stop, has_warned=True):
-                raise Interrupted
-        if not self._dry_run:
-            await move_slots(moves, {view.id: at for at, view in views.items()}, self._screen, stop)
-            self._screen.note(f"all {len(wanted)} shards are balanced")
-
-
-async def room_warning(
-    nodes: Sequence[PlannedNode], moves: Sequence[Move], views: Collection[NodeView]
-) -> str:
-    """Says which shards will evict or refuse keys after these moves; '' if all have room."""
-    has_quotas = any(usage.maxmemory for view in views for _, usage in node_usage(view.info))
-    if not has_quotas and not any(view.data_bytes_max for view in views):
-        return ""
-    sources = {move.source for move in moves}
-    slot_bytes = await slot_sizes([view.address for view in views if view.id in sources])
-    found = shortages(nodes, moves, views, slot_bytes)
-    limit = "maxmemory or the quota" if has_quotas else "maxmemory"
-    return f"warning: {some(found)}. To keep all keys, raise {limit} first" if found else ""
-
-
-async def see(
-    address: Address, *, needs_slots: bool = True, needs_all: bool = True
-) -> dict[Address, NodeView]:
-    """The views of all members of a healthy cluster.
-
-    Args:
-        needs_slots: a primary without slots also counts as a problem.
-        needs_all: a dead replica also counts as a problem. So does a former primary that was replaced.
-    Raises:
-        Failed: no member answers, or the cluster is unhealthy. No slots should move then.
-    """
-    first, seen = await discover(address)
-    if isinstance(first, str):
-        raise Failed(explain_no_answer(address, first))
-    views = {at: view for at, view in seen.items() if isinstance(view, NodeView)}
-    dead = [] if needs_all else dead_nodes(views.values())
-    spared = {line.address for line in dead if line.primary_id}
-    judged = {at: view for at, view in seen.items() if at not in spared}
-    troubles = find_troubles(judged, STATUS if needs_slots else SPARES_ALLOWED)
-    troubles += [
-        f"{line.address} is down and may have keys that no other node has: bring it back"
-        + ("" if line.slots else f", or give them up with CLUSTER FORGET {line.id}")
-        for line in dead
-        if not line.primary_id
-    ]
-    if troubles:
-        raise Failed(f"the cluster is not healthy, so nothing is moved: {'; '.join(troubles)}")
-    return views
-
-
-def show_moves(
-    screen: Screen, nodes: Sequence[PlannedNode], moves: Sequence[Move], views: Mapping[Address, NodeView]
-) -> None:
-    """Prints the planned moves, with an estimate of their keys."""
-    names = {node.id: node.name for node in nodes}
-    owned = {node.id: len(node.slots) for node in nodes}
-    keys = {view.id: view.keys for view in views.values()}
-    rows = []
-    for move in moves:
-        ranges = slot_ranges(move.slots)
-        ranges_text = slot_text(ranges[:RANGES_SHOWN]) + (" ..." if len(ranges) > RANGES_SHOWN else "")
-        about = keys.get(move.source, 0) * len(move.slots) // max(1, owned[move.source])
-        rows.append((names[move.source], names[move.target], str(len(move.slots)), str(about), ranges_text))
-    screen.rows(("from", "to", "slots", "keys (about)", "which"), rows)
-
-
-def check_copies(missed: Sequence[str]) -> None:
-    """Raises Failed if `missed_replicas` found any."""
-    if missed:
-        raise Failed(
-            f"slots would move to a shard that lacks a replica, so nothing is moved: bring {some(missed)}"
-            " back, or replace it first"
-        )
-
-
-def check_versions(moves: Sequence[Move], views: Mapping[Address, NodeView]) -> None:
-    """
-    Raises:
-        Failed: a node of one of these shards is too old for slot migration.
-    """
-    shards = {each for move in moves for each in (move.source, move.target)}
-    old = [
-        f"{view.address} runs {view.version}"
-        for view in views.values()
-        if not shards.isdisjoint((view.id, view.primary_id)) and not takes_moving_slots(view.version)
-    ]
-    if old:
-        raise Failed(
-            f"slots cannot move while nodes run an older version ({', '.join(old)}): upgrade them first,"
-            " replicas before primaries"
-        )

@@ -23,7 +23,7 @@ from client.inspection.problems import ProblemKind
 from client.inspection.survivors import Survey, survey_members
 from client.resp import ErrorReply
 from client.topology import Address
-from deploy.commands.access import add_access
+from deploy.access_options import add_access
 from deploy.commands.target import named_member
 from gossip.messages import ID_BYTES
 from gossip.recovery_plan import (

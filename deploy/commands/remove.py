@@ -23,13 +23,9 @@ from client.inspection.node_view import NodeView, call_as_tool, observe_all
 from client.resp import ErrorReply
 from client.slot_moves import Interrupted, is_moving, repeated_failure
 from client.topology import Address
+from deploy.access_options import add_access
 from deploy.advice.harms import harms_of
 from deploy.backups.hand_over import hand_over_backups
-from deploy.commands.access import add_access
-from deploy.commands.consent import is_accepted
-from deploy.commands.placement import repair_placement
-from deploy.commands.rebalance import room_warning
-from deploy.commands.scale_remote import MORE, SHAPE_TIMEOUT_MS
 from deploy.commands.target import any_member
 from deploy.local.interrupts import until_interrupted
 from deploy.local.reshaping import foresee, shape_of
@@ -37,7 +33,11 @@ from deploy.machines.failovers import fail_over, spread_primaries
 from deploy.machines.primaries import failovers_to_drain
 from deploy.machines.roles import planned_nodes
 from deploy.machines.survey import Survey, survey_when_ready
+from deploy.operations.consent import is_accepted
+from deploy.operations.placement import repair_placement
+from deploy.operations.rebalancing import room_warning
 from deploy.operations.rolling import HEALTHY_S, POLL_S, is_loading
+from deploy.operations.scale_remote import MORE, SHAPE_TIMEOUT_MS
 from gossip.shape import Shape, ShapeError
 from node.version import is_at_least
 

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import argparse
+import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from deploy.commands.access import add_access
+from deploy.access_options import add_access
 from deploy.commands.common_options import BadOptions, add_directory
-from deploy.commands.restart_local import restart
-from deploy.commands.restart_remote import restart_remote
 from deploy.commands.target import given_address, is_remote, keep_login_for_directory
+from deploy.operations.restart_local import restart
+from deploy.operations.restart_remote import restart_remote
 
 if TYPE_CHECKING:
     from deploy.commands.screen import Screen
@@ -44,9 +45,9 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
     if is_remote(options):
         if options.config or options.settings:
             raise BadOptions("--config and --set need --dir: with --url, change each process's file first")
-        return restart_remote(
-            given_address(options), options.program, screen, force=options.force, dry_run=options.dry_run
-        )
+        address = given_address(options)
+        words = () if options.program is None else _split(options.program)
+        return restart_remote(address, words, screen, force=options.force, dry_run=options.dry_run)
     if options.program is not None:
         raise BadOptions("--exec needs --url: the launcher restarts a local cluster by itself")
     directory = options.directory.absolute()
@@ -59,3 +60,13 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
         dry_run=options.dry_run,
         accepts=screen.accepts,
     )
+
+
+def _split(program: str) -> list[str]:
+    try:
+        words = shlex.split(program)
+    except ValueError as error:
+        raise BadOptions(f"--exec: {error}") from None
+    if "{host}" not in program and "{port}" not in program:
+        raise BadOptions("--exec: the command must restart one process; name it with {host} and {port}")
+    return words

@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import argparse
-from typing import TYPE_CHECKING
+import re
+from typing import TYPE_CHECKING, Final
 
-from deploy.commands.access import add_access
-from deploy.commands.autoscale import AutoscaleOptions, autoscale, parse_bounds
+from deploy.access_options import add_access
 from deploy.commands.common_options import BadOptions, add_directory
-from deploy.commands.scale_local import scale
-from deploy.commands.scale_memcached import has_memcached_nodes, scale_nodes
-from deploy.commands.scale_remote import want
 from deploy.commands.target import given_address, is_remote, keep_login_for_directory
+from deploy.operations.autoscaling import Bounds
+from deploy.operations.scale_auto import MEGABYTE, AutoscaleOptions, autoscale
+from deploy.operations.scale_local import scale
+from deploy.operations.scale_memcached import has_memcached_nodes, scale_nodes
+from deploy.operations.scale_remote import want
 
 if TYPE_CHECKING:
     from deploy.commands.screen import Screen
+
+SIZES: Final = {"": 1, "k": 1 << 10, "m": 1 << 20, "g": 1 << 30, "t": 1 << 40}
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -110,3 +114,20 @@ def _autoscale(options: argparse.Namespace, screen: Screen) -> int:
     except ValueError as error:
         raise BadOptions(str(error), 2) from None
     return autoscale(options.directory.absolute(), requested, screen, dry_run=options.dry_run)
+
+
+def parse_bounds(text: str) -> Bounds:
+    """Parses percentages (`30-75`) or sizes (`1gb-3gb`). Sizes are converted to MB.
+
+    Raises:
+        ValueError: it is neither.
+    """
+    found = re.fullmatch(r"(\d+)(?:([kmgt]?)b)?-(\d+)(?:([kmgt]?)b)?", text.lower().replace("%", ""))
+    if found is None or (found[2] is None) != (found[4] is None):
+        raise ValueError(
+            f"{text!r} is neither a percent range, such as 30-75, nor a size range, such as 1gb-3gb"
+        )
+    low, high = int(found[1]), int(found[3])
+    if found[2] is None:
+        return Bounds(low, high)
+    return Bounds(low * SIZES[found[2]] / MEGABYTE, high * SIZES[found[4]] / MEGABYTE, " MB")

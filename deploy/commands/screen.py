@@ -128,11 +128,11 @@ class Screen:
         """Prints a warning on standard error, so that it cannot get into a script's input."""
         self._errors.say(f"[yellow]warning:[/yellow] {escape(text)}")
 
-    def accepts(self, harms: Sequence[str]) -> bool:
+    def accepts(self, warnings: Sequence[str]) -> bool:
         """Warns of what a change will do, and then calls `goes_on`."""
-        for text in harms:
+        for text in warnings:
             self.warn(text)
-        return not harms or self.goes_on()
+        return not warnings or self.goes_on()
 
     def goes_on(self) -> bool:
         """After a warning: asks a person at a terminal, if `asks` is set. A script always goes on."""

@@ -27,8 +27,8 @@ from client.login import present_login
 from client.tls import present_tls
 from client.topology import Address
 from client.units import percent, size
+from deploy.access_options import add_access
 from deploy.advice.compression import compression_in_use
-from deploy.commands.access import add_access
 from deploy.commands.follow_progress import show_progress
 from deploy.commands.target import any_member, is_here
 from deploy.following.follower import FollowProgress, read_progress

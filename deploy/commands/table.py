@@ -42,7 +42,7 @@ GROUPS: Final = {
         Command(
             "setup",
             "write the files for a cluster on several machines, or a Compose file",
-            "deploy.commands.setup_machines",
+            "deploy.commands.setup",
             changes=True,
         ),
     ),
@@ -118,7 +118,7 @@ GROUPS: Final = {
         Command(
             "enable-cluster",
             "enable cluster mode on a running replication group, so that you can add shards",
-            "deploy.commands.cluster_mode",
+            "deploy.commands.enable_cluster",
             talks=True,
             changes=True,
         ),

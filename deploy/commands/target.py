@@ -12,9 +12,10 @@ import trio
 from client.inspection.discovery import BUSY_TIMEOUT_MS
 from client.inspection.node_view import NodeView, observe_all
 from client.topology import Address
-from deploy.commands.access import enter, enter_directory, keep_login
-from deploy.commands.common_options import DIRECTORY, PASSWORD_WARNING, BadOptions
+from deploy.access_options import PASSWORD_WARNING, enter, enter_directory
+from deploy.commands.common_options import DIRECTORY, BadOptions
 from deploy.local.member_to_ask import member_to_ask
+from deploy.local.own_login import keep_login
 from deploy.local.ports import cluster_directory
 
 

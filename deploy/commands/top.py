@@ -15,9 +15,9 @@ from client.inspection.discovery import explain_no_answer, members_at
 from client.text import many
 from client.topology import Address
 from client.units import percent, size
+from deploy.access_options import add_access
 from deploy.activity.polls import poll, sample_keys
 from deploy.activity.rates import Activity, ClientRates, UserRates, activity_between
-from deploy.commands.access import add_access
 from deploy.commands.board import Board, Ranking
 from deploy.commands.common_options import whole_number
 from deploy.commands.screen import Screen

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import argparse
+import sys
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from deploy.commands.access import port
+from deploy.access_options import port
 from deploy.commands.backup_options import location
-from deploy.commands.common_options import DIRECTORY, whole_number
+from deploy.commands.common_options import DIRECTORY, BadOptions, whole_number
 
 if TYPE_CHECKING:
     from deploy.commands.screen import Screen
@@ -143,6 +145,58 @@ def _zones(text: str) -> tuple[str, ...]:
 
 def run(options: argparse.Namespace, screen: Screen) -> int:
     # The launcher takes much longer to import than all that --help needs.
-    from deploy.commands.up_start import start  # noqa: PLC0415
+    from client.topology import EndpointPorts
+    from deploy.local.wanted_cluster import UpOptions
+    from deploy.operations.starting import up
 
-    return start(options, screen)
+    how = f"grapevine down --dir {options.directory}" if options.detach else "Ctrl-C"
+    screen.farewell = f"stop it  {how}"
+    screen.directory = options.directory
+
+    said = _settings_in_file(options) if options.config else ()
+    directory: Path = options.directory.absolute()
+    mode = (f"router-mode={options.router_mode}",) if options.router_mode else ()
+    requested = UpOptions(
+        directory, options.shards, options.replicas, options.port, options.router_port,
+        settings=(*said, *options.settings, *mode), zones=options.zones, restart=not options.no_restart,
+        log_bytes_max=options.log_bytes_max,
+        cluster_mode=None if options.cluster_mode is None else options.cluster_mode == "enabled",
+        endpoints=EndpointPorts(options.primary_port, options.reader_port, options.sentinel_port),
+        auth=options.auth,
+        engine=options.engine,
+        threads=options.threads,
+        memcached_port=options.memcached_port,
+        tls=options.tls,
+        encrypts=options.at_rest_encryption,
+        restore=tuple(options.restore),
+        host=options.host,
+        fork=options.fork,
+        drop_in=options.drop_in,
+        config_file=options.config,
+        dry_run=options.dry_run,
+    )  # fmt: skip
+    return up(requested, screen, detach=options.detach)
+
+
+def _settings_in_file(options: argparse.Namespace) -> Sequence[str]:
+    """Reads --config, and says where the cluster will differ from a Redis with that file."""
+    from deploy.local.drop_in import PRESET
+    from deploy.local.shared_settings import settings_of
+    from node.config.config import Config, ConfigError
+    from node.config.redis_defaults import differing_defaults
+
+    try:
+        config = Config.load(options.config, options.settings)
+        said = settings_of(config)
+    except ConfigError as error:
+        raise BadOptions(str(error)) from None
+
+    for line in differing_defaults(config, PRESET if options.drop_in else ()):
+        print(f"grapevine up: {line}", file=sys.stderr)
+    if not options.drop_in and (own := sorted(config.given & {"port", "dir"})):
+        print(
+            f"grapevine up: {' and '.join(own)} in {options.config}: ignored, because each process has"
+            " its own; use --port and --dir",
+            file=sys.stderr,
+        )
+    return said

@@ -109,8 +109,8 @@ TAKE_OVER_MS: Final = 20_000  # wait for an adopted cluster to be healthy, then 
 LOCKED_OUT_S: Final = 5  # by then, every member knows the cluster's users
 RECORD_RETRY_S: Final = 1
 SAVE_RETRY_S: Final = 2  # between two attempts to stop a primary that cannot save
-ENABLE_CLUSTER: Final = signal.SIGUSR1  # from deploy/commands/cluster_mode.py
-RESIZE: Final = signal.SIGUSR2  # from deploy/commands/scale_local.py
+ENABLE_CLUSTER: Final = signal.SIGUSR1  # from deploy/operations/cluster_mode.py
+RESIZE: Final = signal.SIGUSR2  # from deploy/operations/scale_local.py
 STRAY_S: Final = TERMINATE_MS / 1000
 
 Argv = Callable[[ClusterPlan, ProcessPlan], list[str]]

@@ -38,6 +38,25 @@ class Reporter(Protocol):
         """The cluster could not be started."""
 
 
+class InteractiveReporter(Reporter, Protocol):
+    """A reporter that can also show a plan and ask the operator whether to go on."""
+
+    def rows(self, headings: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
+        """Shows a table of texts."""
+
+    def warn(self, text: str) -> None:
+        """Shows a warning, apart from the other messages."""
+
+    def goes_on(self) -> bool:
+        """After a warning: whether the operator wants to go on. It may block."""
+
+    def accepts(self, warnings: Sequence[str]) -> bool:
+        """Shows the warnings, and calls `goes_on` if there are any."""
+
+    def quiet(self) -> None:
+        """Ends the progress line."""
+
+
 class PipeReporter:
     """Sends messages to the process that waits for the launcher, and logs those worth keeping."""
 

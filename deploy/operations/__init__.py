@@ -1,1 +1,1 @@
-"""Operations on a running cluster that the commands, the console and the manager share."""
+"""Operations on a cluster. They take typed arguments, and report through a result or a Reporter."""

@@ -24,13 +24,13 @@ from client.errors import Failed
 from client.tls import take_detour
 from client.topology import Address, BadView
 from deploy.backups.backup_files import files_with, find_source
-from deploy.commands.restore import fill
-from deploy.commands.scale_memcached import HEARD_S
-from deploy.commands.scale_remote import reach as reach_shape
+from deploy.backups.restore import fill
 from deploy.kubernetes.kubeconfig import Kubeconfig, kubeconfig_files
 from deploy.kubernetes.retry import ApiError
 from deploy.kubernetes.service_account import NoAccount, ServiceAccount
 from deploy.local.plan import MEMCACHED, ClusterPlan, memcached_nodes
+from deploy.operations.scale_memcached import HEARD_S
+from deploy.operations.scale_remote import reach as reach_shape
 from gossip.shape import Shape
 from manage.backup import RESTORED, start_anew
 from manage.kubernetes.api import POLL_S, KubernetesApi

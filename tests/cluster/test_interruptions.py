@@ -23,13 +23,15 @@ from client.inspection.node_view import observe
 from client.ports import free_ports
 from client.resp import ErrorReply
 from client.topology import Address
+from deploy.backups import backup, restore
 from deploy.backups.log_source import open_source
-from deploy.commands import backup, down, recover, restore, scale_local
-from deploy.commands.verify import read_source
+from deploy.backups.verify import read_source
+from deploy.commands import recover
 from deploy.local.adoption import find_running
 from deploy.local.processes import send_signal
 from deploy.local.record import read_record
 from deploy.local.spawn import grapevine_argv
+from deploy.operations import scale_local, shutdown
 from manage.local_platform import LocalPlatform
 from manage.steps import StepOutcome
 from node.persistence.manifest import LogManifest
@@ -212,12 +214,13 @@ def test_down_kills_no_primary_that_it_cannot_ask(group, tmp_path, monkeypatch, 
         send_signal(key, signal.SIGSTOP)
     else:
         alone.call("CONFIG", "SET", "requirepass", "new")
-    monkeypatch.setattr(down, "LAUNCHER_MS", down.LAST_MS + 14_000)  # the launcher would kill it after 12 s
-    assert down.down(tmp_path, reporter := Mock()) == 1
+    # The launcher would kill it after 12 s.
+    monkeypatch.setattr(shutdown, "LAUNCHER_MS", shutdown.LAST_MS + 14_000)
+    assert shutdown.down(tmp_path, reporter := Mock()) == 1
     assert "cannot be asked" in reporter.failed.call_args[0][0]
     assert send_signal(key, signal.SIGSTOP)
-    monkeypatch.setattr(down, "LAUNCHER_MS", down.LAST_MS)
-    assert down.down(tmp_path, reporter, force=True) == 0
+    monkeypatch.setattr(shutdown, "LAUNCHER_MS", shutdown.LAST_MS)
+    assert shutdown.down(tmp_path, reporter, force=True) == 0
     assert "is lost" in reporter.note.call_args[0][0]
 
 
@@ -247,7 +250,7 @@ def test_the_manager_stops_a_node_that_cannot_save_only_to_erase_it(group, tmp_p
 @pytest.mark.long
 def test_down_lets_a_primary_save_that_ignores_sigterm(group, tmp_path):
     alone = group("save=3600 1000", "shutdown-on-sigterm=safe")
-    assert down.down(tmp_path, Mock()) == 0
+    assert shutdown.down(tmp_path, Mock()) == 0
     alone.up()
     assert alone.call("GET", "k") == b"precious"
 

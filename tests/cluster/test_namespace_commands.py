@@ -146,7 +146,7 @@ def test_a_shard_refuses_slots_whose_protected_keys_do_not_fit(cluster, proxy) -
 
 @pytest.mark.long
 def test_a_scale_in_does_not_wait_out_a_full_shard(tmp_path, monkeypatch, capsys) -> None:
-    monkeypatch.setattr("deploy.commands.scale_local.STALL_TIMEOUT_S", 3_600)
+    monkeypatch.setattr("deploy.operations.scale_local.STALL_TIMEOUT_S", 3_600)
     settings = ("router-mode=proxy", f"maxmemory={MEMORY_BYTES}", "namespace=kept DB 0 EVICT no")
     with running_cluster(tmp_path, shards=2, settings=settings, secured=False) as full:
         fill(full.node(full.router_port), "kept:", 1_400)

@@ -12,12 +12,12 @@ import redis
 
 from chaos.faults.processes import freeze, prove, thaw
 from client.topology import Address
-from deploy.commands.backup import backup
+from deploy.backups.backup import backup
+from deploy.backups.restore import restore
+from deploy.backups.verify import verify
 from deploy.commands.recover import recover
-from deploy.commands.restore import restore
 from deploy.commands.screen import Screen
 from deploy.commands.status import status
-from deploy.commands.verify import verify
 from gossip.recovery_plan import RecoveryUnclear, plan_recovery
 from gossip.slots import slot_of
 from gossip.state import STATE_FILE, decode_state

@@ -9,9 +9,9 @@ from client.ports import free_ports
 from client.topology import Address
 from console import scaling
 from deploy.commands import fit_check
-from deploy.commands.scale_local import scale_until
 from deploy.commands.screen import Screen
 from deploy.kubernetes import fit
+from deploy.operations.scale_local import scale_until
 from tests.cluster.group import running_group
 from tests.cluster.local import running_cluster
 

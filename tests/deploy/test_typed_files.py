@@ -6,7 +6,7 @@ import os
 import pytest
 import trio
 
-from deploy.commands.access import password_file
+from deploy.access_options import password_file
 from deploy.kubernetes import pod
 from deploy.local.password import read_password, write_process_config
 from deploy.local.plan import ClusterPlan

@@ -11,8 +11,8 @@ from client.inspection.node_view import observe_all
 from client.resp import ErrorReply
 from deploy.advice import harms
 from deploy.advice.harms import harms_of, harms_of_files, present_harms
-from deploy.commands.consent import is_accepted
 from deploy.commands.screen import Screen
+from deploy.operations.consent import is_accepted
 from deploy.operations.namespaces import quota_harms
 from node.config.namespace_definitions import Definition
 from tests.support.in_process import start_node

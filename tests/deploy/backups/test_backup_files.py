@@ -9,7 +9,7 @@ import pytest
 
 from client.errors import Failed
 from deploy.backups.backup_files import check_sum, find_source
-from deploy.commands.verify import verify
+from deploy.backups.verify import verify
 from node.backups.manifest import MANIFEST
 from tests.deploy.backups.parts import Progress, partial
 from tests.node.persistence.bad_disks import small_disk

@@ -19,9 +19,9 @@ import pytest
 import trio
 
 from client.errors import Failed
-from deploy.commands.backup import backup
-from deploy.commands.backups import copy
-from deploy.commands.verify import verify
+from deploy.backups.backup import backup
+from deploy.backups.kept_backups import copy
+from deploy.backups.verify import verify
 from manage.backup import back_up
 from manage.state import ManagerState, ManagerStateError, encode, load, save
 from node.backups.local_backup import make_kept

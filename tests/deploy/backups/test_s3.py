@@ -22,11 +22,12 @@ from botocore.retries.standard import ExponentialBackoff
 
 from client.connection import Connection
 from client.errors import Failed
+from deploy.backups.backup import save
 from deploy.backups.backup_files import files_with, find_source
-from deploy.commands.backup import save
-from deploy.commands.backups import copy, stored_listing
-from deploy.commands.restore import fill
-from deploy.commands.verify import verify
+from deploy.backups.kept_backups import copy
+from deploy.backups.restore import fill
+from deploy.backups.verify import verify
+from deploy.commands.backups import stored_listing
 from manage import buckets
 from manage.settings import ManagerSettings
 from manage.wire.faults import Fault

@@ -6,9 +6,9 @@ import pytest
 
 from client.errors import Failed
 from client.login import Login, log_in_as
+from deploy.backups.backup import save
 from deploy.backups.backup_files import find_source
 from deploy.backups.users_and_settings import apply_state, missing_state, name_left_out
-from deploy.commands.backup import save
 from node.backups.cluster_state import ClusterState
 from tests.node.follow.clusters import start_ours
 from tests.support.in_process import call, pipeline, start_node

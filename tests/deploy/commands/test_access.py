@@ -8,8 +8,8 @@ import pytest
 
 from client import login, tls
 from client.topology import Address
+from deploy.access_options import Url, add_access, enter, url
 from deploy.cli import main
-from deploy.commands.access import Url, add_access, enter, url
 
 
 def test_a_url_gives_address_credentials_and_tls() -> None:

@@ -9,8 +9,8 @@ import pytest
 import redis
 import trio
 
+from deploy import access_options
 from deploy.cli import main
-from deploy.commands import access
 from deploy.following.footprint import measure
 from deploy.following.side import Side, survey
 from deploy.following.traffic import Traffic
@@ -82,7 +82,7 @@ def check(monkeypatch, capsys):
         return [" ".join(line.split()) for line in capsys.readouterr().out.splitlines()]
 
     with vacant_port() as port:
-        monkeypatch.setattr(access, "PORT", port)
+        monkeypatch.setattr(access_options, "PORT", port)
         yield run
 
 

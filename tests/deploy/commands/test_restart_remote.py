@@ -8,7 +8,7 @@ from client.errors import Failed
 from client.ports import free_port
 from client.topology import Address
 from deploy.cli import main
-from deploy.commands import restart_remote
+from deploy.operations import restart_remote
 
 
 @pytest.mark.parametrize(

@@ -14,10 +14,10 @@ import trio
 from client.errors import Failed
 from client.resp import ErrorReply
 from client.topology import Address
+from deploy.backups import restore as module
+from deploy.backups.backup import save
 from deploy.backups.backup_files import BackupSource, SnapshotFile, find_source
-from deploy.commands import restore as module
-from deploy.commands.backup import save
-from deploy.commands.restore import fill, restore
+from deploy.backups.restore import fill, restore
 from node.backups.primaries import open_all
 from node.snapshots.disk import Files
 from tests.support.in_process import HANG_UP, call, pipeline, start_node, start_scripted

@@ -12,8 +12,8 @@ import trio
 
 from client.call import call_ok, connect
 from client.connection import NoAnswer
-from deploy.commands.backup import save
-from deploy.commands.restore import RestoreWish, restore
+from deploy.backups.backup import save
+from deploy.backups.restore import RestoreWish, restore
 from node.backups.cluster_state import ClusterState
 from node.backups.restore_order import RestoreOrder
 from node.engine.data.active_expiry import expire_keys

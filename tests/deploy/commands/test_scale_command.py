@@ -11,13 +11,13 @@ from client.errors import Failed
 from client.ports import free_ports
 from client.topology import Address
 from deploy.cli import main
-from deploy.commands.scale_local import _Scaling, ports_for_new_nodes, resize
-from deploy.commands.scale_memcached import _announce_nodes
 from deploy.local.certificates import make_certificates
 from deploy.local.plan import ClusterPlan
 from deploy.local.processes import identify
 from deploy.local.record import ClusterRecord, read_record, write_record
 from deploy.local.reshaping import shape_of
+from deploy.operations.scale_local import _Scaling, ports_for_new_nodes, resize
+from deploy.operations.scale_memcached import _announce_nodes
 from gossip.shape import Shape
 from tests.cluster.local import grapevine, running_cluster
 from tests.support.in_process import call, start_node
@@ -80,7 +80,7 @@ def test_a_node_without_a_role_gets_one(tmp_path):
 def test_scaling_gives_up_on_a_node_that_cannot_be_forgotten(tmp_path, capsys, monkeypatch):
     with running_cluster(tmp_path, shards=1, replicas=1, secured=False) as cluster:
         cluster.node(cluster.port).execute_command("ACL", "SETUSER", "default", "-cluster|forget")
-        monkeypatch.setattr("deploy.commands.scale_local.STALL_TIMEOUT_S", 8)
+        monkeypatch.setattr("deploy.operations.scale_local.STALL_TIMEOUT_S", 8)
         assert main(["scale", "--replicas", "0", "--dir", str(tmp_path)]) == 1
         assert "NOPERM" in capsys.readouterr().err
 
@@ -116,7 +116,7 @@ def test_a_new_memcached_node_avoids_a_taken_http_port(tmp_path, capsys):
     ],
 )
 def test_an_option_that_cannot_apply_is_reported(tmp_path, capsys, monkeypatch, words, status, text):
-    monkeypatch.setattr("deploy.commands.scale_remote.START_S", 0)
+    monkeypatch.setattr("deploy.operations.scale_remote.START_S", 0)
     port = free_ports(2)[0]
     assert main([*memcached_record(tmp_path, port), *words.format(port=port).split()]) == status
     assert text.format(port=port) in "".join(capsys.readouterr())

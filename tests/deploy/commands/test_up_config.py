@@ -25,7 +25,8 @@ def test_up_applies_a_config_file_to_all_processes(
 ) -> None:
     seen = []
     monkeypatch.setattr(
-        "deploy.commands.up_start.up", lambda requested, _screen, detach: seen.append(requested.settings) or 0
+        "deploy.operations.starting.up",
+        lambda requested, _screen, detach: seen.append(requested.settings) or 0,
     )
     file = tmp_path / "redis.conf"
     file.write_text("rdma-port 1\nport 6379\ndaemonize yes\ntimeout 5\n")

@@ -8,8 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from deploy.commands.autoscale import AutoscaleOptions, parse_bounds
+from deploy.commands.scale import parse_bounds
 from deploy.operations.autoscaling import Autoscaler, Bounds, Decision, ScalingPolicy
+from deploy.operations.scale_auto import AutoscaleOptions
 
 STEP_MS = 1_000
 GROW_MS, SHRINK_MS, COOL_DOWN_MS = 5_000, 20_000, 30_000

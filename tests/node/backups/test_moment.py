@@ -122,7 +122,7 @@ class Writer:
 
 
 class Coordinator:
-    """Gives the orders of deploy/commands/backup.py, over a network that takes its time; it may die on the
+    """Gives the orders of deploy/backups/backup.py, over a network that takes its time; it may die on the
     way."""
 
     def __init__(self, world: World, shards: list[Shard], dies_ms: int | None) -> None:

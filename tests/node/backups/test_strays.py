@@ -6,9 +6,9 @@ from unittest.mock import Mock
 import pytest
 
 from client.topology import Address
+from deploy.backups.backup import save
 from deploy.backups.backup_files import find_source
-from deploy.commands.backup import save
-from deploy.commands.restore import fill
+from deploy.backups.restore import fill
 from gossip.slots import slot_of
 from node.backups.manifest import MANIFEST, ShardFile
 from node.backups.strays import judge_strays, stray_facts

@@ -10,10 +10,10 @@ from unittest.mock import Mock
 import pytest
 
 from client.call import call_ok
+from deploy.backups.backup import save
 from deploy.backups.backup_files import find_source
 from deploy.backups.decoding import exported
-from deploy.commands.backup import save
-from deploy.commands.restore import fill
+from deploy.backups.restore import fill
 from node.follow.names import Names
 from node.follow.positions import Copied, LastCheckpoint, Positions
 from tests.node.follow.clusters import Peer, run, until_reply

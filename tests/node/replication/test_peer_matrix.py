@@ -15,7 +15,7 @@ import trio
 from client.ports import free_port
 from client.resp import ErrorReply, Reply
 from client.topology import Address
-from deploy.commands.restore import restore
+from deploy.backups.restore import restore
 from node.engine.data.audit import audit
 from node.engine.data.digest import digest
 from node.engine.data.keyspace import Keyspace

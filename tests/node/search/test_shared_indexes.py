@@ -11,7 +11,7 @@ import trio
 from client.call import connect
 from client.topology import Address
 from deploy.backups.backup_files import files_with, find_source
-from deploy.commands.restore import fill
+from deploy.backups.restore import fill
 from gossip.slots import slot_of
 from node.engine.requests.reply import CommandError
 from node.monitoring.metrics import metrics

@@ -9,7 +9,7 @@ import pytest
 from client.errors import Failed
 from client.inspection.node_view import NodeView, parse_view
 from client.topology import Address
-from deploy.commands.rebalance import check_versions
+from deploy.operations.rebalancing import check_versions
 from gossip.topology import MemberView, ShardView, Topology
 from gossip.votes import VoterSet
 from node.slots.move_rules import too_old

@@ -23,20 +23,19 @@ from client.slot_moves import Interrupted
 from client.topology import Address, BadView
 from deploy.advice.harms import harms_of
 from deploy.backups.hand_over import hand_over_backups
-from deploy.commands.consent import is_accepted
-from deploy.commands.placement import repair_placement, replace_replica
-from deploy.commands.rebalance import check_copies, room_warning, see
-from deploy.commands.scale_first import form, wait_for_nodes
 from deploy.following.way_back import harms_of_more_shards
 from deploy.local.interrupts import until_interrupted
 from deploy.local.reshaping import dead_nodes, foresee, missed_replicas, nodes_of, shape_of
 from deploy.machines.roles import next_trade, planned_nodes
+from deploy.operations.consent import is_accepted
+from deploy.operations.placement import repair_placement, replace_replica
+from deploy.operations.rebalancing import check_copies, room_warning, see
 from deploy.operations.rolling import wait_healthy
+from deploy.operations.scale_first import form, wait_for_nodes
 from gossip.shape import Shape, ShapeError
 
 if TYPE_CHECKING:
-    from deploy.commands.screen import Screen
-    from deploy.local.report import Reporter
+    from deploy.local.report import InteractiveReporter, Reporter
 
 SHAPE_TIMEOUT_MS: Final = 15_000  # the node waits for a vote, or is busy moving slots
 POLL_INTERVAL_S: Final = 0.3
@@ -47,18 +46,25 @@ CALM_S: Final = 3.0  # after a shape change, pods need a moment to offer to leav
 MORE: Final = "needed"  # the last word of the to-do text when only nodes are missing
 
 
-def want(address: Address, shards: int | None, replicas: int | None, screen: Screen, *, dry_run: bool) -> int:
+def want(
+    address: Address,
+    shards: int | None,
+    replicas: int | None,
+    reporter: InteractiveReporter,
+    *,
+    dry_run: bool,
+) -> int:
     """Returns 0 when the cluster has that shape, and 1 if it fails or lacks nodes.
 
     None for `shards` or `replicas` keeps the current number.
     """
     try:
-        return trio.run(until_interrupted, partial(_want, address, shards, replicas, screen, dry_run))
+        return trio.run(until_interrupted, partial(_want, address, shards, replicas, reporter, dry_run))
     except Interrupted:
-        screen.note("interrupted: the cluster is consistent. Run the same command to resume")
+        reporter.note("interrupted: the cluster is consistent. Run the same command to resume")
         return 130
     except (Failed, ShapeError, NotConnected, ConnectionLost, BadView) as error:
-        screen.failed(str(error))
+        reporter.failed(str(error))
         return 1
 
 
@@ -66,24 +72,24 @@ async def _want(
     address: Address,
     shards: int | None,
     replicas: int | None,
-    screen: Screen,
+    reporter: InteractiveReporter,
     dry_run: bool,
     stop: trio.Event,
 ) -> int:
-    joined = [await _first_view(address, screen)]
+    joined = [await _first_view(address, reporter)]
     if joined[0].cluster and not joined[0].ranges:
         if shards is None:
             raise Failed("these members have no slots yet: form a cluster with --shards N --replicas N")
         shape = Shape(shards, FIRST_REPLICAS if replicas is None else replicas)
-        joined = await wait_for_nodes(address, shape, screen, stop)
+        joined = await wait_for_nodes(address, shape, reporter, stop)
         if stop.is_set():
             return 130
     if joined[0].cluster and not any(view.ranges for view in joined):
-        await form(joined, shape, screen, dry_run=dry_run)
+        await form(joined, shape, reporter, dry_run=dry_run)
         if dry_run:
             return 0
     else:
-        await _wait_for_syncs(address, screen, stop)
+        await _wait_for_syncs(address, reporter, stop)
         if stop.is_set():
             return 130
         views = list((await see(address, needs_slots=False, needs_all=False)).values())
@@ -94,26 +100,26 @@ async def _want(
         nodes, moves = foresee(nodes_of(dict(enumerate(sorted(views, key=_by_port))), {}), shape)
         if dead := dead_nodes(views):
             check_copies(missed_replicas(views, moves, shape.replicas))
-        screen.note(f"from {there} to {shape}")
+        reporter.note(f"from {there} to {shape}")
         if warning := await room_warning(nodes, moves, views):
-            screen.note(warning)
+            reporter.note(warning)
         for line in dead:
-            screen.note(f"{line.address} is down, so it does not count")
+            reporter.note(f"{line.address} is down, so it does not count")
         members = {view.address: view for view in views}
         harms = await harms_of(members, {}, replicas=shape.replicas)
         harms += harms_of_more_shards(members, shape.shards)
-        if not await is_accepted(screen, harms, stop, has_warned=bool(warning)):
+        if not await is_accepted(reporter, harms, stop, has_warned=bool(warning)):
             return 1
         if dry_run:
             if shape == there:  # else the roles are not known yet
-                await repair_placement(address, screen, stop, dry_run=True)
+                await repair_placement(address, reporter, stop, dry_run=True)
             return 0
         if not dead:
-            await _spread(views, shape, screen, stop)
-    status = await reach(address, shape, screen, stop)
+            await _spread(views, shape, reporter, stop)
+    status = await reach(address, shape, reporter, stop)
     if status == 0:
-        await _prepare_surplus(address, shape, screen)
-        await repair_placement(address, screen, stop, dry_run=False)
+        await _prepare_surplus(address, shape, reporter)
+        await repair_placement(address, reporter, stop, dry_run=False)
     return status
 
 

@@ -1,4 +1,4 @@
-"""`grapevine setup`: writes what each machine of a cluster needs, or a Compose file for one host.
+"""Writes the directory of `grapevine setup`: what each machine needs, or a Compose file for one host.
 
     DIR/setup.json, shared.conf     the options so far, and the user's parameters
     DIR/environment                 optional: the nodes' environment variables
@@ -11,7 +11,6 @@ Each run keeps the secrets, the certificates and the earlier options, and writes
 
 from __future__ import annotations
 
-import argparse
 import json
 import re
 import shlex
@@ -19,14 +18,13 @@ import shutil
 import socket
 import zipfile
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass, fields, replace
+from dataclasses import asdict, dataclass, replace
 from ipaddress import ip_address
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from client.login import MEMBER_PASSWORD_FILE
 from client.ports import BUS_OFFSET
-from deploy.commands.access import port
 from deploy.local.certificates import make_authority
 from deploy.local.drop_in import is_drop_in, preset_beside, require_drop_in
 from deploy.local.password import empty_password_notice, make_password, password_file, read_password
@@ -52,7 +50,6 @@ from node.config.config_file import ConfigFile, UnreadableFile, read_typed, repl
 from router.proxy.config_set import conflict_of
 
 if TYPE_CHECKING:
-    from deploy.commands.screen import Screen
     from deploy.local.report import Reporter
 
 DEPLOY: Final = Path(__file__).parents[1]
@@ -63,57 +60,6 @@ SHARED_FILE: Final = "shared.conf"
 ENVIRONMENT_FILE: Final = "environment"
 WHEELS: Final = "grapevine_cache-*.whl"
 ZONES_MIN: Final = 3  # with fewer, one zone holds a majority of the voters
-
-
-def add_options(parser: argparse.ArgumentParser) -> None:
-    parser.description = (
-        "Writes a directory for each machine, with configuration files, a password, TLS certificates, a"
-        " gossip key, systemd units and a script that installs them. It changes no machine. A later run"
-        " keeps the secrets, the machines and the options. See docs/operate/several-machines.md."
-    )
-    parser.add_argument(
-        "hosts", nargs="*", metavar="HOST[=ZONE]",
-        help="machines to add, by name or IP address (default zone: one for each machine)",
-    )  # fmt: skip
-    parser.add_argument(
-        "--dir", type=Path, default=Path("cluster"), metavar="DIR", dest="directory",
-        help="directory for the files; keep it, and keep it secret (default: %(default)s)",
-    )  # fmt: skip
-    parser.add_argument(
-        "--drop-in", action="store_true",
-        help="replace one Redis: any client works at the routers' port, with Redis's defaults for snapshots"
-        " and eviction",
-    )  # fmt: skip
-    parser.add_argument("--dr", action="store_true", dest="dry_run", help=argparse.SUPPRESS)  # abbreviated
-    parser.add_argument("--d", type=Path, dest="directory", help=argparse.SUPPRESS)  # abbreviated
-    parser.add_argument("--wheel", type=Path, metavar="FILE", help="the wheel to install on the machines")
-    parser.add_argument(
-        "--set", action="append", default=[], metavar="NAME=VALUE", dest="settings",
-        help="set a parameter for all processes; it is kept in DIR/shared.conf",
-    )  # fmt: skip
-    parser.add_argument(
-        "--nodes", type=int, metavar="N", help="nodes on each machine (default: 2; with --compose, 6 in all)"
-    )
-    parser.add_argument("--port", type=port, metavar="P", help="port of the first node (default: 7000)")
-    parser.add_argument("--router-port", type=port, metavar="P", help="port of the routers (default: 6379)")
-    parser.add_argument("--r", type=port, dest="router_port", help=argparse.SUPPRESS)  # an abbreviation
-    parser.add_argument(
-        "--tls-name", action="append", metavar="NAME", dest="tls_names",
-        help="a DNS name or IP address that leads clients to any machine; all certificates get it",
-    )  # fmt: skip
-    parser.add_argument("--renew", action="store_true", help="renew the generated certificates and their CA")
-    parser.add_argument(
-        "--without", action="append", default=[], metavar="HOST", help="drop a machine from the files"
-    )
-    parser.add_argument(
-        "--compose", action="store_true", help="write a Compose file for containers on one host instead"
-    )
-    parser.add_argument("--subnet", metavar="CIDR", help="the containers' network (default: 172.30.77.0/24)")
-
-
-def run(options: argparse.Namespace, screen: Screen) -> int:
-    wanted = SetupOptions(**{each.name: getattr(options, each.name) for each in fields(SetupOptions)})
-    return setup(wanted, screen, dry_run=options.dry_run)
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""`grapevine enable-cluster`: turns a replication group into a one-shard cluster without downtime.
+"""Turns a replication group into a one-shard cluster without downtime.
 
 Nodes with and without cluster mode work together, so a rolling restart is enough: replicas first, then the
 primary after a planned failover. Each step first checks for data that a cluster cannot hold.
@@ -6,7 +6,6 @@ primary after a planned failover. Each step first checks for data that a cluster
 
 from __future__ import annotations
 
-import argparse
 from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -19,17 +18,14 @@ from client.errors import Failed
 from client.inspection.node_view import NodeView
 from client.resp import ErrorReply, Reply
 from client.topology import Address, BadView, parse_info
-from deploy.commands.common_options import add_directory
-from deploy.commands.restart_local import LAUNCHER_S, RollingRestart
-from deploy.commands.scale_local import scaling_alone
-from deploy.commands.target import local_directory
 from deploy.local.launcher import ENABLE_CLUSTER
 from deploy.local.processes import send_signal
 from deploy.local.record import ClusterRecord, RecordError
+from deploy.operations.restart_local import LAUNCHER_S, RollingRestart
+from deploy.operations.scale_local import scaling_alone
 from node.config.config import ConfigError
 
 if TYPE_CHECKING:
-    from deploy.commands.screen import Screen
     from deploy.local.report import Reporter
 
 POLL_INTERVAL_S: Final = 0.2
@@ -41,21 +37,6 @@ CHANGES: Final = (
     "  together need a common part in braces: {user:1}:name, {user:1}:mail",
     "the ports for plain clients keep working while there is one shard. Each node restarts once",
 )
-
-
-def add_options(parser: argparse.ArgumentParser) -> None:
-    add_directory(parser)
-    parser.add_argument("--yes", action="store_true", help="apply the change (default: only describe it)")
-    parser.add_argument(
-        "--force",
-        action="store_true",
-        help="also restart a primary without a replica or files, and lose its data",
-    )
-
-
-def run(options: argparse.Namespace, screen: Screen) -> int:
-    agreed = options.yes and not options.dry_run
-    return enable_cluster(local_directory(options), screen, agreed=agreed, force=options.force)
 
 
 def enable_cluster(directory: Path, reporter: Reporter, *, agreed: bool, force: bool = False) -> int:

@@ -17,8 +17,7 @@ from client.call import call
 from client.connection import NoAnswer
 from client.errors import Failed
 from client.resp import ErrorReply
-from deploy.commands.access import enter_own
-from deploy.commands.scale_local import ports_for_new_nodes, resize, scaling_alone
+from deploy.local.own_login import enter_own
 from deploy.local.plan import (
     MEMCACHED,
     SHARDS_MAX,
@@ -31,12 +30,13 @@ from deploy.local.record import (
     existing_record,
     read_record,
 )
+from deploy.operations.scale_local import ports_for_new_nodes, resize, scaling_alone
 from gossip.shape import Shape
 from node.backups.primaries import first_failure
 from node.config.config import ConfigError
 
 if TYPE_CHECKING:
-    from deploy.commands.screen import Screen
+    from deploy.local.report import Reporter
 
 POLL_INTERVAL_S: Final = 0.05
 START_S: Final = 45.0  # time for new nodes to answer
@@ -52,7 +52,7 @@ def has_memcached_nodes(directory: Path) -> bool:
 
 
 def scale_nodes(
-    directory: Path, count: int | None, screen: Screen, *, dry_run: bool, ending: Sequence[int] = ()
+    directory: Path, count: int | None, reporter: Reporter, *, dry_run: bool, ending: Sequence[int] = ()
 ) -> int:
     """Returns 0 when there are `count` nodes.
 
@@ -62,15 +62,15 @@ def scale_nodes(
     """
     try:
         with scaling_alone(directory):
-            _scale(directory, count, ending, screen, dry_run=dry_run)
+            _scale(directory, count, ending, reporter, dry_run=dry_run)
     except (Failed, RecordError, ConfigError, OSError) as error:
-        screen.failed(str(error))
+        reporter.failed(str(error))
         return 1
     return 0
 
 
 def _scale(
-    directory: Path, count: int | None, ending: Sequence[int], screen: Screen, *, dry_run: bool
+    directory: Path, count: int | None, ending: Sequence[int], reporter: Reporter, *, dry_run: bool
 ) -> None:
     record = existing_record(directory)
     ports = record.plan(directory).node_ports
@@ -80,7 +80,7 @@ def _scale(
     if record.launcher is None or not is_alive(record.launcher):
         raise Failed(f"no launcher supervises {directory}: start it with grapevine up --dir {directory}")
     if wanted == len(ports):
-        screen.note(f"there are {wanted} nodes already")
+        reporter.note(f"there are {wanted} nodes already")
         return
     if not record.formed:  # its launcher would drop the request
         raise Failed(f"the cluster in {directory} is still starting: try again when it is ready")
@@ -91,10 +91,10 @@ def _scale(
         then = tuple(sorted([*ports, *ports_for_new_nodes(record.plan(directory), wanted - len(ports))]))
     changed = sorted({*ports} ^ {*then})
     verb = "start" if wanted > len(ports) else "stop and lose their data"
-    screen.note(f"to {wanted} nodes: {', '.join(f'node-{port}' for port in changed)} {verb}")
+    reporter.note(f"to {wanted} nodes: {', '.join(f'node-{port}' for port in changed)} {verb}")
     if not dry_run:
         trio.run(_change, directory, then)
-        screen.note(f"there are {wanted} nodes")
+        reporter.note(f"there are {wanted} nodes")
 
 
 def _fewer(ports: Sequence[int], count: int, ending: Sequence[int]) -> tuple[int, ...]:

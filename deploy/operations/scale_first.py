@@ -17,7 +17,7 @@ from gossip.shape import Shape
 from node.slots.shape_planner import PlannedNode, some
 
 if TYPE_CHECKING:
-    from deploy.commands.screen import Screen
+    from deploy.local.report import InteractiveReporter
 
 POLL_INTERVAL_S: Final = 0.3
 JOIN_S: Final = 60.0  # time for newly started processes to join
@@ -25,7 +25,9 @@ STEADY_S: Final = 2.5  # longer than a member's pause between two attempts to jo
 ORDER_MS: Final = 15_000  # timeout of a command that needs a vote
 
 
-async def form(views: Sequence[NodeView], shape: Shape, screen: Screen, *, dry_run: bool) -> None:
+async def form(
+    views: Sequence[NodeView], shape: Shape, reporter: InteractiveReporter, *, dry_run: bool
+) -> None:
     """Shows the roles of the members that `wait_for_nodes` found, and assigns all slots and replicas.
 
     Raises:
@@ -35,8 +37,8 @@ async def form(views: Sequence[NodeView], shape: Shape, screen: Screen, *, dry_r
         raise Failed("cluster mode is disabled here, so there is one shard")
     nodes = planned_nodes(views, hosts_as_zones=True)
     roles = first_roles(nodes, shape)
-    screen.note(f"forming {shape}")
-    screen.rows(("slots", "primary", "replicas"), _rows(nodes, roles))
+    reporter.note(f"forming {shape}")
+    reporter.rows(("slots", "primary", "replicas"), _rows(nodes, roles))
     if dry_run:
         return
     places = {view.id: view.address for view in views}
@@ -48,7 +50,9 @@ async def form(views: Sequence[NodeView], shape: Shape, screen: Screen, *, dry_r
         await _order(places[replica], "REPLICATE", primary)
 
 
-async def wait_for_nodes(address: Address, shape: Shape, screen: Screen, stop: trio.Event) -> list[NodeView]:
+async def wait_for_nodes(
+    address: Address, shape: Shape, reporter: InteractiveReporter, stop: trio.Event
+) -> list[NodeView]:
     """All members, once there are enough nodes, all know each other, and that has held for STEADY_S.
 
     Returns at once if the member at `address` joins a cluster that has slots, or at `stop`.
@@ -89,7 +93,7 @@ async def wait_for_nodes(address: Address, shape: Shape, screen: Screen, stop: t
                 f"{lack} ({', '.join(sorted(str(view.address) for view in nodes)) or 'none'}): see the logs"
                 " of the others, and check that their bus ports are open for TCP and UDP"
             )
-        screen.progress(lack if len(nodes) < shape.nodes else "waiting for the members to find each other")
+        reporter.progress(lack if len(nodes) < shape.nodes else "waiting for the members to find each other")
         await trio.sleep(POLL_INTERVAL_S)
     return []
 

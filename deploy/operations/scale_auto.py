@@ -6,7 +6,6 @@ Stopping it leaves the cluster as it is. It stores no state, so its waiting peri
 from __future__ import annotations
 
 import math
-import re
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -17,16 +16,16 @@ import trio
 
 from client.errors import Failed
 from client.inspection.node_view import NodeView, observe_all
-from deploy.commands.access import enter_own
-from deploy.commands.scale_local import scalable, scale_until
 from deploy.local.interrupts import until_interrupted
+from deploy.local.own_login import enter_own
 from deploy.local.record import RecordError
 from deploy.operations.autoscaling import Autoscaler, Bounds, Decision, ScalingPolicy
+from deploy.operations.scale_local import scalable, scale_until
 from gossip.shape import SHARDS_MAX
 from node.config.config import ConfigError
 
 if TYPE_CHECKING:
-    from deploy.commands.screen import Screen
+    from deploy.local.report import InteractiveReporter
 
 POLL_INTERVAL_MS: Final = 5_000
 POLLS_PER_WAIT: Final = 5  # the minimum, so that one poll cannot decide a short wait
@@ -34,7 +33,6 @@ SHRINK_FACTOR: Final = 10  # scaling in waits this many times longer than scalin
 MEGABYTE: Final = 1 << 20
 MEMORY: Final = Bounds(30, 75)
 LOAD: Final = Bounds(20, 70)
-SIZES: Final = {"": 1, "k": 1 << 10, "m": 1 << 20, "g": 1 << 30, "t": 1 << 40}
 INTERRUPTED: Final = 130
 
 
@@ -68,24 +66,9 @@ class AutoscaleOptions:
         )  # fmt: skip
 
 
-def parse_bounds(text: str) -> Bounds:
-    """Parses percentages (`30-75`) or sizes (`1gb-3gb`). Sizes are converted to MB.
-
-    Raises:
-        ValueError: it is neither.
-    """
-    found = re.fullmatch(r"(\d+)(?:([kmgt]?)b)?-(\d+)(?:([kmgt]?)b)?", text.lower().replace("%", ""))
-    if found is None or (found[2] is None) != (found[4] is None):
-        raise ValueError(
-            f"{text!r} is neither a percent range, such as 30-75, nor a size range, such as 1gb-3gb"
-        )
-    low, high = int(found[1]), int(found[3])
-    if found[2] is None:
-        return Bounds(low, high)
-    return Bounds(low * SIZES[found[2]] / MEGABYTE, high * SIZES[found[4]] / MEGABYTE, " MB")
-
-
-def autoscale(directory: Path, options: AutoscaleOptions, screen: Screen, *, dry_run: bool) -> int:
+def autoscale(
+    directory: Path, options: AutoscaleOptions, reporter: InteractiveReporter, *, dry_run: bool
+) -> int:
     """Scales the cluster until it is interrupted. The exit status is never 0.
 
     Args:
@@ -96,20 +79,22 @@ def autoscale(directory: Path, options: AutoscaleOptions, screen: Screen, *, dry
         if record.plain:
             raise Failed("cluster mode is disabled here, so there is one shard: see grapevine enable-cluster")
         enter_own(directory, record.settings)
-        return trio.run(until_interrupted, _Keeper(directory, options, screen, dry_run=dry_run).run)
+        return trio.run(until_interrupted, _Keeper(directory, options, reporter, dry_run=dry_run).run)
     except (Failed, RecordError, ConfigError, OSError) as error:
-        screen.failed(str(error))
+        reporter.failed(str(error))
         return 1
 
 
 class _Keeper:
     """Polls the primaries, and scales the cluster when the autoscaler decides so."""
 
-    def __init__(self, directory: Path, options: AutoscaleOptions, screen: Screen, *, dry_run: bool) -> None:
+    def __init__(
+        self, directory: Path, options: AutoscaleOptions, reporter: InteractiveReporter, *, dry_run: bool
+    ) -> None:
         self._directory = directory
         self._dry_run = dry_run
         self._options = options
-        self._screen = screen
+        self._reporter = reporter
         self._scaler: Autoscaler | None = None
         self._busy: dict[tuple[str, int], tuple[float, float]] = {}  # (time, busy_s) by node id and pid
 
@@ -124,12 +109,12 @@ class _Keeper:
                 if decision.stays:
                     self._report(decision)
                 else:
-                    self._screen.note(decision.reason)
+                    self._reporter.note(decision.reason)
                     await scale_until(
                         self._directory,
                         decision.shards,
                         None,
-                        self._screen,
+                        self._reporter,
                         stop,
                         dry_run=self._dry_run,
                         may_evict=False,
@@ -145,7 +130,7 @@ class _Keeper:
         if decision.uneven:
             by = "memory" if decision.uneven == "memory" else "ops"
             hint = f"; one shard has too much {decision.uneven}: grapevine rebalance --by {by}"
-        self._screen.progress(decision.reason + hint)
+        self._reporter.progress(decision.reason + hint)
 
     async def _primaries(self) -> list[NodeView | None]:
         """The primary of each shard with slots; None for one that does not answer."""

@@ -1,9 +1,8 @@
-"""The options for connecting to a running cluster: address, credentials and TLS."""
+"""The options by which the commands and `grapevine chaos` connect: address, credentials and TLS."""
 
 from __future__ import annotations
 
 import argparse
-from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 from urllib.parse import parse_qsl, unquote, urlsplit
@@ -15,8 +14,7 @@ HOST: Final = "127.0.0.1"
 PORT: Final = 7000
 URL_PORT: Final = 6379  # for a URL without a port
 PORT_MAX: Final = 65_535
-
-_keeps_login = False
+PASSWORD_WARNING: Final = "Warning: Using a password with '-a' on the command line interface may not be safe."
 
 
 class Url(NamedTuple):
@@ -142,6 +140,7 @@ def enter_directory(directory: Path, options: argparse.Namespace) -> Address:
     """
     from client.login import log_in_as, present_login
     from deploy.local.member_to_ask import running_member
+    from deploy.local.own_login import enter_own
     from deploy.local.record import RecordError, existing_record
     from node.config.config import ConfigError
 
@@ -167,36 +166,3 @@ def speak(options: argparse.Namespace, given: Url | None = None) -> None:
         log_in_as(Login(user, password or present_login().password))
     if options.tls or options.cacert or options.cert or (given and given.tls):
         speak_tls(trusting(options.cacert, cert_file=options.cert, key_file=options.key))
-
-
-def keep_login() -> None:
-    """The user has named the present login, so `enter_own` must not replace it."""
-    global _keeps_login  # noqa: PLW0603  a process is one user everywhere
-    _keeps_login = True
-
-
-def enter_own(directory: Path, settings: Sequence[str] = ()) -> None:
-    """Sets this process's login and TLS for a local cluster, from the files in its directory.
-
-    Args:
-        settings: the cluster's parameters, which may name another user and other certificates.
-    Raises:
-        ConfigError: a setting is wrong, or the CA cannot be used.
-        OSError: the password cannot be read.
-    """
-    from client.login import MEMBER_USER, Login, log_in_as
-    from deploy.local.password import read_password, shared_config
-    from deploy.local.tls_files import speak_as_in
-    from node.config.config import ConfigError
-
-    config = shared_config(directory, settings)
-    try:
-        speak_as_in(directory, config)
-    except ValueError as error:
-        raise ConfigError(str(error)) from None
-    if _keeps_login:
-        return
-    if (password := read_password(directory)) and config.text("masteruser") != MEMBER_USER:
-        log_in_as(Login(password=password))
-    elif config.text("masterauth"):
-        log_in_as(Login(config.text("masteruser"), config.text("masterauth")))

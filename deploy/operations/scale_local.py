@@ -31,14 +31,11 @@ from client.slot_moves import Interrupted, is_moving, move_slots, repeated_failu
 from client.topology import Address
 from deploy.advice.harms import harms_of
 from deploy.backups.hand_over import hand_over_backups
-from deploy.commands.access import enter_own
-from deploy.commands.consent import is_accepted
-from deploy.commands.placement import repair_placement
-from deploy.commands.rebalance import check_copies, check_versions, room_warning, see, show_moves
 from deploy.following.way_back import harms_of_more_shards
 from deploy.local.formation import Command
 from deploy.local.interrupts import until_interrupted
 from deploy.local.launcher import RESIZE, answering_port
+from deploy.local.own_login import enter_own
 from deploy.local.password import shared_config
 from deploy.local.plan import MEMCACHED, PORT_MAX, ClusterPlan, ProcessPlan, last_settings
 from deploy.local.processes import is_alive, send_signal
@@ -60,6 +57,9 @@ from deploy.local.reshaping import (
     shape_of,
 )
 from deploy.local.tls_files import ca_file
+from deploy.operations.consent import is_accepted
+from deploy.operations.placement import repair_placement
+from deploy.operations.rebalancing import check_copies, check_versions, room_warning, see, show_moves
 from gossip.pacing import pause_ms
 from gossip.shape import Shape, ShapeError
 from node.config.config import ConfigError
@@ -67,8 +67,7 @@ from node.slots.shape_planner import PlannedNode, some
 from node.slots.slot_balance import Move
 
 if TYPE_CHECKING:
-    from deploy.commands.screen import Screen
-    from deploy.local.report import Reporter
+    from deploy.local.report import InteractiveReporter, Reporter
 
 ORDER_MS: Final = 15_000  # timeout of a command that needs a vote
 POLL_INTERVAL_S: Final = 0.2
@@ -81,7 +80,7 @@ def scale(
     directory: Path,
     shards: int | None,
     replicas: int | None,
-    screen: Screen,
+    reporter: InteractiveReporter,
     *,
     dry_run: bool,
     ending: Sequence[int] = (),
@@ -94,7 +93,7 @@ def scale(
     """
     return trio.run(
         until_interrupted,
-        partial(scale_until, directory, shards, replicas, screen, dry_run=dry_run, ending=ending),
+        partial(scale_until, directory, shards, replicas, reporter, dry_run=dry_run, ending=ending),
     )
 
 
@@ -102,7 +101,7 @@ async def scale_until(
     directory: Path,
     shards: int | None,
     replicas: int | None,
-    screen: Screen,
+    reporter: InteractiveReporter,
     stop: trio.Event,
     *,
     dry_run: bool,
@@ -115,7 +114,7 @@ async def scale_until(
         may_evict: False keeps the shards if fewer have no room for the data.
     """
     try:
-        await _until_formed(directory, screen, stop)
+        await _until_formed(directory, reporter, stop)
         record = scalable(directory)
         Shape(1 if shards is None else shards, replicas or 0)  # refuses impossible numbers at once
         enter_own(directory, record.settings)
@@ -125,33 +124,33 @@ async def scale_until(
                 there.shards if shards is None else shards, there.replicas if replicas is None else replicas
             )
             found = await forecast(record.plan(directory), record, shape)
-            _foretell(found, shape, screen)
+            _foretell(found, shape, reporter)
             if found is not None:
                 if found.lacks_room and shape.shards < there.shards and not may_evict:
                     raise Failed("the shards stay, because fewer have no room for the data")
                 harms = await harms_of(found.views, {}, replicas=shape.replicas)
                 harms += harms_of_more_shards(found.views, shape.shards)
-                if not await is_accepted(screen, harms, stop, has_warned=found.lacks_room):
+                if not await is_accepted(reporter, harms, stop, has_warned=found.lacks_room):
                     return 1
             if found is not None and not dry_run:
                 first, *later = found.shapes
-                await _Scaling(directory, first, screen, found.down).run(stop, ending)
+                await _Scaling(directory, first, reporter, found.down).run(stop, ending)
                 for each in later:
-                    await _Scaling(directory, each, screen).run(stop)
-                screen.note(f"the cluster has {shape}")
+                    await _Scaling(directory, each, reporter).run(stop)
+                reporter.note(f"the cluster has {shape}")
             if (found is None or not dry_run) and not _is_placed_on_purpose(directory, record):
                 plan = scalable(directory).plan(directory)
                 await repair_placement(
-                    plan.address_of(await answering_port(plan)), screen, stop, dry_run=dry_run
+                    plan.address_of(await answering_port(plan)), reporter, stop, dry_run=dry_run
                 )
     except Interrupted:
-        screen.note(
+        reporter.note(
             "interrupted: the cluster is consistent. Run the same command to resume, or use --shards"
             f" {there.shards} --replicas {there.replicas} to go back"
         )
         return 130
     except (Failed, RecordError, ShapeError, ConfigError, OSError) as error:
-        screen.failed(str(error))
+        reporter.failed(str(error))
         return 1
     return 0
 
@@ -238,27 +237,27 @@ async def _see(plan: ClusterPlan) -> dict[Address, NodeView]:
     return await see(plan.address_of(await answering_port(plan)), needs_slots=False, needs_all=False)
 
 
-def _foretell(found: Forecast | None, shape: Shape, screen: Screen) -> None:
+def _foretell(found: Forecast | None, shape: Shape, reporter: InteractiveReporter) -> None:
     """Shows what will be done."""
     if found is None:
-        screen.note(f"there are {shape} already")
+        reporter.note(f"there are {shape} already")
         return
-    screen.note(found.text)
+    reporter.note(found.text)
     if found.moves:
-        show_moves(screen, found.nodes, found.moves, found.views)
+        show_moves(reporter, found.nodes, found.moves, found.views)
 
 
 def _numbers(shape: Shape) -> tuple[int, int]:
     return shape.shards, shape.replicas
 
 
-async def _until_formed(directory: Path, screen: Screen, stop: trio.Event) -> None:
+async def _until_formed(directory: Path, reporter: InteractiveReporter, stop: trio.Event) -> None:
     """A new cluster serves, and so passes a container's health check, before its replicas are ready."""
     while not stop.is_set():
         record = read_record(directory)
         if record is None or record.formed or record.launcher is None or not is_alive(record.launcher):
             return
-        screen.progress("waiting for the cluster to finish its start")
+        reporter.progress("waiting for the cluster to finish its start")
         await trio.sleep(POLL_INTERVAL_S)
 
 

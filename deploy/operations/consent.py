@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING
 import trio
 
 if TYPE_CHECKING:
-    from deploy.commands.screen import Screen
+    from deploy.local.report import InteractiveReporter
 
 
 async def is_accepted(
-    screen: Screen, harms: Sequence[str], stop: trio.Event, *, has_warned: bool = False
+    reporter: InteractiveReporter, harms: Sequence[str], stop: trio.Event, *, has_warned: bool = False
 ) -> bool:
-    """`Screen.accepts` for a command that handles Ctrl-C by `stop`, which then means no.
+    """`InteractiveReporter.accepts` for a command that handles Ctrl-C by `stop`, which then means no.
 
     Args:
         has_warned: the command has shown a warning of its own, so it asks even without `harms`.
@@ -22,11 +22,11 @@ async def is_accepted(
     if not harms and not has_warned:
         return True
     for text in harms:
-        screen.warn(text)
+        reporter.warn(text)
     answers: list[bool] = []
 
     async def ask() -> None:
-        answers.append(await trio.to_thread.run_sync(screen.goes_on, abandon_on_cancel=True))
+        answers.append(await trio.to_thread.run_sync(reporter.goes_on, abandon_on_cancel=True))
         nursery.cancel_scope.cancel()
 
     async with trio.open_nursery() as nursery:

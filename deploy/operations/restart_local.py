@@ -24,12 +24,11 @@ from client.inspection.node_view import NodeView, observe_all
 from client.settings import settings_at
 from client.topology import Address
 from deploy.advice.harms import harms_of
-from deploy.commands.access import enter_own
-from deploy.commands.scale_local import scaling_alone
 from deploy.local.adoption import Adopted
 from deploy.local.default_user import WantedPassword, require_password
 from deploy.local.interrupts import until_interrupted
 from deploy.local.launcher import RESIZE, log_path
+from deploy.local.own_login import enter_own
 from deploy.local.password import shared_config
 from deploy.local.plan import MEMCACHED, OWN_TO_EACH, PlanError, ProcessPlan, last_settings
 from deploy.local.processes import ProcessKey, command_line, is_alive, send_signal
@@ -57,6 +56,7 @@ from deploy.operations.rolling import (
     wait_healthy,
     wait_out_leases,
 )
+from deploy.operations.scale_local import scaling_alone
 from deploy.operations.stopping import Unsaved, find_unsaved, refuse_data_loss
 from node.config.config import Config, ConfigError
 from node.slots.shape_planner import some

@@ -44,31 +44,20 @@ if TYPE_CHECKING:
 
 
 def restart_remote(
-    address: Address, program: str | None, reporter: Reporter, *, force: bool, dry_run: bool = False
+    address: Address, words: Sequence[str], reporter: Reporter, *, force: bool, dry_run: bool = False
 ) -> int:
     """Returns 0 when every process has restarted and the cluster is healthy.
 
     Args:
         address: of any member.
-        program: a command line that restarts the process at {host} and {port}; None: SHUTDOWN.
+        words: a command that restarts the process at {host} and {port}; empty for SHUTDOWN.
         force: also restart a node whose data would be lost.
     """
     try:
-        words = () if program is None else _split(program)
         return trio.run(until_interrupted, partial(_roll, address, words, reporter, force, dry_run))
     except (Failed, NoAnswer, BadView) as error:
         reporter.failed(str(error))
         return 1
-
-
-def _split(program: str) -> list[str]:
-    try:
-        words = shlex.split(program)
-    except ValueError as error:
-        raise Failed(f"--exec: {error}") from None
-    if "{host}" not in program and "{port}" not in program:
-        raise Failed("--exec: the command must restart one process; name it with {host} and {port}")
-    return words
 
 
 async def _roll(

@@ -6,7 +6,6 @@ detached.
 
 from __future__ import annotations
 
-import argparse
 import contextlib
 import os
 import signal
@@ -22,22 +21,21 @@ import trio
 from client.errors import Failed
 from client.inspection.node_view import observe_all
 from client.ports import LOCAL_HOST
-from client.topology import Address, EndpointPorts
+from client.topology import Address
 from deploy.advice.harms import RELEVANT, harms_of_files, harms_of_values, present_harms
 from deploy.backups.backup_files import BackupSource
 from deploy.backups.log_source import open_source
-from deploy.commands.access import enter_own
-from deploy.commands.common_options import BadOptions
-from deploy.commands.restore import fill
+from deploy.backups.restore import fill
 from deploy.local.adoption import find_running
 from deploy.local.bind import with_loopback
 from deploy.local.default_user import Unconfirmed, WantedPassword, password_hint, require_password
-from deploy.local.drop_in import PRESET, data_of_redis, is_drop_in, port_of_redis, with_preset
+from deploy.local.drop_in import data_of_redis, is_drop_in, port_of_redis, with_preset
 from deploy.local.encryption_key import key_file_in_use, make_encryption_key
 from deploy.local.fork_server import ForkServer
 from deploy.local.launcher import Launcher, StartFailed
 from deploy.local.logs import LOG_BYTES_MAX
 from deploy.local.node_directory import has_data, set_aside
+from deploy.local.own_login import enter_own
 from deploy.local.password import (
     empty_password_notice,
     make_password,
@@ -66,7 +64,6 @@ from deploy.local.report import PipeReporter, Reporter, relay
 from deploy.local.secret_settings import hide_typed_secrets
 from deploy.local.shared_settings import (
     for_existing_cluster,
-    settings_of,
 )
 from deploy.local.tls_files import ca_file, tls_directory
 from deploy.local.wanted_cluster import (
@@ -82,80 +79,29 @@ from deploy.local.wanted_cluster import (
 from deploy.operations.rolling import canonical, overridden
 from gossip.state import STATE_FILE
 from node.config.config import Config, ConfigError, StartError
-from node.config.redis_defaults import differing_defaults
 from node.network.listeners import addresses_to_bind
 from node.slots.shape_planner import some
 
 if TYPE_CHECKING:
-    from deploy.commands.screen import Screen
+    from deploy.local.report import InteractiveReporter
 
 FORK_ABOVE_NODES: Final = 12  # loading the program takes each process most of a second of processor time
-
-
-def start(options: argparse.Namespace, screen: Screen) -> int:
-    """Returns the exit status."""
-    how = f"grapevine down --dir {options.directory}" if options.detach else "Ctrl-C"
-    screen.farewell = f"stop it  {how}"
-    screen.directory = options.directory
-
-    said = _settings_in_file(options) if options.config else ()
-    directory: Path = options.directory.absolute()
-    mode = (f"router-mode={options.router_mode}",) if options.router_mode else ()
-    requested = UpOptions(
-        directory, options.shards, options.replicas, options.port, options.router_port,
-        settings=(*said, *options.settings, *mode), zones=options.zones, restart=not options.no_restart,
-        log_bytes_max=options.log_bytes_max,
-        cluster_mode=None if options.cluster_mode is None else options.cluster_mode == "enabled",
-        endpoints=EndpointPorts(options.primary_port, options.reader_port, options.sentinel_port),
-        auth=options.auth,
-        engine=options.engine,
-        threads=options.threads,
-        memcached_port=options.memcached_port,
-        tls=options.tls,
-        encrypts=options.at_rest_encryption,
-        restore=tuple(options.restore),
-        host=options.host,
-        fork=options.fork,
-        drop_in=options.drop_in,
-        config_file=options.config,
-        dry_run=options.dry_run,
-    )  # fmt: skip
-    return up(requested, screen, detach=options.detach)
-
-
-def _settings_in_file(options: argparse.Namespace) -> Sequence[str]:
-    """Reads --config, and says where the cluster will differ from a Redis with that file."""
-    try:
-        config = Config.load(options.config, options.settings)
-        said = settings_of(config)
-    except ConfigError as error:
-        raise BadOptions(str(error)) from None
-
-    for line in differing_defaults(config, PRESET if options.drop_in else ()):
-        print(f"grapevine up: {line}", file=sys.stderr)
-    if not options.drop_in and (own := sorted(config.given & {"port", "dir"})):
-        print(
-            f"grapevine up: {' and '.join(own)} in {options.config}: ignored, because each process has"
-            " its own; use --port and --dir",
-            file=sys.stderr,
-        )
-    return said
 
 
 class UpError(Exception):
     """The cluster cannot be started. The text is one line for the user."""
 
 
-def up(options: UpOptions, screen: Screen, *, detach: bool) -> int:
+def up(options: UpOptions, reporter: InteractiveReporter, *, detach: bool) -> int:
     """Starts a cluster.
 
     In the foreground, it returns when the cluster has stopped. Detached, it returns when the cluster is
     ready.
     """
     hide_typed_secrets()
-    if not screen.accepts(_foreseen_harms(options)):
+    if not reporter.accepts(_foreseen_harms(options)):
         return 1
-    return _detached(options, screen) if detach and not options.dry_run else _launch(options, screen)
+    return _detached(options, reporter) if detach and not options.dry_run else _launch(options, reporter)
 
 
 def _foreseen_harms(options: UpOptions) -> list[str]:
@@ -550,7 +496,7 @@ def _check_router(options: UpOptions, known: ClusterRecord, running: Mapping[str
         )
 
 
-def _detached(options: UpOptions, screen: Screen) -> int:
+def _detached(options: UpOptions, reporter: InteractiveReporter) -> int:
     """Runs the launcher in its own session, and returns when the launcher is ready or has failed.
 
     It forks instead of running a second command line, so the options need no re-encoding. In the child, this
@@ -560,7 +506,7 @@ def _detached(options: UpOptions, screen: Screen) -> int:
         options.directory.mkdir(parents=True, exist_ok=True)
         log = os.open(options.directory / "launcher.log", os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
     except OSError as error:
-        screen.failed(str(cannot_write(options.directory, error)))
+        reporter.failed(str(cannot_write(options.directory, error)))
         return 1
     reading, writing = os.pipe()
     sys.stdout.flush()
@@ -575,15 +521,15 @@ def _detached(options: UpOptions, screen: Screen) -> int:
     os.close(writing)
     os.close(log)
     try:
-        ready = relay(reading, screen)
+        ready = relay(reading, reporter)
     except KeyboardInterrupt:
-        screen.quiet()
+        reporter.quiet()
         os.kill(pid, signal.SIGINT)  # safe: the pid of an unreaped child cannot be reused
         os.waitpid(pid, 0)
-        screen.failed("interrupted before it was ready")
+        reporter.failed("interrupted before it was ready")
         return 130
     if ready is None:
-        screen.failed(f"the launcher exited without a message: see {options.directory / 'launcher.log'}")
+        reporter.failed(f"the launcher exited without a message: see {options.directory / 'launcher.log'}")
     if not ready:
         os.waitpid(pid, 0)
         return 1

@@ -1,0 +1,40 @@
+"""Gives this process the login and TLS of a local cluster, from the files in its directory."""
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from client.login import MEMBER_USER, Login, log_in_as
+from deploy.local.password import read_password, shared_config
+from deploy.local.tls_files import speak_as_in
+from node.config.config import ConfigError
+
+_keeps_login = False
+
+
+def keep_login() -> None:
+    """The user has named the present login, so `enter_own` must not replace it."""
+    global _keeps_login  # noqa: PLW0603  a process is one user everywhere
+    _keeps_login = True
+
+
+def enter_own(directory: Path, settings: Sequence[str] = ()) -> None:
+    """Sets this process's login and TLS for a local cluster, from the files in its directory.
+
+    Args:
+        settings: the cluster's parameters, which may name another user and other certificates.
+    Raises:
+        ConfigError: a setting is wrong, or the CA cannot be used.
+        OSError: the password cannot be read.
+    """
+
+    config = shared_config(directory, settings)
+    try:
+        speak_as_in(directory, config)
+    except ValueError as error:
+        raise ConfigError(str(error)) from None
+    if _keeps_login:
+        return
+    if (password := read_password(directory)) and config.text("masteruser") != MEMBER_USER:
+        log_in_as(Login(password=password))
+    elif config.text("masterauth"):
+        log_in_as(Login(config.text("masteruser"), config.text("masterauth")))
