@@ -36,8 +36,7 @@ from chaos.workloads.writers import Load
 from client.connection import ConnectionLost, NotConnected
 from client.topology import Address, BadView, is_loopback
 from deploy.access_options import PASSWORD_WARNING, add_credentials, enter, enter_directory, url
-from deploy.commands.common_options import command_parsers
-from node.config.argument_parser import Parser
+from node.config.argument_parser import Parser, command_parsers
 
 Plan = hurt_primary.Plan | stutter.Plan
 WITH_OWN_PARSER: Final = {"sim": simulate, "lifecycle": lifecycle, "hiccups": hiccups, "soak": soak}

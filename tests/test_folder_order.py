@@ -1,5 +1,6 @@
 """A folder imports only the folders below it (docs/internals/architecture.md)."""
 
+import re
 from functools import cache
 from pathlib import Path
 
@@ -19,10 +20,23 @@ NODE = (
 ORDER = (
     *("engine_build", "gossip", "node/__init__.py", "node/engine", "client"),
     *(f"node/{name}" for name in NODE),
-    *("router", "deploy", "deploy/commands", "console", "manage", "chaos", "bench"),
+    *(
+        "router",
+        "deploy",
+        "console",
+        "manage",
+        "deploy/access_options.py",
+        "chaos",
+        "bench",
+        "deploy/commands",
+    ),
 )
-# These name every subcommand, and import one only when it is used.
-DISPATCHERS = {Path("deploy/cli.py"), Path("deploy/commands/completion.py")}
+# The entry point starts every program, and imports one only when it is used.
+DISPATCHERS = {Path("deploy/cli.py")}
+OPERATIONS = ("operations", "backups", "following", "machines", "advice", "activity")
+PARSES_OR_PRINTS = re.compile(
+    r"\bargparse\b|^ *(?:from|import) rich\b|(?<![\w.])(?:print|input)\(", re.MULTILINE
+)
 
 
 @cache
@@ -46,6 +60,13 @@ def test_no_folder_imports_one_above_it() -> None:
     assert len(pairs) > 1_000
     assert [folder for folder in ORDER if not (ROOT / folder).exists()] == []
     assert upward(pairs) == []
+
+
+@pytest.mark.parametrize("folder", OPERATIONS)
+def test_operations_neither_parse_arguments_nor_print(folder: str) -> None:
+    files = list((ROOT / "deploy" / folder).glob("*.py"))
+    assert files
+    assert [each.name for each in files if PARSES_OR_PRINTS.search(each.read_text())] == []
 
 
 @pytest.mark.parametrize(

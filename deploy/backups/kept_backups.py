@@ -1,4 +1,4 @@
-"""Finds the automatic backups that the nodes keep, and copies one from them."""
+"""Finds the backups that the nodes or a store keep, and copies one from the nodes."""
 
 from __future__ import annotations
 
@@ -7,19 +7,22 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from client.call import connect
+from client.call import call_ok, connect
 from client.connection import NotConnected
 from client.errors import Failed
 from client.inspection.discovery import discover, explain_no_answer
 from client.inspection.node_view import NodeView
 from client.topology import Address
 from deploy.backups.backup_directory import check_place, describe_backup, open_target
+from deploy.backups.backup_files import keys_in
 from deploy.backups.nodes_key import find_key_file
 from node.backups.kept import Inventory, KeptBackup, take_inventory
 from node.backups.manifest import Manifest, ShardFile
+from node.backups.object_store import ObjectStore
 from node.backups.primaries import Primary, first_failure
 from node.backups.receiver import BackupTarget, Receiver
-from node.config.s3_url import Location
+from node.backups.s3_backup import ListedBackup, inspect_backup
+from node.config.s3_url import Location, S3Url
 
 if TYPE_CHECKING:
     from deploy.local.report import Reporter
@@ -125,3 +128,20 @@ async def _fetch(address: Address, name: str, target: BackupTarget, reporter: Re
             for number, shard in enumerate(manifest.shards):
                 nursery.start_soon(fetch, number, shard)
     return replace(manifest, shards=tuple(shards))
+
+
+async def parameter_at(address: Address, name: str) -> str:
+    """A member's value of a parameter; '' if it does not tell."""
+    try:
+        reply = await call_ok(address, "CONFIG", "GET", name)
+    except Failed:  # the user may lack the permission
+        return ""
+    value = reply[1] if isinstance(reply, list) and len(reply) > 1 else b""
+    return value.decode() if isinstance(value, bytes) else ""
+
+
+def find_stored(url: S3Url, key_file: str) -> list[ListedBackup]:
+    """The backups at a prefix and directly below it, the oldest first. Raises Failed."""
+    store, keys = ObjectStore(), keys_in(key_file)
+    found = [each for place in (url, *store.below(url)[1]) if (each := inspect_backup(store, place, keys))]
+    return sorted(found, key=lambda each: each.time_ms)

@@ -1,1 +1,1 @@
-"""The command line. table.py lists the subcommands, and each has a module with its options and its code."""
+"""The command line. table.py lists the subcommands. Each parses options, calls an operation, and prints."""

@@ -10,17 +10,14 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from client.call import call_ok
 from client.errors import Failed
 from client.topology import Address
 from deploy.access_options import add_access
-from deploy.backups.backup_files import keys_in
-from deploy.backups.kept_backups import copy, find_kept, size_text
+from deploy.backups.kept_backups import copy, find_kept, find_stored, parameter_at, size_text
 from deploy.commands.backup_options import add_encryption, chosen_key_file, location
 from deploy.commands.common_options import BadOptions
 from deploy.commands.target import any_member
-from node.backups.object_store import ObjectStore
-from node.backups.s3_backup import ListedBackup, inspect_backup
+from node.backups.s3_backup import ListedBackup
 from node.config.s3_url import S3Url
 
 if TYPE_CHECKING:
@@ -73,7 +70,7 @@ def listing(address: Address, screen: Screen, *, as_json: bool) -> int:
     found = inventory.backups
     for reason in sorted((*inventory.silent, *inventory.refusing)):
         screen.warn(f"not asked for its backups: {reason}")
-    if not as_json and (target := trio.run(_parameter, address, "snapshot-target")):
+    if not as_json and (target := trio.run(parameter_at, address, "snapshot-target")):
         screen.note(f"automatic backups go to {target}: grapevine backups --from {target} lists them")
         if not found:
             return 0
@@ -94,7 +91,7 @@ def listing(address: Address, screen: Screen, *, as_json: bool) -> int:
     if not found:
         if inventory.silent:
             screen.note("the nodes that answer have no backups")
-        elif (days := trio.run(_parameter, address, "snapshot-retention-limit")) not in ("", "0"):
+        elif (days := trio.run(parameter_at, address, "snapshot-retention-limit")) not in ("", "0"):
             screen.note(f"no automatic backups yet: the next snapshot-window takes one, and {days} are kept")
         else:
             screen.note(
@@ -114,26 +111,13 @@ def listing(address: Address, screen: Screen, *, as_json: bool) -> int:
     return 0
 
 
-async def _parameter(address: Address, name: str) -> str:
-    try:
-        reply = await call_ok(address, "CONFIG", "GET", name)
-    except Failed:  # the user may lack the permission
-        return ""
-    value = reply[1] if isinstance(reply, list) and len(reply) > 1 else b""
-    return value.decode() if isinstance(value, bytes) else ""
-
-
 def stored_listing(url: S3Url, screen: Screen, key_file: str, *, as_json: bool) -> int:
     """Shows the backups at a prefix and directly below it. This needs no cluster."""
     try:
-        store, keys = ObjectStore(), keys_in(key_file)
-        found = [
-            each for place in (url, *store.below(url)[1]) if (each := inspect_backup(store, place, keys))
-        ]
+        found = find_stored(url, key_file)
     except Failed as error:
         screen.failed(str(error))
         return 1
-    found.sort(key=lambda each: each.time_ms)
     entries = [
         {
             "name": str(each.url),

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import argparse
-from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from deploy.access_options import add_access
 from deploy.commands.table import CHANGING, TALKING
-from node.config.argument_parser import Parser
+from node.config.argument_parser import Parser, command_parsers
 
 DIRECTORY: Final = Path(".cluster")
 
@@ -39,19 +38,6 @@ def add_directory(parser: argparse.ArgumentParser) -> None:
         "--dir", type=Path, default=DIRECTORY, metavar="DIR", dest="directory",
         help="the cluster's directory (default: %(default)s)",
     )  # fmt: skip
-
-
-def _subcommands(parser: argparse.ArgumentParser) -> list[argparse._SubParsersAction[Any]]:
-    return [each for each in parser._actions if isinstance(each, argparse._SubParsersAction)]
-
-
-def command_parsers(parser: argparse.ArgumentParser) -> Iterator[tuple[str, Parser]]:
-    """Each command with its parser, such as `status` and `config set`."""
-    choices: Mapping[str, Parser]
-    for choices in (each.choices for each in _subcommands(parser)):
-        for name, own in choices.items():
-            inner = [(f"{name} {word}", each) for word, each in command_parsers(own)]
-            yield from inner or [(name, own)]
 
 
 def add_common_options(parser: Parser) -> None:

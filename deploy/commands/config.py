@@ -6,43 +6,29 @@ import argparse
 import json
 from collections.abc import Mapping, Sequence
 from fnmatch import fnmatchcase
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 import trio
 
-from client.call import call_ok
 from client.errors import Failed
-from client.inspection.discovery import discover, explain_no_answer
-from client.inspection.node_view import NodeView, Views
-from client.settings import (
-    check_at,
-    cluster_settings,
-    member_with_settings,
-    reset_in_cluster,
-    set_in_cluster,
-    values_at,
-)
+from client.inspection.node_view import Views
 from client.topology import Address
 from deploy.access_options import add_access
-from deploy.advice.harms import harms_of
-from deploy.advice.unknown_users import unknown_users_in
 from deploy.commands.target import any_member
+from deploy.operations.settings import (
+    change_settings,
+    cluster_members,
+    read_settings,
+)
 from node.config.argument_parser import Parser
-from node.config.cluster_parameters import shared_parameter, shared_values
-from node.config.config import SetError, describe_unknown
+from node.config.config import describe_unknown
 from node.config.parameter_kinds import BadSize, BadValue
 from node.config.redis_conf import BY_ANY_NAME, EVERY_PARAMETER
 from node.config.size_advice import legal_size
-from node.databases import SETTING
 from node.slots.shape_planner import some
-from node.version import GRAPEVINE_VERSION, is_at_least
 
 if TYPE_CHECKING:
     from deploy.commands.screen import Screen
-
-SECRET: Final = "(secret)"
-_MAJOR, _MINOR = map(int, GRAPEVINE_VERSION.split(".")[:2])
-_NEXT_VERSION: Final = (_MAJOR, _MINOR + 1)
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -91,33 +77,14 @@ def config(
     """
     try:
         pairs = _pairs(words, screen) if action == "set" else []
-        members = trio.run(_members, address)
+        members = trio.run(cluster_members, address)
         if action == "get":
-            trio.run(_show, members, words, screen, as_json)
+            _show(members, words, screen, as_json=as_json)
             return 0
-        names = [name for name, _ in pairs] or list(words)
-        versions = {each.version for each in members.values() if isinstance(each, NodeView)}
-        is_newer = any(is_at_least(each, _NEXT_VERSION) for each in versions)
-        values = _stored(pairs, names, is_newer=is_newer and not dry_run)
-        if dry_run and (unchecked := trio.run(_check, members, values)):
-            screen.warn(f"{some(unchecked)} cannot check a change beforehand, and may refuse it")
-        for text in trio.run(unknown_users_in, members, values):
-            screen.warn(text)
-        if not screen.accepts(trio.run(harms_of, members, values)):
-            return 1
-        if dry_run:
-            notes = [f"would {action} {', '.join(names)}: no member that answers refuses that"]
-        elif pairs:
-            notes = [f"the cluster has set {', '.join(names)}", *trio.run(set_in_cluster, members, pairs)]
-        else:
-            notes = [f"each member uses its own configuration for {', '.join(names)}"]
-            notes += trio.run(reset_in_cluster, members, names)
+        return change_settings(members, pairs, () if pairs else words, screen, dry_run=dry_run)
     except Failed as error:
         screen.failed(str(error))
         return 1
-    for line in notes:
-        screen.note(line)
-    return 0
 
 
 def _pairs(words: Sequence[str], screen: Screen) -> list[tuple[str, str]]:
@@ -140,62 +107,9 @@ def _pairs(words: Sequence[str], screen: Screen) -> list[tuple[str, str]]:
     return pairs
 
 
-def _stored(
-    pairs: Sequence[tuple[str, str]], names: Sequence[str], *, is_newer: bool
-) -> Mapping[str, str | None]:
-    """The change as the cluster would store it. Raises Failed."""
-    for name in names:
-        if name.lower() not in BY_ANY_NAME:
-            if is_newer:  # the cluster may know it
-                return {}
-            raise Failed(describe_unknown(name))
-    try:
-        return shared_values(pairs, {}) if pairs else {shared_parameter(name).name: None for name in names}
-    except SetError as error:
-        raise Failed(str(error)) from None
-
-
-async def _members(address: Address) -> Views:
-    first, members = await discover(address)
-    if isinstance(first, str):
-        raise Failed(explain_no_answer(address, first))
-    if not first.cluster:
-        raise Failed(f"{address} is a stand-alone node, not a cluster: use CONFIG SET and CONFIG REWRITE")
-    return members
-
-
-async def _check(members: Views, values: Mapping[str, str | None]) -> list[str]:
-    """Asks the members, as before a vote. Returns those that cannot tell. Raises Failed."""
-    unchecked = [str(at) for at, view in members.items() if isinstance(view, str)]
-    others = {name: value for name, value in values.items() if name != SETTING}
-    for address in [at for at, view in members.items() if isinstance(view, NodeView)]:
-        if others and not await check_at(address, others):
-            unchecked.append(str(address))
-        if SETTING in values:
-            wanted = [] if (text := values[SETTING]) is None else [text]
-            match await call_ok(address, "GRAPEVINE", "CONFIG", "OBJECTION", *wanted):
-                case [int(), bytes(why)] if why:
-                    raise Failed(f"{SETTING}: {why.decode().replace('this member', str(address))}")
-    return unchecked
-
-
-async def _show(members: Views, patterns: Sequence[str], screen: Screen, as_json: bool) -> None:
+def _show(members: Views, patterns: Sequence[str], screen: Screen, *, as_json: bool) -> None:
     names = _names(patterns)
-    decided = await cluster_settings(members) if member_with_settings(members) else {}
-    present: dict[Address, dict[str, str]] = {}
-    silent = {str(at): each for at, each in members.items() if isinstance(each, str)}
-
-    async def ask(view: NodeView) -> None:
-        try:
-            present[view.address] = await values_at(view)
-        except Failed as error:
-            silent[str(view.address)] = str(error)
-
-    async with trio.open_nursery() as nursery:
-        for each in members.values():
-            if isinstance(each, NodeView):
-                nursery.start_soon(ask, each)
-    found = {name: (decided.get(name), _by_value(name, present)) for name in names or sorted(decided)}
+    found, silent = trio.run(read_settings, members, names)
     if as_json:
         shown = {name: {"cluster": value, "members": places} for name, (value, places) in found.items()}
         print(json.dumps({"parameters": shown, "no_answer": sorted(silent)}, indent=1))
@@ -222,16 +136,6 @@ def _names(patterns: Sequence[str]) -> list[str]:
         else:
             raise Failed(f"{describe_unknown(pattern)} (docs/reference/parameters.md)")
     return list(names)
-
-
-def _by_value(name: str, present: Mapping[Address, Mapping[str, str]]) -> dict[str, list[str]]:
-    """The members that have each value."""
-    is_secret = name in BY_ANY_NAME and BY_ANY_NAME[name].secret
-    places: dict[str, list[str]] = {}
-    for address, values in sorted(present.items()):
-        if is_secret or name in values:
-            places.setdefault(SECRET if is_secret else values[name], []).append(str(address))
-    return places
 
 
 def _in_use(places: Mapping[str, Sequence[str]]) -> str:

@@ -8,16 +8,12 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from client.call import connect
-from client.connection import NoAnswer
 from client.errors import Failed
-from client.inspection.databases import selection_of
-from client.inspection.discovery import explain_no_answer
 from client.topology import Address
 from deploy.access_options import add_access
 from deploy.commands.common_options import database
 from deploy.commands.target import any_member
-from deploy.operations.pattern_deletion import PatternDeletion, glob_of
+from deploy.operations.pattern_deletion import PatternDeletion, first_database, glob_of
 from node.recorders.audit_log import quoted
 
 if TYPE_CHECKING:
@@ -63,7 +59,7 @@ def delete(
         database: None for the one in which a connection to `address` starts.
     """
     try:
-        database = trio.run(_first_database, address) if database is None else database
+        database = trio.run(first_database, address) if database is None else database
     except Failed as error:
         screen.failed(str(error))
         return 1
@@ -90,12 +86,3 @@ def delete(
         screen.failed(f"interrupted ({deletion.outcome()}). Run it again to delete the rest")
         status = 130
     return status or int(deletion.refused > 0)
-
-
-async def _first_database(address: Address) -> int:
-    try:
-        async with connect(address) as node:
-            now = await selection_of(node)
-    except NoAnswer as error:
-        raise Failed(explain_no_answer(address, str(error))) from None
-    return 0 if now is None else now.number

@@ -1,13 +1,8 @@
-"""`grapevine drain`: moves the primaries off a machine, and checks that the cluster can do without it.
-
-A drain leaves no mark in the cluster, so there is nothing to undo. The machine's nodes stay replicas, and may
-still take over if another machine fails.
-"""
+"""`grapevine drain`: moves the primaries off a machine, and checks that the cluster can do without it."""
 
 from __future__ import annotations
 
 import argparse
-from collections.abc import Iterator
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -15,15 +10,10 @@ import trio
 
 from client.errors import Failed
 from client.slot_moves import Interrupted
-from client.topology import Address
 from deploy.access_options import add_access
-from deploy.advice.harms import harms_of
 from deploy.commands.target import any_member
 from deploy.local.interrupts import until_interrupted
-from deploy.machines.failovers import fail_over
-from deploy.machines.primaries import failovers_to_drain, successors_of
-from deploy.machines.survey import Survey, survey_when_ready
-from deploy.operations.consent import is_accepted
+from deploy.machines.draining import drain
 
 if TYPE_CHECKING:
     from deploy.commands.screen import Screen
@@ -48,57 +38,3 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
     except Failed as error:
         screen.failed(str(error))
         return 1
-
-
-async def drain(address: Address, machine: str, screen: Screen, stop: trio.Event, *, dry_run: bool) -> int:
-    """Returns 0 when the machine has no primary, and 1 if the user declines.
-
-    Raises:
-        Failed: a shard needs the machine, or a failover does not succeed.
-        Interrupted: `stop` was set.
-    """
-    found = await survey_when_ready(address, machine, screen, stop)
-    if not found.here:
-        screen.note(f"{machine} is down, and has no primary. If it is lost, run grapevine remove {machine}")
-        return 0
-    stuck = [str(each.address) for each in found.here if each.owned and not successors_of(each, found.views)]
-    if stuck:
-        raise Failed(
-            f"no replica on another machine can take over from {', '.join(stuck)},"
-            " so nothing has changed. Add one (grapevine scale --replicas 1), or check replica-priority"
-        )
-    harms = [f"while {machine} is off, {each}" for each in (*await _write_harms(found), *_other_harms(found))]
-    if not await is_accepted(screen, harms, stop):
-        return 1
-    await fail_over(
-        failovers_to_drain(found.views, found.here[0].place.machine), screen, stop, dry_run=dry_run
-    )
-    if dry_run:
-        screen.note(f"{machine} would have no primary")
-        return 0
-    if any(each.owned for each in (await survey_when_ready(address, machine, screen, stop)).here):
-        raise Failed(f"another failover has given {machine} a primary: run the command again")
-    advice = "mind the warnings before you shut it down" if harms else "you can shut it down"
-    screen.note(f"{machine} has no primary: {advice}. When it is back, run grapevine rebalance")
-    return 0
-
-
-async def _write_harms(found: Survey) -> list[str]:
-    """The shards that would have too few copies to take writes."""
-    harms = []
-    for primary in (each for each in found.views if each.owned):
-        copies = sum(primary.id in (each.id, each.primary_id) for each in found.elsewhere)
-        harms += await harms_of({primary.address: primary}, {}, replicas=copies - 1)
-    return harms
-
-
-def _other_harms(found: Survey) -> Iterator[str]:
-    # A member before 0.8 does not say whether it votes.
-    votes = sum(int(each.info.get("grapevine_is_voter", 1)) for each in found.elsewhere)
-    if 2 * votes <= (voters := max(each.number("grapevine_voters") or each.voters for each in found.views)):
-        yield (
-            f"{votes} of {voters} voters are no majority, unless its processes hand over their votes: stop"
-            " them in order, and do not cut the power"
-        )
-    if found.has_all_routers:
-        yield "no router serves clients"

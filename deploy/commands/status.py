@@ -6,45 +6,31 @@ import argparse
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict
 from functools import partial
-from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import trio
 
 from client.errors import Failed
-from client.inspection.cluster_view import ClusterView, Row, build_rows
-from client.inspection.crashes import recent_crash
-from client.inspection.databases import Database, databases_of
+from client.inspection.databases import Database
 from client.inspection.discovery import discover, explain_no_answer
 from client.inspection.failover_history import collect
-from client.inspection.health import REPORTED, find_troubles, judge, majority_trouble, read_only_state
-from client.inspection.machine_loss import machine_loss
-from client.inspection.namespace_usage import Usage, total_usage
-from client.inspection.node_view import NodeView, Views
-from client.inspection.problems import ProblemKind
-from client.inspection.risks import find_risks
-from client.login import present_login
-from client.tls import present_tls
+from client.inspection.namespace_usage import Usage
+from client.inspection.node_view import NodeView
 from client.topology import Address
 from client.units import percent, size
 from deploy.access_options import add_access
 from deploy.advice.compression import compression_in_use
-from deploy.commands.follow_progress import show_progress
-from deploy.commands.target import any_member, is_here
-from deploy.following.follower import FollowProgress, read_progress
-from deploy.following.side import Side, survey
-from deploy.local.ports import cluster_directory
-from deploy.local.processes import is_alive
-from deploy.local.record import RecordError, read_record
+from deploy.commands.target import any_member
+from deploy.following.progress import show_progress
+from deploy.operations.cluster_status import (
+    ClusterStatus,
+)
 from gossip.shape import Shape
 
 if TYPE_CHECKING:
     from deploy.commands.screen import Screen
 
 NAMESPACES_SHOWN: Final = 20
-_WARNED: Final = frozenset(
-    {ProblemKind.SAVE_FAILED, ProblemKind.MEMORY_NEARLY_FULL, ProblemKind.CLIENTS_NEARLY_FULL}
-)
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -90,146 +76,81 @@ def status(address: Address, screen: Screen, *, as_json: bool) -> int:
         )
         return 1
 
-    report = _Report(address, view, seen)
+    report = ClusterStatus(address, view, seen)
     if as_json:
-        report.show_json(screen)
+        _show_json(report, screen)
     else:
-        report.show_tables(screen)
-        for text in report.notes():
+        _show_tables(report, screen)
+        for text in _notes(report):
             screen.note(text)
     return 1 if report.troubles else 0
 
 
-class _Report:
-    """What `status` has found out. The text and the JSON are two forms of it."""
-
-    def __init__(self, address: Address, view: NodeView, seen: Views) -> None:
-        """`view` is that of the member at `address`. Asks a cluster that follows another one for its lag."""
-        answered = {where: each for where, each in seen.items() if isinstance(each, NodeView)}
-        self.views = list(answered.values())
-        self.rows = build_rows(seen)
-        self.shape = view.shape
-        self.plain = any(each.plain for each in self.views)
-        self.endpoints = {at: each.endpoints for at, each in answered.items() if any(each.endpoints.ports())}
-        self.routers = _client_addresses(answered)
-
-        self.usage = _shard_usage(self.rows, answered)
-        self.databases = databases_of(seen)
-        self.namespaces = total_usage(each.info for each in ClusterView.of(seen).shards())
-
-        self.crashes = [f"{at} {crash}" for at, each in answered.items() if (crash := recent_crash(each))]
-        self.warnings = [*(each.text for each in judge(seen, _WARNED)), *map(str, find_risks(seen))]
-        self.loss = machine_loss(seen) if view.cluster else None
-        self.orphaned = _without_launcher(view) if is_here(address) else ""
-
-        self.troubles = find_troubles(seen, REPORTED, plain=self.plain)
-        if lost := majority_trouble(seen):
-            self.troubles.append(lost)
-        if view.removed:
-            self.troubles.insert(0, f"{address} was removed from its cluster: ask another member")
-
-        self.read_only = read_only_state(seen)
-        self.progress = self._ask_for_lag(address) if self.read_only and not lost else None
-
-    def _ask_for_lag(self, address: Address) -> FollowProgress | None:
-        try:
-            return trio.run(_follow_progress, address)
-        except Failed as error:
-            self.troubles.append(f"the lag behind the source is unknown: {error}")
-            return None
-
-    def show_json(self, screen: Screen) -> None:
-        followed = {} if self.progress is None else self.progress.shards
-        screen.json(
-            self.rows,
-            self.troubles,
-            launcher_died=bool(self.orphaned),
-            plain=self.plain,
-            endpoints=self.endpoints,
-            shape=self.shape,
-            follow=[{"address": str(at), **asdict(each)} for at, each in followed.items()],
-            crashes=self.crashes,
-            warnings=self.warnings,
-            namespaces=self.namespaces,
-            databases=self.databases,
-            routers=self.routers,
-            shards=self.usage,
-            machine_loss=self.loss,
-        )
-
-    def show_tables(self, screen: Screen) -> None:
-        screen.table(self.rows, plain=self.plain)
-
-        # Shards and namespaces count what their data would take without compression. Databases do not.
-        compresses = any("compression_enabled" in each.info for each in self.views)
-        heading = "plain size" if compresses else "memory"
-        if self.usage:
-            _show_shards(self.usage, heading, screen)
-        if self.databases:
-            _show_databases(self.databases, screen)
-        if self.namespaces:
-            _show_namespaces(self.namespaces, heading, screen)
-        if self.progress is not None:
-            show_progress(self.progress, screen)
-
-    def notes(self) -> Iterator[str]:
-        """The lines below the tables: the data, the addresses, the shape, and at last what is wrong."""
-        if self.read_only:
-            yield self.read_only
-        if tiering := _tiering(self.views):
-            yield tiering
-        if compression := compression_in_use([each for each in self.views if each.role == "primary"]):
-            yield compression.sentence
-
-        for where, each in self.endpoints.items():
-            yield f"clients of {where.host}: {each}"
-        if any(each["plain"] for each in self.routers):
-            for kind in ("plain", "cluster"):
-                if addresses := [each[kind] for each in self.routers if each[kind]]:
-                    yield f"{kind} clients: {', '.join(addresses)}"
-
-        if self.shape is not None and self.shape.to_do:
-            yield f"scaling to {Shape(self.shape.shards, self.shape.replicas)}: {self.shape.to_do}"
-        if self.loss is not None:
-            yield str(self.loss)
-
-        yield from self.crashes
-        yield from (f"warning: {each}" for each in self.warnings)
-        yield from self.troubles
-        if self.orphaned:
-            yield (
-                "the launcher of this cluster has died, so crashed processes are not restarted: grapevine"
-                f" up --dir {self.orphaned} --detach resumes supervision"
-            )
-
-
-def _client_addresses(views: Mapping[Address, NodeView]) -> list[dict[str, str]]:
-    """Each router's addresses for plain clients and for cluster clients; '' for one that it lacks."""
-    found = []
-    for where, each in sorted(views.items()):
-        if each.role == "router" and not any(each.endpoints.ports()[::2]):
-            is_proxy = each.info.get("grapevine_router_mode") == "proxy"
-            port = where.port if is_proxy else each.number("grapevine_proxy_port")
-            plain = str(Address(where.host, port)) if port else ""
-            hides_cluster = is_proxy and each.number("grapevine_router_hides_cluster")
-            found.append({"plain": plain, "cluster": "" if hides_cluster else str(where)})
-    return found
-
-
-def _shard_usage(rows: Sequence[Row], views: Mapping[Address, NodeView]) -> list[dict[str, int]]:
-    """The data of each shard whose primary answers."""
-    numbers = {row.address: row.shard for row in rows}
-    found = (
-        {
-            "shard": numbers[str(at)],
-            "keys": view.keys,
-            "bytes": view.data_bytes,
-            "bytes_max": view.data_bytes_max,
-        }
-        for at, view in views.items()
-        if view.owned and view.role == "primary"
+def _show_json(report: ClusterStatus, screen: Screen) -> None:
+    followed = {} if report.progress is None else report.progress.shards
+    screen.json(
+        report.rows,
+        report.troubles,
+        launcher_died=bool(report.orphaned),
+        plain=report.plain,
+        endpoints=report.endpoints,
+        shape=report.shape,
+        follow=[{"address": str(at), **asdict(each)} for at, each in followed.items()],
+        crashes=report.crashes,
+        warnings=report.warnings,
+        namespaces=report.namespaces,
+        databases=report.databases,
+        routers=report.routers,
+        shards=report.usage,
+        machine_loss=report.loss,
     )
-    return sorted(found, key=lambda each: each["shard"])
+
+
+def _show_tables(report: ClusterStatus, screen: Screen) -> None:
+    screen.table(report.rows, plain=report.plain)
+
+    # Shards and namespaces count what their data would take without compression. Databases do not.
+    compresses = any("compression_enabled" in each.info for each in report.views)
+    heading = "plain size" if compresses else "memory"
+    if report.usage:
+        _show_shards(report.usage, heading, screen)
+    if report.databases:
+        _show_databases(report.databases, screen)
+    if report.namespaces:
+        _show_namespaces(report.namespaces, heading, screen)
+    if report.progress is not None:
+        show_progress(report.progress, screen)
+
+
+def _notes(report: ClusterStatus) -> Iterator[str]:
+    """The lines below the tables: the data, the addresses, the shape, and at last what is wrong."""
+    if report.read_only:
+        yield report.read_only
+    if tiering := _tiering(report.views):
+        yield tiering
+    if compression := compression_in_use([each for each in report.views if each.role == "primary"]):
+        yield compression.sentence
+
+    for where, each in report.endpoints.items():
+        yield f"clients of {where.host}: {each}"
+    if any(each["plain"] for each in report.routers):
+        for kind in ("plain", "cluster"):
+            if addresses := [each[kind] for each in report.routers if each[kind]]:
+                yield f"{kind} clients: {', '.join(addresses)}"
+
+    if report.shape is not None and report.shape.to_do:
+        yield f"scaling to {Shape(report.shape.shards, report.shape.replicas)}: {report.shape.to_do}"
+    if report.loss is not None:
+        yield str(report.loss)
+
+    yield from report.crashes
+    yield from (f"warning: {each}" for each in report.warnings)
+    yield from report.troubles
+    if report.orphaned:
+        yield (
+            "the launcher of this cluster has died, so crashed processes are not restarted: grapevine"
+            f" up --dir {report.orphaned} --detach resumes supervision"
+        )
 
 
 def _show_shards(usage: Sequence[Mapping[str, int]], heading: str, screen: Screen) -> None:
@@ -281,18 +202,3 @@ def _tiering(views: Iterable[NodeView]) -> str:
         sum(each.number(f"tiering_{name}_bytes") for each in primaries) for name in ("stored", "capacity")
     )
     return f"values on disk: {stored / 1e6:,.0f} of {capacity / 1e6:,.0f} MB" if primaries else ""
-
-
-async def _follow_progress(address: Address) -> FollowProgress:
-    return await read_progress(await survey(Side((address,), present_login(), present_tls())))
-
-
-def _without_launcher(view: NodeView) -> str:
-    """The directory of the cluster that a local member belongs to, when its launcher has died; else ''."""
-    directory = cluster_directory(view.pid)
-    try:
-        record = read_record(Path(directory)) if directory else None
-    except RecordError:
-        return ""
-    launcher = record.launcher if record else None
-    return directory if launcher is not None and not is_alive(launcher) else ""

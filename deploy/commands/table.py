@@ -54,7 +54,7 @@ GROUPS: Final = {
             "deploy.commands.top",
             talks=True,
         ),
-        Command("console", "show a running cluster in the browser", "console.command", talks=True),
+        Command("console", "show a running cluster in the browser", "deploy.commands.console", talks=True),
         Command(
             "advise",
             "show why reads miss, and what more or less memory would change",

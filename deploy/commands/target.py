@@ -16,7 +16,7 @@ from deploy.access_options import PASSWORD_WARNING, enter, enter_directory
 from deploy.commands.common_options import DIRECTORY, BadOptions
 from deploy.local.member_to_ask import member_to_ask
 from deploy.local.own_login import keep_login
-from deploy.local.ports import cluster_directory
+from deploy.local.ports import cluster_directory, is_here
 
 
 def given_address(options: argparse.Namespace) -> Address:
@@ -84,10 +84,6 @@ def keep_login_for_directory(options: argparse.Namespace) -> None:
     if (options.user or options.password_file) and not has_address:
         given_address(options)
         keep_login()
-
-
-def is_here(address: Address) -> bool:
-    return address.host.startswith("127.") or address.host == "localhost"
 
 
 def _member_to_ask(address: Address, directory: Path) -> Address:

@@ -8,6 +8,7 @@ from typing import Final
 
 from client.inspection.node_view import NodeView, observe_all
 from client.ports import BUS_OFFSET, LOCAL_HOST, can_bind, is_free
+from client.topology import Address
 from deploy.local.plan import ClusterPlan, is_beside_bus
 from deploy.local.processes import PROC, command_line
 from node.slots.shape_planner import some
@@ -101,3 +102,7 @@ def cluster_directory(pid: int) -> str:
     else:
         return ""
     return str(directory) if (directory / "cluster.json").exists() else ""
+
+
+def is_here(address: Address) -> bool:
+    return address.host.startswith("127.") or address.host == "localhost"

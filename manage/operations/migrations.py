@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from deploy.access_options import PORT_MAX, URL_PORT
+from deploy.local.plan import PORT_MAX
 from manage.following import ACCEPT_TAG, SKIP_TYPES_TAG, UNKNOWN
 from manage.operations.datastore_members import check_can_follow, check_not_member
 from manage.operations.replication_groups import available_group, changed, find_group
@@ -16,6 +16,7 @@ from manage.wire.faults import Fault, bad_value
 from manage.wire.model import Values
 from node.engine.structures.foreign_types import parse_types
 
+SOURCE_PORT: Final = 6379  # for an endpoint without a port
 ENDPOINTS_MAX: Final = 500
 _HOST: Final = re.compile(r"[\w:-]{1,63}(\.[\w-]{1,63})*\.?", re.ASCII)
 
@@ -27,7 +28,7 @@ def _begin(request: Request, *, testing: bool) -> Values:
     check_not_member(available_group(request), "migrate into a group that does not")
     replace, auto_cutover = request.flag("ClearTargetCacheData"), request.flag("AutoCutover")
     endpoints = [
-        (each.get("Address", ""), each.get("Port", URL_PORT))
+        (each.get("Address", ""), each.get("Port", SOURCE_PORT))
         for each in request.list("CustomerNodeEndpointList")
     ]
     if not 0 < len(endpoints) <= ENDPOINTS_MAX or not all(

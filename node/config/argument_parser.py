@@ -6,7 +6,7 @@ import argparse
 import difflib
 import re
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, NoReturn
 
 
@@ -55,3 +55,16 @@ class Parser(argparse.ArgumentParser):
 def _suggestion(typed: str, known: Sequence[str]) -> str:
     close = difflib.get_close_matches(typed, known, n=1, cutoff=0.7)
     return f"; did you mean {close[0]}?" if close else ""
+
+
+def _subcommands(parser: argparse.ArgumentParser) -> list[argparse._SubParsersAction[Any]]:
+    return [each for each in parser._actions if isinstance(each, argparse._SubParsersAction)]
+
+
+def command_parsers(parser: argparse.ArgumentParser) -> Iterator[tuple[str, Parser]]:
+    """Each command with its parser, such as `status` and `config set`."""
+    choices: Mapping[str, Parser]
+    for choices in (each.choices for each in _subcommands(parser)):
+        for name, own in choices.items():
+            inner = [(f"{name} {word}", each) for word, each in command_parsers(own)]
+            yield from inner or [(name, own)]

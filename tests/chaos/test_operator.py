@@ -8,15 +8,17 @@ import pytest
 
 from chaos.lifecycle import machine
 from chaos.lifecycle.operator.look import Look
+from chaos.lifecycle.operator.run import CHANGING
 from chaos.lifecycle.operator.steps import DRAWS, PARAMETERS_LEFT_OUT, first_options
 from client.topology import Address
-from deploy.commands.common_options import command_parsers
+from deploy.commands import table
 from deploy.commands.main import build_parser
 from deploy.local.spawn import child_environment, grapevine_argv
+from node.config.argument_parser import command_parsers
 from node.config.redis_conf import EFFECTIVE_PARAMETERS
 from tests.support.views import node_views
 
-# The runner adds these to any command, but for --tls and the password's file (test_access.py).
+# The runner adds these to any command, but for --tls and the password's file (test_access_options.py).
 COMMON = "--help --dir --host --port --url --user -a --no-auth-warning --dry-run --yes"
 COMMON += " --tls --cacert --cert --key --password-file"
 LEFT_OUT = {
@@ -52,6 +54,10 @@ def some_look(rng: Random) -> Look:
     return Look(
         facts | {f"{port} {name}": value for port in members for name, value in values.items()}, members
     )
+
+
+def test_every_command_that_changes_a_cluster_gets_a_dry_run() -> None:
+    assert CHANGING == table.CHANGING
 
 
 def test_the_steps_use_every_command_and_option_unless_there_is_a_reason() -> None:

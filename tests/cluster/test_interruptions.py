@@ -26,12 +26,11 @@ from client.topology import Address
 from deploy.backups import backup, restore
 from deploy.backups.log_source import open_source
 from deploy.backups.verify import read_source
-from deploy.commands import recover
 from deploy.local.adoption import find_running
 from deploy.local.processes import send_signal
 from deploy.local.record import read_record
 from deploy.local.spawn import grapevine_argv
-from deploy.operations import scale_local, shutdown
+from deploy.operations import recovery, scale_local, shutdown
 from manage.local_platform import LocalPlatform
 from manage.steps import StepOutcome
 from node.persistence.manifest import LogManifest
@@ -183,10 +182,10 @@ def test_a_restore_fails_if_a_primary_cannot_write_its_part(cluster, monkeypatch
 
 @pytest.mark.parametrize("alive", [0, 1])
 def test_recover_fails_if_a_new_primary_has_died(cluster, monkeypatch, alive):
-    monkeypatch.setattr(recover, "SERVING_S", 0)
+    monkeypatch.setattr(recovery, "SERVING_S", 0)
     addresses = [Address("127.0.0.1", port) for port in (*cluster.ports[:alive], *free_ports(1))]
     with logged_in(cluster.port), pytest.raises(Failed, match="does not serve"):
-        trio.run(recover._until_serving, addresses, Mock())
+        trio.run(recovery._until_serving, addresses, Mock())
 
 
 @pytest.fixture

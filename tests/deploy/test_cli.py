@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from deploy.commands.common_options import command_parsers
 from deploy.commands.main import build_parser
 from deploy.commands.table import CHANGING, TALKING
 from deploy.local.spawn import child_environment, grapevine_argv
+from node.config.argument_parser import command_parsers
 
 
 def grapevine(*words: str, cwd: Path | None = None) -> subprocess.CompletedProcess[str]:

@@ -41,7 +41,6 @@ from client.connection import NoAnswer
 from client.errors import Failed
 from client.login import PASSWORD_VARIABLE, log_in_as
 from client.resp import ErrorReply, encode_command
-from deploy.commands.table import CHANGING
 from gossip.slots import slot_of
 from node.backups.local_backup import make_kept
 
@@ -49,6 +48,14 @@ STEPS: Final = 12
 COMMAND_S: Final = 150
 SETTLE_S: Final = 60  # only a failure takes that long
 INTERRUPTED: Final = 130
+# The commands that must take --dry-run.
+CHANGING: Final = frozenset(
+    {
+        "up", "down", "restart", "setup", "scale", "rebalance", "drain", "remove", "enable-cluster", "delete",
+        "disconnect", "backup", "backups", "restore", "follow", "recover", "config set", "config reset",
+        "namespace set", "namespace delete", "database spread", "database whole",
+    }
+)  # fmt: skip
 HABITS: Final = ("dry-run", "ctrl-c", "other-ways")
 """A sequence may have these besides its kinds of steps."""
 

@@ -82,7 +82,7 @@ def proxy(shared_proxy, monkeypatch):
     for module in (
         "deploy.backups.backup_directory",
         "deploy.backups.backup_files",
-        "deploy.commands.backups",
+        "deploy.backups.kept_backups",
     ):
         monkeypatch.setattr(f"{module}.ObjectStore", lambda: client)
     for module in (offsite_job, buckets):

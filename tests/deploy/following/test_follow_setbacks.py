@@ -11,7 +11,7 @@ from deploy.commands.screen import Screen
 from deploy.following import bridge as bridging
 from tests.cluster.group import running_group
 from tests.cluster.local import grapevine, running_cluster, up
-from tests.deploy.commands.following import Peer, ask, url
+from tests.deploy.following.sides import Peer, ask, url
 from tests.support.foreign_module import foreign_module
 from tests.support.oracle import NodeServer
 from tests.support.peers import needs

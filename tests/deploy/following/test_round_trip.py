@@ -17,7 +17,7 @@ from chaos.lifecycle.application.run import Application
 from chaos.lifecycle.application.terms import PREFIX, Harm, Server
 from deploy.local.password import read_password
 from tests.cluster.local import HERE, grapevine, kill_leftovers
-from tests.deploy.commands.following import Peer, ask, vacant_port
+from tests.deploy.following.sides import Peer, ask, vacant_port
 from tests.support.peers import needs
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended]

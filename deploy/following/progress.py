@@ -11,21 +11,23 @@ from deploy.following.follower import FollowProgress, read_progress
 from deploy.following.side import Side, survey
 
 if TYPE_CHECKING:
-    from deploy.commands.screen import Screen
+    from deploy.local.report import InteractiveReporter
 
 POLL_S: Final = 0.25
 TROUBLE_S: Final = 30.0  # how long to wait for a copy that reports errors
 FULL_SYNCS_MAX: Final = 4
 
 
-def show_progress(progress: FollowProgress, screen: Screen) -> None:
+def show_progress(progress: FollowProgress, reporter: InteractiveReporter) -> None:
     """Prints the cluster's mode, and a row for each link."""
     newest = progress.newest
     if newest.mode != "following":
         fenced = f"this cluster refuses writes, and sends writers to {newest.writes_to}"
-        screen.note(fenced if newest.mode == "fenced" else "this cluster follows no source, and takes writes")
+        reporter.note(
+            fenced if newest.mode == "fenced" else "this cluster follows no source, and takes writes"
+        )
         return
-    screen.rows(
+    reporter.rows(
         ("primary", "follows", "slots", "state", "lag bytes", "lag ms", "full syncs", "received"),
         [
             (
@@ -37,10 +39,10 @@ def show_progress(progress: FollowProgress, screen: Screen) -> None:
             for link in shard.links
         ],
     )  # fmt: skip
-    screen.note(f"following {newest.source[0]}, {progress.summary()}")
+    reporter.note(f"following {newest.source[0]}, {progress.summary()}")
 
 
-async def await_copy(cluster: Side, screen: Screen, stop: trio.Event) -> bool:
+async def await_copy(cluster: Side, reporter: InteractiveReporter, stop: trio.Event) -> bool:
     """Waits until the copy is in sync. Returns False if interrupted. Raises Failed if it is stuck."""
     well_at, first_syncs = trio.current_time(), None
     while not stop.is_set():
@@ -48,8 +50,8 @@ async def await_copy(cluster: Side, screen: Screen, stop: trio.Event) -> bool:
         if progress.newest.mode != "following":
             raise Failed("another command has ended the following")
         if progress.in_sync:
-            screen.quiet()
-            show_progress(progress, screen)
+            reporter.quiet()
+            show_progress(progress, reporter)
             return True
         syncs = max((link.full_syncs for link in progress.links), default=0)
         first_syncs = syncs if first_syncs is None else first_syncs
@@ -62,6 +64,6 @@ async def await_copy(cluster: Side, screen: Screen, stop: trio.Event) -> bool:
         halted = any(link.state == "stopped" for link in progress.links)
         if halted or trio.current_time() - well_at > TROUBLE_S:
             raise Failed(f"the copy is stuck, and {cluster} refuses writes: {progress.summary()}")
-        screen.progress(progress.summary())
+        reporter.progress(progress.summary())
         await trio.sleep(POLL_S)
     return False

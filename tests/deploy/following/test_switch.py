@@ -17,7 +17,7 @@ from deploy.following.sample import READS, SampledKey, choose, differences
 from deploy.following.side import Side, survey
 from deploy.following.switch_core import SwitchCore, SwitchOptions
 from tests.cluster.local import grapevine, running_cluster, up
-from tests.deploy.commands.following import ask, at, url
+from tests.deploy.following.sides import ask, at, url
 from tests.support.oracle import NodeServer, Server
 from tests.support.peers import OLDEST, needs, peers, program
 from tests.support.waiting import wait_until

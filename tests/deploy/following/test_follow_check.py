@@ -15,7 +15,7 @@ from deploy.following.footprint import measure
 from deploy.following.side import Side, survey
 from deploy.following.traffic import Traffic
 from tests.cluster.local import running_cluster
-from tests.deploy.commands.following import Peer, ask, at, url, vacant_port
+from tests.deploy.following.sides import Peer, ask, at, url, vacant_port
 from tests.support.peers import needs, peers
 from tests.support.waiting import wait_until
 

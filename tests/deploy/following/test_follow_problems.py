@@ -15,7 +15,7 @@ from deploy.following.left_behind import require_loadable
 from deploy.following.sample import choose, differences
 from deploy.following.side import Side, survey
 from tests.cluster.local import running_cluster
-from tests.deploy.commands.following import Peer, ask, at, url
+from tests.deploy.following.sides import Peer, ask, at, url
 from tests.support.oracle import NodeServer
 from tests.support.peers import needs
 from tests.support.waiting import wait_until

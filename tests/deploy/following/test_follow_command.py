@@ -18,7 +18,7 @@ from deploy.following.sample import READS, choose, differences
 from deploy.following.side import Side, survey
 from tests.cluster.group import running_group
 from tests.cluster.local import grapevine, kill_leftovers, running_cluster, up
-from tests.deploy.commands.following import Peer, ask, at, url
+from tests.deploy.following.sides import Peer, ask, at, url
 from tests.support.foreign_module import foreign_module
 from tests.support.module_values import SAMPLES
 from tests.support.oracle import NodeServer

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import argparse
 import os
-import signal
 import webbrowser
 from typing import TYPE_CHECKING
 
@@ -12,14 +11,11 @@ import trio
 
 from client.inspection.discovery import explain_no_answer
 from client.inspection.node_view import NodeView
-from client.ports import LOCAL_HOST
 from client.topology import Address
+from console.local_server import serve_here
 from console.members import observe_cluster
-from console.pages import Console
 from deploy.access_options import add_access
 from deploy.commands.target import any_member
-from node.lifecycle.daemon import log_to_stderr
-from node.monitoring.http import serve_http
 
 if TYPE_CHECKING:
     from deploy.commands.screen import Screen
@@ -49,7 +45,12 @@ def open_console(address: Address, screen: Screen) -> int:
         if isinstance(each, NodeView) and (port := each.number("grapevine_console_port")):
             _show(Address(where.host, port), screen)
             return 0
-    trio.run(_serve, address, screen)
+
+    def announce(own: Address) -> None:
+        _show(own, screen)
+        screen.note("no router has an http-port, so this process serves the console until Ctrl-C")
+
+    trio.run(serve_here, address, announce)
     return 0
 
 
@@ -58,17 +59,3 @@ def _show(address: Address, screen: Screen) -> None:
     screen.note(url)
     if os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY"):
         webbrowser.open(url)
-
-
-async def _serve(address: Address, screen: Screen) -> None:
-    """For this machine only, until interrupted."""
-    log_to_stderr()  # for the audit lines
-    console = Console([address])
-    async with trio.open_nursery() as nursery:
-        await nursery.start(console.run)
-        port = await nursery.start(serve_http, console.pages(), [LOCAL_HOST], 0)
-        _show(Address(LOCAL_HOST, port), screen)
-        screen.note("no router has an http-port, so this process serves the console until Ctrl-C")
-        with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
-            await anext(signals)
-        nursery.cancel_scope.cancel("stopped")

@@ -1,0 +1,115 @@
+"""Finds out the state of a cluster: its members, its data, and what is wrong."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from client.errors import Failed
+from client.inspection.cluster_view import ClusterView, Row, build_rows
+from client.inspection.crashes import recent_crash
+from client.inspection.databases import databases_of
+from client.inspection.health import REPORTED, find_troubles, judge, majority_trouble, read_only_state
+from client.inspection.machine_loss import machine_loss
+from client.inspection.namespace_usage import total_usage
+from client.inspection.node_view import NodeView, Views
+from client.inspection.problems import ProblemKind
+from client.inspection.risks import find_risks
+from client.login import present_login
+from client.tls import present_tls
+from client.topology import Address
+from deploy.following.follower import FollowProgress, read_progress
+from deploy.following.side import Side, survey
+from deploy.local.ports import cluster_directory, is_here
+from deploy.local.processes import is_alive
+from deploy.local.record import RecordError, read_record
+
+_WARNED: Final = frozenset(
+    {ProblemKind.SAVE_FAILED, ProblemKind.MEMORY_NEARLY_FULL, ProblemKind.CLIENTS_NEARLY_FULL}
+)
+
+
+class ClusterStatus:
+    """What `status` has found out. The text and the JSON are two forms of it."""
+
+    def __init__(self, address: Address, view: NodeView, seen: Views) -> None:
+        """`view` is that of the member at `address`. Asks a cluster that follows another one for its lag."""
+        answered = {where: each for where, each in seen.items() if isinstance(each, NodeView)}
+        self.views = list(answered.values())
+        self.rows = build_rows(seen)
+        self.shape = view.shape
+        self.plain = any(each.plain for each in self.views)
+        self.endpoints = {at: each.endpoints for at, each in answered.items() if any(each.endpoints.ports())}
+        self.routers = _client_addresses(answered)
+
+        self.usage = _shard_usage(self.rows, answered)
+        self.databases = databases_of(seen)
+        self.namespaces = total_usage(each.info for each in ClusterView.of(seen).shards())
+
+        self.crashes = [f"{at} {crash}" for at, each in answered.items() if (crash := recent_crash(each))]
+        self.warnings = [*(each.text for each in judge(seen, _WARNED)), *map(str, find_risks(seen))]
+        self.loss = machine_loss(seen) if view.cluster else None
+        self.orphaned = _without_launcher(view) if is_here(address) else ""
+
+        self.troubles = find_troubles(seen, REPORTED, plain=self.plain)
+        if lost := majority_trouble(seen):
+            self.troubles.append(lost)
+        if view.removed:
+            self.troubles.insert(0, f"{address} was removed from its cluster: ask another member")
+
+        self.read_only = read_only_state(seen)
+        self.progress = self._ask_for_lag(address) if self.read_only and not lost else None
+
+    def _ask_for_lag(self, address: Address) -> FollowProgress | None:
+        try:
+            return trio.run(_follow_progress, address)
+        except Failed as error:
+            self.troubles.append(f"the lag behind the source is unknown: {error}")
+            return None
+
+
+def _client_addresses(views: Mapping[Address, NodeView]) -> list[dict[str, str]]:
+    """Each router's addresses for plain clients and for cluster clients; '' for one that it lacks."""
+    found = []
+    for where, each in sorted(views.items()):
+        if each.role == "router" and not any(each.endpoints.ports()[::2]):
+            is_proxy = each.info.get("grapevine_router_mode") == "proxy"
+            port = where.port if is_proxy else each.number("grapevine_proxy_port")
+            plain = str(Address(where.host, port)) if port else ""
+            hides_cluster = is_proxy and each.number("grapevine_router_hides_cluster")
+            found.append({"plain": plain, "cluster": "" if hides_cluster else str(where)})
+    return found
+
+
+def _shard_usage(rows: Sequence[Row], views: Mapping[Address, NodeView]) -> list[dict[str, int]]:
+    """The data of each shard whose primary answers."""
+    numbers = {row.address: row.shard for row in rows}
+    found = (
+        {
+            "shard": numbers[str(at)],
+            "keys": view.keys,
+            "bytes": view.data_bytes,
+            "bytes_max": view.data_bytes_max,
+        }
+        for at, view in views.items()
+        if view.owned and view.role == "primary"
+    )
+    return sorted(found, key=lambda each: each["shard"])
+
+
+async def _follow_progress(address: Address) -> FollowProgress:
+    return await read_progress(await survey(Side((address,), present_login(), present_tls())))
+
+
+def _without_launcher(view: NodeView) -> str:
+    """The directory of the cluster that a local member belongs to, when its launcher has died; else ''."""
+    directory = cluster_directory(view.pid)
+    try:
+        record = read_record(Path(directory)) if directory else None
+    except RecordError:
+        return ""
+    launcher = record.launcher if record else None
+    return directory if launcher is not None and not is_alive(launcher) else ""
