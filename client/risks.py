@@ -1,3 +1,3 @@
-"""The name of client/inspection/risks.py that the manual of 0.8 gives."""
+"""The name of cluster_checks.py that the manual of 0.8 gives."""
 
 from client.inspection.risks import *  # noqa: F403

@@ -6,12 +6,12 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, Literal
 
+from client.inspection.cluster_checks import check_cluster
 from client.inspection.cluster_view import Row
 from client.inspection.crashes import recent_crash
-from client.inspection.health import MEMBER_STATES, UNFIT, Problem, judge
+from client.inspection.health import MEMBER_STATES, UNFIT, HealthFinding, judge
+from client.inspection.member_health import ProblemKind
 from client.inspection.node_view import NodeView, Views
-from client.inspection.problems import ProblemKind
-from client.inspection.risks import find_risks
 from client.units import size
 
 Level = Literal["bad", "warn"]
@@ -63,14 +63,14 @@ def advise(members: Views, rows: Sequence[Row]) -> list[Advice]:
         if row.address in views and (crash := recent_crash(views[row.address])):
             remedy = "Send us the report: it has no keys or values. Delete the file to clear this message."
             found.append(Advice("warn", f"{row.node} {crash}.", remedy))
-    for risk in find_risks(members):
+    for each in check_cluster(members):
         found.append(
-            Advice("bad" if risk.urgent else "warn", f"{risk.what[0].upper()}{risk.what[1:]}.", risk.do)
+            Advice("bad" if each.urgent else "warn", f"{each.text[0].upper()}{each.text[1:]}.", each.remedy)
         )
     return sorted(found, key=lambda each: each.level)
 
 
-def _describe(problem: Problem, rows: Sequence[Row]) -> tuple[Level, str]:
+def _describe(problem: HealthFinding, rows: Sequence[Row]) -> tuple[Level, str]:
     kind, row, view = problem.kind, problem.row, problem.view
     sentence = f"{problem.text[0].upper()}{problem.text[1:]}."
     if kind is ProblemKind.UNSERVED_SLOTS:

@@ -26,8 +26,8 @@ from deploy.local.report import Reporter
 from deploy.operations.namespaces import (
     OPTIONS,
     changed,
+    check_quota,
     parse_listing,
-    quota_harms,
     read_definitions,
     set_words,
 )
@@ -115,11 +115,11 @@ async def plan_namespace(members: Views, arguments: Json) -> ConfirmedAction:
                 await node.ask("NAMESPACE", *map(_bytes, words))
         return f"Namespace {name} is {'deleted' if new is None else 'defined'}."
 
-    harms = [f"Warning: {each}." for each in quota_harms(shards, old, new) if old is not None]
+    warnings = [f"Warning: {each}." for each in check_quota(shards, old, new) if old is not None]
     if new is None:
-        parts = [f"The namespace {name} ends, with its quota, TTLs and protection. Its keys stay.", *harms]
+        parts = [f"The namespace {name} ends, with its quota, TTLs and protection. Its keys stay.", *warnings]
         return ConfirmedAction(f"{' '.join(parts)}\n\nTo get it back: NAMESPACE SET {old}", do)
-    return ConfirmedAction(f"{' '.join([*_describe(new), *harms])}\n\nNAMESPACE SET {new}", do)
+    return ConfirmedAction(f"{' '.join([*_describe(new), *warnings])}\n\nNAMESPACE SET {new}", do)
 
 
 def _describe(definition: Definition) -> list[str]:

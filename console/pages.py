@@ -26,7 +26,7 @@ from console.jobs import Jobs
 from console.members import observe_cluster
 from console.scaling import plan_scale, with_room_warning
 from console.sessions import LoginSession, is_here
-from deploy.advice.harms import harms_of
+from deploy.advice.parameter_checks import check_parameters
 from deploy.advice.unknown_users import unknown_users_in
 from deploy.backups.kept_backups import find_kept
 from deploy.operations.rolling import canonical
@@ -72,8 +72,8 @@ class RunningCluster:
         if name != "parameter":
             return await with_room_warning(action, members)
         values = canonical([f"{fields.get('name')}={fields.get('value', '')}"])
-        harms = [*await harms_of(members, values), *await unknown_users_in(members, values)]
-        return replace(action, text=" ".join([action.text, *(f"Warning: {each}." for each in harms)]))
+        findings = [*await check_parameters(members, values), *await unknown_users_in(members, values)]
+        return replace(action, text=" ".join([action.text, *(f"Warning: {each}." for each in findings)]))
 
     async def backups(self, members: Views) -> list[Json]:
         first = next(address for address, each in members.items() if isinstance(each, NodeView))

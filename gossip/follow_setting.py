@@ -28,7 +28,7 @@ class FollowSetting:
         writes_to: the address that refused writers are given.
         compress: auto, yes or no.
         users: whether ACL users are copied. copied_users: the names copied so far.
-        accepted: the problems that the operator accepted at the start (deploy/following/findings.py).
+        accepted: the problems that the operator accepted at the start (deploy/following/acceptance.py).
         skip_types: the data types whose keys are left behind.
         replaces: the operator allows the first copy of each slot to discard our keys.
         origins: where the last full sync of each slot came from (node/follow/wipe_guard.py).

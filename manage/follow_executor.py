@@ -12,8 +12,8 @@ from client.errors import Failed
 from client.slot_moves import Progress, move_slots
 from client.tls import trusting
 from client.topology import BadView
+from deploy.following.acceptance import accepting
 from deploy.following.check import check
-from deploy.following.findings import accepting
 from deploy.following.follower import promote, read_progress, start
 from deploy.following.left_behind import list_left_behind
 from deploy.following.side import Layout, Side, survey

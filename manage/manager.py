@@ -29,7 +29,7 @@ from manage.metrics_collector import MetricsCollector, ring
 from manage.metrics_store import PERIOD_S, MetricsStore
 from manage.observed_group import ObservedGroup
 from manage.operations import perform
-from manage.operations.consequences import NeedsFigures
+from manage.operations.group_checks import NeedsFigures
 from manage.operations.request import Request
 from manage.scaling import Scaler
 from manage.settings import ACCOUNT, ManagerSettings

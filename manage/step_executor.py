@@ -18,8 +18,8 @@ from client.errors import Failed
 from client.inspection.cluster_view import Row, build_rows
 from client.inspection.discovery import first_answering
 from client.inspection.health import UNFIT, UNWRITABLE, judge, summarize
+from client.inspection.member_health import ProblemKind
 from client.inspection.node_view import NodeView, Views, observe_all
-from client.inspection.problems import ProblemKind
 from client.login import log_in_task_as
 from client.settings import set_at_process
 from client.tls import present_tls, speak_tls_in_task, trusting

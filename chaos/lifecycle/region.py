@@ -17,8 +17,8 @@ from chaos.lifecycle.kinds import DATABASES
 from chaos.lifecycle.model import Failure
 from client.connection import Connection, NoAnswer
 from client.inspection.health import CONVERGENCE, STATUS, find_troubles
+from client.inspection.member_health import ProblemKind
 from client.inspection.node_view import NodeView, observe_all
-from client.inspection.problems import ProblemKind
 from client.login import Login, acting_as
 from client.resp import ErrorReply
 from client.tls import trusting, using_tls

@@ -21,8 +21,8 @@ from client.connection import ClusterClient, EndpointClient, WriteOutcome
 from client.inspection.cluster_view import ClusterView
 from client.inspection.databases import selection_of
 from client.inspection.health import CONVERGENCE, MEMBER_STATES, judge
+from client.inspection.member_health import ProblemKind
 from client.inspection.node_view import call_as_tool, observe_all
-from client.inspection.problems import ProblemKind
 from client.topology import Address, parse_nodes
 
 POLL_INTERVAL_S: Final = 0.2

@@ -4,8 +4,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Self
 
+from client.inspection.member_health import state_text
 from client.inspection.node_view import NodeView, Views
-from client.inspection.problems import state_text
 from client.topology import Address, NodeLine
 from gossip.slots import numbered
 

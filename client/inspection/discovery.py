@@ -7,6 +7,7 @@ from typing import Final
 from client.connection import NoAnswer
 from client.errors import Failed
 from client.inspection.cluster_view import ClusterView, timed_out
+from client.inspection.member_health import ProblemKind, majority_problem
 from client.inspection.node_view import (
     POLL_TIMEOUT_MS,
     NodeView,
@@ -15,7 +16,6 @@ from client.inspection.node_view import (
     observe,
     observe_all,
 )
-from client.inspection.problems import ProblemKind, majority_problem
 from client.login import PASSWORD_VARIABLE
 from client.tls import present_tls
 from client.topology import Address, BadView

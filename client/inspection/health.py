@@ -1,7 +1,7 @@
 """Judges the health of a cluster from its members' views. No I/O.
 
 `judge` returns the problems; `find_troubles` returns them as lines for a user. Each caller selects the kinds
-of problem (problems.py) that matter to it.
+of problem (member_health.py) that matter to it.
 """
 
 from collections.abc import Iterator, Mapping, Sequence, Set
@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from client.inspection.cluster_view import ClusterView, Row, build_rows, parse_slot_text, slot_text
-from client.inspection.node_view import NodeView, Views
-from client.inspection.problems import (
+from client.inspection.finding import Finding
+from client.inspection.member_health import (
     ProblemKind,
     disk_failure,
     is_behind_source,
@@ -18,6 +18,7 @@ from client.inspection.problems import (
     resource_problems,
     state_problem,
 )
+from client.inspection.node_view import NodeView, Views
 from client.topology import Address
 from gossip.slots import SLOT_COUNT, slot_ranges
 
@@ -57,22 +58,23 @@ CONVERGENCE: Final = frozenset(
 """Gossip or replication has not caught up. This is normal for a moment after every change."""
 
 
-@dataclass(frozen=True, slots=True)
-class Problem:
-    """One finding.
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HealthFinding(Finding):
+    """A finding with its kind and its member. Its text names the member or shard.
 
     Attributes:
-        text: one line that names the member or shard.
         row: the member concerned (for SINGLE_COPY, the remaining one); None for the whole cluster.
         view: that member's view, if it answered.
         reason: the member's own words, which are also in `text`.
     """
 
     kind: ProblemKind
-    text: str
     row: Row | None = None
     view: NodeView | None = None
     reason: str = ""
+
+
+Problem = HealthFinding  # its name in 0.9
 
 
 def judge(
@@ -82,7 +84,7 @@ def judge(
     plain: bool = False,
     replicas_wanted: int = 0,
     offsets_before: Mapping[Address, int] | None = None,
-) -> list[Problem]:
+) -> list[HealthFinding]:
     """Returns the problems of the given kinds; none for a healthy cluster.
 
     Args:
@@ -110,7 +112,7 @@ def find_troubles(views: Views, kinds: Set[ProblemKind] = STATUS, *, plain: bool
     return summarize(judge(views, kinds, plain=plain), len(views))
 
 
-def summarize(problems: Sequence[Problem], member_count: int) -> list[str]:
+def summarize(problems: Sequence[HealthFinding], member_count: int) -> list[str]:
     """One line for each problem, but one for all unreachable members and one for all unhealthy members."""
 
     def rows_with(*kinds: ProblemKind) -> list[Row]:
@@ -190,41 +192,45 @@ def _all_standalone(views: Views) -> bool:
     )
 
 
-def _unserved(rows: Sequence[Row], plain: bool) -> Iterator[Problem]:
+def _unserved(rows: Sequence[Row], plain: bool) -> Iterator[HealthFinding]:
     # A member that did not answer has slots in its row only if it is slow but alive.
     serving = (row for row in rows if row.role == "unknown" or row.state == "ok")
     served = {slot for row in serving for slot in parse_slot_text(row.slots)}
     if missing := [slot for slot in range(SLOT_COUNT) if slot not in served]:
         text = "no primary is serving" if plain else f"unserved slots: {slot_text(slot_ranges(missing))}"
-        yield Problem(ProblemKind.UNSERVED_SLOTS, text)
+        yield HealthFinding(text, kind=ProblemKind.UNSERVED_SLOTS)
 
 
-def _single_copies(rows: Sequence[Row], answered: Mapping[str, NodeView]) -> Iterator[Problem]:
+def _single_copies(rows: Sequence[Row], answered: Mapping[str, NodeView]) -> Iterator[HealthFinding]:
     kind = ProblemKind.SINGLE_COPY
     for shard in sorted({row.shard for row in rows if row.shard}):
         copies = [row for row in rows if row.shard == shard]
         healthy = [row for row in copies if row.state == "ok"]
         if len(copies) > 1 and len(healthy) == 1:
-            yield Problem(kind, f"shard {shard} {kind.value}", healthy[0], answered[healthy[0].address])
+            yield HealthFinding(
+                f"shard {shard} {kind.value}", kind=kind, row=healthy[0], view=answered[healthy[0].address]
+            )
 
 
-def _missing_replicas(cluster: ClusterView, wanted: int) -> Iterator[Problem]:
+def _missing_replicas(cluster: ClusterView, wanted: int) -> Iterator[HealthFinding]:
     online = sum(view.replicas_online for view in cluster.nodes.values())
     replicas = sum(view.role == "replica" for view in cluster.nodes.values())
     if online < replicas or replicas < wanted:
         text = f"{min(online, replicas)} of {max(replicas, wanted)} replicas are in sync"
-        yield Problem(ProblemKind.REPLICAS_MISSING, text)
+        yield HealthFinding(text, kind=ProblemKind.REPLICAS_MISSING)
 
 
-def _of_member(row: Row, view: NodeView | None) -> Iterator[Problem]:
+def _of_member(row: Row, view: NodeView | None) -> Iterator[HealthFinding]:
     if view is None:
-        yield Problem(ProblemKind.NO_ANSWER, f"no answer from {row.state}", row)
+        yield HealthFinding(f"no answer from {row.state}", kind=ProblemKind.NO_ANSWER, row=row)
         return
     if state := state_problem(view):
-        yield Problem(state, f"{row.address}: {row.state}", row, view)
+        yield HealthFinding(f"{row.address}: {row.state}", kind=state, row=row, view=view)
     if is_behind_source(view.info):
         text = f"{row.address} {ProblemKind.BEHIND_SOURCE.value}: {follow_error(view)}"
-        yield Problem(ProblemKind.BEHIND_SOURCE, text, row, view, follow_error(view))
+        yield HealthFinding(
+            text, kind=ProblemKind.BEHIND_SOURCE, row=row, view=view, reason=follow_error(view)
+        )
     reasons = {
         ProblemKind.WRITES_REFUSED: view.writes_refused,
         ProblemKind.DISK_FAILED: disk_failure(view.info),
@@ -232,10 +238,16 @@ def _of_member(row: Row, view: NodeView | None) -> Iterator[Problem]:
     }
     for kind in resource_problems(view):
         reason = reasons.get(kind, "")
-        yield Problem(kind, f"{row.address} {kind.value}{reason and f': {reason}'}", row, view, reason)
+        yield HealthFinding(
+            f"{row.address} {kind.value}{reason and f': {reason}'}",
+            kind=kind,
+            row=row,
+            view=view,
+            reason=reason,
+        )
 
 
-def _left_out(rows: Sequence[Row], answered: Mapping[str, NodeView]) -> Iterator[Problem]:
+def _left_out(rows: Sequence[Row], answered: Mapping[str, NodeView]) -> Iterator[HealthFinding]:
     """The linked replicas outside the in-sync set. Their primary knows that set before they do."""
     kind, by_id = ProblemKind.NOT_IN_SYNC, {view.id: view for view in answered.values()}
     for row in rows:
@@ -245,30 +257,38 @@ def _left_out(rows: Sequence[Row], answered: Mapping[str, NodeView]) -> Iterator
         primary = by_id.get(view.primary_id, view)
         if is_left_out(view.id, primary.info):
             reason = f"it is {max(0, primary.offset - view.offset):,} bytes behind"
-            yield Problem(kind, f"{row.address} {kind.value}: {reason}", row, view, reason)
+            yield HealthFinding(
+                f"{row.address} {kind.value}: {reason}", kind=kind, row=row, view=view, reason=reason
+            )
 
 
-def _disagreements(cluster: ClusterView) -> Iterator[Problem]:
+def _disagreements(cluster: ClusterView) -> Iterator[HealthFinding]:
     maps = {view.ranges for view in cluster.nodes.values()}
     if len(maps) > 1:
-        yield Problem(ProblemKind.MAPS_DIFFER, f"the members have {len(maps)} different slot maps")
+        yield HealthFinding(f"the members have {len(maps)} different slot maps", kind=ProblemKind.MAPS_DIFFER)
     for address, view in cluster.nodes.items():
         if failed := [str(line.address) for line in view.lines if line.failed]:
-            yield Problem(ProblemKind.MARKED_FAILED, f"{address} marks {', '.join(failed)} as failed")
+            yield HealthFinding(
+                f"{address} marks {', '.join(failed)} as failed", kind=ProblemKind.MARKED_FAILED
+            )
         for line in view.lines:
             other = cluster.nodes.get(line.address)
             if other is not None and bool(line.primary_id) != (other.role == "replica"):
                 text = f"{address} does not know yet that {line.address} is a {other.role}"
-                yield Problem(ProblemKind.STALE_ROLE, text)
+                yield HealthFinding(text, kind=ProblemKind.STALE_ROLE)
 
 
-def _lags(cluster: ClusterView, offsets_before: Mapping[Address, int]) -> Iterator[Problem]:
+def _lags(cluster: ClusterView, offsets_before: Mapping[Address, int]) -> Iterator[HealthFinding]:
     addresses = {line.id: line.address for line in cluster.lines()}
     for line in cluster.lines():
         replica, primary = cluster.nodes.get(line.address), addresses.get(line.primary_id)
         if replica is None or primary is None:
             continue
         if primary not in offsets_before:
-            yield Problem(ProblemKind.REPLICA_LAG, f"the lag of {line.address} is not measured yet")
+            yield HealthFinding(
+                f"the lag of {line.address} is not measured yet", kind=ProblemKind.REPLICA_LAG
+            )
         elif (lag := offsets_before[primary] - replica.offset) > 0:
-            yield Problem(ProblemKind.REPLICA_LAG, f"replica {line.address} is {lag} bytes behind {primary}")
+            yield HealthFinding(
+                f"replica {line.address} is {lag} bytes behind {primary}", kind=ProblemKind.REPLICA_LAG
+            )

@@ -13,8 +13,8 @@ import trio
 
 from client.call import connect
 from client.connection import TIMEOUT_MS, NoAnswer
+from client.inspection.member_health import has_link, is_syncing, majority_problem, write_refusal
 from client.inspection.placement import Place
-from client.inspection.problems import has_link, is_syncing, majority_problem, write_refusal
 from client.resp import ErrorReply, Reply, encode_command
 from client.tls import present_tls
 from client.topology import (

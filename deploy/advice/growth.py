@@ -10,9 +10,9 @@ import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
+from client.inspection.member_health import NEARLY_FULL
 from client.inspection.namespace_usage import Usage, node_usage
 from client.inspection.node_view import NodeView
-from client.inspection.problems import NEARLY_FULL
 from node.config.compression_parameters import COMPRESSION_FACTOR_MAX
 from node.engine.namespaces.limits import DEFAULT
 

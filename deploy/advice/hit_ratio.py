@@ -12,9 +12,9 @@ from typing import Final
 
 from client.inspection.cluster_view import ClusterView
 from client.inspection.databases import crowded_databases, held_by
+from client.inspection.member_health import NEARLY_FULL
 from client.inspection.namespace_usage import node_usage, total_usage
 from client.inspection.node_view import NodeView, Views
-from client.inspection.problems import NEARLY_FULL
 from client.units import duration, percent, size
 from gossip.slots import SLOT_COUNT
 from node.monitoring.hit_ratio import (

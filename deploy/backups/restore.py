@@ -18,6 +18,7 @@ import trio
 from client.connection import TIMEOUT_MS, ConnectionLost
 from client.errors import Failed, NotYet
 from client.inspection.discovery import discover, shards_at
+from client.inspection.finding import Finding
 from client.inspection.health import SPARES_ALLOWED, find_troubles
 from client.inspection.node_view import NodeView
 from client.resp import as_bytes, encode_command
@@ -120,7 +121,7 @@ def restore(
     key_file: str = "",
     *,
     wish: RestoreWish = ONLY_KEYS,
-    accepts: Callable[[Sequence[str]], bool] = lambda _harms: True,
+    accepts: Callable[[Sequence[Finding]], bool] = lambda _findings: True,
 ) -> int:
     """Returns 0 when the cluster has all that was wished for.
 
@@ -132,10 +133,10 @@ def restore(
     try:
         with open_source(paths, until_s, reporter, key_file) as source:
             wanted, left_out = wish.divide(trio.run(missing_state, address, source))
-            harms = _examine(members, source, wish, reporter)
+            findings = _examine(members, source, wish, reporter)
             if wish.dry_run:
-                _describe(harms, wanted, reporter)
-            elif accepts(harms):
+                _describe(findings, wanted, reporter)
+            elif accepts(findings):
                 trio.run(_perform, members, source, wish.order, wanted, reporter)
             else:
                 return 1
@@ -162,8 +163,8 @@ async def fill(address: Address, source: BackupSource, reporter: Reporter) -> No
 # -- before anything changes
 
 
-def _examine(members: Members, source: BackupSource, wish: RestoreWish, reporter: Reporter) -> list[str]:
-    """Returns the harms of the restore. Raises Failed if it cannot work."""
+def _examine(members: Members, source: BackupSource, wish: RestoreWish, reporter: Reporter) -> list[Finding]:
+    """Returns what the restore would delete or evict. Raises Failed if it cannot work."""
     order, manifest = wish.order, source.manifest
     if (wish.users or wish.settings) and not (manifest and is_at_least(manifest.grapevine, REPLACE_SINCE)):
         raise Failed(f"{source.place} has no users or settings: only a backup of 0.9 or later carries them")
@@ -176,7 +177,7 @@ def _examine(members: Members, source: BackupSource, wish: RestoreWish, reporter
         if order.needs_empty_cluster and not wish.dry_run:  # a failure loses nothing
             return []
         shards = trio.run(shards_at, members.known[0])
-        harms = _rehearse(members, shards, source, order, reporter)
+        findings = _rehearse(members, shards, source, order, reporter)
     except OSError as error:
         raise Failed(f"cannot read {error.filename or source.place}: {error.strerror}") from None
     except Failed as error:
@@ -185,7 +186,7 @@ def _examine(members: Members, source: BackupSource, wish: RestoreWish, reporter
         for line in (*unreachable_warnings(manifest), f"{source.place} can be restored"):
             reporter.note(line)
         reporter.note(f"would restore it into {len(shards)} shards")
-    return harms
+    return findings
 
 
 def _rehearse(
@@ -194,7 +195,7 @@ def _rehearse(
     source: BackupSource,
     order: RestoreOrder,
     reporter: Reporter,
-) -> list[str]:
+) -> list[Finding]:
     present = sum(each.keys for each in shards)
     if present and order.needs_empty_cluster:
         raise Failed(f"the cluster has {present} keys, and a restore needs an empty one, or --replace")
@@ -209,7 +210,7 @@ def _rehearse(
         return []
     numbers = ", ".join(map(str, sorted(order.databases or ())))
     what = f"all keys of database {numbers}" if numbers else f"all {present} keys of the cluster"
-    return [f"{keys} keys of the backup replace {what}", *doubts]
+    return [Finding(f"{keys} keys of the backup replace {what}"), *map(Finding, doubts)]
 
 
 async def _ask_primaries(members: Members, order: RestoreOrder, reporter: Reporter) -> list[Primary]:
@@ -219,9 +220,9 @@ async def _ask_primaries(members: Members, order: RestoreOrder, reporter: Report
     return primaries
 
 
-def _describe(harms: Sequence[str], wanted: ClusterState, reporter: Reporter) -> None:
-    for text in harms:
-        reporter.note(f"warning: {text}")
+def _describe(findings: Sequence[Finding], wanted: ClusterState, reporter: Reporter) -> None:
+    for each in findings:
+        reporter.note(f"warning: {each}")
     for kind, names in (("users", wanted.users), ("settings", wanted.settings)):
         if names:
             reporter.note(f"would restore the {kind} {', '.join(sorted(names))}")

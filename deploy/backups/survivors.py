@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 
 from client.connection import TIMEOUT_MS, NoAnswer
 from client.errors import Failed, NotYet
+from client.inspection.member_health import majority_problem
 from client.inspection.node_view import observe
-from client.inspection.problems import majority_problem
 from client.inspection.survivors import survey_members
 from client.topology import Address, BadView
 from gossip.recovery_plan import ShardPlan, address_of, copy_of, find_survivors, plan_shards

@@ -14,7 +14,7 @@ from client.inspection.discovery import members_at
 from client.login import present_login
 from client.resp import as_bytes
 from client.settings import as_dict, set_in_cluster
-from deploy.advice.harms import harms_of
+from deploy.advice.parameter_checks import check_parameters
 from deploy.backups.decoding import read_aux
 from node.acl.foreign_rules import parse_acl_list
 from node.backups.cluster_state import ClusterState, without_passwords
@@ -102,10 +102,10 @@ async def _apply_settings(address: Address, settings: Mapping[str, str], reporte
     """Leaves out a setting that does harm here, such as the maxmemory of a cluster with more shards."""
     members, problems = await members_at(address), []
     harmless: dict[str, str] = {}
-    has_harm = bool(await harms_of(members, settings))
+    has_harm = bool(await check_parameters(members, settings))
     for name, value in sorted(settings.items()):
-        if has_harm and (harms := await harms_of(members, {**harmless, name: value})):
-            problems.append(f"the setting {name}={value} ({harms[0]}): grapevine config set can force it")
+        if has_harm and (findings := await check_parameters(members, {**harmless, name: value})):
+            problems.append(f"the setting {name}={value} ({findings[0]}): grapevine config set can force it")
         else:
             harmless[name] = value
     if not harmless:

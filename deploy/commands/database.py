@@ -14,7 +14,7 @@ from client.units import duration, size
 from deploy.access_options import add_access
 from deploy.commands.common_options import database, whole_number
 from deploy.commands.target import any_member
-from deploy.following.findings import accepting, refusal, unaccepted
+from deploy.following.acceptance import accepting, refusal, unaccepted
 from deploy.operations.database_kind import DatabaseChange
 from deploy.operations.kind_check import check_change
 from node.config.argument_parser import Parser

@@ -20,7 +20,7 @@ from deploy.operations.namespaces import (
     OPTIONS,
     changed,
     check_definition,
-    quota_harms,
+    check_quota,
     read_definitions,
     send,
     set_words,
@@ -86,7 +86,7 @@ def namespace(address: Address, options: argparse.Namespace, screen: Screen) -> 
             raise Failed(f"there is no namespace {options.name}: grapevine namespace list shows them")
         if options.dry_run and new is not None:
             check_definition(shards, definitions, new)
-        if not screen.accepts(quota_harms(shards, old, new)):
+        if not screen.accepts(check_quota(shards, old, new)):
             return 1
         if not options.dry_run:
             trio.run(send, shards, *(("DEL", options.name) if new is None else ("SET", *set_words(new))))

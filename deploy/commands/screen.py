@@ -23,6 +23,7 @@ from rich.table import Table
 from client.inspection.cluster_view import Row
 from client.inspection.databases import Database
 from client.inspection.failover_history import ElectionReport
+from client.inspection.finding import Finding
 from client.inspection.machine_loss import MachineLoss
 from client.inspection.namespace_usage import Usage
 from client.inspection.node_view import ShapeView
@@ -128,11 +129,11 @@ class Screen:
         """Prints a warning on standard error, so that it cannot get into a script's input."""
         self._errors.say(f"[yellow]warning:[/yellow] {escape(text)}")
 
-    def accepts(self, warnings: Sequence[str]) -> bool:
+    def accepts(self, findings: Sequence[Finding]) -> bool:
         """Warns of what a change will do, and then calls `goes_on`."""
-        for text in warnings:
-            self.warn(text)
-        return not warnings or self.goes_on()
+        for each in findings:
+            self.warn(str(each))
+        return not findings or self.goes_on()
 
     def goes_on(self) -> bool:
         """After a warning: asks a person at a terminal, if `asks` is set. A script always goes on."""

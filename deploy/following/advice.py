@@ -10,10 +10,10 @@ from typing import Final
 
 from client.inspection.databases import layout_of
 from client.units import size
-from deploy.following.findings import listed
+from deploy.following.acceptance import listed
 from deploy.following.footprint import DATABASES, Footprint
-from deploy.following.hazards import config_of
 from deploy.following.side import Layout
+from deploy.following.switch_checks import config_of
 from deploy.following.traffic import ACROSS_DATABASES, Traffic
 
 HEADINGS: Final = ("database", "keys", "memory here", "can be spread")

@@ -6,16 +6,24 @@ from collections.abc import AsyncIterator, Collection, Iterator, Mapping
 from typing import Final
 
 from client.inspection.databases import layout_of
+from client.inspection.finding import Finding
 from client.inspection.node_view import NodeView
 from client.resp import ErrorReply
 from client.units import size
+from deploy.following.acceptance import accepting, listed, named
 from deploy.following.fence import REPLICAS
-from deploy.following.findings import Finding, accepting, listed, named
 from deploy.following.follower import read_progress, require_follow
 from deploy.following.footprint import Footprint, measure, reported_bytes
-from deploy.following.hazards import BRIDGE_HINT, config_of, hazards, needs_bridge, obstacle, source_hazards
-from deploy.following.setbacks import evictions, evicts_more, setbacks
+from deploy.following.parity_checks import check_parity, evictions, evicts_more
 from deploy.following.side import Layout, databases
+from deploy.following.switch_checks import (
+    BRIDGE_HINT,
+    check_switch_sides,
+    check_switch_source,
+    config_of,
+    needs_bridge,
+    obstacle,
+)
 from deploy.following.traffic import Traffic, read_traffic, used_commands
 from deploy.following.users import extra_users, user_findings
 from gossip.slots import SLOT_COUNT
@@ -70,17 +78,21 @@ async def check_source(
     """
     source.require_whole()
     if _is_proxy(source):
-        return [Finding("proxy", f"{source.side} reports no replication state: name a server, not a proxy")]
+        return [
+            Finding(
+                f"{source.side} reports no replication state: name a server, not a proxy",
+                name="proxy",
+                blocks=True,
+            )
+        ]
     found = [each async for each in _access(source)]
     found += [each async for each in _commands(cluster, source, skip_types)]
-    found += [*await source_hazards(source), *_backlogs(source)]
+    found += [*await check_switch_source(source), *_backlogs(source)]
     if users:
         found += await user_findings(cluster, source, source.side.login.user, copied=False)
     for name, version in sorted(set(map(product, source.nodes))):
         if name in TESTED_MAJORS and version.partition(".")[0] not in TESTED_MAJORS[name]:
-            found.append(
-                Finding("version", f"{name} {version} has not been tested as a source", blocks=False)
-            )
+            found.append(Finding(f"{name} {version} has not been tested as a source", name="version"))
     return found
 
 
@@ -115,24 +127,38 @@ async def check(
     if _is_proxy(source):
         return found
     if await follows(source, cluster):
-        return [Finding("loop", f"{source.side} follows this cluster: two clusters cannot follow each other")]
+        return [
+            Finding(
+                f"{source.side} follows this cluster: two clusters cannot follow each other",
+                name="loop",
+                blocks=True,
+            )
+        ]
     if histories(cluster) & histories(source):
         return [
-            Finding("loop", f"{source.side} is this cluster or its replica: a cluster cannot follow itself")
+            Finding(
+                f"{source.side} is this cluster or its replica: a cluster cannot follow itself",
+                name="loop",
+                blocks=True,
+            )
         ]
     if any(node.data_bytes_max for node in cluster.primaries):
         found += _capacity(cluster, source, footprints or await measure(source))
     found += _databases(cluster, source)
-    found += await setbacks(source, cluster, traffic or await read_traffic(source))
-    found += await hazards(source, cluster, way_back=way_back)
+    found += await check_parity(source, cluster, traffic or await read_traffic(source))
+    found += await check_switch_sides(source, cluster, way_back=way_back)
     if users:
         found += await extra_users(cluster, source)
     keys = sum(node.keys for node in cluster.primaries)
     if keys and not replace and not await follows(cluster, source):
-        found.append(Finding("keys", f"{cluster.side} has {keys} keys, which following would replace"))
+        found.append(
+            Finding(
+                f"{cluster.side} has {keys} keys, which following would replace", name="keys", blocks=True
+            )
+        )
     why = "it would delete the keys that are left behind" if skip_types else obstacle(source, cluster)
     if way_back and why and (skip_types or not needs_bridge(source, cluster)):
-        found.append(Finding("way-back", f"there will be no way back: {why}", blocks=False))
+        found.append(Finding(f"there will be no way back: {why}", name="way-back"))
     return sorted(found, key=lambda each: not each.blocks)
 
 
@@ -142,7 +168,7 @@ async def before_switch(old: Layout, new: Layout) -> list[Finding]:
     Problems that were accepted when the copy began come back as warnings.
     """
     if needs_bridge(new, old):
-        return [Finding("bridge", f"{obstacle(new, old)}: use {BRIDGE_HINT}")]
+        return [Finding(f"{obstacle(new, old)}: use {BRIDGE_HINT}", name="bridge", blocks=True)]
     if not new.is_grapevine:
         return []
     progress = await read_progress(new)
@@ -179,16 +205,20 @@ def _databases(cluster: Layout, source: Layout) -> Iterator[Finding]:
     if cluster.has_slots and source.has_slots and theirs.info.get("grapevine_databases_setting"):
         if (last := max(layout_of(theirs).spread, default=0)) >= count:
             yield Finding(
-                "databases", f"the source spreads database {last}: raise spread-databases-limit here"
+                f"the source spreads database {last}: raise spread-databases-limit here",
+                name="databases",
+                blocks=True,
             )
         return  # the cluster copies that setting
     for number in sorted({number for node in source.primaries for number in databases(node)}):
         if not cluster.is_whole_database(number):
             if number >= count:
                 text = f"the source has keys in database {number}, which {cluster.side} lacks"
-                yield Finding("databases", f"{text}: raise the parameter databases")
+                yield Finding(f"{text}: raise the parameter databases", name="databases", blocks=True)
         elif source.has_slots or not translates(cluster):
-            yield Finding("databases", f"{source.side}: {layout_of(ours).cannot_take(number)}")
+            yield Finding(
+                f"{source.side}: {layout_of(ours).cannot_take(number)}", name="databases", blocks=True
+            )
 
 
 def _capacity(cluster: Layout, source: Layout, footprints: Mapping[int, Footprint]) -> Iterator[Finding]:
@@ -205,9 +235,9 @@ def _capacity(cluster: Layout, source: Layout, footprints: Mapping[int, Footprin
             # An estimate that is slightly too large must not stop the copy. The switch has the real figure.
             is_certain = their_bytes * part > room_bytes or need_bytes > COPY_FACTOR_MAX * room_bytes
             yield Finding(
-                "memory",
                 f"{node.address} would get about {size(need_bytes)}, and its {limit} is"
                 f" {node.data_bytes_max / 1e6:.0f} MB: raise it, or add shards",
+                name="memory",
                 blocks=is_certain or evicts_more(source, node),
                 only_switch=not is_certain,
             )
@@ -218,10 +248,9 @@ def _backlogs(source: Layout) -> Iterator[Finding]:
         input_bytes_per_s = float(node.info.get("instantaneous_input_kbps", 0)) * 1024
         if 0 < node.number("repl_backlog_size") < BACKLOG_S * input_bytes_per_s:
             yield Finding(
-                "backlog",
                 f"the backlog of {node.address} holds less than {BACKLOG_S} s of its traffic, so a short"
                 " break costs a full sync: raise its repl-backlog-size",
-                blocks=False,
+                name="backlog",
             )
 
 
@@ -243,9 +272,10 @@ async def _access(source: Layout) -> AsyncIterator[Finding]:
         or isinstance(replconf, ErrorReply)
     ):
         yield Finding(
-            "psync",
             f"{side} refuses PSYNC or REPLCONF: allow them for this user. Proxies and most hosted services"
             " cannot be followed (docs/start/migration.md)",
+            name="psync",
+            blocks=True,
         )
     # Redis's `bf` has the name of Valkey's, but other types.
     copied = COPIED_MODULES | ({b"bf"} if product(source.primaries[0])[0] != "Redis" else set())
@@ -254,27 +284,23 @@ async def _access(source: Layout) -> AsyncIterator[Finding]:
             case [b"name", b"search", *_]:
                 if not source.primaries[0].version:
                     yield Finding(
-                        "search", "the source's search indexes are not copied: create them again", False
+                        "the source's search indexes are not copied: create them again", name="search"
                     )
             case [b"name", b"ReJSON", *_] if product(source.primaries[0])[0] == "Redis":
                 yield Finding(
-                    "json",
                     "the source has RedisJSON: a few JSON writes have another effect here, such as JSON.SET"
                     " on a key with a TTL (docs/use/json.md). Pause such writes until the switch",
-                    blocks=False,
+                    name="json",
                 )
             case [b"name", bytes(name), *_] if name not in copied:
                 text = name.decode(errors="replace")
                 yield Finding(
-                    named("module", text),
                     f"the source has the module {text}: a key of a type that Grapevine lacks would stop"
                     " the copy, unless --skip-types names it",
-                    False,
+                    name=named("module", text),
                 )
     if not source.is_grapevine and await config_of(source, REPLICAS) is None:  # hosted services hide CONFIG
-        yield Finding(
-            "config", f"{side} refuses CONFIG: you must stop its writers before the switch", blocks=False
-        )
+        yield Finding(f"{side} refuses CONFIG: you must stop its writers before the switch", name="config")
 
 
 async def _lacking(cluster: Layout | None, names: list[str]) -> list[str]:
@@ -294,16 +320,15 @@ async def _commands(
     names = sorted(name for name in used if not name.startswith(OPERATORS_COMMANDS))
     for name in await _lacking(cluster, names):
         yield Finding(
-            named("command", name.replace("|", "-")),
             f"the source's clients use a command that Grapevine lacks: {listed([name])}",
+            name=named("command", name.replace("|", "-")),
             blocks=not is_command_of(name, skip_types),
         )
     if "vadd" in used and any(_loses_vadd(node) for node in source.primaries):
         yield Finding(
-            "vadd",
             "this version of Redis does not replicate a VADD that replaces an element, so the copy keeps the"
             " old vector. Send VREM before such a VADD until the switch",
-            blocks=False,
+            name="vadd",
         )
 
 

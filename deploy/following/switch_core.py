@@ -22,7 +22,9 @@ from random import Random
 from typing import Final
 
 from client.errors import Failed
+from client.inspection.finding import Finding
 from client.inspection.node_view import NodeView
+from deploy.following.acceptance import refusal, unaccepted
 from deploy.following.actions import (
     Choose,
     Compare,
@@ -48,10 +50,9 @@ from deploy.following.fence import (
     has_tickets,
     scripts_pass,
 )
-from deploy.following.findings import Finding, refusal, unaccepted
-from deploy.following.hazards import FENCED_SOURCE, WEAK_FENCE, fenced_source, weak_fence
 from deploy.following.sample import SampledKey
 from deploy.following.side import Layout, Side, Words
+from deploy.following.switch_checks import FENCED_SOURCE, WEAK_FENCE, fenced_source, weak_fence
 
 SAMPLE_KEYS: Final = 1_000
 TIMEOUT_S: Final = 10.0
@@ -297,7 +298,9 @@ class SwitchCore(Core[Switched]):
         except Expired:
             raise
         except Failed as error:
-            raise Failed(refusal([Finding(WEAK_FENCE, f"its scripts cannot be fenced: {error}")])) from None
+            raise Failed(
+                refusal([Finding(f"its scripts cannot be fenced: {error}", name=WEAK_FENCE, blocks=True)])
+            ) from None
         ends, until_ms = (yield from self._ends()), self.now_ms + LAST_BYTES_MS
         while not self._has_reached(reached, ends):
             if self.now_ms > until_ms or self._new.is_single:

@@ -7,10 +7,11 @@ from typing import Final
 
 import trio
 
+from client.inspection.finding import Finding
 from client.login import MEMBER_USER
-from deploy.following.findings import Finding, named
-from deploy.following.hazards import config_of
+from deploy.following.acceptance import named
 from deploy.following.side import Layout
+from deploy.following.switch_checks import config_of
 from node.acl.foreign_rules import Translation, parse_acl_list, translate
 from node.acl.rules import Account, CommandCatalogue
 from node.commands import all_commands
@@ -57,7 +58,7 @@ async def user_findings(cluster: Layout | None, source: Layout, login: str, *, c
         try:
             found, stale = await _compare(cluster, source, login, copied=copied)
         except _Unlisted as reason:
-            return [Finding("users", str(reason), only_switch=True)]
+            return [Finding(str(reason), name="users", blocks=True, only_switch=True)]
         if not stale or trio.current_time() > deadline:
             return found + stale
         await trio.sleep(POLL_S)
@@ -70,7 +71,7 @@ async def extra_users(cluster: Layout, source: Layout) -> list[Finding]:
     except _Unlisted:  # `user_findings` reports that
         return []
     text = f"{cluster.side} keeps users that the source lacks: {', '.join(sorted(names))}"
-    return [Finding("extra-users", f"{text}. Delete any that were revoked", blocks=False)] if names else []
+    return [Finding(f"{text}. Delete any that were revoked", name="extra-users")] if names else []
 
 
 async def _compare(
@@ -89,12 +90,14 @@ async def _compare(
         if name in (login, masteruser):
             if name not in ours:
                 text = f"user {name!r} is a login for replication, and is not copied"
-                lasting.append(Finding(problem, text, blocks=False))
+                lasting.append(Finding(text, name=problem))
         elif cluster and copied and copy.rules and ours.get(name) != _described(copy):
             text = f"user {name!r} {'has other rules' if name in ours else 'is missing'} at {cluster.side}"
-            stale.append(Finding(problem, text, only_switch=True))
+            stale.append(Finding(text, name=problem, blocks=True, only_switch=True))
         elif copy.problem:
-            lasting.append(Finding(problem, f"user {name!r} {copy.problem}", only_switch=True))
+            lasting.append(
+                Finding(f"user {name!r} {copy.problem}", name=problem, blocks=True, only_switch=True)
+            )
     return lasting, stale
 
 

@@ -11,6 +11,7 @@ import trio
 
 from client.call import POLL_INTERVAL_S
 from client.errors import Failed
+from client.inspection.finding import Finding
 from client.inspection.node_view import NodeView, Views
 from client.resp import ErrorReply
 from client.topology import Address
@@ -18,10 +19,10 @@ from deploy.following.actions import Core, Steps
 from deploy.following.check import follows, histories, translates
 from deploy.following.fence import ClusterFence, ServerFence, scripts_pass
 from deploy.following.follower import read_progress, start
-from deploy.following.hazards import config_of, is_fenced, obstacle
 from deploy.following.left_behind import foreign_type, require_loadable
 from deploy.following.side import CHAIN_MAX, Layout, Side, pairs, primary_of, survey
 from deploy.following.switch import run
+from deploy.following.switch_checks import config_of, is_fenced, obstacle
 from node.follow.wipe_guard import EMPTIED_FACTOR
 from node.replication.way_back import USER_PREFIX, user_for
 
@@ -206,19 +207,20 @@ def _release(old: Layout, writes_to: str) -> Steps[None]:
     yield from fence.save()
 
 
-def harms_of_more_shards(members: Views, shards: int) -> list[str]:
+def check_outside_replicas(members: Views, shards: int) -> list[Finding]:
     """A warning for each primary that would give slots away while a server outside the cluster copies it."""
     views = [each for each in members.values() if isinstance(each, NodeView)]
     primaries = [each for each in views if each.owned and each.role == "primary"]
-    harms = []
+    findings = []
     for primary in primaries if shards > len(primaries) else ():
         links = [
             pairs(primary.info.get(f"slave{at}", "")) for at in range(primary.number("connected_slaves"))
         ]
         servers = sum(each.get("port") != "0" for each in links)  # a following cluster announces no port
         if servers > sum(each.primary_id == primary.id for each in views):
-            harms.append(
+            text = (
                 f"{primary.address} has a replica outside the cluster, which copies only this shard and will"
                 " lack the keys that move. If it is a way back, first run grapevine follow SOURCE --release"
             )
-    return harms
+            findings.append(Finding(text))
+    return findings

@@ -21,7 +21,7 @@ from typing import Final
 
 import trio
 
-from client.inspection.problems import has_link
+from client.inspection.member_health import has_link
 from deploy.kubernetes.events import Record
 from deploy.kubernetes.stateful_set import StatefulSet
 from deploy.operations.stopping import saves_data

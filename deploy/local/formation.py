@@ -21,8 +21,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from client.inspection.member_health import is_left_out
 from client.inspection.node_view import NodeView
-from client.inspection.problems import is_left_out
 from deploy.local.plan import MEMCACHED, ClusterPlan, ProcessPlan
 from gossip.slots import SLOT_COUNT
 

@@ -18,6 +18,7 @@ from dataclasses import asdict
 from typing import IO, Final, Protocol
 
 from client.inspection.cluster_view import Row
+from client.inspection.finding import Finding
 
 UNSAID_BYTES_MAX: Final = 16_384
 
@@ -50,8 +51,8 @@ class InteractiveReporter(Reporter, Protocol):
     def goes_on(self) -> bool:
         """After a warning: whether the operator wants to go on. It may block."""
 
-    def accepts(self, warnings: Sequence[str]) -> bool:
-        """Shows the warnings, and calls `goes_on` if there are any."""
+    def accepts(self, findings: Sequence[Finding]) -> bool:
+        """Warns of the findings, and calls `goes_on` if there are any."""
 
     def quiet(self) -> None:
         """Ends the progress line."""

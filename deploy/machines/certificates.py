@@ -10,7 +10,7 @@ from typing import Final
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 
-from client.inspection.problems import WARN_AHEAD_S
+from client.inspection.member_health import WARN_AHEAD_S
 from deploy.local.certificates import (
     is_foreign,
     is_generated,

@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING
 import trio
 
 from client.errors import Failed
+from client.inspection.finding import Finding
 from client.topology import Address
-from deploy.advice.harms import harms_of
+from deploy.advice.parameter_checks import check_parameters
 from deploy.machines.failovers import fail_over
 from deploy.machines.primaries import failovers_to_drain, successors_of
 from deploy.machines.survey import Survey, survey_when_ready
@@ -42,8 +43,11 @@ async def drain(
             f"no replica on another machine can take over from {', '.join(stuck)},"
             " so nothing has changed. Add one (grapevine scale --replicas 1), or check replica-priority"
         )
-    harms = [f"while {machine} is off, {each}" for each in (*await _write_harms(found), *_other_harms(found))]
-    if not await is_accepted(reporter, harms, stop):
+    findings = [
+        Finding(f"while {machine} is off, {each}")
+        for each in (*await _check_writes(found), *_check_votes_and_routers(found))
+    ]
+    if not await is_accepted(reporter, findings, stop):
         return 1
     await fail_over(
         failovers_to_drain(found.views, found.here[0].place.machine), reporter, stop, dry_run=dry_run
@@ -53,27 +57,27 @@ async def drain(
         return 0
     if any(each.owned for each in (await survey_when_ready(address, machine, reporter, stop)).here):
         raise Failed(f"another failover has given {machine} a primary: run the command again")
-    advice = "mind the warnings before you shut it down" if harms else "you can shut it down"
+    advice = "mind the warnings before you shut it down" if findings else "you can shut it down"
     reporter.note(f"{machine} has no primary: {advice}. When it is back, run grapevine rebalance")
     return 0
 
 
-async def _write_harms(found: Survey) -> list[str]:
+async def _check_writes(found: Survey) -> list[Finding]:
     """The shards that would have too few copies to take writes."""
-    harms = []
+    findings = []
     for primary in (each for each in found.views if each.owned):
         copies = sum(primary.id in (each.id, each.primary_id) for each in found.elsewhere)
-        harms += await harms_of({primary.address: primary}, {}, replicas=copies - 1)
-    return harms
+        findings += await check_parameters({primary.address: primary}, {}, replicas=copies - 1)
+    return findings
 
 
-def _other_harms(found: Survey) -> Iterator[str]:
+def _check_votes_and_routers(found: Survey) -> Iterator[Finding]:
     # A member before 0.8 does not say whether it votes.
     votes = sum(int(each.info.get("grapevine_is_voter", 1)) for each in found.elsewhere)
     if 2 * votes <= (voters := max(each.number("grapevine_voters") or each.voters for each in found.views)):
-        yield (
+        yield Finding(
             f"{votes} of {voters} voters are no majority, unless its processes hand over their votes: stop"
             " them in order, and do not cut the power"
         )
     if found.has_all_routers:
-        yield "no router serves clients"
+        yield Finding("no router serves clients")

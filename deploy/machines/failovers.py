@@ -10,8 +10,8 @@ import trio
 from client.call import Refused, promote
 from client.errors import Failed
 from client.inspection.discovery import members_at
+from client.inspection.member_health import is_left_out
 from client.inspection.node_view import NodeView, observe_all
-from client.inspection.problems import is_left_out
 from client.slot_moves import Interrupted
 from client.topology import Address
 from deploy.machines.primaries import Failover, failovers_to_spread

@@ -6,8 +6,8 @@ from collections import Counter, deque
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
+from client.inspection.member_health import copy_problem, is_left_out
 from client.inspection.node_view import NodeView
-from client.inspection.problems import copy_problem, is_left_out
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,11 +18,12 @@ import trio
 from client.call import Refused, call, call_ok
 from client.connection import ConnectionLost, NoAnswer
 from client.errors import Failed
+from client.inspection.finding import Finding
 from client.inspection.node_view import NodeView, call_as_tool, observe_all
 from client.resp import ErrorReply
 from client.slot_moves import Interrupted, is_moving, repeated_failure
 from client.topology import Address
-from deploy.advice.harms import harms_of
+from deploy.advice.parameter_checks import check_parameters
 from deploy.backups.hand_over import hand_over_backups
 from deploy.local.reshaping import foresee, shape_of
 from deploy.machines.failovers import fail_over, spread_primaries
@@ -119,12 +120,16 @@ class _Removal:
         self.reporter.note(f"to {after}, without {', '.join(sorted(members)) or self.machine}")
         if warning := await self._room_warning():
             self.reporter.note(warning)
-        harms = await harms_of({each.address: each for each in found.views}, {}, replicas=after.replicas)
+        findings = await check_parameters(
+            {each.address: each for each in found.views}, {}, replicas=after.replicas
+        )
         if found.here and len({each.place.machine for each in found.elsewhere}) < MACHINES_MIN:
-            harms.append(f"with fewer than {MACHINES_MIN} machines, the loss of one can stop the cluster")
+            findings.append(
+                Finding(f"with fewer than {MACHINES_MIN} machines, the loss of one can stop the cluster")
+            )
         if found.has_all_routers:
-            harms.append("no router is left to serve clients")
-        return await is_accepted(self.reporter, harms, self.stop, has_warned=bool(warning))
+            findings.append(Finding("no router is left to serve clients"))
+        return await is_accepted(self.reporter, findings, self.stop, has_warned=bool(warning))
 
     async def _room_warning(self) -> str:
         leaving = {each.id for each in self.found.here}

@@ -9,15 +9,15 @@ from typing import Final
 import trio
 
 from client.errors import Failed
+from client.inspection.cluster_checks import check_cluster
 from client.inspection.cluster_view import ClusterView, Row, build_rows
 from client.inspection.crashes import recent_crash
 from client.inspection.databases import databases_of
 from client.inspection.health import REPORTED, find_troubles, judge, majority_trouble, read_only_state
 from client.inspection.machine_loss import machine_loss
+from client.inspection.member_health import ProblemKind
 from client.inspection.namespace_usage import total_usage
 from client.inspection.node_view import NodeView, Views
-from client.inspection.problems import ProblemKind
-from client.inspection.risks import find_risks
 from client.login import present_login
 from client.tls import present_tls
 from client.topology import Address
@@ -50,7 +50,7 @@ class ClusterStatus:
         self.namespaces = total_usage(each.info for each in ClusterView.of(seen).shards())
 
         self.crashes = [f"{at} {crash}" for at, each in answered.items() if (crash := recent_crash(each))]
-        self.warnings = [*(each.text for each in judge(seen, _WARNED)), *map(str, find_risks(seen))]
+        self.warnings = [*(each.text for each in judge(seen, _WARNED)), *map(str, check_cluster(seen))]
         self.loss = machine_loss(seen) if view.cluster else None
         self.orphaned = _without_launcher(view) if is_here(address) else ""
 

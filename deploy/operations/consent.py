@@ -7,22 +7,24 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from client.inspection.finding import Finding
+
 if TYPE_CHECKING:
     from deploy.local.report import InteractiveReporter
 
 
 async def is_accepted(
-    reporter: InteractiveReporter, harms: Sequence[str], stop: trio.Event, *, has_warned: bool = False
+    reporter: InteractiveReporter, findings: Sequence[Finding], stop: trio.Event, *, has_warned: bool = False
 ) -> bool:
     """`InteractiveReporter.accepts` for a command that handles Ctrl-C by `stop`, which then means no.
 
     Args:
-        has_warned: the command has shown a warning of its own, so it asks even without `harms`.
+        has_warned: the command has shown a warning of its own, so it asks even without `findings`.
     """
-    if not harms and not has_warned:
+    if not findings and not has_warned:
         return True
-    for text in harms:
-        reporter.warn(text)
+    for each in findings:
+        reporter.warn(str(each))
     answers: list[bool] = []
 
     async def ask() -> None:

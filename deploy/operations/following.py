@@ -10,22 +10,23 @@ import trio
 
 from client.errors import Failed
 from client.follow_status import FollowStatus
+from client.inspection.finding import Finding
 from client.tls import open_stream, using_tls
 from client.topology import parse_address
 from client.units import size
+from deploy.following.acceptance import accepting, labelled, refusal, unaccepted
 from deploy.following.advice import HEADINGS, Advice, carried_settings
 from deploy.following.bridge import is_halfway, require_intact, require_usable, switch_through
 from deploy.following.check import REFUSED_BY_NODES, check, check_source, follows, product
 from deploy.following.entrances import entrances
-from deploy.following.findings import Finding, accepting, refusal, unaccepted
 from deploy.following.follower import FollowProgress, promote, read_progress, start
 from deploy.following.footprint import Footprint, measure
-from deploy.following.hazards import BRIDGE_HINT, needs_bridge, obstacle
 from deploy.following.left_behind import list_left_behind, require_loadable
+from deploy.following.parity_checks import check_parity
 from deploy.following.progress import await_copy, show_progress
-from deploy.following.setbacks import setbacks
 from deploy.following.side import Layout, Side, for_each, survey
 from deploy.following.switch import switch
+from deploy.following.switch_checks import BRIDGE_HINT, needs_bridge, obstacle
 from deploy.following.switch_core import SAMPLE_KEYS, TIMEOUT_S, Switched, SwitchOptions
 from deploy.following.traffic import Traffic, read_traffic
 from deploy.following.way_back import (
@@ -196,7 +197,9 @@ class FollowAction:
         asks_nodes = self._action == "start" and not options.dry_run
         findings = accepting(findings, options.accept if asks_nodes else {*options.accept} - REFUSED_BY_NODES)
         for each in findings:
-            self._reporter.note(f"{each}{'. This stops the switch' * (each.blocks and each.only_switch)}")
+            self._reporter.note(
+                f"{labelled(each)}{'. This stops the switch' * (each.blocks and each.only_switch)}"
+            )
         for name in sorted({*options.accept} - {each.name for each in findings}):
             self._reporter.note(f"warning: --accept {name} matches no problem so far")
         problems = [each for each in findings if each.blocks]
@@ -240,12 +243,12 @@ class FollowAction:
 
     async def _agrees(self, old: Layout, new: Layout, stop: trio.Event, accepted: Sequence[str] = ()) -> bool:
         """Warns once of what the switch makes worse, and asks. Raises Failed if requests would fail."""
-        found = await setbacks(old, new, await self._traffic(old))
+        found = await check_parity(old, new, await self._traffic(old))
         if problems := unaccepted(found, {*accepted, *self._options.accept}):
             raise Failed(f"nothing was changed: {refusal(problems)}")
-        harms = [each.text for each in found if each.name not in self._warned]
+        findings = [each for each in found if each.name not in self._warned]
         self._warned.update(each.name for each in found)
-        return await is_accepted(self._reporter, harms, stop) and not stop.is_set()
+        return await is_accepted(self._reporter, findings, stop) and not stop.is_set()
 
     async def _switch(self, old: Layout, new: Layout, stop: trio.Event, copy: FollowStatus) -> int:
         """`copy`: has the options with which `new` began to follow."""

@@ -6,9 +6,10 @@ import re
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
+from client.inspection.finding import Finding
 from client.login import present_login
 from client.tls import present_tls
-from deploy.following.findings import Finding, listed
+from deploy.following.acceptance import listed
 from deploy.following.side import Layout, Side, for_each
 from deploy.following.traffic import Traffic, used_commands, watch_server
 from deploy.operations.namespaces import read_definitions
@@ -43,15 +44,23 @@ def _direct_clients(number: int, client_lists: list[bytes]) -> Iterator[Finding]
         traffic.note_clients(re.sub(rb"(?m)^.* name=%b .*$" % ROUTER_NAME, b"", clients))
     if number in traffic.databases:
         text = f"cluster clients use database {number}, and only the proxy's clients reach a whole one"
-        yield Finding("traffic", text)
+        yield Finding(text, name="traffic", blocks=True)
 
 
 def _against_spreading(number: int, traffic: Traffic) -> Iterator[Finding]:
     if names := traffic.crossing.get(number):
-        yield Finding("traffic", f"clients use {listed(names)} across slots, which a spread database refuses")
+        yield Finding(
+            f"clients use {listed(names)} across slots, which a spread database refuses",
+            name="traffic",
+            blocks=True,
+        )
     elif number in traffic.queues:
-        yield Finding("traffic", f"clients wait for jobs in database {number}, and most queues need it whole")
+        yield Finding(
+            f"clients wait for jobs in database {number}, and most queues need it whole",
+            name="traffic",
+            blocks=True,
+        )
     elif unseen := traffic.suspects if traffic.is_unknown(number) else traffic.unseen_suspects:
         advice = traffic.refusal or "a longer --watch may tell"
         text = f"its shard has run {listed(unseen)}, perhaps with this database's keys of several slots"
-        yield Finding("unwatched", f"{text}: {advice}", blocks=False)
+        yield Finding(f"{text}: {advice}", name="unwatched")

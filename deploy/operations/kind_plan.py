@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Final
 
 from client.errors import Failed
 from client.inspection.databases import held_by
+from client.inspection.finding import Finding
 from client.inspection.namespace_usage import total_usage
 from client.units import size
-from deploy.following.findings import Finding
 from gossip.slots import SLOT_COUNT
 from node.backups.manifest import parse_slots, slot_set
 from node.engine.data.whole_databases import home_of, prefix_of
@@ -144,9 +144,10 @@ class KindPlan:
             after_bytes = self.peak_bytes(shard) - shard.database_bytes
             if after_bytes > shard.used_bytes and 0 < self.capacity_bytes(shard) < after_bytes:
                 yield Finding(
-                    "memory",
                     f"{shard.view.address} would have {size(after_bytes)}, with room for"
                     f" {size(self.capacity_bytes(shard))}, and so evict keys or refuse writes",
+                    name="memory",
+                    blocks=True,
                 )
         usage = total_usage(each.view.info for each in self.shards)
         for each in namespaces:
@@ -154,4 +155,4 @@ class KindPlan:
                 quota_bytes = each.quota_bytes(self.home.maxmemory_bytes)
                 if 0 < quota_bytes < usage[each.name].bytes:
                     text = f"namespace {each.name} would exceed its quota of {size(quota_bytes)} on one shard"
-                    yield Finding("memory", text)
+                    yield Finding(text, name="memory", blocks=True)

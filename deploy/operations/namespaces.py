@@ -6,12 +6,13 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from client.call import call_ok
+from client.inspection.finding import Finding
 from client.inspection.namespace_usage import node_usage
 from client.inspection.node_view import NodeView
 from client.resp import Reply
 from client.settings import DECIDE_MS
 from client.units import percent, size
-from deploy.advice.harms import LARGE_SHARE
+from deploy.advice.parameter_checks import LARGE_SHARE
 from node.config.namespace_definitions import DEFAULT, Definition, parse_definition
 from node.config.size_advice import legal_size
 from node.namespaces.layout import Layout
@@ -86,12 +87,12 @@ def check_definition(shards: Sequence[NodeView], present: Mapping[str, Definitio
     layout.check_quota(new)
 
 
-def quota_harms(shards: Sequence[NodeView], old: Definition | None, new: Definition | None) -> list[str]:
+def check_quota(shards: Sequence[NodeView], old: Definition | None, new: Definition | None) -> list[Finding]:
     """What a change of a namespace does to the keys that exist. None: there is no such namespace."""
     if new is None or new.evicts:
         is_full = any(each.fullness >= 1 - LARGE_SHARE for each in shards)
         if old is not None and not old.evicts and is_full:
-            return [f"a shard is nearly full, and may then evict the keys of {old.name}"]
+            return [Finding(f"a shard is nearly full, and may then evict the keys of {old.name}")]
     if new is None:
         return []
     is_counted = old is not None and (old.database, old.prefixes) == (new.database, new.prefixes)
@@ -107,7 +108,11 @@ def quota_harms(shards: Sequence[NodeView], old: Definition | None, new: Definit
     effect = "are evicted" if new.evicts else "stay, and its writes are refused"
     if is_counted:
         return [
-            f"{percent(excess)} of {new.name} lie above its quota of {size(quota_bytes)} on a shard,"
-            f" and {effect}"
+            Finding(
+                f"{percent(excess)} of {new.name} lie above its quota of {size(quota_bytes)} on a shard,"
+                f" and {effect}"
+            )
         ]
-    return [f"if existing keys of {new.name} exceed {size(quota_bytes)} on a shard, those above {effect}"]
+    return [
+        Finding(f"if existing keys of {new.name} exceed {size(quota_bytes)} on a shard, those above {effect}")
+    ]

@@ -10,10 +10,10 @@ import trio
 
 from client.call import call_ok
 from client.errors import Failed
+from client.inspection.cluster_checks import crowded_shards
 from client.inspection.discovery import discover
 from client.inspection.health import SPARES_ALLOWED, find_troubles
 from client.inspection.node_view import NodeView, observe_all
-from client.inspection.risks import crowded_shards
 from client.slot_moves import Interrupted
 from client.topology import Address
 from deploy.operations.rolling import HEALTHY_S, POLL_S, is_in_sync, is_loading, parameters, wait_healthy
@@ -132,5 +132,5 @@ async def _why_no_swap(views: Sequence[NodeView]) -> str:
 
 
 def _warn(views: Sequence[NodeView], reporter: Reporter, remedy: str) -> None:
-    for risk in crowded_shards(views):
-        reporter.note(f"warning: {risk.what}. {remedy}")
+    for each in crowded_shards(views):
+        reporter.note(f"warning: {each.text}. {remedy}")

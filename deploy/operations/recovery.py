@@ -16,8 +16,8 @@ from client.call import call
 from client.connection import NoAnswer
 from client.errors import Failed
 from client.inspection.health import SPARES_ALLOWED, find_troubles
+from client.inspection.member_health import ProblemKind
 from client.inspection.node_view import NodeView, Views, observe_all
-from client.inspection.problems import ProblemKind
 from client.inspection.survivors import Survey, survey_members
 from client.resp import ErrorReply
 from client.topology import Address

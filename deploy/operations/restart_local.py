@@ -20,10 +20,11 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from client.errors import Failed
+from client.inspection.finding import Finding
 from client.inspection.node_view import NodeView, observe_all
 from client.settings import settings_at
 from client.topology import Address
-from deploy.advice.harms import harms_of
+from deploy.advice.parameter_checks import check_parameters
 from deploy.local.adoption import Adopted
 from deploy.local.default_user import WantedPassword, require_password
 from deploy.local.interrupts import until_interrupted
@@ -79,7 +80,7 @@ def restart(
     *,
     force: bool,
     dry_run: bool = False,
-    accepts: Callable[[Sequence[str]], bool] = lambda _harms: True,
+    accepts: Callable[[Sequence[Finding]], bool] = lambda _findings: True,
 ) -> int:
     """Returns 0 when every process has restarted and the cluster is healthy.
 
@@ -93,7 +94,7 @@ def restart(
         with scaling_alone(directory):
             wanted = _merged(rolling.record.settings, file, settings, reporter)
             shared_config(directory, wanted)  # a wrong value is refused before all waiting
-            if not accepts(trio.run(rolling.harms, wanted)):
+            if not accepts(trio.run(rolling.check, wanted)):
                 return 1
             if dry_run:
                 trio.run(partial(rolling.describe, wanted, force=force))
@@ -167,7 +168,7 @@ class RollingRestart:
             if before.get(name) != value or name in self._named
         ]
 
-    async def harms(self, settings: Sequence[str]) -> list[str]:
+    async def check(self, settings: Sequence[str]) -> list[Finding]:
         """What these settings would do to the data or the clients."""
         if not (values := canonical(self._changes(settings))):
             return []
@@ -177,7 +178,7 @@ class RollingRestart:
                 next(at for at, each in members.items() if isinstance(each, NodeView))
             )
             values = {name: value for name, value in values.items() if name not in decided}
-        return await harms_of(members, values)
+        return await check_parameters(members, values)
 
     async def describe(self, settings: tuple[str, ...], *, force: bool) -> None:
         """Says what `run` would do. Raises Failed where that would refuse at once."""

@@ -12,8 +12,8 @@ from client.call import call_ok
 from client.connection import TIMEOUT_MS
 from client.errors import Failed
 from client.inspection.health import HEALTH, find_troubles
+from client.inspection.member_health import ProblemKind, disk_failure
 from client.inspection.node_view import NodeView, observe_all
-from client.inspection.problems import ProblemKind, disk_failure
 from client.settings import settings_at, values_at
 from client.topology import Address, parse_info
 from deploy.local.plan import last_settings

@@ -29,9 +29,9 @@ from client.ports import BUS_OFFSET, can_bind, is_free
 from client.resp import ErrorReply
 from client.slot_moves import Interrupted, is_moving, move_slots, repeated_failure
 from client.topology import Address
-from deploy.advice.harms import harms_of
+from deploy.advice.parameter_checks import check_parameters
 from deploy.backups.hand_over import hand_over_backups
-from deploy.following.way_back import harms_of_more_shards
+from deploy.following.way_back import check_outside_replicas
 from deploy.local.formation import Command
 from deploy.local.interrupts import until_interrupted
 from deploy.local.launcher import RESIZE, answering_port
@@ -128,9 +128,9 @@ async def scale_until(
             if found is not None:
                 if found.lacks_room and shape.shards < there.shards and not may_evict:
                     raise Failed("the shards stay, because fewer have no room for the data")
-                harms = await harms_of(found.views, {}, replicas=shape.replicas)
-                harms += harms_of_more_shards(found.views, shape.shards)
-                if not await is_accepted(reporter, harms, stop, has_warned=found.lacks_room):
+                findings = await check_parameters(found.views, {}, replicas=shape.replicas)
+                findings += check_outside_replicas(found.views, shape.shards)
+                if not await is_accepted(reporter, findings, stop, has_warned=found.lacks_room):
                     return 1
             if found is not None and not dry_run:
                 first, *later = found.shapes

@@ -21,9 +21,9 @@ from client.inspection.node_view import NodeView, observe, observe_all
 from client.resp import ErrorReply
 from client.slot_moves import Interrupted
 from client.topology import Address, BadView
-from deploy.advice.harms import harms_of
+from deploy.advice.parameter_checks import check_parameters
 from deploy.backups.hand_over import hand_over_backups
-from deploy.following.way_back import harms_of_more_shards
+from deploy.following.way_back import check_outside_replicas
 from deploy.local.interrupts import until_interrupted
 from deploy.local.reshaping import dead_nodes, foresee, missed_replicas, nodes_of, shape_of
 from deploy.machines.roles import next_trade, planned_nodes
@@ -106,9 +106,9 @@ async def _want(
         for line in dead:
             reporter.note(f"{line.address} is down, so it does not count")
         members = {view.address: view for view in views}
-        harms = await harms_of(members, {}, replicas=shape.replicas)
-        harms += harms_of_more_shards(members, shape.shards)
-        if not await is_accepted(reporter, harms, stop, has_warned=bool(warning)):
+        findings = await check_parameters(members, {}, replicas=shape.replicas)
+        findings += check_outside_replicas(members, shape.shards)
+        if not await is_accepted(reporter, findings, stop, has_warned=bool(warning)):
             return 1
         if dry_run:
             if shape == there:  # else the roles are not known yet

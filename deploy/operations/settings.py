@@ -20,7 +20,7 @@ from client.settings import (
     values_at,
 )
 from client.topology import Address
-from deploy.advice.harms import harms_of
+from deploy.advice.parameter_checks import check_parameters
 from deploy.advice.unknown_users import unknown_users_in
 from node.config.cluster_parameters import shared_parameter, shared_values
 from node.config.config import SetError, describe_unknown
@@ -89,7 +89,7 @@ def change_settings(
         reporter.warn(f"{some(unchecked)} cannot check a change beforehand, and may refuse it")
     for text in trio.run(unknown_users_in, members, values):
         reporter.warn(text)
-    if not reporter.accepts(trio.run(harms_of, members, values)):
+    if not reporter.accepts(trio.run(check_parameters, members, values)):
         return 1
     if dry_run:
         notes = [

@@ -19,10 +19,11 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from client.errors import Failed
+from client.inspection.finding import Finding
 from client.inspection.node_view import observe_all
 from client.ports import LOCAL_HOST
 from client.topology import Address
-from deploy.advice.harms import RELEVANT, harms_of_files, harms_of_values, present_harms
+from deploy.advice.parameter_checks import RELEVANT, check_after_start, check_data_files, check_values
 from deploy.backups.backup_files import BackupSource
 from deploy.backups.log_source import open_source
 from deploy.backups.restore import fill
@@ -99,20 +100,22 @@ def up(options: UpOptions, reporter: InteractiveReporter, *, detach: bool) -> in
     ready.
     """
     hide_typed_secrets()
-    if not reporter.accepts(_foreseen_harms(options)):
+    if not reporter.accepts(_check_before_start(options)):
         return 1
     return _detached(options, reporter) if detach and not options.dry_run else _launch(options, reporter)
 
 
-def _foreseen_harms(options: UpOptions) -> list[str]:
+def _check_before_start(options: UpOptions) -> list[Finding]:
     """What can be said before the cluster runs. `_confirm` names the rest."""
     values = canonical(options.settings)
-    harms = harms_of_values(values)
+    findings = check_values(values)
     with contextlib.suppress(RecordError, PlanError, OSError):  # the start reports it
         if "maxmemory" in values and (record := read_record(options.directory)) is not None:
             plan, before = record.plan(options.directory), canonical(record.settings)
-            harms += harms_of_files(list(map(plan.process_directory, plan.nodes())), before, before | values)
-    return harms
+            findings += check_data_files(
+                list(map(plan.process_directory, plan.nodes())), before, before | values
+            )
+    return findings
 
 
 def _launch(options: UpOptions, reporter: Reporter, private_fds: Sequence[int] = ()) -> int:
@@ -403,8 +406,8 @@ async def _confirm(
         for text in await overridden(members[0], options.settings):
             reporter.note(f"warning: {text}")
     if not canonical(options.settings).keys().isdisjoint(RELEVANT):
-        for text in await present_harms(await observe_all(members)):
-            reporter.note(f"warning: {text}")
+        for each in await check_after_start(await observe_all(members)):
+            reporter.note(f"warning: {each}")
     return await password_hint(members[0], options.directory)
 
 

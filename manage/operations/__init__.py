@@ -31,10 +31,10 @@ from manage.operations import (
     updates,
     users,
 )
-from manage.operations.consequences import Figures, Standing, check_consequences, standing_of
 from manage.operations.fields import Arguments, check_all_read, check_offered
+from manage.operations.group_checks import Figures, Standing, check_group, standing_of
 from manage.operations.request import Handler, Request
-from manage.wire.faults import Fault, bad_value
+from manage.wire.faults import Fault, bad_combination, bad_value
 from manage.wire.model import Values
 
 _MODULES: Final = {
@@ -107,7 +107,10 @@ def _change_groups(handler: Handler, request: Request, figures: Figures) -> Valu
         if directory.exists():  # the new group would take these files over, and its deletion would erase them
             raise bad_value(f"{directory} exists, and the manager's state does not list it: move it away")
     for name, group in state.groups.items():
-        check_consequences(request, group, before.get(name, Standing()), figures)
+        for finding in check_group(request, group, before.get(name, Standing()), figures):
+            if finding.blocks:
+                raise bad_combination(finding.text)
+            request.reconciler.note(group, request.now_s, f"Warning: {finding}")
     return result
 
 

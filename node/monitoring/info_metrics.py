@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
-from client.inspection.problems import CERTIFICATE_FIELDS
+from client.inspection.member_health import CERTIFICATE_FIELDS
 from node.monitoring.prometheus_format import Exposition
 
 # INFO fields that redis_exporter renames. Each name gets the prefix `redis_`.

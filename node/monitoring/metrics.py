@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from client.inspection.problems import disk_failure, is_left_out, write_refusal
+from client.inspection.member_health import disk_failure, is_left_out, write_refusal
 from client.topology import parse_fields
 from client.user_figures import parse_users
 from node.cluster.member_node import ClusterNode
@@ -210,7 +210,7 @@ def _add_health(out: Exposition, info: Mapping[str, str]) -> None:
 
 
 def _add_risks(out: Exposition, process: ProcessContext, info: Mapping[str, str]) -> None:
-    """Adds what the rules need that match the warnings of client/inspection/risks.py."""
+    """Adds what the rules need that match the warnings of client/inspection/cluster_checks.py."""
     out.add("grapevine_clock_seconds", process.clock_us() / 1e6, text="Unix time on this process's machine.")
     if "grapevine_parameters" not in info:
         return

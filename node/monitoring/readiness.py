@@ -5,7 +5,7 @@
                a router knows the owner of each slot
 
 A rolling update moves on when a process is ready, so a replica is ready only when it could take over. The
-reasons are those of client/inspection/problems.py. A probe uses local state only and asks no other member.
+reasons are those of client/inspection/member_health.py. A probe uses only local state, and asks no member.
 
 A primary that refuses writes stays ready. It hands over if a replica can do better, so while it leads it may
 be the last node that serves its shard's reads.
@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from client.inspection.problems import ProblemKind, copy_problem, disk_failure
+from client.inspection.member_health import ProblemKind, copy_problem, disk_failure
 from node.cluster.member_node import ClusterNode
 from node.monitoring.http import HttpResponse
 

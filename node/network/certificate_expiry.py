@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from client.inspection.problems import CERTIFICATE_FIELDS, DAY_S, WARN_AHEAD_S
+from client.inspection.member_health import CERTIFICATE_FIELDS, DAY_S, WARN_AHEAD_S
 from node.config.tls_parameters import TLS_PARAMETERS
 
 if TYPE_CHECKING:

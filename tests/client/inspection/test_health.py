@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from client.inspection.health import SPARES_ALLOWED, STATUS, find_troubles, judge
-from client.inspection.problems import ProblemKind, copy_problem
+from client.inspection.member_health import ProblemKind, copy_problem
 from client.topology import Address
 from tests.support.views import node_views
 
@@ -123,8 +123,8 @@ def test_a_replica_is_ready_only_with_a_complete_copy_and_a_link(change, kind) -
 
 
 def test_readiness_does_not_load_the_rest_of_the_client_into_a_node() -> None:
-    code = "import sys, client.inspection.problems; print(*(m for m in sys.modules if 'client.' in m))"
+    code = "import sys, client.inspection.member_health; print(*(m for m in sys.modules if 'client.' in m))"
     assert subprocess.check_output([sys.executable, "-c", code], text=True).split() == [
         "client.inspection",
-        "client.inspection.problems",
+        "client.inspection.member_health",
     ]

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from client.inspection.risks import find_risks
+from client.inspection.cluster_checks import check_cluster
 from client.topology import Address
 from deploy.advice.hit_ratio import hit_ratio_advice
 from deploy.commands.main import build_parser
@@ -197,4 +197,4 @@ def test_a_target_is_a_ratio_or_a_percentage(text, capsys):
     ],
 )
 def test_one_shard_is_enough_for_a_warning(info, warning):
-    assert "".join(each.what for each in find_risks(cluster(info, figures()))) == warning
+    assert "".join(each.text for each in check_cluster(cluster(info, figures()))) == warning

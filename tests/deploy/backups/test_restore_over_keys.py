@@ -136,7 +136,7 @@ async def test_a_database_that_may_not_fit_is_announced_and_evicts_no_other(nurs
         partial(restore, new, [tmp_path / "saved"], None, Mock(), wish=RestoreWish(order), accepts=accepts)
     )
     assert (status, await pipeline(new, "SELECT 1", "DBSIZE")) == (1, [b"OK", 50])
-    assert "compression cannot take the rest" in accepts.call_args.args[0][-1]
+    assert "compression cannot take the rest" in accepts.call_args.args[0][-1].text
     await call(new, "CONFIG SET maxmemory 2mb")
     assert "Nothing was changed" in await failure_of(new, tmp_path / "saved", REPLACE)
 

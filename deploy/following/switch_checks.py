@@ -1,4 +1,4 @@
-"""Findings about the switch and the way back: fences that leak, and sources that cannot follow."""
+"""Checks the switch and the way back: for fences that leak, and sources that cannot follow."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ from dataclasses import replace
 from typing import Final
 
 from client.errors import Failed
+from client.inspection.finding import Finding
 from client.login import Login
 from client.resp import ErrorReply
 from deploy.following.fence import FENCE, REPLICAS, scripts_pass
-from deploy.following.findings import Finding
 from deploy.following.follower import read_progress
 from deploy.following.side import Layout, for_each, used_databases
 
@@ -26,7 +26,7 @@ def weak_fence(old: Layout) -> list[Finding]:
         f"scripts can write to {old.side} behind the fence, because it is a cluster before Redis 7. Such"
         " writes are lost: stop the clients that run scripts before the switch"
     )
-    return [Finding(WEAK_FENCE, text, only_switch=True)]
+    return [Finding(text, name=WEAK_FENCE, blocks=True, only_switch=True)]
 
 
 def fenced_source(old: Layout, writes_to: str) -> Finding:
@@ -35,7 +35,7 @@ def fenced_source(old: Layout, writes_to: str) -> Finding:
         f"{old.side} is fenced, and {writes_to or 'another cluster'} may have taken over its writes. Follow"
         " that one instead, or both would take writes"
     )
-    return Finding(FENCED_SOURCE, text, only_switch=True)
+    return Finding(text, name=FENCED_SOURCE, blocks=True, only_switch=True)
 
 
 def needs_bridge(server: Layout, cluster: Layout) -> bool:
@@ -66,7 +66,7 @@ async def config_of(side: Layout, name: str, at: int = 0) -> str | None:
     return None
 
 
-async def source_hazards(source: Layout) -> list[Finding]:
+async def check_switch_source(source: Layout) -> list[Finding]:
     """The findings that hold for any cluster. Raises Failed."""
     found = [*weak_fence(source), *await _not_writable(source)]
     if await _replicates_scripts(source):
@@ -74,30 +74,30 @@ async def source_hazards(source: Layout) -> list[Finding]:
             f"{source.side} replicates scripts instead of their writes, so each EVAL would cost it a full"
             " sync. Set lua-replicate-commands yes there"
         )
-        found.append(Finding("verbatim-scripts", text))
+        found.append(Finding(text, name="verbatim-scripts", blocks=True))
     return found
 
 
-async def hazards(source: Layout, cluster: Layout, *, way_back: bool) -> list[Finding]:
+async def check_switch_sides(source: Layout, cluster: Layout, *, way_back: bool) -> list[Finding]:
     """The findings for this cluster. `way_back`: the source will follow it later. Raises Failed."""
     found = []
     if source.side.login.password and not await _is_open(source) and await _is_open(cluster):
         text = f"{source.side} needs a password, and {cluster.side} would serve its data without one"
-        found.append(Finding("open-target", f"{text}: set a password here first", blocks=False))
+        found.append(Finding(f"{text}: set a password here first", name="open-target"))
     if source.side.tls is not None and cluster.side.tls is None:
         text = f"{source.side} is reached with TLS, and {cluster.side} without"
-        found.append(Finding("plain-target", text, blocks=False))
+        found.append(Finding(text, name="plain-target"))
     if way_back and not source.is_grapevine and not obstacle(source, cluster):
         wanted = "no" if cluster.side.tls is None else "yes"
         if await config_of(source, "tls-replication") not in (None, wanted):
             text = f"the way back needs tls-replication {wanted} at {source.side}"
-            found.append(Finding("way-back-tls", text, blocks=False))
+            found.append(Finding(text, name="way-back-tls"))
         if await _has_sentinels(source):
             text = (
                 f"Sentinels watch {source.side}, and would take the way back for a failure. Run SENTINEL"
                 " REMOVE on each just before the switch"
             )
-            found.append(Finding("sentinels", text, blocks=False))
+            found.append(Finding(text, name="sentinels"))
     return found
 
 
@@ -118,12 +118,12 @@ async def is_fenced(server: Layout) -> bool:
 async def _not_writable(source: Layout) -> list[Finding]:
     """Warns if the source takes no writes. A copy still works, and the switch checks the state again."""
     if not source.is_grapevine:
-        return [fenced_source(source, "")._replace(blocks=False)] if await is_fenced(source) else []
+        return [replace(fenced_source(source, ""), blocks=False)] if await is_fenced(source) else []
     newest = (await read_progress(source)).newest
     if newest.mode == "following":
         text = f"{source.side} follows {newest.writes_to}, so a switch must finish there first"
-        return [Finding("chain", text, blocks=False)]
-    return [fenced_source(source, newest.writes_to)._replace(blocks=False)] if newest.mode == "fenced" else []
+        return [Finding(text, name="chain")]
+    return [replace(fenced_source(source, newest.writes_to), blocks=False)] if newest.mode == "fenced" else []
 
 
 async def _replicates_scripts(source: Layout) -> bool:

@@ -5,10 +5,11 @@ Many operations can take memory or a user from a group, so none of them checks t
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
+from client.inspection.finding import Finding
 from client.units import size
 from deploy.local.plan import MEMCACHED
 from manage.following import ACCEPT_TAG
@@ -18,7 +19,6 @@ from manage.operations.node_checks import problem_of
 from manage.operations.request import Request
 from manage.operations.responses import UNOBSERVED
 from manage.state import Group, ManagerState, User
-from manage.wire.faults import bad_combination
 
 SCALE_DOWN: Final = "scale-down"  # a word of ACCEPT_TAG
 
@@ -60,26 +60,26 @@ def standing_of(state: ManagerState, group: Group) -> Standing:
     return Standing(problem_of(state, group), group.node_type, room_bytes, shards, users, hidden)
 
 
-def check_consequences(request: Request, group: Group, before: Standing, figures: Figures) -> None:
-    """Raises a Fault, or records a warning, for harm that the request adds. An older one can be mended."""
+def check_group(request: Request, group: Group, before: Standing, figures: Figures) -> Iterator[Finding]:
+    """Only the harm that the request adds, so that an older one can be mended. Raises NeedsFigures."""
     after = standing_of(request.state, group)
     if after.problem and not before.problem:
-        raise bad_combination(f"{group.id}: {after.problem}")
-    _check_users(request, group, before, after)
-    _check_room(request, group, before, after, figures)
+        yield Finding(f"{group.id}: {after.problem}", blocks=True)
+    yield from _check_users(group, before, after)
+    yield from _check_room(request, group, before, after, figures)
 
 
-def _check_users(request: Request, group: Group, before: Standing, after: Standing) -> None:
+def _check_users(group: Group, before: Standing, after: Standing) -> Iterator[Finding]:
     by_name = {each.name: each for each in after.users}
     for user in before.users:
         if user.id in after.hidden and _locks_out(by_name[user.name], user):
-            raise bad_combination(
+            yield Finding(
                 f"{by_name[user.name].id} would lock {user.id} out of {group.id}, because both have the"
-                f" UserName {user.name}: remove {user.id} or its user group, or give the other its login"
+                f" UserName {user.name}: remove {user.id} or its user group, or give the other its login",
+                blocks=True,
             )
     for user_id in sorted(after.hidden - before.hidden):
-        text = f"Warning: the user {user_id} has no effect in {group.id}: a later user group has its UserName"
-        request.reconciler.note(group, request.now_s, text)
+        yield Finding(f"the user {user_id} has no effect in {group.id}: a later user group has its UserName")
 
 
 def _locks_out(new: User, old: User) -> bool:
@@ -114,7 +114,9 @@ def _needed_bytes(request: Request, group: Group, shards: int, figures: Figures)
     return fullest_bytes + moved_bytes // shards
 
 
-def _check_room(request: Request, group: Group, before: Standing, after: Standing, figures: Figures) -> None:
+def _check_room(
+    request: Request, group: Group, before: Standing, after: Standing, figures: Figures
+) -> Iterator[Finding]:
     """A node type's name does not show its memory. Every other way to shrink a group says so by itself."""
     if after.room_bytes >= before.room_bytes and after.shards >= before.shards:
         return
@@ -127,8 +129,10 @@ def _check_room(request: Request, group: Group, before: Standing, after: Standin
         f" {size(after.room_bytes)}, so it evicts keys or refuses writes"
     )
     if after.node_type != before.node_type and SCALE_DOWN not in request.tagged(group, ACCEPT_TAG):
-        raise bad_combination(
+        yield Finding(
             f"With {after.node_type}, {text}. Choose a larger CacheNodeType, or give {group.id} the tag"
-            f" {ACCEPT_TAG}={SCALE_DOWN}"
+            f" {ACCEPT_TAG}={SCALE_DOWN}",
+            blocks=True,
         )
-    request.reconciler.note(group, request.now_s, f"Warning: {text}")
+    else:
+        yield Finding(text)

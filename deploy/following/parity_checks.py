@@ -7,13 +7,14 @@ from enum import IntEnum
 from typing import Final
 
 from client.inspection.databases import layout_of
+from client.inspection.finding import Finding
 from client.inspection.namespace_usage import node_usage
 from client.inspection.node_view import NodeView
 from client.units import percent, size
+from deploy.following.acceptance import listed, named
 from deploy.following.entrances import entrances
-from deploy.following.findings import Finding, listed, named
-from deploy.following.hazards import config_of
 from deploy.following.side import Layout
+from deploy.following.switch_checks import config_of
 from deploy.following.traffic import ACROSS_DATABASES, Traffic
 
 NEARLY_FULL: Final = 0.9
@@ -41,7 +42,7 @@ _SAVES: Final = (
 _EVICTS: Final = ("never evicts keys", "evicts keys with a TTL", "evicts any key")
 
 
-async def setbacks(old: Layout, new: Layout, traffic: Traffic) -> list[Finding]:
+async def check_parity(old: Layout, new: Layout, traffic: Traffic) -> list[Finding]:
     """What gets worse if `new` takes the writes. Only watched requests that would fail are problems.
 
     Args:
@@ -53,12 +54,12 @@ async def setbacks(old: Layout, new: Layout, traffic: Traffic) -> list[Finding]:
     before, after = await _persistence(old), await _persistence(new)
     if after < before:
         text = f"{old.side} {_SAVES[before]}, but {new.side} {_SAVES[after]}, so a restart can lose more"
-        found.append(Finding("persistence", f"{text}: give it the same parameters", blocks=False))
+        found.append(Finding(f"{text}: give it the same parameters", name="persistence"))
     if new.has_slots and not old.has_slots:
         found += _slots(new, traffic)
         if (await entrances(new)).plain is None:
             text = f"{new.side} has no port for clients without cluster support: set router-proxy-port"
-            found.append(Finding("no-proxy", f"{text} at a router", blocks=False))
+            found.append(Finding(f"{text} at a router", name="no-proxy"))
     return found
 
 
@@ -97,7 +98,7 @@ def _eviction(old: Layout, new: Layout) -> Iterator[Finding]:
         text = f"{new.side} has no namespaces, and may evict the keys of {', '.join(sorted(names))}"
     else:
         return
-    yield Finding("eviction", text, blocks=False)
+    yield Finding(text, name="eviction")
 
 
 def _room(old: Layout, new: Layout) -> Iterator[Finding]:
@@ -106,7 +107,7 @@ def _room(old: Layout, new: Layout) -> Iterator[Finding]:
         if node.fullness > (1 if was_full else NEARLY_FULL):
             outcome = "evict keys" if _evicts(node) else "refuse writes"
             text = f"{node.address} uses {percent(node.fullness)} of its maxmemory, and will {outcome}"
-            yield Finding("full", f"{text}: raise it", blocks=False)
+            yield Finding(f"{text}: raise it", name="full")
 
 
 def evictions(old: Layout, new: Layout) -> Iterator[Finding]:
@@ -114,9 +115,10 @@ def evictions(old: Layout, new: Layout) -> Iterator[Finding]:
     for node in new.primaries:
         if node.fullness > 1 and evicts_more(old, node):
             yield Finding(
-                "memory",
                 f"{node.address} holds {size(node.data_bytes)}, and would at once evict keys that the source"
                 f" keeps: raise its maxmemory of {size(node.number('maxmemory'))}",
+                name="memory",
+                blocks=True,
             )
 
 
@@ -129,17 +131,17 @@ def _slots(new: Layout, traffic: Traffic) -> Iterator[Finding]:
         name = named("cross-slot", str(number))
         if crossing := traffic.crossing.get(number):
             text = f"database {number} is spread here, so its clients' {listed(crossing)} would get CROSSSLOT"
-            yield Finding(name, f"{text}. {remedy}")
+            yield Finding(f"{text}. {remedy}", name=name, blocks=True)
         elif traffic.is_unknown(number):
             text = (
                 f"database {number} is spread here, and the source's clients use {listed(traffic.suspects)}."
                 " With keys of different slots, those get CROSSSLOT, and until the switch a write such as"
                 " LMOVE costs a full sync. --watch 10 at a busy time finds out"
             )
-            yield Finding(name, text, blocks=False)
+            yield Finding(text, name=name)
         elif number in traffic.queues:
             text = f"database {number} is spread here, and holds a queue, whose library may get CROSSSLOT"
-            yield Finding(name, f"{text}. {remedy}", blocks=False)
+            yield Finding(f"{text}. {remedy}", name=name)
     if names := traffic.used & ACROSS_DATABASES:
         text = f"the source's clients use {listed(names)}, which only a replication group fully supports"
-        yield Finding("cross-database", text, blocks=False)
+        yield Finding(text, name="cross-database")

@@ -7,13 +7,14 @@ import pytest
 import trio
 
 from client.call import call
+from client.inspection.finding import Finding
 from client.inspection.node_view import observe_all
 from client.resp import ErrorReply
-from deploy.advice import harms
-from deploy.advice.harms import harms_of, harms_of_files, present_harms
+from deploy.advice import parameter_checks
+from deploy.advice.parameter_checks import check_after_start, check_data_files, check_parameters
 from deploy.commands.screen import Screen
 from deploy.operations.consent import is_accepted
-from deploy.operations.namespaces import quota_harms
+from deploy.operations.namespaces import check_quota
 from node.config.namespace_definitions import Definition
 from tests.support.in_process import start_node
 from tests.support.waiting import until
@@ -41,7 +42,7 @@ async def address(nursery, tmp_path):
     ],
 )
 async def test_the_foreseen_harm_is_the_real_one(address, values, harm):
-    said = " ".join(await harms_of(await observe_all([address]), values))
+    said = " ".join(map(str, await check_parameters(await observe_all([address]), values)))
     assert [each for each in ("evict", "refuse") if f"will {each}" in said] == [harm] * bool(harm)
     await call(address, "CONFIG", "SET", *(word for pair in values.items() for word in pair))
     is_refused = isinstance(await call(address, "SET", "k", "v"), ErrorReply)
@@ -55,15 +56,15 @@ async def test_the_foreseen_harm_is_the_real_one(address, values, harm):
 
 async def test_a_small_eviction_is_foreseen_too(address):
     members = await observe_all([address])
-    (said,) = await harms_of(members, {"maxmemory": str(members[address].data_bytes * 95 // 100)})
-    assert f"will evict about {KEYS // 20} keys" in said
+    (said,) = await check_parameters(members, {"maxmemory": str(members[address].data_bytes * 95 // 100)})
+    assert f"will evict about {KEYS // 20} keys" in said.text
 
 
 async def test_a_lockout_is_foreseen_and_old_harm_is_not_repeated(address, monkeypatch):
     async def remote(*_):
         return "10.0.0.9"
 
-    monkeypatch.setattr(harms, "_own_host", remote)
+    monkeypatch.setattr(parameter_checks, "_own_host", remote)
     members = await observe_all([address])
     for values, text in (
         ({"client-allow": "10.0.0.0/24"}, ""),
@@ -71,17 +72,17 @@ async def test_a_lockout_is_foreseen_and_old_harm_is_not_repeated(address, monke
         ({"maxclients": "1"}, "no room for new connections"),
         ({"min-replicas-to-write": "1"}, "refuse all writes"),
     ):
-        assert [text in each for each in await harms_of(members, values)] == [True] * bool(text)
+        assert [text in each.text for each in await check_parameters(members, values)] == [True] * bool(text)
     await call(address, "CONFIG", "SET", "min-replicas-to-write", "1")
-    assert await harms_of(members, {"min-replicas-to-write": "2"}) == []
+    assert await check_parameters(members, {"min-replicas-to-write": "2"}) == []
 
 
 async def test_a_quota_below_the_data_is_a_harm(address):
     shards, shop = list((await observe_all([address])).values()), Definition("shop", prefixes=("k",))
-    assert quota_harms(shards, None, shop._replace(maxmemory="1gb")) == []
-    assert "are evicted" in quota_harms(shards, None, shop._replace(maxmemory="1mb"))[0]
+    assert check_quota(shards, None, shop._replace(maxmemory="1gb")) == []
+    assert "are evicted" in check_quota(shards, None, shop._replace(maxmemory="1mb"))[0].text
     full = [replace(each, data_bytes_max=each.data_bytes) for each in shards]
-    assert "may then evict" in quota_harms(full, shop._replace(evicts=False), None)[0]
+    assert "may then evict" in check_quota(full, shop._replace(evicts=False), None)[0].text
 
 
 @pytest.mark.parametrize(
@@ -95,18 +96,19 @@ async def test_only_a_person_is_asked(monkeypatch, capsys, asks, is_terminal, ty
     screen = Screen()
     screen.asks = asks
     assert screen.accepts([])
-    assert screen.accepts(["it hurts"]) == await is_accepted(screen, ["it hurts"], trio.Event()) == goes_on
+    hurts = [Finding("it hurts")]
+    assert screen.accepts(hurts) == await is_accepted(screen, hurts, trio.Event()) == goes_on
     assert capsys.readouterr().err.count("warning: it hurts") == 2
 
 
 def test_a_lower_limit_is_held_against_the_files_of_a_stopped_node(tmp_path):
     (tmp_path / "dump.rdb").write_bytes(bytes(2_000))
-    assert "may evict" in harms_of_files([tmp_path], {}, {"maxmemory": "1000"})[0]
-    assert not harms_of_files([tmp_path], {}, {"maxmemory": "3000"})
-    assert not harms_of_files([tmp_path], {"maxmemory": "1000"}, {"maxmemory": "1000"})
+    assert "may evict" in check_data_files([tmp_path], {}, {"maxmemory": "1000"})[0].text
+    assert not check_data_files([tmp_path], {}, {"maxmemory": "3000"})
+    assert not check_data_files([tmp_path], {"maxmemory": "1000"}, {"maxmemory": "1000"})
 
 
 async def test_evictions_after_a_start_are_named(address):
-    assert not await present_harms(await observe_all([address]))
+    assert not await check_after_start(await observe_all([address]))
     await call(address, "CONFIG", "SET", "maxmemory", "4000000")
-    assert "will evict" in (await present_harms(await observe_all([address])))[0]
+    assert "will evict" in (await check_after_start(await observe_all([address])))[0].text

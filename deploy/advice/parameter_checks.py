@@ -1,4 +1,4 @@
-"""Foresees when a change would evict keys, refuse all writes or lock the operator out.
+"""Checks whether new parameters would evict keys, refuse all writes or lock the operator out.
 
 Such a change is legal, so the tools warn and ask. Only harm that the change adds is named.
 """
@@ -15,6 +15,7 @@ import trio
 
 from client.call import call_ok
 from client.errors import Failed
+from client.inspection.finding import Finding
 from client.inspection.node_view import NodeView, Views
 from client.login import present_login
 from client.settings import configured_at, values_at
@@ -38,17 +39,17 @@ DATA_FILES: Final = ("*.rdb", "appendonlydir/*")
 _EVICTS: Final = "evicts"
 
 
-def harms_of_values(values: Mapping[str, str]) -> list[str]:
+def check_values(values: Mapping[str, str]) -> list[Finding]:
     """What needs no look at a cluster. `values`: as CONFIG GET shows them."""
     if 0 < (limit_bytes := int(values.get("maxmemory", 0))) < TINY_BYTES:
         unit = f". For megabytes, write {limit_bytes}mb" * bool(limit_bytes % 1024 or limit_bytes <= 16_384)
-        return [f"maxmemory {limit_bytes} is in bytes, and leaves hardly any room for keys{unit}"]
+        return [Finding(f"maxmemory {limit_bytes} is in bytes, and leaves hardly any room for keys{unit}")]
     return []
 
 
-def harms_of_files(
+def check_data_files(
     directories: Sequence[Path], before: Mapping[str, str], after: Mapping[str, str]
-) -> list[str]:
+) -> list[Finding]:
     """What a lower maxmemory may do to the stopped nodes in these directories. Raises OSError.
 
     The size of the files is only a hint: snapshots are compressed, and a log also has dead keys.
@@ -63,13 +64,15 @@ def harms_of_files(
     if not (names := [name for name, size_bytes in sizes.items() if size_bytes > limit_bytes]):
         return []
     return [
-        f"{some(names)} may evict keys or refuse writes: {size(max(sizes.values()))} of files exceed"
-        f" maxmemory {size(limit_bytes)}"
+        Finding(
+            f"{some(names)} may evict keys or refuse writes: {size(max(sizes.values()))} of files exceed"
+            f" maxmemory {size(limit_bytes)}"
+        )
     ]
 
 
-async def present_harms(members: Views) -> list[str]:
-    """A sentence for each harm to the data of a cluster that has just started."""
+async def check_after_start(members: Views) -> list[Finding]:
+    """A finding for each harm to the data of a cluster that has just started."""
     found: dict[str, list[str]] = {}
     for view in members.values():
         if not isinstance(view, NodeView) or view.role != "primary":
@@ -83,13 +86,15 @@ async def present_harms(members: Views) -> list[str]:
                 for text in dict.fromkeys(troubles):
                     found.setdefault(text, []).append(str(view.address))
     texts = {_EVICTS: "will evict a large share of the keys, which exceed maxmemory"}
-    return [f"{some(sorted(where))} {texts.get(text, text)}" for text, where in sorted(found.items())]
+    return [
+        Finding(f"{some(sorted(where))} {texts.get(text, text)}") for text, where in sorted(found.items())
+    ]
 
 
-async def harms_of(
+async def check_parameters(
     members: Views, values: Mapping[str, str | None], *, replicas: int | None = None
-) -> list[str]:
-    """A sentence for each harm. Members that cannot be asked count for nothing.
+) -> list[Finding]:
+    """A finding for each harm. Members that cannot be asked count for nothing.
 
     Args:
         values: as CONFIG GET shows them; None for a reset to each member's configuration.
@@ -124,12 +129,12 @@ async def harms_of(
         async with trio.open_nursery() as nursery:
             for view in views:
                 nursery.start_soon(ask, view)
-    harms = harms_of_values(given)
+    findings = check_values(given)
     if evicting := found.pop(_EVICTS, []):
         share = sum(lost_keys) / sum(each.keys for each in views if each.role == "primary")
         keys = f"{sum(lost_keys):,.0f} keys, {percent(share)} of all"
-        harms.append(f"{some(sorted(evicting))} will evict about {keys}")
-    return harms + [f"{some(sorted(where))} {text}" for text, where in sorted(found.items())]
+        findings.append(Finding(f"{some(sorted(evicting))} will evict about {keys}"))
+    return findings + [Finding(f"{some(sorted(where))} {text}") for text, where in sorted(found.items())]
 
 
 def _excess(view: NodeView, values: Mapping[str, str]) -> float:

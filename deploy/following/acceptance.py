@@ -1,28 +1,12 @@
-"""The findings of a check, and which problems the operator has accepted. No I/O."""
+"""The names of findings for --accept, and which ones the operator has accepted. No I/O."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
-from typing import NamedTuple
+from dataclasses import replace
 from urllib.parse import quote
 
-
-class Finding(NamedTuple):
-    """A problem or a warning.
-
-    Attributes:
-        name: the name for --accept, such as `memory` or `user:app`. See `named`.
-        blocks: the move would fail or break the application. Otherwise it is a warning.
-        only_switch: it blocks only the switch, not the start of the copy.
-    """
-
-    name: str
-    text: str
-    blocks: bool = True
-    only_switch: bool = False
-
-    def __str__(self) -> str:
-        return f"problem [{self.name}]: {self.text}" if self.blocks else f"warning: {self.text}"
+from client.inspection.finding import Finding
 
 
 def named(kind: str, subject: str) -> str:
@@ -35,6 +19,11 @@ def listed(commands: Iterable[str]) -> str:
     return ", ".join(sorted(commands)).upper().replace("|", " ")
 
 
+def labelled(finding: Finding) -> str:
+    """The line for a report, with the name for --accept if the finding blocks."""
+    return f"problem [{finding.name}]: {finding}" if finding.blocks else f"warning: {finding}"
+
+
 def unaccepted(findings: Iterable[Finding], accepted: Collection[str]) -> list[Finding]:
     """The problems that still block."""
     return [each for each in findings if each.blocks and each.name not in accepted]
@@ -43,7 +32,7 @@ def unaccepted(findings: Iterable[Finding], accepted: Collection[str]) -> list[F
 def accepting(findings: Iterable[Finding], accepted: Collection[str]) -> list[Finding]:
     """The same findings, with the accepted problems turned into warnings."""
     return [
-        each._replace(text=f"{each.text} (accepted)", blocks=False)
+        replace(each, text=f"{each.text} (accepted)", blocks=False)
         if each.blocks and each.name in accepted
         else each
         for each in findings

@@ -2,13 +2,14 @@
 
 import re
 from dataclasses import replace
+from importlib import import_module
 
 import pytest
 import trio
 
+from client.inspection.cluster_checks import check_cluster
 from client.inspection.cluster_view import build_rows
 from client.inspection.node_view import ClockReading, observe
-from client.inspection.risks import find_risks
 from client.topology import Address
 from console.advice import advise
 from tests.support.views import node_views
@@ -174,9 +175,9 @@ def on_hosts(hosts):
     ],
 )
 def test_each_risk_is_found_once_and_the_console_shows_it(views, what):
-    risks = find_risks(views)
-    assert [bool(re.search(what, str(each))) for each in risks] == [True] * bool(what), risks
-    assert {each.do for each in risks} <= {each.do for each in advise(views, build_rows(views))}
+    findings = check_cluster(views)
+    assert [bool(re.search(what, str(each))) for each in findings] == [True] * bool(what), findings
+    assert {each.remedy for each in findings} <= {each.do for each in advise(views, build_rows(views))}
 
 
 @pytest.mark.extended
@@ -187,8 +188,8 @@ def test_a_view_tells_how_far_the_members_clock_is_ahead():
 
 
 def test_differing_namespace_lines_need_a_restart():
-    (risk,) = find_risks(telling(C, grapevine_parameters=INFO["grapevine_parameters"] + ",namespace=a"))
-    assert "grapevine restart" in risk.do
+    (finding,) = check_cluster(telling(C, grapevine_parameters=INFO["grapevine_parameters"] + ",namespace=a"))
+    assert "grapevine restart" in finding.remedy
 
 
 @pytest.mark.parametrize(
@@ -201,7 +202,7 @@ def test_differing_namespace_lines_need_a_restart():
     ],
 )
 def test_a_risk_is_urgent_once_clients_notice_it(views, urgent):
-    assert [each.urgent for each in find_risks(views)] == [urgent]
+    assert [each.urgent for each in check_cluster(views)] == [urgent]
 
 
 @pytest.mark.parametrize(
@@ -215,5 +216,13 @@ def test_a_risk_is_urgent_once_clients_notice_it(views, urgent):
 )
 def test_a_full_container_is_a_risk_unless_keys_are_evicted(used, maxmemory, policy, warns):
     info = {"used_memory": str(used), "maxmemory": str(maxmemory), "maxmemory_policy": policy}
-    risks = find_risks(telling(A, memory_limit_for_data="100", **info))
-    assert ["memory-limit is nearly used up" in each.what for each in risks] == [True] * warns
+    findings = check_cluster(telling(A, memory_limit_for_data="100", **info))
+    assert ["memory-limit is nearly used up" in each.text for each in findings] == [True] * warns
+
+
+@pytest.mark.parametrize("module", ["client.risks", "client.inspection.risks"])
+def test_the_names_of_older_versions_work(module):
+    old = import_module(module)
+    (risk,) = old.find_risks(telling(C, tiering_dir_in_memory="1"))
+    assert risk == old.Risk(f"tiering-dir of {C} is in RAM", "It saves no memory. Choose an SSD.")
+    assert str(risk) == f"{risk.what}. {risk.do}"
