@@ -16,7 +16,7 @@ import pytest
 from gossip.slots import slot_of
 from tests.cluster.access import PASSWORD, open_socket
 from tests.cluster.line_client import Connection
-from tests.cluster.local import grapevine, running_cluster
+from tests.cluster.local import grapevine
 from tests.cluster.shard_events import copies_of, frozen, hand_over, id_of, move_slot
 from tests.support.oracle import Wire
 from tests.support.waiting import wait_until
@@ -26,16 +26,11 @@ pytestmark = [pytest.mark.slow, pytest.mark.extended]
 KEYS = ("b", "c", "a")  # one of each shard
 
 
-@pytest.fixture(scope="module")
-def cluster(tmp_path_factory):
-    with running_cluster(tmp_path_factory.mktemp("cluster")) as made:
-        yield made
-
-
 @pytest.fixture
 def connect(cluster):
     with ExitStack() as stack:
         yield lambda port=cluster.proxy_port: Connection(stack.enter_context(open_socket(port)))
+    cluster.whole()  # the next test must not meet a node that this one has killed
 
 
 def set_user(cluster, name, rules):
