@@ -46,6 +46,7 @@ from node.replication.actions import Cause
 from node.replication.data_set import OffsetMoved
 from node.replication.link import LinkState
 from node.replication.manager import ReplicationManager
+from node.replication.sessions import Redirect
 from node.write_refusals import WriteRefusals
 
 if TYPE_CHECKING:
@@ -503,8 +504,9 @@ class Node:
     def interrupt(self) -> None:
         """Does nothing, because replicas are fed at the end of every event."""
 
-    def end_clients(self, reason: str) -> None:
-        """Closes all client connections, as the pump does."""
+    def end_clients(self, reason: str, redirect: Redirect | None = None) -> None:
+        """Closes all client connections, as the pump does. No simulated client is a proxy."""
+        del redirect
         for session in list(self.sessions.values()):
             if session.is_client:
                 self.close(session, reason)

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Protocol
+from typing import Protocol, TypeAlias
 
 from node.engine.requests.session import Session
+
+Redirect: TypeAlias = Callable[[Session, bool], bytes | None]  # see Session.redirect
 
 
 class Sessions(Protocol):
@@ -26,8 +28,8 @@ class Sessions(Protocol):
         """Wakes the pump, because there is new output to send."""
         ...
 
-    def end_clients(self, reason: str) -> None:
-        """Closes all connections except those of replicas."""
+    def end_clients(self, reason: str, redirect: Redirect | None = None) -> None:
+        """Closes all connections except those of replicas. With `redirect`, proxies stay and get that."""
         ...
 
     def release_replies(self) -> None:

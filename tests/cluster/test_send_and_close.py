@@ -4,19 +4,23 @@ import signal
 import socket
 import time
 from collections.abc import Iterator
+from contextlib import ExitStack
 from itertools import count
 from pathlib import Path
 
 import pytest
 
 from bench.harness.writer import Writer
+from client.ports import free_ports
 from client.tls import trusting
 from deploy.local.processes import identify, send_signal
 from deploy.local.tls_files import ca_file
 from gossip.slots import slot_of
 from tests.cluster import access, shard_events
+from tests.cluster.asking import until
 from tests.cluster.group import Group, running_group
-from tests.cluster.local import LocalCluster, raw, running_cluster
+from tests.cluster.line_client import Connection
+from tests.cluster.local import LocalCluster, process, raw, running_cluster
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended]
@@ -28,6 +32,17 @@ BUSY_S = 0.2
 def group(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Group]:
     with running_group(tmp_path_factory.mktemp("group"), replicas=2) as running:
         yield running
+
+
+@pytest.fixture(scope="module")
+def router_ports(tmp_path_factory: pytest.TempPathFactory, group: Group) -> Iterator[dict[str, int]]:
+    """Of a second router in front of the group. `grapevine up` gives a group no memcached port."""
+    directory, (proxy, memcached) = tmp_path_factory.mktemp("router"), free_ports(2)
+    words = ["--port", str(proxy), "--dir", str(directory), "--join", f"127.0.0.1:{group.router}"]
+    words += ["--set", "router-mode=proxy", "--set", f"memcached-port={memcached}"]
+    with process("router", *words, log=directory / "log"):
+        until(proxy, "SET ready 1", ["OK"])
+        yield {"proxy": proxy, "memcached": memcached}
 
 
 @pytest.fixture(scope="module")
@@ -84,6 +99,44 @@ def test_writes_at_the_endpoint_run_once_and_in_order(group: Group, tunnels: str
             hand_over(group)
     with group.client(group.primary) as client:
         assert [int(each) for each in client.lrange(tunnels, 0, -1)] == list(range(next(numbers)))
+
+
+@pytest.mark.parametrize(("kind", "write"), [("memcached", b"incr %b 1 noreply"), ("proxy", b"INCR %b")])
+def test_writes_at_a_groups_router_run_once(
+    group: Group, router_ports: dict[str, int], kind: str, write: bytes
+) -> None:
+    def increment(_number: int) -> None:
+        with connect(router_ports[kind]) as sock:
+            sock.sendall(write % kind.encode() + b"\r\n")
+        time.sleep(0.002)
+
+    assert raw(router_ports["memcached"], f"set {kind} 0 0 1\r\n0") == ["STORED"]
+    with Writer(increment) as writer:
+        for _ in range(2):
+            hand_over(group)
+    with group.client(group.primary) as client:
+        wait_until(lambda: int(client.get(kind)) >= writer.count, "all writes have run")
+        assert int(client.get(kind)) == writer.count
+
+
+def test_a_groups_proxy_hides_a_handover(group: Group, router_ports: dict[str, int]) -> None:
+    def read_own_write(number: int) -> None:
+        assert client("INCR own") == number
+        assert client("GET own") == b"%d" % number
+
+    with ExitStack() as stack:
+        client, worker, watcher, subscriber = (
+            Connection(stack.enter_context(connect(router_ports["proxy"]))) for _ in range(4)
+        )
+        worker.send("BRPOP queue 0")
+        watcher("WATCH watched")
+        subscriber("SUBSCRIBE news")
+        with Writer(read_own_write):
+            hand_over(group)
+        assert client("LPUSH queue job", "SET watched 1", "PUBLISH news hello") == 1
+        assert worker.read() == [b"queue", b"job"]
+        assert watcher("MULTI", "SET watched 2", "EXEC") is None
+        assert subscriber.read() == [b"message", b"news", b"hello"]
 
 
 @pytest.mark.long

@@ -622,14 +622,20 @@ cdef class Pump(Inflow):
 
     # --------------------------------------------------------------------------------------- housekeeping
 
-    def end_clients(self, str reason):
+    def end_clients(self, str reason, redirect=None):
         """Closes all connections except replication links.
 
-        Clients without cluster support cannot be redirected, but they reach the new primary when they reconnect."""
+        Clients without cluster support cannot be redirected, but they reach the new primary when they reconnect.
+
+        Args:
+            redirect: if given, a proxy's connections stay open, with this as their `Session.redirect`.
+        """
         cdef Session session
         require_open()
         for session in list(self.sessions.values()):
-            if is_client(session):
+            if redirect is not None and is_router(session):
+                session.redirect = redirect
+            elif is_client(session):
                 self.close(session, reason)
 
     def resume_stalled(self):
