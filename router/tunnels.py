@@ -1,7 +1,8 @@
 """The router's tunnels to the nodes behind its endpoints (node/engine/sockets/tunnels.pyx).
 
-A tunnel only saves system calls. A client that gets no channel soon, for any reason, is relayed over a
-connection of its own. That covers nodes without tunnels, refusals and unreachable nodes.
+A tunnel only saves system calls. A client is relayed over a connection of its own if the node has no tunnels
+or refuses one, or if the tunnel loses its packets. A slow node is no reason: it would serve that connection
+no sooner, and would run the two ways in any order.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from node.network.boundary import boundary
 from node.network.client_ports import TUNNEL_VERSION
 from node.network.member_connection import MemberConnection
 from node.network.member_tls import present_context
+from node.replication.tcp_health import socket_retransmissions
 from router.relay_sockets import dial
 
 if TYPE_CHECKING:
@@ -32,8 +34,9 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("grapevine.router")
 
-CHANNEL_S: Final = 0.25  # how long a client waits for a channel
-TUNNEL_S: Final = 2.0  # for connecting, and again for the node's answer
+LOSS_CHECK_S: Final = 0.25  # between two looks at the kernel's retransmissions
+CONNECT_S: Final = 2.0
+ANSWER_S: Final = 10.0  # for a tunnel or a channel; below HOLD_S, after which the client would get an error
 REFUSED_S: Final = 10.0  # the pause after a node has refused a tunnel
 
 
@@ -63,8 +66,8 @@ class _Request:
 class _NodeTunnel:
     """One tunnel, and the clients that wait for a channel in it."""
 
-    def __init__(self, tunnel: Tunnel, family: socket.AddressFamily, host: str) -> None:
-        self.tunnel = tunnel
+    def __init__(self, tunnel: Tunnel, fd: int, family: socket.AddressFamily, host: str) -> None:
+        self.tunnel, self.fd = tunnel, fd
         self._family, self._host = family, host
         self._requests: dict[int, _Request] = {}  # by the channel's descriptor
         self._last: _Request | None = None
@@ -89,28 +92,36 @@ class _NodeTunnel:
             return None
 
     async def open(self, secure: bool) -> ChannelEnd | None:
-        """Waits for the node's answer, as a connect would. After a cancelled wait, it returns None at once
+        """Waits for the node's answer, as a connect would. After a wait without one, it returns None at once
         until the node sends something again."""
         if self._silent_at_bytes == self.tunnel.received_bytes or (fd := self._ask(secure)) is None:
             return None
         request = self._requests[fd] = _Request()
         previous, self._last = self._last, request
         try:
-            await request.answered.wait()
+            await self._until_answered_or_lost(request)
             # Trio wakes tasks in any order, but clients must reach the node in the order of their arrival.
             if previous is not None and not previous.finished.is_set():
                 await previous.finished.wait()
         except BaseException:
             request.accepted = False
-            if not request.answered.is_set():
-                self._silent_at_bytes = self.tunnel.received_bytes
             raise
         finally:
+            if not request.answered.is_set():
+                self._silent_at_bytes = self.tunnel.received_bytes
             del self._requests[fd]
             request.finished.set()
             if not request.accepted:
                 close_channel(fd)
         return ChannelEnd(fd) if request.accepted else None
+
+    async def _until_answered_or_lost(self, request: _Request) -> None:
+        while True:
+            with trio.move_on_after(LOSS_CHECK_S):
+                await request.answered.wait()
+            # The tunnel's end answers all requests, so its socket is open here.
+            if request.answered.is_set() or socket_retransmissions(self.fd):
+                return
 
 
 class NodeTunnels:
@@ -134,8 +145,8 @@ class NodeTunnels:
         return sum(each.tunnel.channel_count for each in self._open.values())
 
     async def channel_to(self, node: PrimaryAddress, *, secure: bool) -> ChannelEnd | None:
-        """Returns a channel to the node's TLS port (`secure`) or plain port, or None within CHANNEL_S."""
-        with trio.move_on_after(CHANNEL_S):
+        """Returns a channel to the node's TLS port (`secure`) or plain port, or None within ANSWER_S."""
+        with trio.move_on_after(ANSWER_S):
             if node not in self._open:
                 if node not in self._attempts:
                     self._attempts[node] = trio.Event()
@@ -147,7 +158,10 @@ class NodeTunnels:
         return None
 
     def close_unless(self, needed: Callable[[PrimaryAddress], bool]) -> None:
-        """Closes the tunnels to the other nodes, with their channels."""
+        """Closes the tunnels to the other nodes, with their channels. No client waits for one of them."""
+        for node, attempt in self._attempts.items():
+            if not needed(node):
+                attempt.set()
         for node in [node for node in self._open if not needed(node)]:
             self._open[node].tunnel.close("no client needs this node")
 
@@ -166,19 +180,19 @@ class NodeTunnels:
     async def _connect(self, node: PrimaryAddress) -> str:
         """Opens a tunnel if the node can be reached. Returns the reason if it can, but there is no tunnel."""
         context = present_context()
-        connected = await dial(node.host, node.port_for(secure=context is not None), TUNNEL_S)
+        connected = await dial(node.host, node.port_for(secure=context is not None), CONNECT_S)
         if connected is None:
             return ""
         try:
-            with trio.socket.from_stdlib_socket(connected) as sock, trio.fail_after(TUNNEL_S):
+            with trio.socket.from_stdlib_socket(connected) as sock, trio.fail_after(ANSWER_S):
                 tls = None if context is None else TlsStream(context, sock.fileno())
                 if refusal := await _ask_for_tunnel(MemberConnection(sock, tls)):
                     return refusal
-                family, host = sock.family, sock.getsockname()[0]
+                fd, family, host = sock.fileno(), sock.family, sock.getsockname()[0]
                 tunnel = self._pump.tunnels.adopt(self._pump, sock.detach(), tls)
         except (OSError, ProtocolError, trio.TooSlowError) as error:
             return str(error) or "it does not answer"
-        self._open[node] = _NodeTunnel(tunnel, family, host)
+        self._open[node] = _NodeTunnel(tunnel, fd, family, host)
         tunnel.on_close = partial(self._closed, node)
         return ""
 

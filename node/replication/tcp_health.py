@@ -31,9 +31,12 @@ def link_timeout_options(timeout_ms: int) -> list[tuple[int, int, int]]:
 
 def tcp_retransmissions(session: Session) -> int:
     """The kernel's count of consecutive unanswered retransmissions to this peer; 0 without TCP."""
-    if is_channel_fd(session.fd):
-        return 0
-    borrowed = socket.socket(fileno=session.fd)
+    return 0 if is_channel_fd(session.fd) else socket_retransmissions(session.fd)
+
+
+def socket_retransmissions(fd: int) -> int:
+    """The same for an open socket's descriptor."""
+    borrowed = socket.socket(fileno=fd)
     try:
         if borrowed.family == socket.AF_UNIX:
             return 0

@@ -16,6 +16,7 @@ from client.tls import trusting
 from deploy.local.processes import identify, send_signal
 from deploy.local.tls_files import ca_file
 from gossip.slots import slot_of
+from router.tunnels import LOSS_CHECK_S
 from tests.cluster import access, shard_events
 from tests.cluster.asking import until
 from tests.cluster.group import Group, running_group
@@ -82,7 +83,6 @@ def hand_over(group: Group, before=lambda primary: None) -> None:
     wait_until(lambda: primary_of(group) == successor, "the successor leads")
 
 
-@pytest.mark.alone  # on a starved machine, a connection can fall a few places behind
 @pytest.mark.parametrize("tunnels", ["yes", pytest.param("no", marks=pytest.mark.long)])
 def test_writes_at_the_endpoint_run_once_and_in_order(group: Group, tunnels: str) -> None:
     def push(_number: int) -> None:
@@ -99,6 +99,28 @@ def test_writes_at_the_endpoint_run_once_and_in_order(group: Group, tunnels: str
             hand_over(group)
     with group.client(group.primary) as client:
         assert [int(each) for each in client.lrange(tunnels, 0, -1)] == list(range(next(numbers)))
+
+
+@pytest.mark.parametrize("process_name", ["router", "primary"])
+def test_writes_at_the_endpoint_keep_their_order_through_stalls(group: Group, process_name: str) -> None:
+    def push(_number: int) -> None:
+        with connect(group.primary) as sock:
+            sock.sendall(b"RPUSH %b %d\r\n" % (process_name.encode(), next(numbers)))
+        time.sleep(0.004)
+
+    numbers, stalled = count(), identify(int(group.info(getattr(group, process_name))["process_id"]))
+    with group.client(group.router) as router:
+        router.config_set("router-tunnels", "yes")
+    with group.client(group.primary) as client:
+        with Writer(push):
+            for _ in range(3):
+                wait_until(lambda: client.llen(process_name) >= 3, "writes arrive")
+                send_signal(stalled, signal.SIGSTOP)
+                time.sleep(1.5 * LOSS_CHECK_S)
+                send_signal(stalled, signal.SIGCONT)
+        sent = next(numbers)
+        wait_until(lambda: client.llen(process_name) >= sent, "all writes have run")
+        assert [int(each) for each in client.lrange(process_name, 0, -1)] == list(range(sent))
 
 
 @pytest.mark.parametrize(("kind", "write"), [("memcached", b"incr %b 1 noreply"), ("proxy", b"INCR %b")])

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import ctypes
 import os
 import random
 import socket
 import ssl
-from contextlib import AsyncExitStack, suppress
+import struct
+from contextlib import AsyncExitStack, contextmanager, suppress
 
 import pytest
 import trio
@@ -27,6 +29,8 @@ from tests.support.certificates import Authority
 from tests.support.in_process import TIMEOUT_MS, call, start_node
 from tests.support.oracle import Ours
 from tests.support.waiting import until
+
+ATTACH_FILTER, DETACH_FILTER = 26, 27  # socket options that Python has no names for
 
 
 class NodeBehindRouter(AsyncExitStack):
@@ -73,7 +77,7 @@ class NodeBehindRouter(AsyncExitStack):
 
 @pytest.fixture
 async def group(nursery, tmp_path, monkeypatch):
-    for name in ("CHANNEL_S", "TUNNEL_S", "REFUSED_S"):
+    for name in ("CONNECT_S", "ANSWER_S", "REFUSED_S"):
         monkeypatch.setattr(tunnels, name, TIMEOUT_MS / 1000)
     monkeypatch.setattr(endpoints, "HOLD_S", 2 * TIMEOUT_MS / 1000)
     async with NodeBehindRouter() as group:
@@ -265,10 +269,21 @@ async def test_requests_of_one_turn_do_not_pass_the_limit_of_tunnels(group, monk
     assert group.node.pump.tunnels.count == 2
 
 
-async def test_a_silent_tunnel_is_avoided_until_it_speaks_again(group, monkeypatch):
+@contextmanager
+def dropping_packets(fd):
+    """Gives the socket a filter of one instruction, which returns 0."""
+    instruction = ctypes.create_string_buffer(struct.pack("HBBI", 0x06, 0, 0, 0))
+    with socket.socket(fileno=os.dup(fd)) as sock:
+        sock.setsockopt(socket.SOL_SOCKET, ATTACH_FILTER, struct.pack("HP", 1, ctypes.addressof(instruction)))
+        yield
+        sock.setsockopt(socket.SOL_SOCKET, DETACH_FILTER, 0)
+
+
+async def test_a_tunnel_that_loses_its_packets_is_avoided_until_it_speaks_again(group):
     await group.client()
-    with monkeypatch.context() as patch:  # the wait ends before the node's turn
-        patch.setattr(tunnels, "CHANNEL_S", 0)
+    (tunnel,) = group.endpoints._tunnels._open.values()
+    with dropping_packets(tunnel.fd):
+        await group.client(tunnelled=False)
         await group.client(tunnelled=False)
     await until(lambda: dict(group.endpoints.info_fields())["grapevine_tunnel_channels"] == 1)
     await group.client()
