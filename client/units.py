@@ -1,5 +1,9 @@
 """Amounts as the tools and the console write them for people."""
 
+from typing import Final
+
+KB_MAX: Final = 10_000  # a larger multiple of 1024 is an accident, as with `2g`
+
 
 def size(count_bytes: float) -> str:
     """`3.2 MB`."""
@@ -12,6 +16,15 @@ def size(count_bytes: float) -> str:
             )
         count_bytes /= 1000
     return f"{count_bytes:.1f} TB"
+
+
+def limit_size(count_bytes: int) -> str:
+    """A limit as people set it: `16mb`. One that is not round in such a unit is written like any size."""
+    for unit, unit_bytes in (("gb", 1 << 30), ("mb", 1 << 20), ("kb", 1 << 10)):
+        count, rest = divmod(count_bytes, unit_bytes)
+        if count and not rest and (unit != "kb" or count < KB_MAX):
+            return f"{count}{unit}"
+    return size(count_bytes)
 
 
 def duration(seconds: float) -> str:

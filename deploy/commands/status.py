@@ -16,8 +16,9 @@ from client.inspection.discovery import discover, explain_no_answer
 from client.inspection.failover_history import collect
 from client.inspection.namespace_usage import Usage
 from client.inspection.node_view import NodeView
+from client.text import many
 from client.topology import Address
-from client.units import percent, size
+from client.units import limit_size, percent, size
 from deploy.access_options import add_access
 from deploy.advice.compression import compression_in_use
 from deploy.commands.target import any_member
@@ -80,10 +81,34 @@ def status(address: Address, screen: Screen, *, as_json: bool) -> int:
     if as_json:
         _show_json(report, screen)
     else:
+        screen.note(_verdict(report))
         _show_tables(report, screen)
         for text in _notes(report):
             screen.note(text)
     return 1 if report.troubles else 0
+
+
+def _verdict(report: ClusterStatus) -> str:
+    """The first line. It agrees with the exit status, and counts the lines at the end that say more."""
+    if report.troubles:
+        first, *others = report.troubles
+        text = f"not healthy: {first.removeprefix('unhealthy: ')}"
+        below = [many(len(others), "more problem")] if others else []
+    else:
+        shards = len({row.shard for row in report.rows if row.shard})
+        routers = sum(row.role == "router" for row in report.rows)
+        counts = {
+            "shard": 0 if report.plain else shards,
+            "node": len(report.rows) - routers,
+            "router": routers,
+        }
+        text = "healthy: " + ", ".join(many(count, kind) for kind, count in counts.items() if count)
+        text += "; read-only" if report.read_only else ""
+        below = []
+
+    if warnings := len(report.warnings) + len(report.crashes) + bool(report.orphaned):
+        below.append(many(warnings, "warning"))
+    return f"{text} (see {' and '.join(below)} below)" if below else text
 
 
 def _show_json(report: ClusterStatus, screen: Screen) -> None:
@@ -159,7 +184,7 @@ def _show_shards(usage: Sequence[Mapping[str, int]], heading: str, screen: Scree
             str(each["shard"]),
             f"{each['keys']:,}",
             size(each["bytes"]),
-            f"{size(limit)} ({percent(each['bytes'] / limit)} used)"
+            f"{limit_size(limit)} ({percent(each['bytes'] / limit)} used)"
             if (limit := each["bytes_max"])
             else "none",
         )
@@ -181,7 +206,7 @@ def _show_namespaces(namespaces: Mapping[str, Usage], heading: str, screen: Scre
         (
             name,
             *(("counting", "") if each.counting else (f"{each.keys:,}", size(each.bytes))),
-            size(each.maxmemory) if each.maxmemory else "none",
+            limit_size(each.maxmemory) if each.maxmemory else "none",
             percent(each.hits / reads) if (reads := each.hits + each.misses) else "",
             f"{each.evictions:,}" if each.evict else "never",
             f"{each.refusals:,}",

@@ -68,7 +68,9 @@ def test_all_views_agree_with_namespace_stats(cluster):
     assert console["jobs"]["definition"]["prefixes"] == [{"prefix": "job:", "pattern": "job:*"}]
     text = output("status", port=cluster.port)
     assert "warning: namespace jobs may not evict" in text
-    assert f"102 KB never {stats['jobs']['refusals']}" in " ".join(text.split())
+    assert text.startswith("healthy: 2 shards, 4 nodes, 1 router (see ")
+    assert " 8mb (" in text
+    assert f"100kb never {stats['jobs']['refusals']}" in " ".join(text.split())
 
 
 def test_all_views_agree_on_the_forecast(cluster):

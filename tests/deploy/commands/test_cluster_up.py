@@ -69,6 +69,7 @@ def test_every_member_is_shown_with_its_process(cluster: LocalCluster) -> None:
 def test_the_table_is_the_same_from_the_router(cluster: LocalCluster) -> None:
     done = grapevine("status", "--port", str(cluster.router_port))
     assert done.returncode == 0, done.stderr
+    assert done.stdout.startswith("healthy: 2 shards, 4 nodes, 1 router")
     for port in cluster.ports:
         assert f"127.0.0.1:{port}" in done.stdout
     assert f"router-{cluster.router_port}" in done.stdout
