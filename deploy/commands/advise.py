@@ -1,4 +1,4 @@
-"""`grapevine advise`: why reads miss, and what more or less memory would change."""
+"""`grapevine advise`: why reads miss, what more or less memory would change, and whether routers suffice."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from client.units import duration, percent, size
 from deploy.access_options import add_access
 from deploy.advice.compression import compression_advice
 from deploy.advice.hit_ratio import Measured, hit_ratio_advice
+from deploy.advice.router_load import check_router_load
 from deploy.commands.target import any_member
 
 if TYPE_CHECKING:
@@ -27,8 +28,8 @@ BAR_WIDTH: Final = 40  # of a hit ratio of 1
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Shows the hit ratio that a running cluster or node would have with a quarter to four times its"
-        " memory, and why its reads miss. The nodes simulate that on a sample of the recent requests. It"
-        " changes nothing. See docs/start/sizing.md."
+        " memory, and why its reads miss. The nodes simulate that on a sample of the recent requests. It also"
+        " says when a router is the bottleneck. It changes nothing. See docs/start/sizing.md."
     )
     add_access(parser)
     parser.add_argument(
@@ -61,11 +62,13 @@ def advise(address: Address, screen: Screen, *, target: float | None, as_json: b
     if isinstance(view, str):
         screen.failed(explain_no_answer(address, view))
         return 1
+    routers = list(map(str, trio.run(check_router_load, seen)))
     advice = hit_ratio_advice(seen, target)
     shards = [] if advice.status == "incomplete" else ClusterView.of(seen).shards()
     compression = trio.run(compression_advice, shards, advice.total, advice.namespaces)
     if as_json:
-        print(json.dumps({**asdict(advice), "compression": compression and asdict(compression)}, indent=1))
+        more = {"compression": compression and asdict(compression), "router_warnings": routers}
+        print(json.dumps(asdict(advice) | more, indent=1))
     elif advice.total is None:
         screen.failed(" ".join(advice.sentences))
     else:
@@ -74,6 +77,8 @@ def advise(address: Address, screen: Screen, *, target: float | None, as_json: b
             _show_figures(advice.total, advice.shards, screen)
     if compression is not None and not as_json:
         screen.note(compression.sentence)
+    for text in () if as_json else routers:
+        screen.note(f"warning: {text}")
     return 1 if advice.total is None else 0
 
 

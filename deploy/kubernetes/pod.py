@@ -236,7 +236,10 @@ def _make_router(options: argparse.Namespace, start_console: StartConsole | None
         words += ["--config", str(options.config)]
     for setting in options.set:
         words += ["--set", setting]
-    return make_router(router_parser().parse_args(words), start_console)
+    router = make_router(router_parser().parse_args(words), start_console)
+    usual = router.info_sections["server"]
+    router.info_sections["server"] = lambda: (*usual(), ("grapevine_pod", 1))  # so tools name the chart
+    return router
 
 
 def _read(path: Path) -> str:

@@ -21,6 +21,7 @@ from client.inspection.node_view import NodeView, Views
 from client.login import present_login
 from client.tls import present_tls
 from client.topology import Address
+from deploy.advice.router_load import check_router_load
 from deploy.following.follower import FollowProgress, read_progress
 from deploy.following.side import Side, survey
 from deploy.local.ports import cluster_directory, is_here
@@ -36,7 +37,7 @@ class ClusterStatus:
     """What `status` has found out. The text and the JSON are two forms of it."""
 
     def __init__(self, address: Address, view: NodeView, seen: Views) -> None:
-        """`view` is that of the member at `address`. Asks a cluster that follows another one for its lag."""
+        """`view` is that of the member at `address`. Measures the routers, and a follower's lag."""
         answered = {where: each for where, each in seen.items() if isinstance(each, NodeView)}
         self.views = list(answered.values())
         self.rows = build_rows(seen)
@@ -50,7 +51,8 @@ class ClusterStatus:
         self.namespaces = total_usage(each.info for each in ClusterView.of(seen).shards())
 
         self.crashes = [f"{at} {crash}" for at, each in answered.items() if (crash := recent_crash(each))]
-        self.warnings = [*(each.text for each in judge(seen, _WARNED)), *map(str, check_cluster(seen))]
+        findings = [*judge(seen, _WARNED), *check_cluster(seen), *trio.run(check_router_load, seen)]
+        self.warnings = list(map(str, findings))
         self.loss = machine_loss(seen) if view.cluster else None
         self.orphaned = _without_launcher(view) if is_here(address) else ""
 

@@ -8,8 +8,9 @@ import pytest
 import trio
 
 from deploy.kubernetes.memory_limit import MemoryLimit
-from deploy.kubernetes.pod import main
+from deploy.kubernetes.pod import _make_router, main, parser
 from node.config.config import Config, StartError
+from node.monitoring.info import render
 from tests.cluster.local import grapevine
 
 MB = 1 << 20
@@ -103,3 +104,8 @@ def test_an_empty_password_is_reported(tmp_path: Path, exists: bool) -> None:
     words = ["--nodes", "localhost:7000", "--set", f"gossip-key-file={tmp_path}/none"]
     done = grapevine("pod", "node", *words, "--password-file", str(tmp_path / "password"))
     assert ("sets no password" in done.stderr) == exists, done.stderr
+
+
+def test_the_router_of_a_pod_tells_the_tools_so(tmp_path: Path) -> None:
+    router = _make_router(parser().parse_args(["router", "--port", "6379", "--dir", str(tmp_path)]), None)
+    assert "\r\ngrapevine_pod:1\r\n" in render(router, ["server"])
