@@ -721,7 +721,8 @@ class Election:
         late = event.now_ms >= deadline_ms
         # The offset of stored data from an older epoch is not comparable: that history may have forked.
         enough = self.copy.stored[1] if self.copy.stored[0] == self.shard.epoch else -1
-        if self.shard.quorum and not self.copy.has_acknowledged(self.shard, self.member_id):
+        may_lack_writes = self.shard.quorum and not self.copy.has_acknowledged(self.shard, self.member_id)
+        if may_lack_writes:
             enough = -1  # a replica may have confirmed more than it has announced
         # An offset that we know from other members or from our state file may predate that member's restart.
         # We rely on it only after the deadline. Otherwise, after a restart of all nodes, primaries would hand
@@ -748,6 +749,8 @@ class Election:
         successor_id = best if best and copies[best] > self.copy.stored else ""
         fullest = max((self.copy.stored, *copies.values()))
         unheard += [other for other, copy in barred.items() if copy > fullest and other not in unheard]
+        if may_lack_writes and not late:  # those that cannot lead get the time to announce their last offset
+            unheard += [member.id for member in fuller if member.id not in unheard]
         has_keys = bool(successor_id) or (self.copy.has_data and self.copy.has_keys())
         usable = self.slotless or (has_keys and (set_has_data or not self.shard.quorum))
         awaited = self._awaited(unheard, event.now_ms, usable=usable)

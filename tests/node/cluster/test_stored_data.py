@@ -80,6 +80,18 @@ def test_with_quorum_memory_beats_a_snapshot_whatever_offset_was_announced(shard
     assert chosen(given, shard) == leads
 
 
+@pytest.mark.parametrize("last", [100, 101])
+def test_with_quorum_a_snapshot_awaits_the_last_offset_of_a_replica_that_cannot_lead(last):
+    def others(offset):
+        return member(Q, offset=offset, epoch_seen=1, promotable=False), stored(R, 90)
+
+    election, given = returning(QUORUM, 100, *others(99))
+    assert given == []
+    assert election.observe(topology(QUORUM, member(P, **EMPTY), *others(last)), 1) == []
+    given = election.tick(POLICY.return_wait_ms)
+    assert chosen(given, QUORUM) == P if last == 100 else given == []
+
+
 def test_a_member_that_is_silent_is_waited_for_a_while_and_with_quorum_for_ever() -> None:
     silent = member(Q, offset=-1, epoch_seen=0)
     gone = member(R, status="dead")
