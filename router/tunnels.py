@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("grapevine.router")
 
-LOSS_CHECK_S: Final = 0.25  # between two looks at the kernel's retransmissions
+CHECK_S: Final = 0.25  # without an answer for this long, we look for lost packets or a halt
 CONNECT_S: Final = 2.0
 ANSWER_S: Final = 10.0  # for a tunnel or a channel; below HOLD_S, after which the client would get an error
 REFUSED_S: Final = 10.0  # the pause after a node has refused a tunnel
@@ -117,7 +117,7 @@ class _NodeTunnel:
 
     async def _until_answered_or_lost(self, request: _Request) -> None:
         while True:
-            with trio.move_on_after(LOSS_CHECK_S):
+            with trio.move_on_after(CHECK_S):
                 await request.answered.wait()
             # The tunnel's end answers all requests, so its socket is open here.
             if request.answered.is_set() or socket_retransmissions(self.fd):
@@ -186,7 +186,7 @@ class NodeTunnels:
         try:
             with trio.socket.from_stdlib_socket(connected) as sock, trio.fail_after(ANSWER_S):
                 tls = None if context is None else TlsStream(context, sock.fileno())
-                if refusal := await _ask_for_tunnel(MemberConnection(sock, tls)):
+                if refusal := await self._ask_for_tunnel(node, MemberConnection(sock, tls)):
                     return refusal
                 fd, family, host = sock.fileno(), sock.family, sock.getsockname()[0]
                 tunnel = self._pump.tunnels.adopt(self._pump, sock.detach(), tls)
@@ -200,20 +200,30 @@ class NodeTunnels:
         log.info("the tunnel to %s:%d has ended: %s", node.host, node.port, reason)
         self._open.pop(node).refuse_all()
 
+    async def _ask_for_tunnel(self, node: PrimaryAddress, connection: MemberConnection) -> str:
+        """Returns the node's refusal; empty if it agrees. Raises: OSError, ProtocolError."""
+        login = present_login().words()
+        greeting = [*([login] if login else []), ("PING",)]  # without a password AUTH fails, and does no harm
+        await connection.begin()
+        await connection.send(b"".join(encode_command(*words) for words in greeting))
+        await _last_reply(connection, len(greeting))
 
-async def _ask_for_tunnel(connection: MemberConnection) -> str:
-    """Returns the node's refusal; empty if it agrees. Raises: OSError, ProtocolError."""
-    login = present_login().words()
-    commands = [*([login] if login else []), ("GRAPEVINE", "TUNNEL", TUNNEL_VERSION)]
-    await connection.begin()
-    await connection.send(b"".join(encode_command(*words) for words in commands))
+        await connection.send(encode_command("GRAPEVINE", "TUNNEL", TUNNEL_VERSION))
+        with trio.move_on_after(CHECK_S) as wait:
+            await trio.lowlevel.wait_readable(connection.plain)
+        if wait.cancelled_caught:  # a long command halts the node, which still serves new connections
+            self._attempts[node].set()
+        answer = await _last_reply(connection, 1)
+        if isinstance(answer, ErrorReply):
+            return answer.text
+        return "" if answer == b"OK" else f"it answers {answer!r}"
+
+
+async def _last_reply(connection: MemberConnection, count: int) -> Reply:
     parser = ReplyParser()
     replies: list[Reply] = []
-    while len(replies) < len(commands):
+    while len(replies) < count:
         if not (data := await connection.receive()):
-            return "it closed the connection"
+            raise ConnectionError("it closed the connection")
         replies += parser.feed(data)
-    answer = replies[-1]  # a node that needs no password refuses AUTH, which does no harm
-    if isinstance(answer, ErrorReply):
-        return answer.text
-    return "" if answer == b"OK" else f"it answers {answer!r}"
+    return replies[-1]

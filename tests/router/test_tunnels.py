@@ -77,7 +77,7 @@ class NodeBehindRouter(AsyncExitStack):
 
 @pytest.fixture
 async def group(nursery, tmp_path, monkeypatch):
-    for name in ("CONNECT_S", "ANSWER_S", "REFUSED_S"):
+    for name in ("CHECK_S", "CONNECT_S", "ANSWER_S", "REFUSED_S"):
         monkeypatch.setattr(tunnels, name, TIMEOUT_MS / 1000)
     monkeypatch.setattr(endpoints, "HOLD_S", 2 * TIMEOUT_MS / 1000)
     async with NodeBehindRouter() as group:
@@ -279,8 +279,9 @@ def dropping_packets(fd):
         sock.setsockopt(socket.SOL_SOCKET, DETACH_FILTER, 0)
 
 
-async def test_a_tunnel_that_loses_its_packets_is_avoided_until_it_speaks_again(group):
+async def test_a_tunnel_that_loses_its_packets_is_avoided_until_it_speaks_again(group, monkeypatch):
     await group.client()
+    monkeypatch.setattr(tunnels, "CHECK_S", 0.05)
     (tunnel,) = group.endpoints._tunnels._open.values()
     with dropping_packets(tunnel.fd):
         await group.client(tunnelled=False)
