@@ -16,12 +16,13 @@ from client.tls import trusting
 from deploy.local.processes import identify, send_signal
 from deploy.local.tls_files import ca_file
 from gossip.slots import slot_of
-from router.tunnels import LOSS_CHECK_S
+from router.tunnels import ANSWER_S, CHECK_S
 from tests.cluster import access, shard_events
 from tests.cluster.asking import until
 from tests.cluster.group import Group, running_group
 from tests.cluster.line_client import Connection
 from tests.cluster.local import LocalCluster, process, raw, running_cluster
+from tests.support.long_commands import LONG, PATTERN, running
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended]
@@ -31,8 +32,8 @@ BUSY_S = 0.2
 
 @pytest.fixture(scope="module")
 def group(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Group]:
-    with running_group(tmp_path_factory.mktemp("group"), replicas=2) as running:
-        yield running
+    with running_group(tmp_path_factory.mktemp("group"), replicas=2) as started:
+        yield started
 
 
 @pytest.fixture(scope="module")
@@ -50,8 +51,8 @@ def router_ports(tmp_path_factory: pytest.TempPathFactory, group: Group) -> Iter
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
     with running_cluster(
         tmp_path_factory.mktemp("cluster"), shards=2, memcached=True, secured=False
-    ) as running:
-        yield running
+    ) as started:
+        yield started
 
 
 def connect(port: int) -> socket.socket:
@@ -114,9 +115,10 @@ def test_writes_at_the_endpoint_keep_their_order_through_stalls(group: Group, pr
     with group.client(group.primary) as client:
         with Writer(push):
             for _ in range(3):
-                wait_until(lambda: client.llen(process_name) >= 3, "writes arrive")
+                before = client.llen(process_name)
+                wait_until(lambda before=before: client.llen(process_name) > before, "writes arrive")
                 send_signal(stalled, signal.SIGSTOP)
-                time.sleep(1.5 * LOSS_CHECK_S)
+                time.sleep(1.5 * CHECK_S)
                 send_signal(stalled, signal.SIGCONT)
         sent = next(numbers)
         wait_until(lambda: client.llen(process_name) >= sent, "all writes have run")
@@ -139,6 +141,19 @@ def test_writes_at_a_groups_router_run_once(
     with group.client(group.primary) as client:
         wait_until(lambda: int(client.get(kind)) >= writer.count, "all writes have run")
         assert int(client.get(kind)) == writer.count
+
+
+def test_messages_at_a_groups_proxy_reach_every_copy(group: Group, router_ports: dict[str, int]) -> None:
+    primary = wait_until(lambda: primary_of(group), "the group is whole")
+    bystander = [port for port in group.nodes if port != primary][-1]
+    with connect(router_ports["proxy"]) as first, connect(bystander) as second:
+        publisher, subscriber = Connection(first), Connection(second)
+        subscriber("SUBSCRIBE numbers")
+        with Writer(lambda number: publisher(f"PUBLISH numbers {number}")) as writer:
+            hand_over(group)
+        publisher("PUBLISH numbers 0")
+        heard = [int(each[2]) for each in iter(subscriber.read, [b"message", b"numbers", b"0"])]
+    assert heard == list(range(1, writer.count + 1))
 
 
 def test_a_groups_proxy_hides_a_handover(group: Group, router_ports: dict[str, int]) -> None:
@@ -204,6 +219,19 @@ def test_a_tls_client_gets_from_its_handshake_to_its_write(tmp_path: Path) -> No
                 hand_over(group)
         with group.client(group.primary) as client:
             assert [int(each) for each in client.lrange("jobs", 0, -1)] == list(range(1, writer.count + 1))
+
+
+def test_an_operator_reaches_a_halted_primary_before_the_router_has_a_tunnel(group: Group) -> None:
+    hand_over(group)
+    with connect(primary_of(group)) as direct:
+        worker = Connection(direct)
+        number = worker(f"SADD long {LONG.decode()}", "CLIENT ID")
+        worker.send(f"SSCAN long 0 MATCH {PATTERN.decode()}")
+        with group.client(primary_of(group)) as node:
+            running(node, "sscan")
+        with connect(group.primary) as relayed:
+            relayed.settimeout(ANSWER_S / 2)
+            assert Connection(relayed)(f"CLIENT KILL ID {number}") == 1
 
 
 def test_a_connection_that_has_sent_nothing_goes_to_the_successor(group: Group) -> None:

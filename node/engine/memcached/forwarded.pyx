@@ -69,7 +69,6 @@ cdef int _memcached(Session s) except -1:
     guest.user = s.user
     guest.authenticated = s.authenticated
     guest.asking = s.asking
-    guest.redirect = s.redirect
     guest.protocol = UNDECIDED  # the connection carries the requests of many clients
     guest.refused = None
     guest.wrote = False

@@ -562,9 +562,12 @@ cdef class Call(HeldReplies):
         return HeldReplies.reply_error_bytes(self, text)
 
     cdef bytes redirection(self, uint32_t flags, bint may_wait):
+        cdef uint32_t for_primary = FLAG_READONLY | FLAG_MOVABLEKEYS
         if self.redirect is None or self.engine.cluster or self.running_script_or_multi:
             return None
-        if flags & FLAG_WRITE or (flags & (FLAG_READONLY | FLAG_MOVABLEKEYS) and not self.readonly_mode):
+        if not self.is_metered:  # a proxy's messages must reach all copies; a client may publish at a replica
+            for_primary |= FLAG_MAY_REPLICATE
+        if flags & FLAG_WRITE or (flags & for_primary and not self.readonly_mode):
             return self.redirect(self, may_wait)
         return None
 
