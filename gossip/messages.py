@@ -73,7 +73,8 @@ class Meta:
         software: the version that it runs, for operators.
         hostname: a name for redirecting clients to it. '' means none, and is omitted on the wire.
         tls_port: its port for TLS clients; 0 for none. It equals `port` if there is no plain port.
-        promotable: if False, only an operator may make it the primary of its shard.
+        promotable: if False, only an operator may make it the primary of its shard. A router is then
+            never chosen as a voter.
         last_choice: its disk fails or has failed lately, so any other replica in sync is promoted first.
         machine: the name of its machine, a failure domain within the zone; '' if `host` stands for it.
         pinned: it does not change its shard to keep copies apart.

@@ -380,4 +380,5 @@ def _view(report: SurvivorReport) -> MemberView:
     return MemberView(
         report.id, meta.host, meta.port, meta.bus_port, "node" if report.copy else "router",
         zone=meta.zone, machine_name=meta.machine, started_ms=meta.started_ms,
+        promotable=meta.promotable or meta.kind != "router",
     )  # fmt: skip

@@ -52,7 +52,7 @@ class MemberView:
         stored_epoch, stored_offset: the position of data from its disk that no primary has confirmed; 0 and
             -1 without any.
         tls_port: its port for TLS clients; 0 for none. It equals `port` if there is no plain port.
-        promotable: if False, only an operator may promote it.
+        promotable: if False, only an operator may promote it. For a router, see `may_vote`.
         last_choice: its disk fails or has failed lately, so it may not take writes as a primary.
         machine_name: its parameter `machine`.
         pinned: it has `cluster-allow-replica-migration no`.
@@ -84,6 +84,11 @@ class MemberView:
     def movable(self) -> bool:
         """Whether it may change its shard to keep copies apart. That helps only if it can take over there."""
         return self.promotable and not self.pinned
+
+    @property
+    def may_vote(self) -> bool:
+        """False for a machine's further routers, which must not add to its weight."""
+        return self.promotable or self.kind != "router"
 
     @property
     def machine(self) -> str:

@@ -14,7 +14,8 @@ Principles, in order:
    because losing it would stop all decisions. Voters then move one at a time, or become fewer.
 4. Replace dead voters only after a long time, and only while a majority is alive to decide it. A restart is
    no reason.
-5. Prefer routers, which hold no data and act as witnesses. Among nodes, prefer a long uptime.
+5. Prefer routers, which hold no data and act as witnesses. Among nodes, prefer a long uptime. Of the
+   routers that share a machine's ports, only the first may vote.
 
 The set grows from one voter to three in a single joint change, because two voters would be worse than either.
 """
@@ -101,8 +102,9 @@ def next_voters(
 
 def first_voters(members: Sequence[MemberView]) -> tuple[str, ...]:
     """The voters of a cluster that starts with these members."""
-    size = _odd_at_most(min(VOTERS_WANTED, len(members)))
-    return choose_voters([], list(members), {each.id: each for each in members}, size)
+    able = [each for each in members if each.may_vote] or list(members)
+    size = _odd_at_most(min(VOTERS_WANTED, len(able)))
+    return choose_voters([], able, {each.id: each for each in members}, size)
 
 
 def _is_gone(member: MemberView | None, since_ms: int | None, now_ms: int, policy: VoterPolicy) -> bool:
@@ -112,7 +114,7 @@ def _is_gone(member: MemberView | None, since_ms: int | None, now_ms: int, polic
 
 
 def _is_candidate(member: MemberView, current: VoterSet) -> bool:
-    return member.status == "alive" and member.id not in current.voters
+    return member.status == "alive" and member.may_vote and member.id not in current.voters
 
 
 def _odd_at_most(count: int) -> int:

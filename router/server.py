@@ -33,7 +33,7 @@ from gossip.state import StateError
 from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
 from node.acl.cluster_users import ClusterUsers
 from node.apply_config import users_of, watch_config, watch_renames
-from node.cluster.announcement import PORT_MAX, announced, parse_seeds, watch_announcement
+from node.cluster.announcement import PORT_MAX, announced, is_own_port_secure, parse_seeds, watch_announcement
 from node.cluster.gossip_config import gossip_config
 from node.cluster.gossip_keys import gossip_keyring, reload_on_hangup, restore_choice, watch_gossip_keys
 from node.cluster.health import ClusterHealth
@@ -44,6 +44,7 @@ from node.cluster.tags import ClusterTags, ConnectedPeers
 from node.commands import all_commands
 from node.config.command_line import EPILOG, ServerParser
 from node.config.config import Config, ConfigError, StartError
+from node.config.service_parameters import OWN_PORT
 from node.config.siblings import Siblings
 from node.context import InfoSection
 from node.databases import MemberDatabases, stored_count
@@ -71,6 +72,7 @@ from node.network.client_ports import ClientPorts
 from node.network.kept_listeners import KEPT
 from node.network.listeners import BACKLOG, addresses_to_bind, allow_clients, listening
 from node.network.member_tls import MemberTls, watch_tls_files
+from node.network.shared_listeners import SHARED
 from node.persistence.file_keys import watch_file_keys
 from node.recorders.audit_log import AuditLog
 from router.commands import router_commands
@@ -84,6 +86,9 @@ from router.proxy.proxy import Proxy, ProxyPort
 from router.redirected_clients import RedirectedClients
 from router.routes import redirections_of
 from router.sentinel import Sentinel
+from router.siblings.clients import SiblingClients
+from router.siblings.limits import SiblingLimits
+from router.siblings.links import SiblingLinks
 
 if TYPE_CHECKING:
     from node.monitoring.http import Page
@@ -139,14 +144,20 @@ class Router:
         self.started_ms = boottime_ms()
         self.run_id = secrets.token_hex(20)
         self._redirected = RedirectedClients(config.integer(PROXY_PORT))
+        self._siblings = SiblingLinks(config, service) if config.integer(OWN_PORT) else None
+        commands = router_commands(all_commands(), self._redirected.on_slots_asked)
+        if self._siblings is not None:
+            commands = map(self._siblings.extend, map(SiblingClients(self._siblings).extend, commands))
         self.engine = assemble_engine(
             self,
-            router_commands(all_commands(), self._redirected.on_slots_asked),
+            commands,
             cluster=True,
             cluster_databases=max(stored_count(config), min(config.integer("databases"), SPREAD_MAX)),
             hash_key=secrets.token_bytes(16),
             clock_ms=time.time_ns() // 1_000_000,
         )
+        if self._siblings is not None:
+            self.engine.next_session_id = self._siblings.first_client_id()
         self.engine.on_moved = self._redirected.on_moved
         if port := config.integer(PROXY_PORT):
             self.engine.plain_clients_hint = b"connect to port %d" % port
@@ -181,7 +192,7 @@ class Router:
         config.require(NOT_FOR_PROXIES, self._check_proxy_mode)
         watch_renames(config, self.engine)
         self.endpoints = Endpoints(self.cluster, config, self.pump, self.users)
-        self.proxy = Proxy(self.engine, self.pump, config)
+        self.proxy = Proxy(self.engine, self.pump, config, self._siblings)
         self.settings.on_applied = self.proxy.apply_settings
         self.settings.pending_for = self.proxy.changing.pending
         self.users.on_login = self.proxy.states.on_login
@@ -202,6 +213,7 @@ class Router:
         )
         bus_below = config.integer("port") or config.integer("tls-port")
         watch_announcement(config, service, bus_below, self._prefer_endpoint, self._own_host.chosen)
+        service.update_self(promotable=config.flag("router-votes"))
 
     # ------------------------------------------------------------------------------------- for commands
 
@@ -262,6 +274,11 @@ class Router:
             yield from self.users.cluster.info_fields()
         yield from self.endpoints.info_fields()
         yield "grapevine_proxy_port", self.config.integer(PROXY_PORT)
+        if self._siblings is not None:
+            yield "grapevine_shared_port", self._siblings.shared_port
+            yield "grapevine_own_port", self._siblings.own_port
+            yield "grapevine_router_votes", self.config.flag("router-votes")
+            yield "grapevine_sibling_ports", ",".join(map(str, self._siblings.ports))
         if self.config.flag("router-hide-cluster"):
             yield "grapevine_router_hides_cluster", 1
         yield from self.proxy.info_fields()
@@ -315,6 +332,8 @@ class Router:
                     self.audit.watch(sentinel.engine, self._find_user)
                     await nursery.start(sentinel.run)
                 await nursery.start(drive_pump, self.pump, None)
+                if self._siblings is not None:
+                    await self._meet_siblings(self._siblings, nursery, stack)
                 self.ports.open()
                 for listener, protocol in beside:
                     self.ports.open_beside(self.pump, listener, protocol)
@@ -337,12 +356,21 @@ class Router:
                 self.pump.close_all()
                 nursery.cancel_scope.cancel("stopped")
 
+    async def _meet_siblings(self, siblings: SiblingLinks, nursery: trio.Nursery, stack: ExitStack) -> None:
+        """Opens the router's own port, and returns when the siblings know it. Raises StartError."""
+        nursery.start_soon(SiblingLimits(self, siblings).run)
+        for listener in stack.enter_context(listening(self.config, OWN_PORT)):
+            self.ports.open_beside(self.pump, listener, secure=is_own_port_secure(self.config))
+        await nursery.start(siblings.run)
+
     async def _depart(self) -> None:
         """Drains the clients and meanwhile hands the vote over, both within `shutdown-timeout`."""
         timeout_s = self.config.integer("shutdown-timeout")
         self._stop_deadline_s = trio.current_time() + timeout_s
         if not stops_with_cluster(self.service.state_directory):
             self.service.set_stopping(True)
+            if self._siblings is not None and await self._siblings.hand_over():
+                await SHARED.leave()
         KEPT.deposit()
         for listener in KEPT.held():  # their clients wait for the next router; the drain would refuse them
             self.pump.unlisten(listener.fileno())

@@ -114,6 +114,11 @@ class NodeView:
         return next((line.address for line in self.lines if line.id == self.id), self.address).host
 
     @property
+    def client_port(self) -> int:
+        """The port for applications. A router may share it with others, and was then asked at its own."""
+        return self.number("grapevine_shared_port") or self.address.port
+
+    @property
     def place(self) -> Place:
         machine = machine_of(self.info.get("machine", ""), self.announced_host)
         return Place(machine, self.info.get("availability_zone", ""))

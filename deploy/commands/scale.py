@@ -14,6 +14,7 @@ from deploy.operations.scale_auto import MEGABYTE, AutoscaleOptions, autoscale
 from deploy.operations.scale_local import scale
 from deploy.operations.scale_memcached import has_memcached_nodes, scale_nodes
 from deploy.operations.scale_remote import want
+from deploy.operations.scale_routers import scale_routers, settle_routers
 
 if TYPE_CHECKING:
     from deploy.commands.screen import Screen
@@ -39,6 +40,11 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         help="replicas or memcached nodes to remove, such as node-11212 (default: the newest)",
     )  # fmt: skip
     parser.add_argument("--replicas", type=int, metavar="N", help="replicas per shard (default: unchanged)")
+    parser.add_argument("--r", type=int, dest="replicas", help=argparse.SUPPRESS)  # an abbreviation
+    parser.add_argument(
+        "--routers", type=int, metavar="N",
+        help="number of routers behind the same ports (default: unchanged)",
+    )  # fmt: skip
     add_directory(parser)
     parser.add_argument("--dry-run", action="store_true", help="print the plan and change nothing")
     _add_auto(parser)
@@ -84,6 +90,8 @@ def _add_auto(scale: argparse.ArgumentParser) -> None:
 def run(options: argparse.Namespace, screen: Screen) -> int:
     keep_login_for_directory(options)
     shards, replicas, dry_run = options.shards, options.replicas, options.dry_run
+    if options.routers is not None:
+        return _scale_routers(options, screen)
     if is_remote(options):
         if options.auto:
             raise BadOptions(
@@ -101,6 +109,14 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
             screen.note("--replicas is ignored, because memcached nodes have none")
         return scale_nodes(directory, shards, screen, dry_run=dry_run, ending=options.ending)
     return scale(directory, shards, replicas, screen, dry_run=dry_run, ending=options.ending)
+
+
+def _scale_routers(options: argparse.Namespace, screen: Screen) -> int:
+    if options.shards is not None or options.replicas is not None or options.ending or options.auto:
+        raise BadOptions("--routers changes only the routers: scale the nodes with another command", 2)
+    if is_remote(options):
+        return settle_routers(given_address(options), options.routers, screen, dry_run=options.dry_run)
+    return scale_routers(options.directory.absolute(), options.routers, screen, dry_run=options.dry_run)
 
 
 def _autoscale(options: argparse.Namespace, screen: Screen) -> int:

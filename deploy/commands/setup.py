@@ -48,7 +48,11 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument("--port", type=port, metavar="P", help="port of the first node (default: 7000)")
     parser.add_argument("--router-port", type=port, metavar="P", help="port of the routers (default: 6379)")
-    parser.add_argument("--r", type=port, dest="router_port", help=argparse.SUPPRESS)  # an abbreviation
+    abbreviations = ("--r", "--ro", "--rou", "--rout", "--route", "--router")
+    parser.add_argument(*abbreviations, type=port, dest="router_port", help=argparse.SUPPRESS)
+    parser.add_argument(
+        "--routers", type=int, metavar="N", help="routers on each machine, behind the same ports (default: 1)"
+    )
     parser.add_argument(
         "--tls-name", action="append", metavar="NAME", dest="tls_names",
         help="a DNS name or IP address that leads clients to any machine; all certificates get it",

@@ -72,6 +72,10 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "--no-router", action="store_const", const=0, dest="router_port", help="do not start a router"
     )
     parser.add_argument(
+        "--routers", type=int, metavar="N",
+        help="number of routers behind the same ports; each uses one core (default: 1)",
+    )  # fmt: skip
+    parser.add_argument(
         "--cluster-mode", choices=("enabled", "disabled"),
         help="disabled: one shard that clients use as a plain Redis, with all databases, at stable"
         " addresses (default: enabled)",
@@ -165,6 +169,7 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
         auth=options.auth,
         engine=options.engine,
         threads=options.threads,
+        routers=options.routers,
         memcached_port=options.memcached_port,
         tls=options.tls,
         encrypts=options.at_rest_encryption,

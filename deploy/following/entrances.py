@@ -36,9 +36,9 @@ async def entrances(side: Layout) -> Entrances:
         plain = seed
     if not side.has_slots:
         return Entrances(plain or primary.address)
-    return Entrances(plain, routers[0].address if routers else seed)
+    return Entrances(plain, routers[0].address._replace(port=routers[0].client_port) if routers else seed)
 
 
 def _plain_port(router: NodeView) -> int:
-    own_port = router.address.port if router.info.get("grapevine_router_mode") == "proxy" else 0
+    own_port = router.client_port if router.info.get("grapevine_router_mode") == "proxy" else 0
     return router.endpoints.primary or router.number("grapevine_proxy_port") or own_port

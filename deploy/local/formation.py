@@ -254,7 +254,8 @@ class Formation:
             if self._assign or now_ms - self._refusing_since_ms < REFUSING_MS:
                 return awaited
         voters = [views[each.port].voters for each in self._processes]
-        if len(voters) >= VOTERS_MIN and 0 < min(voters) < VOTERS_MIN:
+        able_count = sum(not self._plan.is_further_router(each) for each in self._processes)
+        if able_count >= VOTERS_MIN and 0 < min(voters) < VOTERS_MIN:
             return f"{VOTERS_MIN} members to vote, so that one may fail"
         return ""
 

@@ -6,7 +6,7 @@ tasks:
     run
     +- signals            SIGINT, SIGTERM: stop; a second one: kill. SIGHUP: keep running
     +- record             keeps DIR/cluster.json current
-    +- resize             starts and stops nodes for grapevine scale
+    +- resize             starts and stops nodes and routers for grapevine scale
     +- logs               rotates the processes' logs
     +- disk               reports a full disk, and notices that the directory is gone
     +- ports (per router) holds its listeners while it restarts
@@ -146,6 +146,7 @@ class Child:
         self.trouble = ""  # why the process could not be spawned
         self.greeting = trio.CancelScope()
         self.ports = KeptPorts()  # only a router uses them
+        self.hints = trio.CancelScope()  # the same
         self.leaves = False  # it is being removed from a cluster that keeps running
 
 
@@ -222,15 +223,11 @@ class Launcher:
                 nursery.start_soon(self._fork_server.run)
             nursery.start_soon(self._keep_record)
             nursery.start_soon(self._keep_logs_short)
-            if (router := self.plan.router()) is not None:
-                nursery.start_soon(repeat_hints, log_path(self.plan, router), self.reporter)
             nursery.start_soon(self._watch_disk, nursery.cancel_scope)
             nursery.start_soon(self._resize_on_request, nursery)
             for child in self._children:
-                if child.plan.kind == "router" and self._restart:
-                    await nursery.start(
-                        child.ports.run, self.plan.directory, child.plan.name, self.reporter.note
-                    )
+                if child.plan.kind == "router":
+                    await self._attend_router(child, nursery)
                 nursery.start_soon(self._keep, child)
             formed = False
             with self._forming:
@@ -341,8 +338,90 @@ class Launcher:
             except RecordError as error:
                 self.reporter.note(str(error))
                 continue
-            if wanted is not None and self._ready and not self._stopping:
+            if wanted is None or not self._ready or self._stopping:
+                continue
+            if wanted.own_ports:
+                await self._resize_routers(wanted.own_ports, nursery)
+            else:
                 await self._resize(wanted, nursery)
+
+    async def _attend_router(self, child: Child, nursery: trio.Nursery) -> None:
+        """Starts the tasks that hold a router's ports, and repeat its hints."""
+
+        async def repeat(log: Path) -> None:
+            with child.hints:
+                await repeat_hints(log, self.reporter)
+
+        nursery.start_soon(repeat, log_path(self.plan, child.plan))
+        if self._restart:
+            await nursery.start(child.ports.run, self.plan.directory, child.plan.name, self.reporter.note)
+
+    async def _resize_routers(self, own_ports: tuple[int, ...], nursery: trio.Nursery) -> None:
+        """Changes one router at a time, so that the record names all that run, and the others serve."""
+        for child in [each for each in self._children if self.plan.is_further_router(each.plan)]:
+            if child.plan.port not in own_ports:
+                await self._remove_router(child)
+        if not self.plan.own_ports:
+            await self._share_first_router(own_ports[0], nursery)
+        for port in own_ports:
+            if port not in self.plan.own_ports:
+                await self._add_router(port, nursery)
+
+    async def _remove_router(self, child: Child) -> None:
+        await self._end_child(child)
+        child.ports.stop()
+        child.hints.cancel()
+        await self._clear(child.plan)
+        self._children.remove(child)
+        self.record = replace(
+            self.record, started=tuple(each for each in self.record.started if each.name != child.plan.name)
+        )
+        self._set_own_ports(tuple(port for port in self.plan.own_ports if port != child.plan.port))
+        self.reporter.note(f"scaled: {child.plan.name} ended")
+
+    async def _share_first_router(self, own_port: int, nursery: trio.Nursery) -> None:
+        """Restarts the lone router with a port of its own. Its new clients wait meanwhile."""
+        before = next(each for each in self._children if each.plan.kind == "router")
+        await self._end_child(before)
+        if self._stopping:
+            return
+        self._set_own_ports((own_port,))
+        child = Child(replace(before.plan, port=own_port), restart=self._restart)
+        child.ports, child.hints = before.ports, before.hints
+        self._children.remove(before)
+        self._begin_child(child, nursery)
+        with trio.move_on_after(FORM_MS / 1000):  # no other router can bind its ports before
+            await child.answered.wait()
+
+    async def _add_router(self, own_port: int, nursery: trio.Nursery) -> None:
+        *_, process = replace(self.plan, own_ports=(*self.plan.own_ports, own_port)).router_processes()
+        child = Child(process, restart=self._restart)
+        await self._make_room(process)
+        seed = await answering_port(self.plan)
+        await self._attend_router(child, nursery)
+        if self._stopping:
+            return
+        self.plan = replace(self.plan, seed=seed)
+        self._set_own_ports((*self.plan.own_ports, own_port))
+        self._begin_child(child, nursery)
+        self.reporter.note(f"scaled: {process.name} started")
+
+    def _set_own_ports(self, own_ports: tuple[int, ...]) -> None:
+        self.plan = replace(self.plan, own_ports=own_ports)
+        self._set_record(replace(self.record, own_ports=own_ports))
+
+    async def _end_child(self, child: Child) -> None:
+        child.leaves = True
+        if not child.ended.is_set():
+            child.events.send_nowait(ProcessEvent.STOP)
+        await child.ended.wait()
+
+    def _begin_child(self, child: Child, nursery: trio.Nursery) -> None:
+        """Adds a process to the running cluster."""
+        self._children.append(child)
+        child.core.formed()
+        nursery.start_soon(self._keep, child)
+        child.events.send_nowait(ProcessEvent.START)
 
     async def _resize(self, wanted: WantedNodes, nursery: trio.Nursery) -> None:
         """Stops all nodes that are no longer wanted at once, then starts the new ones."""
@@ -378,12 +457,9 @@ class Launcher:
         self._set_record(
             replace(record, first_shards=plan.first_shards, settings=plan.settings, started=started)
         )
-        children = [Child(process, restart=self._restart) for process in coming]
-        self._children = [*(child for child in self._children if child not in going), *children]
-        for child in children:
-            child.core.formed()
-            nursery.start_soon(self._keep, child)
-            child.events.send_nowait(ProcessEvent.START)
+        self._children = [child for child in self._children if child not in going]
+        for process in coming:
+            self._begin_child(Child(process, restart=self._restart), nursery)
         for verb, names_of in (
             ("ended", [each.plan.name for each in going]),
             ("started", [p.name for p in coming]),
@@ -642,7 +718,11 @@ class Launcher:
 
     async def _form(self, *, is_filled: bool = False) -> bool:
         """Forms the cluster. Returns False if that failed; `_failure` then has the reason."""
-        plan = self.plan if self._fill is None else replace(self.plan, router_port=0, memcached_port=0)
+        plan = (
+            self.plan
+            if self._fill is None
+            else replace(self.plan, router_port=0, memcached_port=0, own_ports=())
+        )
         formation = Formation(plan, assign=not self.record.formed, empty=not self._taken_over)
         ports = {plan.address_of(each.port): each.port for each in plan.processes()}
         addresses = list(ports)

@@ -17,6 +17,9 @@ one (host 127.1.0.1, port 6379):
 Memcached nodes do not form a cluster. Each is its own shard, without slots, replicas or a router. The
 launcher polls its port for Redis clients, which is 10000 higher.
 
+Several routers share `router_port` and the other ports for clients. Each then has a port of its own, for
+members and tools. The first keeps its name and its bus port, and only it may vote.
+
 These roles apply only to the first start. A failover changes them, and the launcher never restores them.
 """
 
@@ -32,7 +35,7 @@ from client.ports import BUS_OFFSET, LOCAL_HOST
 from client.topology import Address, EndpointPorts
 from deploy.local.client_options import ClientOptions
 from gossip.slots import SLOT_COUNT
-from node.config.service_parameters import UNIX_SOCKETS
+from node.config.service_parameters import OWN_PORT, UNIX_SOCKETS
 
 if TYPE_CHECKING:
     from client.inspection.node_view import NodeView
@@ -40,6 +43,8 @@ if TYPE_CHECKING:
 PORT_MAX = 65_535
 SHARDS_MAX = 500
 REPLICAS_MAX = 5
+ROUTERS_MAX: Final = 32  # on one machine; each keeps connections to all others
+OWN_PORTS_OFFSET: Final = 21  # from the shared port: 6400 for 6379, whose neighbours other servers may want
 HOSTS_NAMED: Final = 64  # a certificate names addresses in such blocks, to have spares for later nodes
 
 OWN_TO_EACH: Final = (
@@ -53,6 +58,8 @@ OWN_TO_EACH: Final = (
     "tls-port",
     "cluster-announce-tls-port",
     "join",
+    OWN_PORT,
+    "router-votes",
 )
 """Parameters that must differ between processes."""
 
@@ -88,7 +95,7 @@ def at_host(host: str) -> str:
 def check_endpoints(endpoints: EndpointPorts, plan: ClusterPlan) -> None:
     """Raises PlanError if an endpoint's port collides with another port of the group."""
     ports = [port for port in endpoints.ports() if port]
-    others = {plan.router_port, *(() if plan.host else plan.node_ports)}
+    others = {plan.router_port, *plan.own_ports, *(() if plan.host else plan.node_ports)}
     if len({*ports, *others}) != len(ports) + len(others):
         raise PlanError(
             f"the ports of the primary, readers and Sentinel ({', '.join(map(str, ports))}), of the"
@@ -169,8 +176,9 @@ class ClusterPlan:
         seed: the port of the node that new ones join; 0 for the first node.
         memcached_port: the routers' port that serves the whole cluster to memcached clients; 0: none.
         memcached_tls: memcached clients use TLS.
-        routers: the number of routers, from `router_port` on. They share `memcached_port`.
+        routers: for --threads, the number of routers, from `router_port` on. They share `memcached_port`.
         router_index: the first router's position, fixed when the nodes first change; 0: after the last node.
+        own_ports: one for each router that shares `router_port`; empty for a router that has it alone.
     """
 
     shards: int
@@ -191,6 +199,7 @@ class ClusterPlan:
     routers: int = 1
     memcached_tls: bool = False
     router_index: int = 0
+    own_ports: tuple[int, ...] = ()
 
     def __post_init__(self) -> None:
         if self.engine == MEMCACHED and (self.replicas or self.router_port or self.plain):
@@ -263,7 +272,14 @@ class ClusterPlan:
 
     @property
     def router_ports(self) -> Sequence[int]:
-        return range(self.router_port, self.router_port + self.routers) if self.router_port else ()
+        """The ports that lead to routers. Each has a bus port above it."""
+        if not self.router_port:
+            return ()
+        return (*range(self.router_port, self.router_port + self.routers), *self.own_ports)
+
+    @property
+    def router_count(self) -> int:
+        return len(list(self.router_processes()))
 
     @property
     def carries(self) -> bool:
@@ -317,14 +333,26 @@ class ClusterPlan:
             yield ProcessPlan(f"node-{port}", "node", port, shard, primary)
 
     def router(self) -> ProcessPlan | None:
-        if self.router_port == 0:
-            return None
-        return ProcessPlan(f"router-{self.router_port}", "router", self.router_port)
+        """The first router."""
+        return next(self.router_processes(), None)
+
+    def router_processes(self) -> Iterator[ProcessPlan]:
+        ports = self.own_ports if self.own_ports and self.router_port else self.router_ports
+        for index, port in enumerate(ports):
+            yield ProcessPlan(f"router-{port if index else self.router_port}", "router", port)
+
+    def is_further_router(self, process: ProcessPlan) -> bool:
+        """Whether this is a router that shares the ports of the first."""
+        return process.kind == "router" and process.port in self.own_ports[1:]
+
+    def listening_port(self, process: ProcessPlan) -> int:
+        """The process's `port`, or its `tls-port`."""
+        shares = process.kind == "router" and self.own_ports
+        return self.router_port if shares else self.address_of(process.port).port
 
     def processes(self) -> Iterator[ProcessPlan]:
         yield from self.nodes()
-        for port in self.router_ports:
-            yield ProcessPlan(f"router-{port}", "router", port)
+        yield from self.router_processes()
 
     def primary_port(self, shard: int) -> int:
         return self.node_ports[shard]
@@ -342,7 +370,7 @@ class ClusterPlan:
     def index_of(self, process: ProcessPlan) -> int:
         """The process's position, from 0. The routers follow the nodes of the first start."""
         if process.kind == "router":
-            return self.first_router_index + process.port - self.router_port
+            return self.first_router_index + (0 if self.own_ports else process.port - self.router_port)
         return process.port - self._first_port
 
     @property
@@ -350,10 +378,15 @@ class ClusterPlan:
         return self.router_index or self.node_ports[-1] + 1 - self._first_port
 
     def http_offset(self, process: ProcessPlan) -> int:
-        """How far the process's `http-port` is above the given one. Later nodes skip those of the routers."""
+        """How far the process's `http-port` is above the given one. Later nodes skip those of the routers.
+
+        Further routers count down from the given one, so that their number moves no node's port.
+        """
+        if self.is_further_router(process):
+            return -self.own_ports.index(process.port)
         index = self.index_of(process)
         is_later = process.kind == "node" and index >= self.first_router_index
-        return index + len(self.router_ports) * is_later
+        return index + (self.routers if self.router_port else 0) * is_later
 
     def slot_range(self, shard: int) -> tuple[int, int]:
         """First and last slot of a shard: contiguous, sizes differ by one at most."""
@@ -386,7 +419,8 @@ def node_arguments(plan: ClusterPlan, process: ProcessPlan) -> list[str]:
     hardly matters, because the state files list all members.
     """
     address = plan.address_of(process.port)
-    words = [process.kind, "--port", str(address.port), "--dir", str(plan.process_directory(process))]
+    port = plan.listening_port(process)
+    words = [process.kind, "--port", str(port), "--dir", str(plan.process_directory(process))]
     if plan.host:
         # Announce the address: connections between loopback addresses come from 127.0.0.1, which no process
         # has.
@@ -406,7 +440,25 @@ def node_arguments(plan: ClusterPlan, process: ProcessPlan) -> list[str]:
             words += ["--set", _own_form(plan, process, setting)]
     if zone := plan.zone_of(process):
         words += ["--set", f"zone={zone}"]
+    if process.kind == "router" and plan.own_ports:
+        for name, value in sharing_settings(process.port, is_first=not plan.is_further_router(process)):
+            words += ["--set", f"{name}={value}"]
     return words
+
+
+def sharing_settings(own_port: int, *, is_first: bool) -> Iterator[tuple[str, str]]:
+    """The parameters of a router that shares its machine's ports. They override the user's."""
+    yield OWN_PORT, str(own_port)
+    if not is_first:
+        yield "cluster-port", str(own_port + BUS_OFFSET)
+        yield "router-votes", "no"
+        yield "sentinel-port", "0"
+
+
+def check_router_count(count: int) -> None:
+    """Raises PlanError for a wrong value of --routers."""
+    if not 1 <= count <= ROUTERS_MAX:
+        raise PlanError(f"--routers {count}: choose 1 to {ROUTERS_MAX}")
 
 
 def _role_settings(plan: ClusterPlan, process: ProcessPlan) -> Iterator[str]:
@@ -432,7 +484,7 @@ def _role_settings(plan: ClusterPlan, process: ProcessPlan) -> Iterator[str]:
 def _applies(plan: ClusterPlan, process: ProcessPlan, name: str) -> bool:
     """Whether this process gets the user's setting of that name."""
     if name in UNIX_SOCKETS:  # only one process can listen at a path
-        return process.port == (plan.router_port or plan.node_ports[0])
+        return process == (plan.router() or next(plan.nodes()))
     if process.kind == "router":
         return not name.startswith("tiering-")
     return name != PROXY_PORT or plan.plain

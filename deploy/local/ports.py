@@ -47,22 +47,26 @@ async def check_ports(plan: ClusterPlan, running: Container[str] = ()) -> None:
         each: plan.client_address_of(each.port) for each in plan.processes() if each.name not in running
     }
     _check_addresses(address.host for address in wanted.values())
-    if plan.memcached_port and all(f"router-{port}" not in running for port in plan.router_ports):
+    has_router = has_running_router(plan, running)
+    if plan.memcached_port and not has_router:
         host = plan.host or LOCAL_HOST
         if not can_bind(plan.memcached_port, socket.SOCK_STREAM, host):
             raise PortTaken(f"port {plan.memcached_port}, for memcached clients, is taken by another program")
-    if plan.proxy_port and f"router-{plan.router_port}" not in running:
+    if plan.proxy_port and not has_router:
         host = plan.host or LOCAL_HOST
         if not can_bind(plan.proxy_port, socket.SOCK_STREAM, host):
             raise PortTaken(
                 f"port {plan.proxy_port}, for plain clients, is taken: set another router-proxy-port"
             )
-    taken = [each for each, (host, port) in wanted.items() if not is_free(port, host)]
+    places = [(each.kind, address) for each, address in wanted.items()]
+    if plan.own_ports and not has_router:
+        _check_endpoints_free(plan)
+        places.insert(0, ("router", plan.router_address(plan.router_port)))
+    taken = [(kind, address) for kind, address in places if not is_free(address.port, address.host)]
     if not taken:
         return
-    first = taken[0]
-    address = wanted[first]
-    option = "--router-port" if first.kind == "router" else "--port"
+    kind, address = taken[0]
+    option = "--router-port" if kind == "router" else "--port"
     view = (await observe_all([address], PROBE_TIMEOUT_MS))[address]
     if isinstance(view, NodeView) and view.cluster:
         name = "Grapevine" if view.version else "Redis"
@@ -78,8 +82,22 @@ async def check_ports(plan: ClusterPlan, running: Container[str] = ()) -> None:
         who = f"another program on its bus port {address.port + BUS_OFFSET}"
     else:
         who = "another program"
+    if kind == "router" and address.port in plan.own_ports:
+        raise PortTaken(f"port {address.port}, a router's own port, is taken by {who}: stop it")
     where = "" if address.host == LOCAL_HOST else f" of {address.host}"
     raise PortTaken(f"port {address.port}{where} is taken by {who}: stop it or choose another {option}")
+
+
+def has_running_router(plan: ClusterPlan, running: Container[str]) -> bool:
+    """Whether a router holds the ports for clients. `running`: the names of the processes that run."""
+    return any(each.name in running for each in plan.router_processes())
+
+
+def _check_endpoints_free(plan: ClusterPlan) -> None:
+    """Routers that share their ports would also share them with the routers of another cluster."""
+    for port in filter(None, () if plan.endpoints is None else plan.endpoints.ports()):
+        if not can_bind(port, socket.SOCK_STREAM, plan.host or LOCAL_HOST):
+            raise PortTaken(f"port {port}, an endpoint of the group, is taken by another program")
 
 
 def _check_addresses(hosts: Iterable[str]) -> None:

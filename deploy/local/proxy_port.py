@@ -52,7 +52,7 @@ def with_proxy_port(
     elif not before or _is_ours(before, record):
         return record
     if any_port or not _is_ours(USUAL_PORT, record):
-        while _collides(port := reserve_ports(1).start, record) or not can_bind(
+        while collides(port := reserve_ports(1).start, record) or not can_bind(
             port, socket.SOCK_STREAM, host
         ):
             pass
@@ -65,13 +65,14 @@ def with_proxy_port(
 def _is_ours(port: int, record: ClusterRecord) -> bool:
     """Claims the port, so that no cluster that starts at the same time chooses it too."""
     host = record.host or LOCAL_HOST
-    is_free = not _collides(port, record) and can_bind(port, socket.SOCK_STREAM, host)
+    is_free = not collides(port, record) and can_bind(port, socket.SOCK_STREAM, host)
     return is_free and (bool(record.host) or claim_port(port))
 
 
-def _collides(port: int, record: ClusterRecord) -> bool:
+def collides(port: int, record: ClusterRecord) -> bool:
+    """Whether the cluster has this port for something else than plain clients."""
     nodes = record.ports or range(record.port, record.port + record.shards * (1 + record.replicas) + 1)
-    members = {record.router_port, *nodes}
+    members = {record.router_port, *record.own_ports, *nodes}
     taken = {*members, *(each + BUS_OFFSET for each in members), record.memcached_port}
     for name, value in last_settings(record.settings).items():
         if name.endswith("-port") and name != PROXY_PORT and value.isdecimal():

@@ -28,6 +28,7 @@ from gossip.state import LOCK_FILE, replace_file
 from node.config.siblings import LAUNCHER_LOCK
 
 FORMAT: Final = 1
+FORMAT_WITH_OWN_PORTS: Final = 2  # only with several routers, so that 0.9 can still read the others
 
 
 class RecordError(Exception):
@@ -72,13 +73,14 @@ class ClusterRecord:
     routers: int = 1
     memcached_tls: bool = False  # memcached clients speak TLS
     router_index: int = 0  # see ClusterPlan
+    own_ports: tuple[int, ...] = ()  # of the routers that share `router_port`
 
     def plan(self, directory: Path) -> ClusterPlan:
         return ClusterPlan(
             self.shards, self.replicas, self.port, self.router_port, directory, self.settings, self.zones,
             self.endpoints, self.plain, self.ports, self.first_shards, self.host, self.engine,
             memcached_port=self.memcached_port, routers=self.routers, memcached_tls=self.memcached_tls,
-            router_index=self.router_index,
+            router_index=self.router_index, own_ports=self.own_ports,
         )  # fmt: skip
 
     def with_started(self, new: Started) -> Self:
@@ -100,7 +102,7 @@ def read_record(directory: Path) -> ClusterRecord | None:
     path = _path(directory)
     try:
         fields = json.loads(path.read_text())
-        if fields.pop("format") != FORMAT:
+        if fields.pop("format") not in (FORMAT, FORMAT_WITH_OWN_PORTS):
             raise RecordError(f"{path} was written by another version of Grapevine: choose another --dir")
         record = ClusterRecord(
             **{
@@ -109,6 +111,7 @@ def read_record(directory: Path) -> ClusterRecord | None:
                 "settings": tuple(fields.get("settings", ())),
                 "zones": tuple(fields.get("zones", ())),
                 "ports": tuple(fields.get("ports", ())),
+                "own_ports": tuple(fields.get("own_ports", ())),
                 "endpoints": EndpointPorts(**fields["endpoints"]) if fields.get("endpoints") else None,
                 "started": tuple(Started(**{**each, "key": _key(each["key"])}) for each in fields["started"]),
             }
@@ -157,7 +160,10 @@ def write_record(directory: Path, record: ClusterRecord) -> None:
     fields = asdict(record)
     if not record.router_index:  # 0.7 refuses a field that it does not know
         del fields["router_index"]
-    text = json.dumps({"format": FORMAT, **fields}, indent=1) + "\n"
+    if not record.own_ports:
+        del fields["own_ports"]
+    number = FORMAT_WITH_OWN_PORTS if record.own_ports else FORMAT
+    text = json.dumps({"format": number, **fields}, indent=1) + "\n"
     replace_file(_path(directory), text.encode())
 
 
@@ -166,13 +172,14 @@ class WantedNodes:
     """A request for the launcher to supervise the nodes at `ports`.
 
     New nodes start empty, and the data of removed nodes is deleted. `settings` apply from each node's next
-    start; None keeps the current ones.
+    start; None keeps the current ones. With `own_ports`, only the routers change.
     """
 
     shards: int
     replicas: int
     ports: tuple[int, ...]
     settings: tuple[str, ...] | None = None
+    own_ports: tuple[int, ...] = ()
 
 
 def write_wanted(directory: Path, wanted: WantedNodes) -> None:
@@ -198,7 +205,8 @@ def take_wanted(directory: Path) -> WantedNodes | None:
         path.unlink()
         ports = tuple(map(int, fields["ports"]))
         settings = None if fields.get("settings") is None else tuple(map(str, fields["settings"]))
-        return WantedNodes(int(fields["shards"]), int(fields["replicas"]), ports, settings)
+        own_ports = tuple(map(int, fields.get("own_ports", ())))
+        return WantedNodes(int(fields["shards"]), int(fields["replicas"]), ports, settings, own_ports)
     except FileNotFoundError:
         return None
     except OSError as error:

@@ -20,7 +20,7 @@ from deploy.local.plan import (
     PlanError,
     last_settings,
 )
-from deploy.local.ports import ROUTER_PORT, PortTaken, choose_router_port
+from deploy.local.ports import ROUTER_PORT, PortTaken, choose_router_port, has_running_router
 from deploy.local.record import ClusterRecord
 from deploy.local.shared_settings import (
     with_changes,
@@ -57,6 +57,7 @@ class UpOptions:
     auth: bool = False  # require a password from now on
     engine: str | None = None
     threads: int | None = None  # with MEMCACHED: processes behind one address
+    routers: int | None = None  # behind the same ports
     memcached_port: int | None = None  # of the router; 0: none
     tls: bool = False  # require TLS on all connections from now on
     encrypts: bool = False  # encrypt files on disk from now on
@@ -150,6 +151,7 @@ def _existing_cluster(options: UpOptions, record: ClusterRecord, free_router_por
     wanted = replace(
         record,
         router_port=_given_or(options.router_port, usual_router_port),
+        own_ports=() if options.router_port == NO_ROUTER else record.own_ports,
         settings=with_member_login(_kept_settings(record.settings, options.settings), own=False),
         zones=options.zones or record.zones,
         memcached_port=_given_or(options.memcached_port, record.memcached_port),
@@ -268,7 +270,9 @@ def find_router_port(options: UpOptions, record: ClusterRecord | None, running: 
     if options.router_port is not None or (record is not None and record.router_port == NO_ROUTER):
         return NO_ROUTER
     if record is not None and (
-        record.host or f"router-{record.router_port}" in running or is_free(record.router_port)
+        record.host
+        or has_running_router(record.plan(options.directory), running)
+        or is_free(record.router_port)
     ):
         return record.router_port
     first = options.port or (record.port if record else PORT)

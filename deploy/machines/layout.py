@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from ipaddress import IPv4Network, ip_address
 from typing import Final
 
 from client.ports import BUS_OFFSET
 from client.topology import Address
-from deploy.local.plan import PORT_MAX, Kind, PlanError, is_beside_bus
+from deploy.local.plan import OWN_PORTS_OFFSET, PORT_MAX, Kind, PlanError, check_router_count, is_beside_bus
 
 NODES_PER_MACHINE: Final = 2
 NODES_IN_COMPOSE: Final = 6
@@ -31,7 +31,10 @@ class Member:
 
     Attributes:
         host: its machine as the user named it, or CONTAINERS.
-        index: its place among the processes that share its IP address, from 0.
+        index: its place among the processes that share its IP address, from 0. Further routers count down
+            from -1, so that their number moves no node's `http-port`.
+        address: for the first router, the one that it shares with the further ones.
+        shared_port, own_port: of a router that shares its machine's ports; else 0.
     """
 
     kind: Kind
@@ -39,6 +42,8 @@ class Member:
     address: Address
     zone: str
     index: int
+    shared_port: int = 0
+    own_port: int = 0
 
     @property
     def name(self) -> str:
@@ -64,6 +69,7 @@ class Layout:
         subnet: of the containers; '' for machines.
         nodes: the number of nodes on each machine, or in the Compose file.
         tls_names: the names and addresses that every machine's certificate has, besides its own.
+        routers: the number of routers on each machine, behind the same ports.
     Raises:
         PlanError: the options describe an impossible cluster.
     """
@@ -74,6 +80,7 @@ class Layout:
     port: int = 7000
     router_port: int = 6379
     tls_names: Sequence[str] = ()
+    routers: int = 1
 
     def __post_init__(self) -> None:
         if bool(self.zones) == bool(self.subnet):
@@ -88,6 +95,7 @@ class Layout:
                 raise PlanError(f"{option}: port {last} leaves no room for its bus, {BUS_OFFSET} higher")
         if self.router_port in self.node_ports or is_beside_bus(self.router_port, self.node_ports):
             raise PlanError(f"--router-port {self.router_port}: it or its bus collides with a node's ports")
+        self._check_routers()
         if self.subnet:
             try:
                 IPv4Network(self.subnet)[ROUTER_OFFSET + self.nodes + 1]
@@ -97,12 +105,33 @@ class Layout:
                     f" as {SUBNET}"
                 ) from None
 
+    def _check_routers(self) -> None:
+        check_router_count(self.routers)
+        if self.routers > 1 and self.subnet:
+            raise PlanError(f"--routers {self.routers}: containers cannot share a port, so --compose has one")
+        for port in self.own_ports:
+            if (
+                port in self.node_ports
+                or is_beside_bus(port, self.node_ports)
+                or port + BUS_OFFSET > PORT_MAX
+            ):
+                raise PlanError(
+                    f"--routers {self.routers}: they need the ports {self.own_ports[0]} to"
+                    f" {self.own_ports[-1]} and their buses; choose another --port or --router-port"
+                )
+
+    @property
+    def own_ports(self) -> range:
+        """One for each router of a machine; none for a lone router."""
+        first = self.router_port + OWN_PORTS_OFFSET
+        return range(first, first + self.routers if self.routers > 1 else first)
+
     @property
     def node_ports(self) -> range:
         return range(self.port, self.port + self.nodes)
 
     def members(self, addresses: Mapping[str, str]) -> list[Member]:
-        """The nodes and the router of each host. `addresses`: the IP address of each."""
+        """The nodes and the routers of each host. `addresses`: the IP address of each."""
         ports: list[tuple[Kind, int]] = [("router", self.router_port)]
         ports += [("node", port) for port in self.node_ports]
         if self.subnet:
@@ -111,11 +140,21 @@ class Layout:
                 Member(kind, CONTAINERS, Address(str(first + index), port), "", 0)
                 for index, (kind, port) in enumerate(ports)
             ]
-        return [
-            Member(kind, host, Address(addresses[host], port), zone, index)
-            for host, zone in self.zones.items()
-            for index, (kind, port) in enumerate(ports)
-        ]
+        members: list[Member] = []
+        for host, zone in self.zones.items():
+            router, *nodes = (
+                Member(kind, host, Address(addresses[host], port), zone, index)
+                for index, (kind, port) in enumerate(ports)
+            )
+            members += [*self._routers_for(router), *nodes]
+        return members
+
+    def _routers_for(self, lone: Member) -> Iterator[Member]:
+        if not self.own_ports:
+            yield lone
+        for number, port in enumerate(self.own_ports):
+            address = Address(lone.address.host, port) if number else lone.address
+            yield replace(lone, address=address, index=-number, shared_port=self.router_port, own_port=port)
 
 
 def seeds_of(members: Sequence[Member]) -> list[Address]:

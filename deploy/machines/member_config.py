@@ -8,7 +8,7 @@ from typing import Final
 from client.login import MEMBER_USER
 from client.ports import BUS_OFFSET
 from client.topology import Address
-from deploy.local.plan import PORT_MAX, PROXY_PORT, PlanError, is_outside_dir
+from deploy.local.plan import PORT_MAX, PROXY_PORT, PlanError, is_outside_dir, sharing_settings
 from deploy.machines.layout import CONTAINERS, Member
 from node.config.config import Config, StartError
 from node.config.config_text import parameter_line
@@ -29,6 +29,7 @@ _MANAGED: Final = {
     **dict.fromkeys(("cluster-enabled", "replication-group", "replicaof"), "the machines form a cluster"),
     **dict.fromkeys(("unixsocket", "memcached-unixsocket"), "each process has its own"),
     **dict.fromkeys(("replica-announce-ip", "replica-announce-port"), "each process has its own"),
+    **dict.fromkeys(("router-own-port", "router-votes"), "use --routers"),
     "zone": "write a machine as HOST=ZONE",
 }
 _OF_ROUTERS: Final = ("memcached-port", "memcached-tls-port", PROXY_PORT)
@@ -46,6 +47,12 @@ _SECURITY: Final = (
 )
 
 
+def taken_ports(members: Sequence[Member]) -> set[int]:
+    """The ports of these members, and their bus ports."""
+    ports = {port for each in members for port in (each.address.port, each.own_port) if port}
+    return ports | {port + BUS_OFFSET for port in ports}
+
+
 def check_shared(shared: Config, members: Sequence[Member]) -> None:
     """Raises PlanError if these parameters cannot be given to all members."""
     for name in sorted(shared.given & _MANAGED.keys()):
@@ -59,13 +66,15 @@ def check_shared(shared: Config, members: Sequence[Member]) -> None:
         check_tiering(shared)
     except ValueError as error:
         raise PlanError(str(error)) from None
+    taken = taken_ports(members)
     if first := shared.integer("http-port"):
         ports = {first + each.index for each in members}
-        taken = {each.address.port + offset for each in members for offset in (0, BUS_OFFSET)}
-        if ports & taken or max(ports) > PORT_MAX:
-            raise PlanError(f"http-port {first}: the processes need {first} to {max(ports)}; choose others")
+        if ports & taken or max(ports) > PORT_MAX or min(ports) < 1:
+            raise PlanError(
+                f"http-port {first}: the processes need {min(ports)} to {max(ports)}; choose others"
+            )
     proxy_port = shared.integer(PROXY_PORT)
-    if proxy_port in {each.address.port + offset for each in members for offset in (0, BUS_OFFSET)}:
+    if proxy_port in taken:
         raise PlanError(f"{PROXY_PORT} {proxy_port}: a node or the router has that port; choose another")
     if shared.integer("router-database") and shared.text("router-mode") != "proxy" and not proxy_port:
         raise PlanError(f"router-database needs router-mode proxy or {PROXY_PORT}")
@@ -99,7 +108,7 @@ def member_config(
     own = [
         f"bind {member.address.host}",
         "port 0",
-        f"tls-port {member.address.port}",
+        f"tls-port {member.shared_port or member.address.port}",
         "cluster-enabled yes",
         f"join {' '.join(map(str, seeds))}",
         parameter_line("requirepass", password),
@@ -120,4 +129,6 @@ def member_config(
         *_SECURITY,
         *shared.lines(shared.given - left_out),
     ]
+    if member.own_port:
+        lines += map(" ".join, sharing_settings(member.own_port, is_first=member.index == 0))
     return "".join(f"{line}\n" for line in lines)

@@ -1,6 +1,7 @@
 #!/bin/sh
 # Installs the files of this directory, which grapevine setup wrote for one machine, and starts its processes.
-# Run it as root. It restarts nothing: grapevine restart does that, one process at a time.
+# Run it as root. It restarts nothing: grapevine restart does that, one process at a time. The exception is a router that
+# begins or ceases to share its ports, because its address changes.
 # PYTHON names the interpreter for the wheel (default: python3).
 set -eu
 cd "$(dirname "$0")"
@@ -55,6 +56,22 @@ kept=
 if is_foreign node.crt 'Grapevine node'; then kept=' node.crt node.key'; fi
 if is_foreign ca.crt Grapevine; then kept="$kept ca.crt"; fi
 [ -z "$kept" ] || say "kept your own certificate files in /etc/grapevine:$kept. Delete them to get those of grapevine setup"
+
+own_port() { [ ! -e "$1" ] || sed -n 's/^router-own-port //p' "$1"; }
+router_unit() { basename "$1" .conf | sed 's/^router-\(.*\)/grapevine-router@\1.service/'; }
+changed=
+for file in /etc/grapevine/router-*.conf; do
+    [ -e "$file" ] || continue
+    unit=$(router_unit "$file")
+    if grep -qxF "$unit" units; then
+        [ "$(own_port "$file")" = "$(own_port "etc/${file##*/}")" ] || changed=$unit
+    elif grep -q '^# Written by grapevine setup' "$file" && grep -qx 'router-votes no' "$file"; then
+        # A further router that is no longer wanted. With its old state, it could not come back after the cluster has forgotten it.
+        systemctl disable --quiet --now "$unit"
+        systemctl clean --what=state "$unit" || say "remove the state directory of $unit before you add that router again"
+        rm "$file"
+    fi
+done
 for file in etc/*; do
     case "$kept " in *" ${file#etc/} "*) continue ;; esac
     install -m 640 -g grapevine-keys "$file" /etc/grapevine/.new
@@ -67,6 +84,7 @@ for template in *@.service; do
     printf '[Service]\nSupplementaryGroups=grapevine-keys\n' >"/etc/systemd/system/$template.d/keys.conf"
 done
 systemctl daemon-reload
+[ -z "$changed" ] || systemctl try-restart "$changed"
 xargs systemctl enable --quiet --now <units || fail "the units do not start: see journalctl -u 'grapevine*'"
 
 # A process answers a TLS handshake once it has looked for its cluster. Nothing is sent, so any certificate will do.
@@ -88,6 +106,8 @@ PYTHON
 }
 while read -r unit; do
     port=${unit#*@}
-    answers "${port%.service}" || fail "$unit does not start: $(journalctl --output cat --lines 5 --unit "$unit")"
+    port=${port%.service}
+    case $unit in grapevine-router@*) own=$(own_port "etc/router-$port.conf") ;; *) own= ;; esac
+    answers "${own:-$port}" || fail "$unit does not start: $(journalctl --output cat --lines 5 --unit "$unit")"
 done <units
 say "$address runs $(xargs <units)"

@@ -24,7 +24,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from client.login import MEMBER_PASSWORD_FILE
-from client.ports import BUS_OFFSET
 from deploy.local.certificates import make_authority
 from deploy.local.drop_in import is_drop_in, preset_beside, require_drop_in
 from deploy.local.password import empty_password_notice, make_password, password_file, read_password
@@ -43,7 +42,7 @@ from deploy.machines.layout import (
     parse_tls_names,
     seeds_of,
 )
-from deploy.machines.member_config import INSTALLED, check_shared, member_config
+from deploy.machines.member_config import INSTALLED, check_shared, member_config, taken_ports
 from deploy.machines.overrides import override_notes
 from node.config.config import Config, ConfigError
 from node.config.config_file import ConfigFile, UnreadableFile, read_typed, replace_file
@@ -55,7 +54,8 @@ if TYPE_CHECKING:
 DEPLOY: Final = Path(__file__).parents[1]
 UNITS: Final = ("grapevine@.service", "grapevine-router@.service")
 LAYOUT_FILE: Final = "setup.json"
-LAYOUT_FORMAT: Final = 2  # adds `tls_names`; a file of format 1 has no number
+FORMAT_WITH_NAMES: Final = 2  # adds `tls_names`; a file of format 1 has no number
+LAYOUT_FORMAT: Final = 3  # adds `routers`
 SHARED_FILE: Final = "shared.conf"
 ENVIRONMENT_FILE: Final = "environment"
 WHEELS: Final = "grapevine_cache-*.whl"
@@ -79,6 +79,7 @@ class SetupOptions:
     tls_names: Sequence[str] | None = None
     renew: bool = False
     drop_in: bool = False
+    routers: int | None = None
 
 
 def setup(options: SetupOptions, reporter: Reporter, *, dry_run: bool = False) -> int:
@@ -146,7 +147,7 @@ def _for_new_cluster(shared: Config, members: Sequence[Member], *, drop_in: bool
     if PROXY_PORT in shared.given or conflict_of(shared, PROXY_PORT):
         return room
 
-    taken = {each.address.port + offset for each in members for offset in (0, BUS_OFFSET)}
+    taken = taken_ports(members)
     taken |= {shared.integer(name) for name in shared.given if name.endswith("-port") and name != "http-port"}
     taken |= {shared.integer("http-port") + each.index for each in members}
     port = next(port for port in range(USUAL_PORT, 0, -1) if port not in taken)
@@ -213,6 +214,7 @@ def _merged(before: Layout | None, options: SetupOptions) -> Layout:
         before, zones=zones, subnet=subnet, nodes=before.nodes if options.nodes is None else options.nodes,
         port=options.port or before.port, router_port=options.router_port or before.router_port,
         tls_names=before.tls_names if options.tls_names is None else parse_tls_names(options.tls_names),
+        routers=before.routers if options.routers is None else options.routers,
     )  # fmt: skip
 
 
@@ -258,9 +260,13 @@ def _keep_layout(directory: Path, layout: Layout, before: Layout | None) -> None
     """Stores the options, and deletes the files of the machines that are dropped."""
     stored = asdict(layout)
     if layout.tls_names:  # version 0.8 must refuse this file: it would make certificates without the names
-        stored["format"] = LAYOUT_FORMAT
+        stored["format"] = FORMAT_WITH_NAMES
     else:
         del stored["tls_names"]
+    if layout.routers > 1:
+        stored["format"] = LAYOUT_FORMAT
+    else:
+        del stored["routers"]
     replace_file(directory / LAYOUT_FILE, json.dumps(stored, indent=1).encode() + b"\n")
     for host in set(before.zones if before else ()) - set(layout.zones):
         shutil.rmtree(directory / host, ignore_errors=True)
@@ -335,6 +341,9 @@ def _write_machine(directory: Path, target: Path, members: Sequence[Member]) -> 
 def _write_etc(directory: Path, target: Path, configs: Mapping[str, str]) -> None:
     """The files for /etc/grapevine. The folder itself stays, because running containers have it mounted."""
     target.mkdir(mode=0o700, exist_ok=True)
+    for former in target.glob("router-*.conf"):
+        if former.name not in configs:
+            former.unlink()
     for name, text in configs.items():
         replace_file(target / name, text.encode(errors="surrogateescape"))
     replace_file(target / "gossip.keys", (tls_directory(directory) / "gossip.keys").read_bytes())
@@ -368,6 +377,8 @@ def _next_steps(
         lines.append(f"form     {grapevine} scale {shape} {access}")
     else:
         lines.append(f"apply    grapevine restart {access}   (if parameters or the wheel have changed)")
+        if layout.routers < before.routers:
+            lines.append(f"forget   grapevine scale --routers {layout.routers} {access}   (after provision)")
         dropped = [host for host in before.zones if host not in layout.zones]
         lines += [
             f"remove   grapevine remove {host} {access}   (if it is still a member)" for host in dropped

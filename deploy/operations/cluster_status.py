@@ -79,10 +79,12 @@ def _client_addresses(views: Mapping[Address, NodeView]) -> list[dict[str, str]]
     for where, each in sorted(views.items()):
         if each.role == "router" and not any(each.endpoints.ports()[::2]):
             is_proxy = each.info.get("grapevine_router_mode") == "proxy"
-            port = where.port if is_proxy else each.number("grapevine_proxy_port")
+            port = each.client_port if is_proxy else each.number("grapevine_proxy_port")
             plain = str(Address(where.host, port)) if port else ""
             hides_cluster = is_proxy and each.number("grapevine_router_hides_cluster")
-            found.append({"plain": plain, "cluster": "" if hides_cluster else str(where)})
+            cluster = "" if hides_cluster else str(Address(where.host, each.client_port))
+            if (addresses := {"plain": plain, "cluster": cluster}) not in found:  # routers may share them
+                found.append(addresses)
     return found
 
 

@@ -112,7 +112,9 @@ async def _shut_down(address: Address) -> None:
 async def _run(words: Sequence[str], view: NodeView) -> None:
     """Runs the user's command without a shell, so an announced address cannot add one of its own."""
     kind = "router" if view.role == "router" else "node"
-    for name, value in (("host", view.address.host), ("port", str(view.address.port)), ("kind", kind)):
+    # The unit of a machine's first router has its name from the shared port.
+    port = view.client_port if view.number("grapevine_router_votes") else view.address.port
+    for name, value in (("host", view.address.host), ("port", str(port)), ("kind", kind)):
         words = [word.replace(f"{{{name}}}", value) for word in words]
     try:
         done = await trio.run_process(words, capture_stdout=True, stderr=subprocess.STDOUT, check=False)

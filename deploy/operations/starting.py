@@ -37,6 +37,7 @@ from deploy.local.launcher import Launcher, StartFailed
 from deploy.local.logs import LOG_BYTES_MAX
 from deploy.local.node_directory import has_data, set_aside
 from deploy.local.own_login import enter_own
+from deploy.local.own_ports import with_routers
 from deploy.local.password import (
     empty_password_notice,
     make_password,
@@ -50,7 +51,7 @@ from deploy.local.plan import (
     last_settings,
     proxy_port_in,
 )
-from deploy.local.ports import ROUTER_PORT, PortTaken, check_ports
+from deploy.local.ports import ROUTER_PORT, PortTaken, check_ports, has_running_router
 from deploy.local.processes import ProcessKey, identify, is_alive
 from deploy.local.proxy_port import refuse_other_layout, with_proxy_port, with_room_to_spread
 from deploy.local.record import (
@@ -250,8 +251,9 @@ class _Start:
         record = resolve(self._options, known, find_router_port(self._options, known, running))
         if known is None:
             record = with_room_to_spread(record)
-        if f"router-{record.router_port}" not in running:
+        if not has_running_router(record.plan(self._directory), running):
             record = with_proxy_port(record, self._options.settings, is_new=known is None, any_port=any_port)
+        record = with_routers(record, self._options.routers, self._directory, running)
         if known is not None and running:  # running processes keep their TLS setting
             record = replace(record, memcached_tls=known.memcached_tls)
 
@@ -345,7 +347,8 @@ class _Start:
         options = self._options
         plan = record.plan(self._directory)
         if not self._running:
-            router = " and a router" if plan.router_port else ""
+            count = plan.router_count
+            router = f" and {count} routers" if count > 1 else " and a router" * count
             self._reporter.progress(f"starting {plan.node_count} nodes{router}")
 
         launcher = Launcher(
@@ -491,8 +494,8 @@ def _check_router(options: UpOptions, known: ClusterRecord, running: Mapping[str
     Raises:
         UpError: the options ask for another port, or for no router.
     """
-    router = known.plan(options.directory).router()
-    if router is not None and router.name in running and options.router_port not in (None, known.router_port):
+    runs = has_running_router(known.plan(options.directory), running)
+    if runs and options.router_port not in (None, known.router_port):
         raise UpError(
             f"the router of the cluster in {options.directory} still runs on port {known.router_port}: leave "
             f"--router-port and --no-router out, or stop all with grapevine down --dir {options.directory}"

@@ -163,6 +163,11 @@ class Users:
                 logger.warning("%s", text)
 
     @property
+    def rate_limits(self) -> Mapping[str, int]:
+        """The requests a second by user. A router with siblings applies only its share."""
+        return self._rate_limits
+
+    @property
     def member_login(self) -> Login:
         """How this process logs in to other members."""
         return Login(self._config.text("masteruser"), self._config.text("masterauth"))

@@ -24,6 +24,7 @@ from gossip.membership import Membership
 from gossip.messages import TEXT_BYTES_MAX
 from gossip.service import BUS_PORT_OFFSET, SelfMeta
 from node.config.config import Config, StartError
+from node.config.service_parameters import OWN_PORT
 from node.network.listeners import addresses_to_bind
 from node.version import GRAPEVINE_VERSION
 
@@ -66,6 +67,8 @@ def announced(config: Config, kind: str, port: int = 0) -> SelfMeta:
     if tls_port:
         tls_port = config.integer("cluster-announce-tls-port") or tls_port
         announced_port = announced_port if config.integer("port") else tls_port
+    if kind == "router" and (own_port := config.integer(OWN_PORT)):  # the other ports lead to any sibling
+        announced_port, tls_port = own_port, own_port if is_own_port_secure(config) else 0
     return SelfMeta(
         host=config.text("cluster-announce-ip") or reachable(addresses),
         port=announced_port,
@@ -79,6 +82,11 @@ def announced(config: Config, kind: str, port: int = 0) -> SelfMeta:
         bind=tuple(addresses),
         bind_port=bus_port,
     )
+
+
+def is_own_port_secure(config: Config) -> bool:
+    """Whether a router's own port uses TLS. It does if the members speak TLS to each other."""
+    return config.integer("tls-port") > 0 and (config.flag("tls-cluster") or not config.integer("port"))
 
 
 def parse_seeds(text: str) -> list[tuple[str, int]]:

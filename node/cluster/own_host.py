@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from client.ports import can_bind
+from client.ports import BUS_OFFSET, can_bind
 from node.cluster.announcement import is_address, is_loopback, reachable
 from node.config.siblings import Siblings
 from node.engine.requests.dialled_host import DIALLED, LOOPBACK
@@ -38,7 +38,9 @@ def has_outsider(members: Iterable[MemberView], siblings: Siblings) -> bool:
     for member in members:
         if member.status == "left" or is_loopback(member.host):
             continue
-        is_sibling = siblings.has(member.kind, member.port) and _is_ours(member.host)
+        # The first of several routers has its name from the shared port, as its bus port has.
+        ports = (member.port, member.bus_port - BUS_OFFSET)
+        is_sibling = any(siblings.has(member.kind, port) for port in ports) and _is_ours(member.host)
         if not (is_sibling and is_at_least(member.version, _TRANSLATES_SINCE)):
             return True
     return False

@@ -88,16 +88,19 @@ def listing(session: Session, args: list[bytes]) -> Reply:
     """CLIENT LIST [filter ...], or CLIENT LIST CLOSED."""
     if len(args) == 3 and args[2].lower() == b"closed":
         return Verbatim(b"txt", process_of(session).meter.closed_clients.lines())
+    return session.reply_in_steps(listing_steps(session, args))
+
+
+def listing_steps(session: Session, args: list[bytes]) -> Generator[None, None, Verbatim]:
+    """The steps of CLIENT LIST [filter ...]. Raises CommandError at once for a wrong filter."""
     options = dict(split_options(args[2:], _INVALID_ID))
     id_words = with_checkpoints(options.pop("id", ()))
     ids = [integer(word, _INVALID_ID) for word in id_words]  # the reply keeps this order
     fits = read_filters(session, options.items())
-    return session.reply_in_steps(
-        _list_in_steps(session, ids or sorted(process_of(session).pump.sessions), fits)
-    )
+    return _list_in_steps(session, ids or sorted(process_of(session).pump.sessions), fits)
 
 
-def _list_in_steps(session: Session, ids: list[int], fits: Filter) -> Generator[None, None, Reply]:
+def _list_in_steps(session: Session, ids: list[int], fits: Filter) -> Generator[None, None, Verbatim]:
     """Clients that disconnect before their step are left out."""
     sessions = process_of(session).pump.sessions
     parts = []

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 
 Filter: TypeAlias = "Callable[[Session], bool]"
 
+SIBLING_NOTE: Final = "sibling"  # in Session.notes: from a router that shares this one's ports
 _TYPES: Final = {
     b"normal": "normal",
     b"master": "master",
@@ -91,6 +92,7 @@ def read_filters(caller: Session, options: Iterable[tuple[str, list[bytes]]]) ->
     filters = {option: _read_filter(caller, option, values) for option, values in options}
     return lambda other: (
         not getattr(other, "is_node_connection", False)  # a proxy's own, which its clients share
+        and SIBLING_NOTE not in (other.notes or ())
         and all(fits(other) != option.startswith("not-") for option, fits in filters.items())
     )
 

@@ -19,6 +19,7 @@ _FIRST_OFF: Final = (
     "before disabling tracking for this client, and then re-enabling it with a different mode."
 )
 PREFIXES_MAX: Final = 65_536  # each turn with a write looks at all of them, and cannot halt
+NO_TARGET: Final = "ERR The client ID you want redirect to does not exist"
 _NO_OVERLAP: Final = "Prefixes for a single client must not overlap."
 
 
@@ -69,7 +70,7 @@ def client_named(pump: Pump, word: bytes) -> Session:
     """
     session = pump.sessions.get(integer(word, NOT_AN_INTEGER))
     if session is None:
-        raise CommandError("ERR The client ID you want redirect to does not exist")
+        raise CommandError(NO_TARGET)
     return session
 
 

@@ -646,6 +646,17 @@ ROUTER_PARAMETERS = (
         " support see one server there. It uses TLS if the router has no plain `port`. 0: off.",
     ),
     Parameter(
+        "router-own-port", _PORT, 0, runtime=False, grapevine_only=True, per_process=True,
+        doc="Lets the routers of one machine share their ports for clients (docs/operate/routers.md)."
+        " Members and tools then reach this router at this port. It uses TLS with `tls-cluster`, or if the"
+        " router has no plain `port`. Each router also needs its own `cluster-port`. 0: it shares no ports.",
+    ),
+    Parameter(
+        "router-votes", _YES_NO, True, runtime=False, grapevine_only=True, per_process=True,
+        doc="Whether the cluster may choose this router as a voter. Of the routers that share a machine's"
+        " ports, only the first has `yes`.",
+    ),
+    Parameter(
         "router-hide-cluster", _YES_NO, False, runtime=False, grapevine_only=True,
         doc="The proxy answers `CLUSTER` and `INFO cluster` as a stand-alone Redis does, for software that"
         " refuses a cluster or adapts to one. Cluster clients then need a node (docs/reference/drop-in.md).",

@@ -22,11 +22,11 @@ def figures_by_user(process: ProcessContext) -> dict[str, UserFigures]:
     for name, user in process.users.engine_users.items():
         counters = counters_of(user)
         ticks = counters.pop("ticks")
-        per_s, waiting_clients = rate_limit_of(user)
+        _, waiting_clients = rate_limit_of(user)
         figures = UserFigures(
             connections=connections.get(user, 0),
             usec=round(ticks / ticks_per_us) if ticks_per_us else 0,
-            rate_limit=per_s,
+            rate_limit=process.users.rate_limits.get(name, 0),
             waiting_clients=waiting_clients,
             **counters,
         )

@@ -11,7 +11,9 @@ from ipaddress import ip_address
 from typing import Any, Final
 
 from node.config.config import Config, StartError
+from node.config.service_parameters import OWN_PORT
 from node.network.kept_listeners import KEPT
+from node.network.shared_listeners import SHARED
 
 log = logging.getLogger("grapevine.node")
 
@@ -19,6 +21,7 @@ log = logging.getLogger("grapevine.node")
 # to many members at once.
 OWN_DESCRIPTORS: Final = 96
 BACKLOG: Final = 511  # for `tcp-backlog 0`
+NEVER_SHARED: Final = (OWN_PORT, "sentinel-port")
 
 
 @contextmanager
@@ -26,6 +29,9 @@ def listening(
     config: Config, parameter: str = "port", *, shared: bool = False
 ) -> Iterator[list[socket.socket]]:
     """Listening sockets on every address of `bind`, all on one port; closed with the block.
+
+    A router with OWN_PORT shares its other ports. No launcher keeps that one open: its refusal tells the
+    siblings that the router has gone.
 
     Args:
         parameter: the parameter that holds the port.
@@ -35,17 +41,21 @@ def listening(
         StartError: an address cannot be bound.
     """
     port = config.integer(parameter)
+    with_siblings = config.integer(OWN_PORT) > 0 and parameter not in NEVER_SHARED
     opened: list[socket.socket] = []
     backlog = config.integer("tcp-backlog") or BACKLOG
     inherited = [(each, KEPT.take(partial(_is_at, each, port))) for each in addresses_to_bind(config)]
     KEPT.discard(lambda name: name[1:2] == (port,))  # of an earlier `bind`; they could be in the way
     try:
         for address, kept in inherited:
-            listener = kept or _listen(address, port, backlog, parameter, shared=shared)
+            listener = kept or _listen(address, port, backlog, parameter, shared=shared or with_siblings)
             opened.append(listener)
             if kept:
+                kept.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, int(shared or with_siblings))
                 kept.listen(backlog)
-            if not shared:
+            if with_siblings:
+                SHARED.add(listener)
+            if not shared and parameter != OWN_PORT:
                 KEPT.add(listener)
             port = port or listener.getsockname()[1]
         yield opened

@@ -32,6 +32,8 @@ from router.proxy.node_connections import (
 from router.proxy.request import Request, run_here
 from router.proxy.retries import Retries, gather
 from router.proxy.scripts import Script, Scripts
+from router.siblings.clients import tell_siblings
+from router.siblings.links import SiblingLinks, raise_if_silent
 
 
 class AllPrimaries:
@@ -39,6 +41,7 @@ class AllPrimaries:
     Args:
         data_commands: the names of the commands that use a database.
         on_statistics_reset: called when the primaries have run a client's CONFIG RESETSTAT.
+        siblings: None if this router shares no ports.
     Attributes:
         changers: the clients that wait for their own change of `spread-databases`.
     """
@@ -51,10 +54,15 @@ class AllPrimaries:
         dedicated: DedicatedConnections,
         *,
         data_commands: set[str],
-        on_statistics_reset: Callable[[Client], Awaitable[None]],
+        on_statistics_reset: Callable[[], Awaitable[None]],
+        siblings: SiblingLinks | None,
     ) -> None:
         self._pump, self._states, self._retries, self._dedicated = pump, states, retries, dedicated
         self._data_commands, self._on_statistics_reset = data_commands, on_statistics_reset
+        self._siblings = siblings
+        self._pauser: Identity | None = None  # of the last CLIENT PAUSE
+        if siblings is not None:
+            siblings.on_unpause = self._end_own_pause
         self.changers: set[Client] = set()
 
     async def reply(self, request: Request) -> bytes:
@@ -110,10 +118,17 @@ class AllPrimaries:
             case "client|pause":
                 # The router holds its clients, so that no paused write delays reads on a shared connection.
                 run_here(client, words)
-                return await self._dedicated.tell_all(links, words)
+                self._pauser = links.identity
+                outcomes = await tell_siblings(self._siblings, words)
+                reply = await self._dedicated.tell_all(links, words)
+                raise_if_silent(outcomes)
+                return reply
             case "client|unpause":
+                outcomes = await tell_siblings(self._siblings, words)
                 reply = await self._dedicated.tell_all(links, words)
                 run_here(client, words)
+                self._pauser = None
+                raise_if_silent(outcomes)
                 return reply
             case "config|get" if hides_cluster(client):
                 return stand_alone_config(await self._ask_everybody(links, words))
@@ -123,8 +138,15 @@ class AllPrimaries:
         if reply.startswith(b"-"):
             return reply
         if name == "config|resetstat":
-            await self._on_statistics_reset(client)
+            await self._on_statistics_reset()
         return reply
+
+    async def _end_own_pause(self) -> None:
+        """A paused node holds a sibling's login. Only the router that paused it has a connection ready."""
+        pauser, self._pauser = self._pauser, None
+        if pauser is not None and not pauser.owner:
+            with suppress(LoginRefused):  # the sibling tells the primaries too, and reports their errors
+                await self._dedicated.tell_all(self._states.links_for(pauser), [b"CLIENT", b"UNPAUSE"])
 
     async def _configure(self, client: Client, links: NodeConnections, words: list[bytes]) -> bytes:
         if config_set.sets_databases(words):

@@ -70,6 +70,7 @@ class ClientStates:
     ) -> None:
         self._engine, self._pump, self._new_pool, self._start = engine, pump, new_pool, start
         self.refusals = Refusals()
+        self.redirects = client_tracking.Redirects(pump)
         self._timeout_ms = timeout_ms
         self.changes = StateChanges(CHANGES, start)
         self._of: dict[Pool, NodeConnections] = {}
@@ -396,8 +397,9 @@ class ClientStates:
         Raises:
             CommandError, LoginRefused: the options are wrong.
         """
+        await self.redirects.check(words)
         links = self.of(client)
-        said = client_tracking.tracked(links.identity.tracking, words, self._pump)
+        said = client_tracking.tracked(links.identity.tracking, words)
         await self.check_greeting(links, replace(links.identity, tracking=said, owner=client.id))
         self.change(client, tracking=client_tracking.still_valid(said), owner=client.id)
         await self.of(client).begin_tracking(self.silent)
@@ -410,7 +412,7 @@ class ClientStates:
         self.change(client, tracking=(), owner=0)
 
     def _push_receiver(self, client: Client, identity: Identity) -> Callable[[bytes], None] | None:
-        receiver, hot = client_tracking.push_receiver(client, identity, self._pump), client.pool.hot
+        receiver, hot = client_tracking.push_receiver(client, identity, self.redirects), client.pool.hot
         if receiver is None or hot is None:
             return receiver
 

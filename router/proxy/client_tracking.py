@@ -20,8 +20,10 @@ from typing import TYPE_CHECKING, Final
 
 from client.resp import encode_command
 from node.commands import find_command
-from node.commands.tracking import allow_caching, client_named
+from node.commands.arguments import NOT_AN_INTEGER, integer
+from node.commands.tracking import NO_TARGET, allow_caching
 from node.engine.proxy.forwarding import Client
+from node.engine.requests.reply import CommandError
 from router.proxy.node_connections import redirect_at
 
 if TYPE_CHECKING:
@@ -34,20 +36,53 @@ AS_MESSAGE: Final = b"*3\r\n$7\r\nmessage\r\n$20\r\n__redis__:invalidate\r\n"
 INFO_FIELDS: Final = re.compile(rb"(?<=flags\r\n[*~])(\d+)(.*?)\$8\r\nredirect\r\n:-?\d+", re.DOTALL)
 
 
-def tracked(
-    before: tuple[tuple[bytes, ...], ...], words: list[bytes], pump: Pump
-) -> tuple[tuple[bytes, ...], ...]:
+class Redirects:
+    """Reaches the clients that REDIRECT names, among this router's."""
+
+    def __init__(self, pump: Pump) -> None:
+        self._pump = pump
+
+    async def check(self, words: list[bytes]) -> None:
+        """Raises CommandError if no client has the id that this CLIENT TRACKING names."""
+        at = redirect_at(words)
+        if at is not None and not await self.exists(integer(words[at], NOT_AN_INTEGER)):
+            raise CommandError(NO_TARGET)
+
+    async def exists(self, target_id: int) -> bool:
+        """Whether a client has this id."""
+        return target_id in self._pump.sessions
+
+    def pass_on(self, client: Client, target_id: int, message: bytes) -> None:
+        """Sends an invalidation for `client` to the one that it has named."""
+        if not self.deliver(target_id, message):
+            report_broken(client, target_id)
+
+    def deliver(self, target_id: int, message: bytes) -> bool:
+        """Writes an invalidation in its receiver's protocol version. Returns whether that client exists."""
+        other = self._pump.sessions.get(target_id)
+        if not isinstance(other, Client):
+            return False
+        if other.resp != 2:
+            other.write(message)
+        elif other.subscribed and message.startswith(INVALIDATE):
+            keys = message.removeprefix(INVALIDATE)
+            other.write(AS_MESSAGE + (b"$-1\r\n" if keys == b"_\r\n" else keys))
+        return True
+
+
+def report_broken(client: Client, target_id: int) -> None:
+    """Tells a client that an invalidation has found no receiver."""
+    if client.resp != 2:
+        client.write(b">2\r\n$21\r\ntracking-redir-broken\r\n:%d\r\n" % target_id)
+
+
+def tracked(before: tuple[tuple[bytes, ...], ...], words: list[bytes]) -> tuple[tuple[bytes, ...], ...]:
     """Adds a CLIENT TRACKING ON to the client's tracking commands, which every node must receive.
 
     Args:
         before: its earlier tracking commands. They are kept because prefixes accumulate.
-    Raises:
-        CommandError: no client has the id that REDIRECT names.
     """
     said = tuple(words)
-    at = redirect_at(said)
-    if at is not None:
-        client_named(pump, said[at])
     return before if said in before else (*before, said)
 
 
@@ -56,13 +91,13 @@ def still_valid(said: tuple[tuple[bytes, ...], ...]) -> tuple[tuple[bytes, ...],
     return said if any(word.lower() == b"bcast" for word in said[-1]) else said[-1:]
 
 
-def push_receiver(client: Client, identity: Identity, pump: Pump) -> Callable[[bytes], None] | None:
+def push_receiver(client: Client, identity: Identity, redirects: Redirects) -> Callable[[bytes], None] | None:
     """The receiver of the nodes' push messages; None if there is none."""
     if not identity.tracking:
         return None
     at = redirect_at(identity.tracking[-1])
     if at is not None:
-        return partial(_pass_on, client, int(identity.tracking[-1][at]), pump)
+        return partial(redirects.pass_on, client, int(identity.tracking[-1][at]))
     return partial(_invalidate, client) if client.resp != 2 else None
 
 
@@ -79,19 +114,6 @@ def reply_first(client: Client, *, waits: bool) -> Iterator[None]:
         yield
     finally:
         client.hold_pushes(False)
-
-
-def _pass_on(client: Client, number: int, pump: Pump, message: bytes) -> None:
-    """Sends an invalidation to the client with the id `number`, in that client's protocol version."""
-    other = pump.sessions.get(number)
-    if not isinstance(other, Client):
-        if client.resp != 2:
-            client.write(b">2\r\n$21\r\ntracking-redir-broken\r\n:%d\r\n" % number)
-    elif other.resp != 2:
-        other.write(message)
-    elif other.subscribed and message.startswith(INVALIDATE):
-        keys = message.removeprefix(INVALIDATE)
-        other.write(AS_MESSAGE + (b"$-1\r\n" if keys == b"_\r\n" else keys))
 
 
 def lead_of(identity: Identity, mode: bytes) -> bytes:
@@ -123,12 +145,12 @@ def drop_lead(client: Client, words: list[bytes]) -> bool:
     return opts_in and spec is not None and "readonly" in spec.flags and bool(spec.key_positions(words))
 
 
-def completed_info(client: Client, identity: Identity, pump: Pump, reply: bytes) -> bytes:
+async def completed_info(client: Client, identity: Identity, redirects: Redirects, reply: bytes) -> bytes:
     """Adds to a node's reply to CLIENT TRACKINGINFO what only the router knows."""
     target_id, flags = redirected_to(identity), []
     if client.lead is not None:
         flags.append(b"caching-yes" if _opts_in(client.lead) else b"caching-no")
-    if target_id and target_id not in pump.sessions:
+    if target_id and not await redirects.exists(target_id):
         flags.append(b"broken_redirect")
     added = b"".join(b"$%d\r\n%b\r\n" % (len(each), each) for each in flags)
 

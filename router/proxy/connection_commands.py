@@ -8,7 +8,6 @@ from typing import Final
 from client.resp import encode_command
 from node.commands.arguments import on_or_off
 from node.engine.proxy.forwarding import Client
-from node.engine.sockets.pump import Pump
 from router.proxy import client_tracking
 from router.proxy.client_state import ClientStates
 from router.proxy.databases import selected
@@ -25,8 +24,8 @@ TRACKING_INFO: Final = frozenset({"client|trackinginfo", "client|getredir"})
 class ConnectionCommands:
     """Each method returns the encoded reply, and raises CommandError or LoginRefused."""
 
-    def __init__(self, pump: Pump, states: ClientStates, retries: Retries) -> None:
-        self._pump, self._states, self._retries = pump, states, retries
+    def __init__(self, states: ClientStates, retries: Retries) -> None:
+        self._states, self._retries = states, retries
 
     async def reply(self, request: Request) -> bytes:
         """A command with the rule `connection`."""
@@ -77,4 +76,4 @@ class ConnectionCommands:
         if name == "client|getredir":
             return b":%d\r\n" % client_tracking.redirected_to(links.identity)
         reply = await self._retries.ask(links, links.routes.slots[0], encode_command(*words))
-        return client_tracking.completed_info(client, links.identity, self._pump, reply)
+        return await client_tracking.completed_info(client, links.identity, self._states.redirects, reply)

@@ -89,6 +89,14 @@ CLIENT_LIST: Final[dict[Rule, str]] = {
     """,
 }
 
+# The fields with the rule `router` that are added up over the routers of one port (router/siblings/).
+OVER_ROUTERS: Final = """
+    maxclients connected_priority_clients rejected_priority_connections total_connections_received
+    total_commands_processed instantaneous_ops_per_sec instantaneous_*_kbps total_net_* rejected_connections
+    evicted_clients unexpected_error_replies total_error_replies total_reads_processed total_writes_processed
+    acl_access_denied_* client_*_limit_disconnections used_cpu_sys used_cpu_user
+"""
+
 _RULES: Final = {name: rule for rule, names in INFO.items() for name in names.split()}
 
 
@@ -96,6 +104,12 @@ _RULES: Final = {name: rule for rule, names in INFO.items() for name in names.sp
 def rule_of(name: str) -> Rule | None:
     """The rule for a field of INFO; None if it has none."""
     return _RULES.get(name) or next((rule for each, rule in _RULES.items() if fnmatchcase(name, each)), None)
+
+
+@lru_cache(maxsize=1024)
+def is_added_over_routers(name: str) -> bool:
+    """Whether OVER_ROUTERS names this field."""
+    return any(fnmatchcase(name, each) for each in OVER_ROUTERS.split())
 
 
 def fields_with(rule: Rule) -> Iterator[str]:

@@ -31,6 +31,8 @@ from router.proxy.request import Request, run_here
 from router.proxy.retries import Broken, Retries, gather
 from router.proxy.slot_map import show_members_to
 from router.proxy.user_figures import ClusterUserFigures
+from router.siblings.figures import SiblingFigures
+from router.siblings.links import SiblingLinks
 
 INFO_SECTIONS_MAX: Final = 64  # more arguments than that can only repeat a section
 RUN_AT_NODES: Final = frozenset({"exec", "publish", "spublish"})  # besides the data commands
@@ -47,6 +49,7 @@ class Monitoring:
     Args:
         start: starts a task that may run as long as the router.
         data_commands: the names of the commands that use a database.
+        siblings: None if this router shares no ports.
     """
 
     def __init__(
@@ -56,11 +59,16 @@ class Monitoring:
         retries: Retries,
         start: Callable[..., None],
         data_commands: set[str],
+        siblings: SiblingLinks | None,
     ) -> None:
         self._states, self._retries, self._data_commands = states, retries, data_commands
         self._reports = info.PrimaryReports(start)
         self._forecasts = info.PrimaryReports(start, info.FORECAST_REQUEST)
         self._users = ClusterUserFigures(router, start)
+        self._router = router
+        self._siblings: SiblingFigures | None = None
+        if siblings is not None:
+            self._siblings = SiblingFigures(router, siblings, states.figures, self._reset_own)
 
     async def reply(self, request: Request) -> Reply:
         """The reply to a command with the rule `report`. Raises CommandError."""
@@ -69,13 +77,18 @@ class Monitoring:
             return await self._info(client, links, words)
         return await self._report(client, links, name, words)
 
-    async def reset_statistics(self, client: Client) -> None:
-        """The router's part of CONFIG RESETSTAT."""
-        process_of(client).engine.reset_statistics()
-        process_of(client).meter.reset_statistics()
-        process_of(client).users.reset_statistics()
-        self._reports.reset()
+    async def reset_statistics(self) -> None:
+        """The routers' part of CONFIG RESETSTAT."""
+        self._reset_own()
+        if self._siblings is not None:
+            await self._siblings.reset_siblings()
         await self._users.reset()
+
+    def _reset_own(self) -> None:
+        self._router.engine.reset_statistics()
+        self._router.meter.reset_statistics()
+        self._router.users.reset_statistics()
+        self._reports.reset()
 
     async def _info(self, client: Client, links: NodeConnections, words: list[bytes]) -> Verbatim:
         names = section_names([shown(word) for word in words[1 : 1 + INFO_SECTIONS_MAX]])
@@ -86,11 +99,16 @@ class Monitoring:
         if summed:
             links = self._states.for_no_database(links)
             await self._reports.refresh(links.routes, partial(self._retries.ask, links))
+        siblings = None if LOCAL in names else self._siblings
+        if siblings is not None:
+            await siblings.refresh(names)
         sections = collect(process_of(client), names)
+        if siblings is not None:
+            siblings.add_to(sections)
         if LOCAL not in names:
             self._reports.apply_rules(
                 sections,
-                clients=self._states.figures,
+                clients=self._states.figures if siblings is None else siblings.clients,
                 layout=layout,
                 forwarded=self._data_commands | RUN_AT_NODES,
             )

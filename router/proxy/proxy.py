@@ -61,12 +61,14 @@ from router.proxy.retries import NODE_BROKE, Broken, Retries
 from router.proxy.script_search import ScriptSearch
 from router.proxy.scripts import Scripts
 from router.proxy.transactions import Transactions
+from router.siblings.invalidations import SiblingRedirects
 
 if TYPE_CHECKING:
     from client.topology import Address
     from gossip.topology import Topology
     from node.config.config import Config
     from node.engine.memcached.conversation import Memcached
+    from router.siblings.links import SiblingLinks
 
 log = logging.getLogger("grapevine.router")
 
@@ -86,10 +88,13 @@ ONLY_LISTENS: Final = (
 class Proxy:
     """The proxy of one router. Start `run` with `nursery.start` before the first client connects."""
 
-    def __init__(self, engine: Engine, pump: ProxyPump, config: Config) -> None:
+    def __init__(
+        self, engine: Engine, pump: ProxyPump, config: Config, siblings: SiblingLinks | None
+    ) -> None:
         """
         Args:
             engine: the router's engine, with its complete command table.
+            siblings: None if the router shares no ports.
         Raises:
             StartError: `router-database` does not fit the other parameters.
         """
@@ -121,11 +126,13 @@ class Proxy:
         self.hot = Hot()
         self._scripts = Scripts()
         self.states = ClientStates(engine, pump, self._new_pool, self._begin_task, timeout_ms)
+        if siblings is not None:
+            self.states.redirects = SiblingRedirects(pump, siblings, self.hot)
         self._scripts.holds = ScriptSearch(self._scripts, self.states, self._begin_task).holds
         self.changing = ChangingDatabases(engine, pump, self.states, self._dedicated)
         self._confirmations = Confirmations(pump, self.states.clients, timeout_ms)
         self._monitoring = Monitoring(
-            process_with(engine), self.states, self._retries, self._begin_task, data_commands
+            process_with(engine), self.states, self._retries, self._begin_task, data_commands, siblings
         )
         self._primaries = AllPrimaries(
             pump,
@@ -134,9 +141,10 @@ class Proxy:
             self._dedicated,
             data_commands=data_commands,
             on_statistics_reset=self._monitoring.reset_statistics,
+            siblings=siblings,
         )
         self._memcached = WholeCluster(config, self._primaries.ask_all)
-        connection = ConnectionCommands(pump, self.states, self._retries)
+        connection = ConnectionCommands(self.states, self._retries)
         # Each way returns the encoded reply.
         self._ways: dict[ProxyRule | None, Callable[[Request], Awaitable[bytes]]] = {
             "all_primaries": self._primaries.reply,

@@ -36,7 +36,8 @@ LEFT_OUT = {
     "tests/cluster/test_database_kind.py": "database",
     "tests/cluster/test_scale.py": "scale--ending",
     "tests/cluster/test_drop_in.py": "up--drop-in",
-    "it abbreviates --dry-run": "up--dr",
+    "tests/cluster/test_routers.py": "up--routers scale--routers",
+    "it abbreviates another option": "up--dr scale--r",
     "it needs keys, a store or a log": "backup--encryption-key-file backups--encryption-key-file"
     " backups--no-encryption backups--from restore--encryption-key-file restore--until restore--skip-types",
 }

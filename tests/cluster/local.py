@@ -77,6 +77,7 @@ class LocalCluster:
     memcached_port: int = 0  # of the router
     secured: bool = False
     fork: bool = True
+    routers: int = 1
     _clients: list[redis.Redis] = field(default_factory=list)
 
     @property
@@ -92,7 +93,7 @@ class LocalCluster:
     def all_ports(self) -> set[int]:
         """Of every process, also after scaling."""
         record = read_record(self.directory)
-        return {*self.ports, self.router_port, *(record.ports if record else ())}
+        return {*self.ports, self.router_port, *(record.ports + record.own_ports if record else ())}
 
     def node(self, port: int, **options: object) -> redis.Redis:
         """A plain connection to one process, closed with the fixture."""
@@ -182,6 +183,7 @@ def running_cluster(
     memcached: bool = False,
     secured: bool = True,
     fork: bool = True,
+    routers: int = 1,
 ) -> Iterator[LocalCluster]:
     """Starts a cluster detached and ends it, whatever happens.
 
@@ -197,7 +199,17 @@ def running_cluster(
     if not any(each.startswith("appendonly=") for each in settings):
         settings = ("appendonly=yes", *settings)
     cluster = LocalCluster(
-        directory, first, router_port, shards, replicas, settings, zones, memcached_port, secured, fork
+        directory,
+        first,
+        router_port,
+        shards,
+        replicas,
+        settings,
+        zones,
+        memcached_port,
+        secured,
+        fork,
+        routers,
     )
     with (
         securing(directory, lambda: {*cluster.all_ports(), cluster.proxy_port} - {0})
@@ -234,6 +246,8 @@ def _options(cluster: LocalCluster, *, restart: bool) -> list[str]:
         words.append("--fork")
     if cluster.memcached_port:
         words += ["--memcached-port", str(cluster.memcached_port)]
+    if cluster.routers > 1:
+        words += ["--routers", str(cluster.routers)]
     if cluster.zones:
         words += ["--zones", ",".join(cluster.zones)]
     return words if restart else [*words, "--no-restart"]

@@ -67,6 +67,15 @@ def test_every_row_of_the_command_table(playing):
     assert playing.counts["rows beside Redis"] > playing.counts["rows beside a node"] > 0
 
 
+@pytest.mark.extended
+def test_with_three_routers_behind_the_ports(tmp_path):
+    with arena(tmp_path, routers=3) as three:
+        three.play(5, [], batches=100)
+        three.set_spread({0, 2})
+        three.play_scene("cache", 0)
+        three.play_table(0)
+
+
 @pytest.mark.long
 def test_every_row_while_the_cluster_changes(playing):
     playing.set_spread({0, 2})

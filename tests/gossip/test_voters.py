@@ -29,6 +29,7 @@ def cast(spec: str) -> dict[str, MemberView]:
             kind="router" if "router" in flags else "node",
             status=next((flag for flag in flags if flag in ("dead", "suspect", "left")), "alive"),  # type: ignore[arg-type]
             zone=zone,
+            promotable="further" not in flags,
         )
     return members
 
@@ -52,6 +53,9 @@ def cast(spec: str) -> dict[str, MemberView]:
         ("a b:dead c r:router d", "a b c", "a c d b r"),
         ("a b c r:router s:router", "a", "a b c r s"),
         ("a b r:router", "a", "a b r"),
+        ("a b r:router s:router:further t:router:further", "a b r", None),
+        ("a b r:router:dead s:router:further", "a b r", "a"),  # as without it
+        ("a b:further c", "a", "a b c"),  # a node that is not promotable votes
         ("a b:suspect c:suspect", "a", None),  # suspects are not made voters
         ("a@x b@x c@x d@y e@z", "a@x", "a b c d e"),
     ],

@@ -23,6 +23,7 @@ import redis
 
 from chaos.launching import ServerProcess
 from client.ports import free_ports
+from deploy.local.plan import sharing_settings
 from gossip.slots import slot_of
 from node.engine.data.whole_databases import home_of
 from node.engine.requests.reply import POLL_NAME
@@ -35,6 +36,7 @@ from tests.cluster.proxy_differential.dialects import DATABASES, SCRIPT, TAGS, U
 from tests.cluster.proxy_differential.setting import Setting
 from tests.cluster.proxy_differential.state import Scenes
 from tests.cluster.slot_moves import until_over
+from tests.cluster.units import listens
 from tests.support import collections_oracle
 from tests.support.memcached import real_memcached
 from tests.support.oracle import NodeServer, RedisServer, Wire, decoded
@@ -265,9 +267,15 @@ class Arena(Endpoints):
     """Two shards with a replica each behind a proxy, and the peers."""
 
     def __init__(
-        self, cluster: LocalCluster, wires: Wires, ports: dict[str, tuple[int, int]], peers: Peers
+        self,
+        cluster: LocalCluster,
+        wires: Wires,
+        ports: dict[str, tuple[int, int]],
+        peers: Peers,
+        own_ports: list[int],
     ) -> None:
-        port, members = ports["resp"][0], [*cluster.ports, cluster.router_port, ports["resp"][0]]
+        port = ports["resp"][0]
+        members = [*cluster.ports, cluster.router_port, *(own_ports or [port])]
         super().__init__((port, ports["reader"][0], cluster.proxy_port), members, peers)
         self.cluster, self._wires, self._ports = cluster, wires, ports
         self.spread, self._hot_key_ms = {0}, 0
@@ -455,14 +463,14 @@ def _peers(stack: ExitStack, oldest: RedisServer) -> Peers:
 
 
 @contextmanager
-def arena(directory: Path, *, memcached: bool = True) -> Iterator[Arena]:
-    """`memcached`: with memcached clients, which need database 0 spread."""
+def arena(directory: Path, *, memcached: bool = True, routers: int = 1) -> Iterator[Arena]:
+    """`memcached`: with memcached clients, which need database 0 spread. `routers` share the tested ports."""
     with ExitStack() as stack:
         shape = {"shards": 2, "replicas": 1, "settings": SETTINGS, "secured": False}
         cluster = stack.enter_context(running_cluster(directory / "cluster", **shape))
         wires = stack.enter_context(closing(Wires(cluster.ports)))
         port, memcached_port, reader_port = free_ports(3)
-        words = [f"--port={port}", f"--join=127.0.0.1:{cluster.port}", f"--dir={directory / 'router'}"]
+        words = [f"--port={port}", f"--join=127.0.0.1:{cluster.port}"]
         settings = (
             "router-mode=proxy",
             f"router-reader-port={reader_port}",
@@ -471,18 +479,34 @@ def arena(directory: Path, *, memcached: bool = True) -> Iterator[Arena]:
         )
         command = [sys.executable, "-c", WIRED_ROUTER, str(wires.offset), *words]
         command += [f"--set={each}" for each in settings]
-        router = stack.enter_context(ServerProcess("the router", command, directory / "router.log", cwd=HERE))
+        own_ports = list(free_ports(routers)) if routers > 1 else []
+        started = _start_routers(stack, command, directory, own_ports)
         peer, cache = stack.enter_context(RedisServer()), stack.enter_context(real_memcached())
         for node in (cluster.node(peer.port), cluster.node(port, socket_timeout=DEADLINE_S)):
             _insist(node, "ACL SETUSER", *USER)
             _insist(node, "SCRIPT LOAD", SCRIPT)
-        for each in (*cluster.ports, port):
+        for each in (*cluster.ports, *(own_ports or [port])):
+            wait_until(lambda each=each: listens("127.0.0.1", each), "its port")
             wait_until(lambda each=each: USER[0] in cluster.node(each).acl_users(), "the user")
         ports = dict.fromkeys(("text", "binary") * memcached, (memcached_port, cache.port))
         ports["resp"], ports["reader"] = (port, peer.port), (reader_port, peer.port)
-        yield Arena(cluster, wires, ports, _peers(stack, peer))
-        assert router.poll() is None
-        assert "Traceback" not in (directory / "router.log").read_text()
+        yield Arena(cluster, wires, ports, _peers(stack, peer), own_ports)
+        for log, router in started.items():
+            assert router.poll() is None
+            assert "Traceback" not in log.read_text()
+
+
+def _start_routers(
+    stack: ExitStack, command: list[str], directory: Path, own_ports: list[int]
+) -> dict[Path, ServerProcess]:
+    """The processes by their logs. Without own ports there is one."""
+    started = {}
+    for number, own_port in enumerate(own_ports or [0]):
+        sharing = sharing_settings(own_port, is_first=number == 0) if own_port else ()
+        words = [f"--dir={directory / f'router-{number}'}", *(f"--set={'='.join(each)}" for each in sharing)]
+        log = directory / f"router-{number}.log"
+        started[log] = stack.enter_context(ServerProcess("the router", [*command, *words], log, cwd=HERE))
+    return started
 
 
 @contextmanager

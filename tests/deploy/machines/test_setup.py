@@ -1,5 +1,6 @@
 """`grapevine setup` writes files that the processes accept, keeps its secrets, and refuses bad input."""
 
+import json
 import stat
 import zipfile
 from ipaddress import ip_address
@@ -218,3 +219,28 @@ def test_an_empty_password_is_reported_and_exported_variables_reach_systemd(tmp_
     assert main(["setup", *HOSTS]) == 0
     assert "is empty, so it gets a new random password" in " ".join("".join(capsys.readouterr()).split())
     assert (place / "10.0.0.1/etc/environment").read_text() == 'AWS_REGION="a b"\nB=export c=d\nexport=1\n'
+
+
+def test_the_routers_of_a_machine_share_its_ports_and_one_vote(tmp_path, capsys):
+    assert main(["setup", *HOSTS, "--routers", "3"]) == 0
+    assert main(["setup"]) == 0
+    place = tmp_path / "cluster/10.0.0.2"
+    names = ("tls-port", "router-proxy-port", "router-own-port", "cluster-port", "router-votes")
+    configs = [Config.load(place / f"etc/router-{port}.conf") for port in (6379, 6401, 6402)]
+    assert [" ".join(map(each.show, names)) for each in configs] == [
+        "6379 6378 6400 0 yes", "6379 6378 6401 16401 no", "6379 6378 6402 16402 no",
+    ]  # fmt: skip
+    assert "grapevine-router@6402.service" in (place / "units").read_text()
+    assert json.loads((tmp_path / "cluster/setup.json").read_text())["format"] == 3
+
+    assert main(["setup", "--routers", "1"]) == 0
+    assert "grapevine scale --routers 1" in capsys.readouterr().out
+    assert [each.name for each in place.glob("etc/router-*")] == ["router-6379.conf"]
+    assert Config.load(place / "etc/router-6379.conf").integer("router-own-port") == 0
+    assert "routers" not in json.loads((tmp_path / "cluster/setup.json").read_text())
+
+
+@pytest.mark.parametrize("words", [["--compose"], [*HOSTS, "--port", "6401"]])
+def test_routers_that_cannot_share_ports_are_refused(capsys, words):
+    assert main(["setup", *words, "--routers", "2"]) == 1
+    assert "--routers 2" in capsys.readouterr().err

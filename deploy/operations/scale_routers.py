@@ -1,0 +1,215 @@
+"""`grapevine scale --routers N`: changes the number of routers behind a machine's ports.
+
+The launcher starts and stops them, or on several machines `provision` does. This waits for them, and makes
+the members forget those that have gone. The same command resumes after an interruption.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from client.call import Refused, call_ok
+from client.connection import NoAnswer
+from client.errors import Failed
+from client.inspection.discovery import members_at
+from client.inspection.node_view import NodeView, observe_all
+from client.text import many
+from client.topology import Address, parse_address
+from deploy.local.launcher import RESIZE, answering_port, log_path
+from deploy.local.own_login import enter_own
+from deploy.local.own_ports import candidate_ports, own_ports_for, router_count
+from deploy.local.plan import ClusterPlan, PlanError, check_router_count
+from deploy.local.ports import PortTaken
+from deploy.local.processes import command_line, is_alive, send_signal
+from deploy.local.record import ClusterRecord, RecordError, WantedNodes, existing_record, write_wanted
+from deploy.local.spawn import last_line
+from deploy.operations.rolling import HEALTHY_S, POLL_S
+from deploy.operations.scale_local import scaling_alone
+from node.config.config import ConfigError
+from node.version import is_at_least
+
+if TYPE_CHECKING:
+    from deploy.local.report import Reporter
+
+FORGET_MS: Final = 15_000  # the voters decide it
+SINCE: Final = (0, 10)
+
+
+def scale_routers(directory: Path, count: int, reporter: Reporter, *, dry_run: bool) -> int:
+    """Returns 0 when `count` routers serve the local cluster in this directory."""
+    try:
+        existing_record(directory)
+        with scaling_alone(directory):
+            trio.run(_scale, directory, count, reporter, dry_run)
+    except (Failed, NoAnswer, PlanError, PortTaken, RecordError, ConfigError, OSError) as error:
+        reporter.failed(str(error))
+        return 1
+    return 0
+
+
+async def _scale(directory: Path, count: int, reporter: Reporter, dry_run: bool) -> None:
+    record = existing_record(directory)
+    own_ports, before = own_ports_for(record, count), router_count(record)
+    restarts = count > 1 and not record.own_ports
+    _check_launcher(directory, record, restarts=restarts)
+    enter_own(directory, record.settings)
+    plan = record.plan(directory)
+    node = plan.address_of(await answering_port(plan))
+    if count > before:
+        await _check_versions(node)
+    if count != before:
+        also = ". The first one restarts, so its clients connect again" if restarts else ""
+        reporter.note(f"from {before} to {many(count, 'router')} at port {record.router_port}{also}")
+    if dry_run:
+        reporter.note(f"would have {many(count, 'router')}")
+        return
+
+    if count != before:
+        await _ask_launcher(directory, record, own_ports)
+        plan = existing_record(directory).plan(directory)
+    reporter.progress("waiting for the routers")
+    await _wait_for_routers(plan)
+    await _forget_former(plan, record.own_ports, node)
+    reporter.note(f"port {record.router_port} has {many(count, 'router')}")
+
+
+def _check_launcher(directory: Path, record: ClusterRecord, *, restarts: bool) -> None:
+    if record.launcher is None or not is_alive(record.launcher):
+        raise Failed(f"no launcher supervises {directory}: start it with grapevine up --dir {directory}")
+    if not record.formed:  # its launcher would drop the request
+        raise Failed(f"the cluster in {directory} is still starting: try again when it is ready")
+    if restarts and any(word.startswith("--no-re") for word in command_line(record.launcher.pid)):
+        raise Failed(
+            "the cluster runs with --no-restart, so its ports would close while the router restarts: use"
+            " grapevine down, and up --routers"
+        )
+
+
+async def _check_versions(address: Address) -> None:
+    """An older member would choose the further routers as voters."""
+    for at, view in (await members_at(address)).items():
+        if isinstance(view, NodeView) and not is_at_least(view.version, SINCE):
+            raise Failed(f"{at} runs version {view.version}, and several routers need 0.10: upgrade first")
+
+
+async def _ask_launcher(directory: Path, record: ClusterRecord, own_ports: tuple[int, ...]) -> None:
+    """Returns when it supervises these routers."""
+    assert record.launcher is not None
+    ports = tuple(record.plan(directory).node_ports)
+    write_wanted(directory, WantedNodes(record.shards, record.replicas, ports, own_ports=own_ports))
+    send_signal(record.launcher, RESIZE)
+    seen, deadline_s = record.own_ports, trio.current_time() + HEALTHY_S
+    while (now := existing_record(directory).own_ports) != own_ports:
+        if now != seen:
+            seen, deadline_s = now, trio.current_time() + HEALTHY_S
+        if not is_alive(record.launcher):
+            raise Failed(f"the launcher of the cluster has exited: grapevine up --dir {directory}")
+        if trio.current_time() > deadline_s:
+            raise Failed(
+                f"the launcher has not changed its routers: see {directory / 'launcher.log'}. If it runs an"
+                f" older version, replace it: kill -9 {record.launcher.pid}, then grapevine up --detach --dir"
+                f" {directory}"
+            )
+        await trio.sleep(POLL_S / 4)
+
+
+async def _wait_for_routers(plan: ClusterPlan) -> None:
+    """Returns when each has the slot map, and knows the others."""
+    routers = {plan.address_of(each.port): each for each in plan.router_processes()}
+    deadline_s = trio.current_time() + HEALTHY_S
+    while lagging := [at for at, view in (await observe_all(routers)).items() if not _serves(view, plan)]:
+        if trio.current_time() > deadline_s:
+            process = routers[lagging[0]]
+            log = log_path(plan, process)
+            raise Failed(f"{process.name} does not serve: {last_line(log)} (log: {log})")
+        await trio.sleep(POLL_S)
+
+
+def _serves(view: NodeView | str, plan: ClusterPlan) -> bool:
+    if isinstance(view, str) or not view.covers_all_slots:
+        return False
+    known = view.info.get("grapevine_sibling_ports", "").split(",")
+    return all(str(port) in known for port in plan.own_ports if port != view.address.port)
+
+
+async def _forget_former(plan: ClusterPlan, before: tuple[int, ...], node: Address) -> None:
+    """Removes the routers that the launcher has stopped, once gossip has noticed their end."""
+    view = await _view_of(node)
+    hosts = {plan.address_of(plan.router_port).host, view.announced_host}
+
+    def is_former(at: Address) -> bool:
+        is_own_port = at.port in before or at.port in candidate_ports(plan.router_port)
+        return at.host in hosts and is_own_port and at.port not in plan.router_ports
+
+    deadline_s = trio.current_time() + HEALTHY_S
+    while True:
+        await _forget_dead(view, is_former)
+        # One that answers belongs to somebody else.
+        listed = await observe_all(filter(is_former, view.routers))
+        if not (ended := [at for at, each in listed.items() if isinstance(each, str)]):
+            return
+        if trio.current_time() > deadline_s:
+            raise Failed(f"the members still list the router {ended[0]}: run the command again")
+        await trio.sleep(POLL_S)
+        view = await _view_of(node)
+
+
+async def _view_of(address: Address) -> NodeView:
+    if isinstance(view := (await observe_all([address]))[address], str):
+        raise Failed(f"{view}: run the command again")
+    return view
+
+
+async def _forget_dead(view: NodeView, is_former: Callable[[Address], bool]) -> None:
+    for member_id, address in _dead_routers(view).items():
+        if is_former(address):
+            try:
+                await call_ok(view.address, "CLUSTER", "FORGET", member_id, timeout_ms=FORGET_MS)
+            except Refused as error:
+                if "Unknown node" not in str(error):
+                    raise Failed(f"{address} is still a member: {error}. Run the command again") from None
+
+
+def _dead_routers(view: NodeView) -> Mapping[str, Address]:
+    entries = (each.partition("@") for each in view.info.get("grapevine_routers_down", "").split(",") if each)
+    return {member_id: parse_address(address) for member_id, _, address in entries}
+
+
+def settle_routers(address: Address, count: int, reporter: Reporter, *, dry_run: bool) -> int:
+    """For a cluster that runs elsewhere. Returns 0 if each machine with routers runs `count` of them."""
+    try:
+        check_router_count(count)
+        trio.run(_settle, address, count, reporter, dry_run)
+    except (Failed, NoAnswer, PlanError) as error:
+        reporter.failed(str(error))
+        return 1
+    return 0
+
+
+async def _settle(address: Address, count: int, reporter: Reporter, dry_run: bool) -> None:
+    views = [each for each in (await members_at(address)).values() if isinstance(each, NodeView)]
+    running = Counter(each.address.host for each in views if each.role == "router")
+    node = next((each for each in views if each.role != "router"), None)
+    if node is None or not running:
+        raise Failed(f"no {'router' if node else 'node'} of the cluster answers: see grapevine status")
+    for host, found in running.items():
+        if found != count:
+            raise Failed(
+                f"{host} runs {many(found, 'router')}, and this command starts and stops none there: use"
+                f" grapevine setup --routers {count} and provision each machine, or --dir for a local cluster"
+            )
+    if silent := [
+        at for at in node.routers if at.host in running and all(at != each.address for each in views)
+    ]:
+        raise Failed(f"the members have yet to notice that {silent[0]} has stopped: try again in a moment")
+    former = [at for at in _dead_routers(node).values() if at.host in running]
+    if not dry_run:
+        await _forget_dead(node, former.__contains__)
+    for each in former:
+        reporter.note(f"{'would remove' if dry_run else 'removed'} the stopped router {each}")
+    reporter.note(f"each machine has {many(count, 'router')}")
