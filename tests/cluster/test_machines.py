@@ -4,11 +4,13 @@ import json
 from contextlib import ExitStack
 
 import pytest
+from redis import Redis
 from redis.cluster import RedisCluster
 
 from chaos import hosts
 from client.ports import free_ports
 from deploy.cli import main
+from deploy.local.plan import OWN_PORTS_OFFSET
 from tests.cluster import namespaces
 from tests.cluster.local import grapevine
 from tests.cluster.units import listens, supervised
@@ -58,6 +60,46 @@ def test_a_cluster_is_set_up_formed_and_restarted(tmp_path):
             each["node"] for each in json.loads(grapevine("status", "--json", *access).stdout)["members"]
         }
         assert names == {f"{HOSTS[0]}:{router}", *(f"{host}:{port}" for host in HOSTS)}
+
+
+@pytest.mark.long
+def test_the_routers_of_a_machine_are_restarted_and_reduced(tmp_path):
+    port, router = free_ports(OWN_PORTS_OFFSET + 4)[:2]
+    host, place = HOSTS[0], tmp_path / "cluster"
+    setup = ["setup", host, "--dir", str(place), "--nodes", "1", "--port", str(port), "--routers", "3"]
+    assert main([*setup, "--router-port", str(router), "--drop-in"]) == 0
+    for file in place.glob("*/etc/*.conf"):
+        file.write_text(file.read_text().replace("/etc/grapevine", str(file.parent)))
+    ca, password = str(place / "tls/ca.crt"), place / "password"
+    access = ("-u", f"rediss://{host}:{router}", "--cacert", ca, "--password-file", str(password))
+    own_ports = range(router + OWN_PORTS_OFFSET, router + OWN_PORTS_OFFSET + 3)
+
+    def succeeds(*words):
+        done = grapevine(*words, *access, timeout_s=500)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    with ExitStack() as stack:
+        stack.enter_context(supervised("node", place / host / f"etc/{port}.conf", tmp_path / "node"))
+        *_, stop_last = (
+            stack.enter_context(
+                supervised("router", place / host / f"etc/router-{each}.conf", tmp_path / str(each))
+            )
+            for each in (router, *own_ports[1:])
+        )
+        wait_until(lambda: all(listens(host, each) for each in own_ports), within_s=120)
+        succeeds("scale", "--shards", "1", "--replicas", "0")
+        assert "all 4 processes have restarted" in succeeds("restart")
+        login = {"ssl": True, "ssl_ca_certs": ca, "password": password.read_text().strip()}
+        clients = [stack.enter_context(Redis(host, router, **login)) for _ in range(8)]
+        assert {each.client_id() for each in clients} <= {
+            int(each["id"]) for each in clients[0].client_list()
+        }
+
+        assert "runs 3 routers" in grapevine("scale", "--routers", "2", *access).stderr
+        stop_last()
+        wait_until(lambda: grapevine("scale", "--routers", "2", *access).returncode == 0, within_s=120)
+        assert len(json.loads(succeeds("status", "--json"))["members"]) == 3
 
 
 @pytest.mark.extended
