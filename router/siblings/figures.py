@@ -95,7 +95,7 @@ class SiblingFigures:
             sections[section] = [(name, _added(name, own, reports)) for name, own in sections[section]]
         if "stats" in sections:
             sections["stats"].append(("grapevine_silent_routers", len(self._silent)))
-        if "commandstats" in sections:  # info.py adds up the rows of one command
+        if "commandstats" in sections:  # router/proxy/info.py adds up the rows of one command
             sections["commandstats"] += _rows(reports, "cmdstat_")
         if "errorstats" in sections:
             sections["errorstats"] = _errorstats([*sections["errorstats"], *_rows(reports, "errorstat_")])

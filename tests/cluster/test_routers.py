@@ -9,6 +9,7 @@ import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from functools import partial
 
 import pytest
 import redis
@@ -192,10 +193,15 @@ def test_info_counts_all_routers(clients):
             client.echo("counted")
         with pytest.raises(redis.ResponseError):
             client.execute_command("NO-SUCH-COMMAND")
-    infos = [each.info("everything") for each in clients]
+
+    def complete_info(client):  # a busy machine can make a router late
+        info = client.info("everything")
+        return info if info["grapevine_silent_routers"] == 0 else None
+
+    infos = [wait_until(partial(complete_info, each)) for each in clients]
     for info in infos:
         assert (info["cmdstat_echo"]["calls"], info["errorstat_ERR"]["count"]) == (300, 3)
-        assert 300 <= info["total_commands_processed"] < 400
+        assert 300 <= info["total_commands_processed"] < 600
     assert len({each["run_id"] for each in infos}) == 1
     assert clients[1].info("local", "commandstats")["cmdstat_echo"]["calls"] == 100
 

@@ -41,7 +41,7 @@ def test_a_damaged_record_is_refused_with_its_name(tmp_path: Path, content: str)
 
 
 def test_a_record_of_another_version_is_refused(tmp_path: Path) -> None:
-    (tmp_path / "cluster.json").write_text('{"format": 2}')
+    (tmp_path / "cluster.json").write_text('{"format": 3}')
     with pytest.raises(RecordError, match="another version"):
         read_record(tmp_path)
 
