@@ -213,9 +213,9 @@ def _show_namespaces(namespaces: Mapping[str, Usage], heading: str, screen: Scre
         )
         for name, each in namespaces.items()
     ]
-    screen.rows(
-        ("namespace", "keys", heading, "quota", "hits", "evicted", "refused"), rows[:NAMESPACES_SHOWN]
-    )
+    # A quota is set for each shard, so the sum must not pass for the value that was set.
+    headings = ("namespace", "keys", heading, "total quota", "hits", "evicted", "refused")
+    screen.rows(headings, rows[:NAMESPACES_SHOWN])
     if len(rows) > NAMESPACES_SHOWN:
         screen.note(f"the {NAMESPACES_SHOWN} largest of {len(rows)} namespaces: --json lists all")
 

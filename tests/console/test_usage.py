@@ -70,6 +70,7 @@ def test_all_views_agree_with_namespace_stats(cluster):
     assert "warning: namespace jobs may not evict" in text
     assert text.startswith("healthy: 2 shards, 4 nodes, 1 router (see ")
     assert " 8mb (" in text
+    assert "total quota" in text  # of both shards
     assert f"100kb never {stats['jobs']['refusals']}" in " ".join(text.split())
 
 
