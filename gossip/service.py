@@ -240,6 +240,11 @@ class Service(Membership):
         ours = ((self._me.host, self._me.bind_port or self.bus_port), self.core.meta.bus_address)
         return [seed for seed in self.join if seed not in ours]
 
+    def decided_version(self, register: str) -> int:
+        """The version of the newest value that this member knows; 0 if it knows none."""
+        value = self.core.voting.registers.decided.get(register)
+        return 0 if value is None else value.version
+
     async def wait_changed(self, version: int) -> Topology:
         """Returns the newest topology as soon as its version exceeds `version` (at once, if it does already).
 

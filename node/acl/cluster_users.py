@@ -20,7 +20,7 @@ from __future__ import annotations
 import logging
 import random
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -68,6 +68,8 @@ class ClusterUsers:
 
     Args:
         searches: the process looks for its cluster by itself (a pod), and may meet other newcomers first.
+    Attributes:
+        after_change: awaited with the name of its register, before the reply to a change of a user.
     """
 
     def __init__(self, users: Users, service: Service, *, searches: bool = False) -> None:
@@ -81,6 +83,7 @@ class ClusterUsers:
         self._confirmed = trio.Event()
         self._caught_up_s = 0.0
         self._logged_problem = ""
+        self.after_change: Callable[[str], Awaitable[None]] | None = None
         users.cluster = self
         users.set_unconfirmed(True)
         service.on_exchange = lambda: when_open(self._on_exchange)
@@ -278,6 +281,8 @@ class ClusterUsers:
 
         await self._service.propose(USER_PREFIX + register, change_register)
         self.apply_register()
+        if self.after_change is not None:
+            await self.after_change(USER_PREFIX + register)
         return before
 
     def _changed(self, name: str, rules: Sequence[str], present: str | None) -> str:

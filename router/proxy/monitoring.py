@@ -33,6 +33,7 @@ from router.proxy.slot_map import show_members_to
 from router.proxy.user_figures import ClusterUserFigures
 from router.siblings.figures import SiblingFigures
 from router.siblings.links import SiblingLinks
+from router.siblings.logs import SiblingLogs
 
 INFO_SECTIONS_MAX: Final = 64  # more arguments than that can only repeat a section
 RUN_AT_NODES: Final = frozenset({"exec", "publish", "spublish"})  # besides the data commands
@@ -66,6 +67,7 @@ class Monitoring:
         self._forecasts = info.PrimaryReports(start, info.FORECAST_REQUEST)
         self._users = ClusterUserFigures(router, start)
         self._router = router
+        self._sibling_logs = None if siblings is None else SiblingLogs(siblings)
         self._siblings: SiblingFigures | None = None
         if siblings is not None:
             self._siblings = SiblingFigures(router, siblings, states.figures, self._reset_own)
@@ -154,6 +156,8 @@ class Monitoring:
             return timed_out(slot, 0)
 
         replies = await gather([partial(ask, slot) for slot in routes.slots])
+        if self._sibling_logs is not None:
+            found |= await self._sibling_logs.reports(name, words, changes=changes)
         for address, encoded in zip(routes.owners, replies, strict=True):
             if _is_outage(encoded) and not changes:  # monitoring must work in an outage
                 if join == "texts":

@@ -85,6 +85,11 @@ ONLY_LISTENS: Final = (
 )
 
 
+def _warn_if_set(name: str, value: object) -> None:
+    if value:
+        log.warning("this router shares its ports, so it ignores %s and asks the primaries", name)
+
+
 class Proxy:
     """The proxy of one router. Start `run` with `nursery.start` before the first client connects."""
 
@@ -127,7 +132,7 @@ class Proxy:
         self._scripts = Scripts()
         self.states = ClientStates(engine, pump, self._new_pool, self._begin_task, timeout_ms)
         if siblings is not None:
-            self.states.redirects = SiblingRedirects(pump, siblings, self.hot)
+            self.states.redirects = SiblingRedirects(pump, siblings)
         self._scripts.holds = ScriptSearch(self._scripts, self.states, self._begin_task).holds
         self.changing = ChangingDatabases(engine, pump, self.states, self._dedicated)
         self._confirmations = Confirmations(pump, self.states.clients, timeout_ms)
@@ -161,6 +166,15 @@ class Proxy:
             "watch": self._transactions.watch,
             "written_shards": self._confirmations.count_copies,
         }
+        self._watch_hot_keys(shares_ports=siblings is not None)
+
+    def _watch_hot_keys(self, *, shares_ports: bool) -> None:
+        """A router sees neither the writes nor the invalidations that pass through its siblings."""
+        config = self._config
+        if shares_ports:
+            for name in ("router-hot-key-ms", "hot-key-replica-ms"):
+                config.on_change(name, partial(_warn_if_set, name))
+            return
         config.on_change("router-hot-key-ms", lambda _: self._keep_hot(config.integer("router-hot-key-ms")))
         config.on_change("hot-key-replica-ms", partial(setattr, self.hot, "replica_ms"))
 

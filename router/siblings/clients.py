@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Generator
+from collections.abc import Generator
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -13,7 +13,7 @@ from client.resp import Reply as Parsed
 from node.commands import client, find_command
 from node.commands.arguments import SYNTAX_ERROR, integer
 from node.commands.client_filters import split_options
-from node.engine.requests.reply import BLOCKED, OK, POLL_NAME, CommandError, Failure, Reply, Verbatim
+from node.engine.requests.reply import OK, POLL_NAME, CommandError, Reply, Verbatim
 from router.siblings.links import Silent, raise_if_silent
 
 if TYPE_CHECKING:
@@ -37,10 +37,10 @@ class SiblingClients:
         self._links = links
         self._ways: dict[str, Answer] = {
             "client|list": self._list,
-            "client|kill": partial(self._in_task, self._kill),
-            "client|unblock": partial(self._in_task, self._unblock),
-            "client|pause": partial(self._in_task, self._run_everywhere),
-            "client|unpause": partial(self._in_task, self._run_everywhere),
+            "client|kill": partial(links.in_task, self._kill),
+            "client|unblock": partial(links.in_task, self._unblock),
+            "client|pause": partial(links.in_task, self._run_everywhere),
+            "client|unpause": partial(links.in_task, self._run_everywhere),
         }
         links.answers[VERB] = self._on_request
 
@@ -70,7 +70,7 @@ class SiblingClients:
             if error.failure.text != NO_SUCH_CLIENT:
                 raise
             return 0
-        return self._in_task(self._unpause, session) if words[0].lower() == b"unpause" else reply
+        return self._links.in_task(self._unpause, session) if words[0].lower() == b"unpause" else reply
 
     async def _unpause(self, _session: Session) -> Reply:
         await self._links.on_unpause()
@@ -87,19 +87,6 @@ class SiblingClients:
             raise CommandError(SYNTAX_ERROR)
         return spec.handler(session, words)
 
-    def _in_task(self, work: Callable[..., Awaitable[Reply]], session: Session, *args: object) -> Reply:
-        async def answer() -> None:
-            reply: Reply = Failure(b"ERR internal error: the log has the details")
-            try:
-                reply = await work(session, *args)
-            except CommandError as error:
-                reply = error.failure
-            finally:
-                session.unblock(reply)
-
-        self._links.start(answer)
-        return BLOCKED
-
     async def _ask_owners(self, words: list[bytes], ids: list[int]) -> list[Parsed | Silent]:
         """Asks the siblings that would have these clients; without ids, all."""
         if not ids:
@@ -112,7 +99,7 @@ class SiblingClients:
             return self._run_here(session, words)
         steps = client.listing_steps(session, words)
         # The first step runs at once, so that the caller is not listed as blocked.
-        return self._in_task(self._join_lists, session, words, steps, _next_step(steps))
+        return self._links.in_task(self._join_lists, session, words, steps, _next_step(steps))
 
     async def _join_lists(
         self, _session: Session, words: list[bytes], steps: Generator[None, None, Verbatim], own: bytes | None

@@ -2,6 +2,9 @@
 
 Each sibling gets its invalidations in order, one batch at a time. None is lost while it lives: if it is
 silent, or too much waits for it, its clients are told to invalidate everything instead.
+
+A receiver is closed when a router that has tracked keys for it ends. Its client may never use the tracked
+connection again, and with a single server it would have lost both.
 """
 
 from __future__ import annotations
@@ -18,7 +21,6 @@ from router.siblings.links import Silent
 
 if TYPE_CHECKING:
     from node.engine.proxy.forwarding import Client
-    from node.engine.proxy.hot import Hot
     from node.engine.requests.session import Session
     from node.engine.sockets.pump import Pump
     from router.siblings.links import SiblingLinks
@@ -26,6 +28,7 @@ if TYPE_CHECKING:
 EVERYTHING: Final = INVALIDATE + b"_\r\n"
 QUEUE_BYTES_MAX: Final = 4 << 20  # for each sibling
 RETRY_S: Final = 0.1
+_TRACKERS_NOTE: Final = "trackers"  # in Session.notes: the own ports of the siblings that redirect to it
 
 
 @dataclass(slots=True)
@@ -42,21 +45,22 @@ class _Queue:
 
 
 class SiblingRedirects(Redirects):
-    """The sending and the receiving side. `hot`: this router's copies of hot keys."""
+    """The sending and the receiving side."""
 
-    def __init__(self, pump: Pump, links: SiblingLinks, hot: Hot) -> None:
+    def __init__(self, pump: Pump, links: SiblingLinks) -> None:
         super().__init__(pump)
-        self._links, self._hot = links, hot
+        self._links = links
         self._queues: dict[int, _Queue] = {}  # by own port, while a task sends to it
         links.answers[b"HAS"] = self._on_has
         links.answers[b"INVALIDATE"] = self._on_invalidate
+        links.on_ended = self._close_receivers
 
     async def exists(self, target_id: int) -> bool:
         """Raises CommandError if its router is silent."""
         port = self._links.owner_of(target_id)
         if port is None:
             return await super().exists(target_id)
-        return await self._links.ask(port, b"HAS", target_id) == 1
+        return await self._links.ask(port, b"HAS", target_id, self._links.own_port) == 1
 
     def pass_on(self, client: Client, target_id: int, message: bytes) -> None:
         port = self._links.owner_of(target_id)
@@ -96,12 +100,24 @@ class SiblingRedirects(Redirects):
                 report_broken(client, target_id)
 
     def _on_has(self, _session: Session, words: list[bytes]) -> Reply:
-        return int(integer(b" ".join(words)) in self._pump.sessions)
+        if len(words) != 2:
+            raise CommandError(SYNTAX_ERROR)
+        target_id, port = map(integer, words)
+        receiver = self._pump.sessions.get(target_id)
+        if receiver is None:
+            return 0
+        notes = receiver.notes or {}
+        receiver.notes = {**notes, _TRACKERS_NOTE: {*notes.get(_TRACKERS_NOTE, ()), port}}
+        return 1
+
+    def _close_receivers(self, port: int) -> None:
+        for session in list(self._pump.sessions.values()):
+            if port in (session.notes or {}).get(_TRACKERS_NOTE, ()):
+                self._pump.close(session, "the router that sent its invalidations has ended")
 
     def _on_invalidate(self, _session: Session, words: list[bytes]) -> Reply:
         """Replies with the ids of the receivers that exist."""
         if len(words) % 2:
             raise CommandError(SYNTAX_ERROR)
-        self._hot.forget()  # the client may fill its cache again through this router
         messages = zip(map(integer, words[::2]), words[1::2], strict=True)
         return list({target_id for target_id, message in messages if self.deliver(target_id, message)})

@@ -27,7 +27,7 @@ from client.topology import Address
 from node.commands.arguments import SYNTAX_ERROR, integer
 from node.commands.client_filters import SIBLING_NOTE
 from node.config.service_parameters import OWN_PORT
-from node.engine.requests.reply import OK, CommandError, Reply
+from node.engine.requests.reply import BLOCKED, CommandError, Failure, Reply
 from node.network.boundary import boundary
 from node.network.member_pool import MemberPool
 
@@ -64,6 +64,7 @@ class SiblingLinks:
         answers: the handler of each verb. It gets the arguments after the verb.
         is_stopping: this router is about to leave the ports.
         on_unpause: awaited when a sibling's client has sent CLIENT UNPAUSE.
+        on_ended: called with an own port when every router that has had it so far has ended.
     """
 
     def __init__(self, config: Config, service: Service) -> None:
@@ -73,15 +74,17 @@ class SiblingLinks:
         self.answers: dict[bytes, Answer] = {b"GREET": self._on_greeting, b"SERVES": self._on_serves}
         self.is_stopping = False
         self.on_unpause: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
+        self.on_ended: Callable[[int], None] = lambda _port: None
         self._pool = MemberPool(config, CONNECTIONS_MAX)
-        self._greetings: dict[int, object] = {}  # by own port; a new object for each greeting
+        self._run_id = secrets.token_hex(8).encode()
+        self._run_ids: dict[int, bytes] = {}  # the siblings', by own port
         self._greeted: set[MemberView] = set()
         self._nursery: trio.Nursery | None = None
 
     @property
     def ports(self) -> list[int]:
         """The siblings' own ports."""
-        return sorted(self._greetings)
+        return sorted(self._run_ids)
 
     def first_client_id(self) -> int:
         """It is random, so that a client of an earlier run is not mistaken for a new one."""
@@ -90,7 +93,7 @@ class SiblingLinks:
     def owner_of(self, client_id: int) -> int | None:
         """The own port of the sibling that would have this client; None if no sibling would."""
         port = client_id >> ID_BITS
-        return port if port in self._greetings else None
+        return port if port in self._run_ids else None
 
     def is_at_own_port(self, session: Session) -> bool:
         """Whether this client speaks to this router alone."""
@@ -105,6 +108,21 @@ class SiblingLinks:
 
         assert self._nursery is not None
         self._nursery.start_soon(run)
+
+    def in_task(self, work: Callable[..., Awaitable[Reply]], session: Session, *args: object) -> Reply:
+        """Blocks the client until `work(session, *args)` has its reply."""
+
+        async def answer() -> None:
+            reply: Reply = Failure(b"ERR internal error: the log has the details")
+            try:
+                reply = await work(session, *args)
+            except CommandError as error:
+                reply = error.failure
+            finally:
+                session.unblock(reply)
+
+        self.start(answer)
+        return BLOCKED
 
     # --- finding them ---------------------------------------------------------------------------------
 
@@ -130,24 +148,33 @@ class SiblingLinks:
         async with trio.open_nursery() as nursery:
             for member in beside - self._greeted:
                 nursery.start_soon(self._greet, member)
+            # Gossip cannot tell a frozen router from a dead one. Its port can.
+            await self.ask_each(self._run_ids.keys() - {each.port for each in beside}, b"SERVES")
         return topology.version
 
     async def _greet(self, member: MemberView) -> None:
         try:
-            reply = await self._request(member.port, b"GREET", self.own_port)
+            reply = await self._request(member.port, b"GREET", self.own_port, self._run_id)
         except NoAnswer as error:
             log.debug("cannot greet a router yet: %s", error)
             return
-        if not isinstance(reply, ErrorReply):
-            self._greetings[member.port] = object()
-        elif not _is_of_stranger(reply):
+        if isinstance(reply, bytes):
+            self._meet(member.port, reply)
+        elif isinstance(reply, ErrorReply) and not _is_of_stranger(reply):
             log.warning("cannot greet the router at port %d: %s", member.port, reply.text)
             return
         self._greeted.add(member)
 
     def _on_greeting(self, _session: Session, words: list[bytes]) -> Reply:
-        self._greetings[integer(b" ".join(words), low=1, high=65_535)] = object()
-        return OK
+        if len(words) != 2:
+            raise CommandError(SYNTAX_ERROR)
+        self._meet(integer(words[0], low=1, high=65_535), words[1])
+        return self._run_id
+
+    def _meet(self, port: int, run_id: bytes) -> None:
+        if self._run_ids.get(port) != run_id:
+            self._run_ids[port] = run_id
+            self.on_ended(port)
 
     def _on_serves(self, _session: Session, _words: list[bytes]) -> Reply:
         return int(not self.is_stopping)
@@ -161,8 +188,8 @@ class SiblingLinks:
 
     async def ask(self, port: int, *words: bytes | int) -> Parsed:
         """The reply of one sibling, within ANSWER_S; None if it has gone. Raises Silent."""
-        greeting = self._greetings.get(port)
-        if greeting is None:
+        run_id = self._run_ids.get(port)
+        if run_id is None:
             return None
         try:
             reply = await self._request(port, *words)
@@ -174,9 +201,10 @@ class SiblingLinks:
                 return reply
             if not _is_of_stranger(reply):
                 raise Silent(self._address(port), reply.text)
-        if self._greetings.get(port) is greeting:  # otherwise its next run has greeted meanwhile
-            del self._greetings[port]
-            self._pool.keep(set(map(self._address, self._greetings)))
+        if self._run_ids.get(port) == run_id:  # otherwise its next run has greeted meanwhile
+            del self._run_ids[port]
+            self._pool.keep(set(map(self._address, self._run_ids)))
+            self.on_ended(port)
         return None
 
     async def ask_each(self, ports: Iterable[int], *words: bytes | int) -> list[Parsed | Silent]:

@@ -72,7 +72,8 @@ def test_with_three_routers_behind_the_ports(tmp_path):
     with arena(tmp_path, routers=3) as three:
         three.play(5, [], batches=100)
         three.set_spread({0, 2})
-        three.play_scene("cache", 0)
+        for scene in ("cache", "refill", "messages", "events"):
+            three.play_scene(scene, 0)
         three.play_table(0)
 
 

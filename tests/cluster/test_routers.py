@@ -121,8 +121,6 @@ def test_clients_are_listed_and_killed_across_routers(three, is_proxy):
 def test_a_user_needs_its_own_rights(three, clients):
     clients[0].execute_command("ACL SETUSER", "lister", "on", ">secret", "+client|list", "+client|id")
     clients[0].execute_command("ACL SETUSER", "lister", "+grapevine")
-    for port in own_ports(three):
-        wait_until(lambda port=port: "grapevine" in str(three.node(port).acl_getuser("lister")))
     login = {"username": "lister", "password": "secret"}
     lister, victim = three.node(three.proxy_port, **login), clients[1].client_id()
     assert {each.client_id() for each in clients} <= set(listed_ids(lister))
@@ -133,6 +131,43 @@ def test_a_user_needs_its_own_rights(three, clients):
             "GRAPEVINE", "SIBLING", three.router_port, "CLIENT", "KILL", "ID", victim
         )
     assert clients[1].client_id() == victim
+
+
+@pytest.mark.extended
+def test_every_router_knows_a_changed_user_at_the_reply(clients):
+    first, *others = clients
+    for _ in range(8):
+        first.execute_command("ACL SETUSER", "brief", "on", ">secret")
+        assert all("brief" in each.acl_users() for each in others)
+        first.acl_deluser("brief")
+        assert not any("brief" in each.acl_users() for each in others)
+
+
+@pytest.mark.extended
+def test_the_logs_have_the_entries_of_all_routers(three, clients):
+    clients[0].acl_log_reset()
+    for port in own_ports(three):
+        with pytest.raises(redis.AuthenticationError):
+            three.node(port, retry=NO_RETRY).execute_command("AUTH", f"guest-{port}", "guess")
+    names = sorted(each["username"] for each in clients[1].acl_log())
+    assert names == sorted(f"guest-{port}" for port in own_ports(three))
+    assert clients[2].acl_log_reset()
+    assert clients[0].acl_log() == []
+    assert clients[0].slowlog_len() >= len(clients[0].slowlog_get(1))
+    with pytest.raises(redis.ResponseError, match="syntax"):
+        three.node(port).execute_command("GRAPEVINE", "SIBLING", three.router_port, "LOG", "ACL", "LIST")
+
+
+@pytest.mark.extended
+def test_a_hot_key_shows_a_write_at_another_router_at_once(clients):
+    writer, reader, _ = clients
+    writer.config_set("router-hot-key-ms", 1_000)
+    try:
+        for value in (b"old", b"new"):
+            writer.set("hot", value)
+            assert {reader.get("hot") for _ in range(40)} == {value}
+    finally:
+        writer.config_set("router-hot-key-ms", 0)
 
 
 @pytest.mark.extended
@@ -277,8 +312,9 @@ def connecting(port):
 
 @pytest.mark.extended
 def test_a_killed_router_refuses_nobody_and_counts_no_more(three, clients):
-    first, _, third = clients
+    first, receiver, third = clients
     port, gone_id = own_ports(three)[2], third.client_id()
+    third.client_tracking_on(clientid=receiver.client_id(), bcast=True)
     os.kill(three.pid(port), signal.SIGKILL)
     for _ in range(30):
         socket.create_connection(("127.0.0.1", three.proxy_port), 30).close()
@@ -286,6 +322,8 @@ def test_a_killed_router_refuses_nobody_and_counts_no_more(three, clients):
     assert first.client_kill_filter(_id=gone_id) == 0
     back = one_at_each(three)[2]
     assert back.client_id() in listed_ids(first)
+    with pytest.raises(redis.ConnectionError, match="closed"):  # or its cache would stay stale
+        receiver.connection.read_response()
 
 
 def run(*words):
@@ -301,7 +339,7 @@ def router_count(directory):
     return f"{info['grapevine_routers']}{info['grapevine_routers_down']}".count("127.0.0.1")
 
 
-@pytest.mark.extended
+@pytest.mark.long
 def test_a_drop_in_is_scaled_while_clients_connect(tmp_path):
     with launched(tmp_path, "--drop-in", "--port", "0", "--replicas", "0", "--fork"):
         port = existing_record(tmp_path).router_port

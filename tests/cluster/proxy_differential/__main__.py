@@ -17,8 +17,6 @@ parser.add_argument("--pause-ms", type=float, default=0, help="before each batch
 parser.add_argument("--no-memcached", action="store_true", help="so that database 0 can be whole")
 parser.add_argument("--routers", type=int, default=1, help="behind the tested ports")
 options = parser.parse_args()
-# These check the order across connections, which only the clients of one router get.
-left_out = ("refill", "messages", "events") if options.routers > 1 else ()
 
 with (
     tempfile.TemporaryDirectory() as directory,
@@ -30,7 +28,7 @@ with (
         kinds = (MOVES, (*MOVES, *BREAKS[:2] * 10, BREAKS[2]), (*MOVES, *BREAKS[:2] * 3, *BREAKS))[seed % 3]
         proxy.explore(seed, steps=300)  # it leaves a random layout for the round
         for playing, changes in ((proxy, CHANGES), (group, ())):
-            for number, scene in enumerate(each for each in SCENES if each not in left_out):
+            for number, scene in enumerate(SCENES):
                 playing.play_scene(scene, 100 * seed + number, changes)
             playing.play_logins(seed)
             for number, name in enumerate(FAMILIES):

@@ -153,6 +153,7 @@ class Endpoints:
     """
 
     is_proxy = True
+    has_several_routers = False
 
     def __init__(self, ports: tuple[int, int, int], members: list[int], peers: Peers) -> None:
         self.port, self.reader_port, self.other_port = ports
@@ -279,6 +280,7 @@ class Arena(Endpoints):
         super().__init__((port, ports["reader"][0], cluster.proxy_port), members, peers)
         self.cluster, self._wires, self._ports = cluster, wires, ports
         self.spread, self._hot_key_ms = {0}, 0
+        self.has_several_routers = bool(own_ports)
 
     def close_clients(self) -> None:
         self.cluster.close()

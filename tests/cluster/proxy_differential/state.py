@@ -63,6 +63,11 @@ class Peer:
                 raise ConnectionError("the router has closed the connection")
             self._data += piece
 
+    def await_frames(self, count: int) -> None:
+        """Returns when so many have arrived, and leaves them unread."""
+        frames = [self.frame() for _ in range(count)]
+        self._data = b"".join([*frames, self._data])
+
     def reply(self, within_s: float = DEADLINE_S):
         while (frame := self.frame(within_s)).startswith(b">") and self.on_push:
             self.on_push(_value(frame))
@@ -156,10 +161,15 @@ class Scenes:
                 pass
             assert int(reader("GET k") or 0) == value or self._setting.read_port != self._arena.port
 
-    def _after(self, client: Peer, lines: list[str], *requests: str) -> tuple[object, bool]:
-        """Sends requests when the router has taken `lines`. Returns the reply, and whether it had to wait."""
+    def _after(self, client: Peer, lines: list[str], reply_count: int, *requests: str) -> tuple[object, bool]:
+        """Sends requests when the router has taken `lines`. Returns the reply, and whether it had to wait.
+
+        Several routers keep no order across connections, so there the client first gets all its replies.
+        """
         begun_s = time.monotonic()
         client.send(*lines)
+        if self._arena.has_several_routers:
+            client.await_frames(reply_count)
         client.reply()  # the others have arrived in one piece with it
         reply = self._other(*requests)
         return reply, time.monotonic() - begun_s < OTHERS_WAIT_S
@@ -178,7 +188,7 @@ class Scenes:
             lines = [f"{kind}SUBSCRIBE {name}" for name in names]
             if turn == 0 or (self._setting.protocol == 3 and chance.random() < 0.5):
                 lines[:0] = ["PING", chance.choice(("SET k 1", "GET k", f"SELECT {self._setting.database}"))]
-            _, is_owed = self._after(client, lines, *way)
+            _, is_owed = self._after(client, lines, len(lines), *way)
             self._other(*(line.replace("hello", "end") for line in way))
             heard = []
             while len(heard) < len(lines) - 1 or (is_owed and heard[-1][-1] != b"end"):
@@ -198,7 +208,7 @@ class Scenes:
         for _ in range(3):
             client, keys, is_disturbed = self._connect(), self._chance.choices(KEYS, k=4), False
             lines = [f"{self._chance.choice(ways)} {self._seed}.unused"]
-            if not self._after(client, lines, f"SET {keys[0]} 1")[1]:
+            if not self._after(client, lines, 2, f"SET {keys[0]} 1")[1]:
                 return
             first = [client.reply(LATE_S)[-1] for _ in range(2)]
             assert keys[0].encode() in first, (self._setting, lines)
