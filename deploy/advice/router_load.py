@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import Final
 
 import trio
@@ -15,8 +16,11 @@ from client.inspection.finding import Finding
 from client.inspection.node_view import NodeView, Views, observe_all
 from client.topology import Address
 from client.units import percent
+from deploy.local.own_ports import router_count
+from deploy.local.plan import ROUTERS_MAX
 from deploy.local.ports import cluster_directory, is_here
-from deploy.machines.member_config import INSTALLED
+from deploy.local.record import ClusterRecord, RecordError, read_record
+from deploy.machines.member_config import CONTAINERS_MACHINE, INSTALLED
 from node.slots.shape_planner import some
 
 BUSY: Final = 0.8  # of one core
@@ -64,8 +68,20 @@ def judge_loads(routers: Sequence[NodeView], loads: Mapping[Address, float]) -> 
 
     how = _how_to_add(busy[0], routers)
     if any(map(_has_room, loads.values())):
-        return [Finding(text, f"Others have room: spread the connections over all routers. For more, {how}")]
+        return [
+            Finding(text, f"Others have room: {_how_to_spread(busy[0], routers, loads)}. For more, {how}")
+        ]
     return [Finding(text, f"To add a router, {how}")]
+
+
+def _how_to_spread(busy: NodeView, routers: Sequence[NodeView], loads: Mapping[Address, float]) -> str:
+    """Clients cannot choose among the routers behind one port."""
+    idle = {
+        (each.address.host, each.client_port) for each in routers if _has_room(loads.get(each.address, 1))
+    }
+    if (busy.address.host, busy.client_port) in idle:
+        return "a connection stays with its router, so let the busiest clients open more connections"
+    return "spread the connections over all routers"
 
 
 def _has_room(load: float) -> bool:
@@ -74,12 +90,30 @@ def _has_room(load: float) -> bool:
 
 def _how_to_add(busy: NodeView, routers: Sequence[NodeView]) -> str:
     """The command for one more router, by what has started this one."""
-    on_machine = sum(each.place.machine == busy.place.machine for each in routers)
-    scale = f"grapevine scale --routers {len(routers) + 1}"
     if busy.number("grapevine_pod"):
         return f"run helm upgrade with --set router.replicaCount={len(routers) + 1}"
+    if busy.info.get("machine") == CONTAINERS_MACHINE:
+        return "move to machines with grapevine setup --routers 2, because containers cannot share a port"
+
+    count = sum(each.address.host == busy.address.host for each in routers)
+    directory = cluster_directory(busy.pid) if is_here(busy.address) else ""
+    if record := _record_in(directory):
+        if record.routers > 1:
+            return f"start a new cache with grapevine up --engine memcached --threads {record.routers + 1}"
+        count = router_count(record)  # with those that are down, and without those started by hand
+    if count >= ROUTERS_MAX:
+        return f"start it on another machine, because {ROUTERS_MAX} can share a port at most"
+
     if busy.info.get("config_file", "").startswith(f"{INSTALLED}/"):
-        return f"run grapevine setup --routers {on_machine + 1}, and install its files on the machines"
-    if is_here(busy.address) and (directory := cluster_directory(busy.pid)):
+        return f"run grapevine setup --routers {count + 1}, and install its files on the machines"
+    scale = f"grapevine scale --routers {count + 1}"
+    if directory:
         return f"run {scale} --dir {shlex.quote(directory)}"
     return f"start another one. For a cluster of grapevine up, run {scale} on its machine"
+
+
+def _record_in(directory: str) -> ClusterRecord | None:
+    try:
+        return read_record(Path(directory)) if directory else None
+    except RecordError:  # it may belong to another user
+        return None

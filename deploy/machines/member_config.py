@@ -17,6 +17,7 @@ from node.config.tiering_parameters import check_tiering
 INSTALLED: Final = "/etc/grapevine"  # where a process finds its files, also in a container
 
 # Parameters that the shared file must not have, and what to use instead.
+CONTAINERS_MACHINE: Final = "host"  # the parameter `machine` of all containers of a Compose file
 _MANAGED: Final = {
     **dict.fromkeys(("requirepass", "masterauth"), "write the password into the file `password`"),
     **dict.fromkeys(
@@ -117,7 +118,7 @@ def member_config(
     if has_own_user:
         own.append(f"masteruser {MEMBER_USER}")
     if member.host == CONTAINERS:  # their addresses would pass for machines
-        own.append("machine host")
+        own.append(f"machine {CONTAINERS_MACHINE}")
     if member.zone:
         own.append(f"zone {member.zone}")
     if first := shared.integer("http-port"):

@@ -20,6 +20,7 @@ from client.topology import Address
 from deploy.advice import router_load
 from deploy.advice.router_load import judge_loads, loads_since
 from deploy.cli import main
+from deploy.local.record import ClusterRecord, write_record
 from tests.cluster.local import running_cluster
 from tests.support.in_process import TIMEOUT_MS
 from tests.support.views import node_views
@@ -27,6 +28,7 @@ from tests.support.waiting import LIMIT_S, wait_until
 
 A, B, C = (Address(f"10.0.0.{number}", 6379) for number in (1, 2, 3))
 POD, SETUP = {"grapevine_pod": "1"}, {"config_file": "/etc/grapevine/router-6379.conf"}
+SIBLINGS, SHARED = [A._replace(port=port) for port in range(6400, 6432)], {"grapevine_shared_port": "6379"}
 
 
 def said(loads, info):
@@ -46,11 +48,26 @@ def said(loads, info):
         ({A: 1.02, B: 0.9}, POD, ["each uses at least 90%", "To add a router", "router.replicaCount=3"]),
         ({A: 1.02, B: 0.6, C: 0.6}, SETUP, ["uses 100%", "To add a router, run grapevine setup --routers 2"]),
         ({A: 0.9, B: 0.1}, POD, [f"the router {A} is", "spread the connections", "replicaCount=3"]),
+        ({A: 0.9}, SETUP | {"machine": "host"}, ["containers cannot share a port"]),
+        ({A: 0.9, B: 0.9}, {}, ["scale --routers 2 on its machine"]),
+        (dict.fromkeys(SIBLINGS[:2], 0.9), SHARED, ["scale --routers 3"]),
+        ({SIBLINGS[0]: 0.9, SIBLINGS[1]: 0.1}, SHARED, ["open more connections"]),
+        (dict.fromkeys(SIBLINGS, 0.9), SHARED, ["on another machine"]),
     ],
 )
 def test_the_remedy_fits_the_cluster(loads, info, parts):
     text = said(loads, info)
     assert [each for each in parts if each not in text] == [], text
+
+
+@pytest.mark.parametrize(
+    ("fields", "remedy"),
+    [({"own_ports": (6400, 6401, 6402)}, "scale --routers 4 --dir"), ({"routers": 2}, "--threads 3")],
+)
+def test_the_number_of_a_local_cluster_is_that_of_its_record(tmp_path, monkeypatch, fields, remedy):
+    write_record(tmp_path, ClusterRecord(2, 0, 7000, 6379, **fields))
+    monkeypatch.setattr(router_load, "cluster_directory", lambda _pid: str(tmp_path))
+    assert remedy in said({Address("127.0.0.1", 6400): 0.9}, {})
 
 
 def test_a_router_below_the_limit_is_no_bottleneck():
