@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Container
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from client.ports import BUS_OFFSET, LOCAL_HOST, claim_port, is_free
+from client.ports import BUS_OFFSET, LOCAL_HOST, can_bind, claim_port, is_free
 from deploy.local.plan import (
     MEMCACHED,
     OWN_PORTS_OFFSET,
     PORT_MAX,
     PlanError,
     check_router_count,
+    last_settings,
     proxy_port_in,
 )
 from deploy.local.ports import PortTaken, has_running_router
@@ -49,22 +51,52 @@ def own_ports_for(record: ClusterRecord, count: int) -> tuple[int, ...]:
     if not record.router_port:
         raise PlanError(f"--routers {count}: the cluster has no router; start it with up --router-port")
     ports = list(record.own_ports[:count])
-    tried = candidate_ports(record.router_port)
-    candidates = iter(tried)
     while len(ports) < count:
-        port = next((each for each in candidates if _take(each, record)), None)
-        if port is None:
-            raise PortTaken(f"--routers {count}: too few ports from {tried.start} on are free")
-        ports.append(port)
+        _check_http_port(record, len(ports))
+        ports.append(_next_port(replace(record, own_ports=tuple(ports))))
     return tuple(ports)
 
 
-def _take(port: int, record: ClusterRecord) -> bool:
-    """Claims the port if it suits, so that no cluster that starts at the same time chooses it too."""
+def _check_http_port(record: ClusterRecord, index: int) -> None:
+    """Raises PortTaken if this new router could not start. It would fail each later `up` too."""
+    first = last_settings(record.settings).get("http-port", "")
+    if not (index and first.isdecimal() and int(first)):
+        return
+    port = int(first) - index
+    if (
+        port < 1
+        or collides(port, record)
+        or not can_bind(port, socket.SOCK_STREAM, record.host or LOCAL_HOST)
+    ):
+        raise PortTaken(
+            f"further routers count their http-port down from {first}, and port {port} is taken: free it, or"
+            " set another http-port"
+        )
+
+
+def _next_port(record: ClusterRecord) -> int:
+    """Claims the port, so that no cluster that starts at the same time chooses it too."""
+    tried = candidate_ports(record.router_port)
+    for port in tried:
+        if _suits(port, record) and (record.host or claim_port(port)):
+            return port
+    raise PortTaken(f"too few ports from {tried.start} on are free for the routers")
+
+
+def _suits(port: int, record: ClusterRecord) -> bool:
     for_clients = {proxy_port_in(record.settings), *(record.endpoints.ports() if record.endpoints else ())}
     if any(collides(each, record) or each in for_clients for each in (port, port + BUS_OFFSET)):
         return False
-    return is_free(port, record.host or LOCAL_HOST) and (bool(record.host) or claim_port(port))
+    return is_free(port, record.host or LOCAL_HOST)
+
+
+def with_free_own_ports(record: ClusterRecord) -> ClusterRecord:
+    """Replaces the own ports that were taken while the routers were stopped. Raises PortTaken."""
+    ports, others = list(record.own_ports), replace(record, own_ports=())
+    for index, port in enumerate(record.own_ports):
+        if not _suits(port, others):
+            ports[index] = _next_port(replace(record, own_ports=tuple(ports)))
+    return replace(record, own_ports=tuple(ports))
 
 
 def with_routers(

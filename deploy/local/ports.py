@@ -9,13 +9,15 @@ from typing import Final
 from client.inspection.node_view import NodeView, observe_all
 from client.ports import BUS_OFFSET, LOCAL_HOST, can_bind, is_free
 from client.topology import Address
-from deploy.local.plan import ClusterPlan, is_beside_bus
+from deploy.local.password import shared_config
+from deploy.local.plan import ENDPOINT_PARAMETERS, PROXY_PORT, ClusterPlan, is_beside_bus
 from deploy.local.processes import PROC, command_line
 from node.slots.shape_planner import some
 
 ROUTER_PORT: Final = 6379
 ROUTER_PORTS_TRIED: Final = 100
 PROBE_TIMEOUT_MS: Final = 1_000  # another program on the port may never reply
+SHARED_PARAMETERS: Final = (PROXY_PORT, "router-primary-port", "router-reader-port")
 
 
 class PortTaken(Exception):
@@ -60,7 +62,7 @@ async def check_ports(plan: ClusterPlan, running: Container[str] = ()) -> None:
             )
     places = [(each.kind, address) for each, address in wanted.items()]
     if plan.own_ports and not has_router:
-        _check_endpoints_free(plan)
+        check_shared_ports(plan)
         places.insert(0, ("router", plan.router_address(plan.router_port)))
     taken = [(kind, address) for kind, address in places if not is_free(address.port, address.host)]
     if not taken:
@@ -93,11 +95,20 @@ def has_running_router(plan: ClusterPlan, running: Container[str]) -> bool:
     return any(each.name in running for each in plan.router_processes())
 
 
-def _check_endpoints_free(plan: ClusterPlan) -> None:
-    """Routers that share their ports would also share them with the routers of another cluster."""
-    for port in filter(None, () if plan.endpoints is None else plan.endpoints.ports()):
-        if not can_bind(port, socket.SOCK_STREAM, plan.host or LOCAL_HOST):
-            raise PortTaken(f"port {port}, an endpoint of the group, is taken by another program")
+def check_shared_ports(plan: ClusterPlan, held: Container[int] = ()) -> None:
+    """Raises PortTaken if a port that the parameters give the routers is taken, or ConfigError.
+
+    Routers that share their ports would silently share them with the routers of another cluster too.
+
+    Args:
+        held: the ports that this cluster's routers have already.
+    """
+    config = shared_config(plan.directory, plan.settings)
+    ports = dict(zip(ENDPOINT_PARAMETERS, plan.endpoints.ports(), strict=True)) if plan.endpoints else {}
+    ports |= {name: config.integer(name) for name in SHARED_PARAMETERS if name in config.given}
+    for name, port in ports.items():
+        if port and port not in held and not can_bind(port, socket.SOCK_STREAM, plan.host or LOCAL_HOST):
+            raise PortTaken(f"port {port} is taken by another program: stop it or set another {name}")
 
 
 def _check_addresses(hosts: Iterable[str]) -> None:

@@ -13,6 +13,7 @@ from __future__ import annotations
 import signal
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -32,6 +33,7 @@ from deploy.local.launcher import RESIZE, log_path
 from deploy.local.own_login import enter_own
 from deploy.local.password import shared_config
 from deploy.local.plan import MEMCACHED, OWN_TO_EACH, PlanError, ProcessPlan, last_settings
+from deploy.local.ports import SHARED_PARAMETERS, PortTaken, check_shared_ports
 from deploy.local.processes import ProcessKey, command_line, is_alive, send_signal
 from deploy.local.proxy_port import refuse_other_layout
 from deploy.local.record import (
@@ -94,13 +96,14 @@ def restart(
         with scaling_alone(directory):
             wanted = _merged(rolling.record.settings, file, settings, reporter)
             shared_config(directory, wanted)  # a wrong value is refused before all waiting
+            trio.run(rolling.refuse_taken_ports, wanted)
             if not accepts(trio.run(rolling.check, wanted)):
                 return 1
             if dry_run:
                 trio.run(partial(rolling.describe, wanted, force=force))
                 return 0
             return trio.run(until_interrupted, partial(rolling.run, wanted, force=force))
-    except (Failed, RecordError, ConfigError, OSError) as error:
+    except (Failed, PortTaken, RecordError, ConfigError, OSError) as error:
         reporter.failed(str(error))
         return 1
 
@@ -167,6 +170,19 @@ class RollingRestart:
             for name, value in last_settings(settings).items()
             if before.get(name) != value or name in self._named
         ]
+
+    async def refuse_taken_ports(self, settings: tuple[str, ...]) -> None:
+        """Raises PortTaken if these settings would make the routers share another program's port."""
+        plan = replace(self._plan, settings=settings)
+        if not plan.own_ports:  # a lone router fails to bind it
+            return
+        before = shared_config(self._directory, self._plan.settings)
+        held = {*(plan.endpoints.ports() if plan.endpoints else ()), *map(before.integer, SHARED_PARAMETERS)}
+        routers = await observe_all(plan.address_of(each.port) for each in plan.router_processes())
+        for view in routers.values():  # after an interruption, some still have earlier settings
+            values = {} if isinstance(view, str) else await own_parameters(view)
+            held.update(int(values.get(name, 0)) for name in SHARED_PARAMETERS)
+        check_shared_ports(plan, held)
 
     async def check(self, settings: Sequence[str]) -> list[Finding]:
         """What these settings would do to the data or the clients."""

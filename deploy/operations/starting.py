@@ -35,9 +35,9 @@ from deploy.local.encryption_key import key_file_in_use, make_encryption_key
 from deploy.local.fork_server import ForkServer
 from deploy.local.launcher import Launcher, StartFailed
 from deploy.local.logs import LOG_BYTES_MAX
-from deploy.local.node_directory import has_data, set_aside
+from deploy.local.node_directory import clear_directory, has_data, set_aside
 from deploy.local.own_login import enter_own
-from deploy.local.own_ports import with_routers
+from deploy.local.own_ports import with_free_own_ports, with_routers
 from deploy.local.password import (
     empty_password_notice,
     make_password,
@@ -253,6 +253,7 @@ class _Start:
             record = with_room_to_spread(record)
         if not has_running_router(record.plan(self._directory), running):
             record = with_proxy_port(record, self._options.settings, is_new=known is None, any_port=any_port)
+            record = with_free_own_ports(record)
         record = with_routers(record, self._options.routers, self._directory, running)
         if known is not None and running:  # running processes keep their TLS setting
             record = replace(record, memcached_tls=known.memcached_tls)
@@ -298,6 +299,13 @@ class _Start:
         if plan.router_port not in (NO_ROUTER, usual) and not follows_from_options:
             self._reporter.note(f"the router gets port {plan.router_port}, because {usual} is taken")
 
+        for before, port in zip(known.own_ports if known else (), plan.own_ports, strict=False):
+            if port != before:
+                self._reporter.note(
+                    f"a router gets the own port {port}, because {before} is taken. If status warns"
+                    f" of it, run grapevine scale --routers {len(plan.own_ports)} --dir {self._directory}"
+                )
+
         usual = plan.proxy_port if known is None else proxy_port_in(known.settings)
         if usual and plan.proxy_port not in (0, usual):
             self._reporter.note(f"plain clients get port {plan.proxy_port} instead of {usual}")
@@ -318,6 +326,8 @@ class _Start:
     def _write_record(self, record: ClusterRecord) -> None:
         if self._failed_start is not None:
             self._forget_failed_start(self._failed_start)
+        if self._known is not None:
+            self._clear_former_routers(self._known.plan(self._directory), record.plan(self._directory))
         if self._running:
             self._reporter.note(_taken_over(self._options, self._running))
 
@@ -327,6 +337,13 @@ class _Start:
             if not self._running:
                 raise cannot_write(self._directory, error) from None
             self._reporter.note(str(cannot_write(self._directory, error)))  # the launcher tries again
+
+    def _clear_former_routers(self, before: ClusterPlan, plan: ClusterPlan) -> None:
+        """A later router at the same port could not join with the state of a forgotten one."""
+        names = {each.name for each in plan.router_processes()}
+        for process in filter(before.is_further_router, before.router_processes()):
+            if process.name not in names:
+                clear_directory(before.process_directory(process))
 
     def _forget_failed_start(self, before: ClusterRecord) -> None:
         """Drops the shape of a cluster that never became ready, and sets aside what it has loaded."""
