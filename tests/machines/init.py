@@ -6,6 +6,8 @@ restrictions, and its processes are root's.
 
 import os
 import re
+import select
+import shutil
 import signal
 import subprocess
 import sys
@@ -50,6 +52,12 @@ def supervise():
         time.sleep(0.5)
 
 
+def stop(pid):
+    with suppress(ProcessLookupError), open(os.pidfd_open(pid)) as ended:
+        os.kill(pid, signal.SIGTERM)
+        select.select([ended], [], [])
+
+
 def systemctl(verb, *words):
     for unit in (f"{each.removesuffix('.service')}.service" for each in words if "@" in each):
         if verb == "enable":
@@ -62,6 +70,13 @@ def systemctl(verb, *words):
         elif verb == "reload":
             assert settings_of(unit)["ExecReload"] == "kill -HUP $MAINPID"
             os.kill(pid, signal.SIGHUP)
+        elif verb == "try-restart":  # `supervise` starts it again
+            stop(pid)
+        elif verb == "disable" and "--now" in words:
+            (ENABLED / unit).unlink()
+            stop(pid)
+        elif verb == "clean" and "--what=state" in words:
+            shutil.rmtree(Path("/var/lib", settings_of(unit)["StateDirectory"]))
         else:
             raise SystemExit(f"the stand-in lacks systemctl {verb}")
 

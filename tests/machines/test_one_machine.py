@@ -119,6 +119,17 @@ def test_scaling(local):
     station.load("check", KEYS)
 
 
+def test_routers(local):
+    up, scale = commands("routers", "Several routers on one machine")
+    with local.station.serving(up, READY):
+        local.fill()
+        assert local.ports("router") == [6400, 6401, 6402, 6403]
+        with local.station.losing_no_write():
+            local.run(scale)
+        assert local.ports("router") == [6400, 6401]
+        local.check_keys()
+
+
 def test_slot_migration(local):
     local.run("grapevine up --detach --fork --shards 2 --set cluster-slot-stats-enabled=yes")
     local.fill()

@@ -153,6 +153,21 @@ def test_three_machines(site):
         cluster.check_keys()
 
 
+def test_routers_come_and_go(site):
+    """The steps of docs/operate/routers.md. A router that was forgotten comes back as a new member."""
+    station, _ = site
+    cluster = created(station)
+    access = "-u rediss://10.0.0.1:6379 --cacert cluster/tls/ca.crt"
+    for count in (2, 1, 2):
+        station.run(f"grapevine setup --routers {count}")
+        for host in ("10.0.0.1", "10.0.0.2", "10.0.0.3"):
+            station.run(f"scp -rq cluster/{host} root@{host}: && ssh root@{host} sh {host}/provision")
+        settle = f"grapevine scale --routers {count} {access}"
+        wait_until(lambda settle=settle: "each machine has" in station.run(settle, check=False), within_s=120)
+        cluster.whole(3, 3 * count)
+    cluster.check_keys()
+
+
 def test_machines_come_and_go(tmp_path, site):
     station, hosts = site
     cluster = created(station)
