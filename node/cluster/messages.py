@@ -10,18 +10,23 @@ member cannot take in time are lost for its subscribers; pub/sub delivers at mos
 The messages of a turn go straight into the sockets at its end. A link's task only connects, and sends what a
 socket has not taken: waking it would cost several times as much as the message.
 
+Behind a proxy, most nodes never have a subscriber of their own. Such a node answers RELAY PROBE with `quiet`,
+and says `listens` at its first SUBSCRIBE. Meanwhile the link keeps the messages of PUBLISH, and drops those
+that a later `quiet` proves unwanted. After `listens` it sends the rest, each behind a RELAY AGE, by which the
+node skips those from before that SUBSCRIBE. So its first subscriber misses nothing, and waits for nobody.
+
 Rejected: relaying by gossip, which repeats messages and needs them to fit into datagrams. Also rejected:
-exchanging subscriptions. That saves messages if there are few subscribers, but a channel's first subscriber
-would miss some.
+exchanging each subscription, which would make every SUBSCRIBE a request to every node.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+import time
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
-from typing import Final, cast
+from typing import Final, NamedTuple, cast
 
 import trio
 
@@ -32,7 +37,7 @@ from gossip.topology import MemberView, Topology
 from node.command_table import command
 from node.config.config import Config
 from node.engine.requests.engine import Engine
-from node.engine.requests.pubsub import announce_handover
+from node.engine.requests.pubsub import QUIET_NOTICE, announce_handover
 from node.engine.sockets.pump import Pump
 from node.engine.sockets.tls import TlsStream
 from node.network.endpoints import member_address
@@ -48,19 +53,31 @@ DIAL_TIMEOUT_S: Final = 2.0
 PAUSE_S: Final = 0.2  # after a link broke
 OLDER_PAUSE_S: Final = 10.0  # after a member refused the login, or turned out not to support RELAY
 ANSWER_BYTES_MAX: Final = 4096
+PROBE_BYTES: Final = 256 << 10  # a link asks again whether its node is quiet, when it keeps this much
+KEPT_BYTES_MAX: Final = 4 << 20  # it has had no answer, so it sends them
+KEPT_OVERHEAD_BYTES: Final = 150  # of the objects that hold one turn's messages
+ROUTERS_WAIT_S: Final = 0.5  # for the channels that routers withhold
 
 _GREETING: Final = b"CLIENT SETNAME grapevine-messages\r\nRELAY\r\n"
 _REFUSED: Final = (b"-NOAUTH", b"-WRONGPASS", b"-NOPERM")
 _NO_REPLIES: Final = b"CLIENT REPLY OFF\r\n"
+_PROBE: Final = encode_command("RELAY", "PROBE")  # a node of 0.9 never answers it
 
 RELAY: Final = command(
     "relay", -1, "admin noscript loading stale",
     group="pubsub", since="7.0.0", internal_flags="members_only",
-    arguments="[delivery=(kind:string channel:string message:string)]",
+    arguments="[delivery=(kind:string [channel:string] [message:string])]",
     complexity="O(N) in the number of subscribers of the channel",
     summary="Delivers a message that was published at another member.",
 )  # fmt: skip
 """For members only: a stand-alone node does not have it."""
+
+
+class _Published(NamedTuple):
+    """The messages of one turn, and the time of its end."""
+
+    relays: bytes
+    at_s: float
 
 
 class MessageLinks:
@@ -79,39 +96,58 @@ class MessageLinks:
         self._pubsub = pump.engine.observer.pubsub
         self._service = service
         self._links: dict[str, _Link] = {}
+        self._linked: tuple[Topology, list[_Link]] | None = None  # a map, and the links to all its nodes
 
     async def run(self) -> None:
         """Relays the messages published on this member, until cancelled."""
         async with trio.open_nursery() as nursery:
             self._pubsub.on_outgoing = partial(self._pass_on, nursery)
+            self._pubsub.withheld.on_asked = partial(nursery.start_soon, self._limit_wait)
             try:
                 await self._watch_topology()
             finally:
                 self._pubsub.on_outgoing = None
+                self._pubsub.withheld.on_asked = self._pubsub.withheld.give_up
+
+    async def _limit_wait(self) -> None:
+        try:
+            await trio.sleep(ROUTERS_WAIT_S)
+        finally:
+            self._pubsub.withheld.give_up()
 
     def _pass_on(self, nursery: trio.Nursery) -> None:
         for_members, for_shard = self._pubsub.take_outgoing()
-        # A removed node still has clients, and relays their messages by its last map.
-        members = self._service.client_topology.members
-        shard_id = self._service.topology.members[self._service.id].shard_id
-        stand_in = self._stand_in()
-        for member in members.values():
-            data = for_members + _for_routers(for_members) if member is stand_in else for_members
-            if for_shard and shard_id and member.shard_id == shard_id:
-                data += for_shard
-            # A router has no subscribers of its own: a proxy subscribes at the nodes.
-            if not data or member.kind != "node" or not member.usable or member.id == self._service.id:
-                continue
-            link = self._links.get(member.id)
-            if link is None:
-                link = self._links[member.id] = _Link(member, self._greeting)
-                nursery.start_soon(link.run)
-            link.send(data)
+        topology = self._service.client_topology  # a removed node still has clients, and uses its last map
+        if for_members:
+            if self._linked is None or self._linked[0] is not topology:
+                self._linked = topology, self._links_to(topology.members.values(), nursery)
+            published = _Published(for_members, time.monotonic())
+            for link in self._linked[1]:
+                link.publish(published)
+            if (stand_in := self._stand_in()) is not None:
+                for link in self._links_to([stand_in], nursery):
+                    link.send(_for_routers(for_members))
+        if for_shard and (shard_id := self._service.topology.members[self._service.id].shard_id):
+            in_shard = (each for each in topology.members.values() if each.shard_id == shard_id)
+            for link in self._links_to(in_shard, nursery):
+                link.send(for_shard)
+
+    def _links_to(self, members: Iterable[MemberView], nursery: trio.Nursery) -> list[_Link]:
+        """The links to the other nodes among them. A router needs none: a proxy subscribes at the nodes."""
+        nodes = [
+            each for each in members if each.kind == "node" and each.usable and each.id != self._service.id
+        ]
+        for member in nodes:
+            if member.id not in self._links:
+                self._links[member.id] = _Link(member, self._greeting)
+                nursery.start_soon(self._links[member.id].run)
+        return [self._links[each.id] for each in nodes]
 
     def _stand_in(self) -> MemberView | None:
         """The node that gives our messages to the routers, if we are removed and they have left us."""
         last = self._service.client_topology
-        if last is self._service.topology or self._pubsub.of_routers.subscription_count:
+        has_routers = self._pubsub.of_routers.subscription_count or self._pubsub.withheld.routers
+        if last is self._service.topology or has_routers:
             return None
         return last.primary_of(last.slot_owner(0))
 
@@ -130,6 +166,7 @@ class MessageLinks:
                 member = topology.members.get(member_id)
                 if member is None or not member.usable or member_address(member) != link.address:
                     self._links.pop(member_id).end()
+                    self._linked = None
             self._pubsub.keep_shard_channels(_served(self._engine, topology, self._service.id))
             topology = await self._service.wait_changed(topology.version)
 
@@ -158,6 +195,37 @@ class _Link:
         self._scope = trio.CancelScope()
         self._dropping = False
         self._idle: MemberConnection | None = None  # the connection, while nothing waits to be sent
+        self._kept: list[_Published] | None = None  # None: the member is not known to be quiet
+        self._kept_bytes = 0
+        self._probed = (0, 0)  # the number and the size of the kept messages from before an open probe
+
+    def publish(self, published: _Published) -> None:
+        """Sends the messages, or keeps them while the member has no subscriber."""
+        if self._kept is None:
+            self.send(published.relays)
+            return
+        self._kept.append(published)
+        self._kept_bytes += len(published.relays) + KEPT_OVERHEAD_BYTES
+        if self._kept_bytes < PROBE_BYTES:
+            return
+        if not any(self._probed):
+            self._probed = len(self._kept), self._kept_bytes
+            self.send(_PROBE)
+        if self._kept_bytes > KEPT_BYTES_MAX:
+            self._send_kept()
+
+    def _on_quiet(self) -> None:
+        (count, size_bytes), self._probed = self._probed, (0, 0)
+        self._kept = (self._kept or [])[count:]
+        self._kept_bytes -= size_bytes
+
+    def _send_kept(self) -> None:
+        """Ends the keeping."""
+        kept, now_s = self._kept, time.monotonic()
+        self._kept, self._kept_bytes, self._probed = None, 0, (0, 0)
+        if kept:
+            aged = (_age(now_s - each.at_s) + each.relays for each in kept)
+            self.send(b"".join(aged) + _age(0))
 
     def send(self, data: bytes) -> None:
         """Sends or queues the data, or drops it if the queue is full."""
@@ -196,6 +264,9 @@ class _Link:
                         str(group.exceptions[0]) or "it is silent",
                     )
                 self._take()
+                if self._kept is not None:  # it may have missed `listens`, so it connects again at once
+                    self._send_kept()
+                    continue
                 await trio.sleep(pause_s)
                 self._take()
 
@@ -233,9 +304,9 @@ class _Link:
             if not answer.endswith(b"+OK\r\n"):
                 log.info("cannot relay messages to %s:%d: its version does not support them", *self.address)
                 return OLDER_PAUSE_S
-            await connection.send(_NO_REPLIES)
+            await connection.send(_NO_REPLIES + _PROBE)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(_wait_closed, connection)
+            nursery.start_soon(self._read_notices, connection)
             while True:
                 await self._woken.wait()
                 data = self._take()
@@ -244,6 +315,17 @@ class _Link:
                     await trio.lowlevel.checkpoint()
                 if not self._waiting:
                     self._idle = connection
+
+    async def _read_notices(self, connection: MemberConnection) -> None:
+        rest = b""
+        while more := await connection.receive():
+            *lines, rest = (rest + more)[-ANSWER_BYTES_MAX:].split(b"\n")
+            for line in lines:
+                if line + b"\n" == QUIET_NOTICE:
+                    self._on_quiet()
+                else:
+                    self._send_kept()
+        raise trio.BrokenResourceError("it closed the link")
 
     def _take(self) -> bytes:
         """Empties the queue and returns its data."""
@@ -255,7 +337,5 @@ class _Link:
         return data
 
 
-async def _wait_closed(connection: MemberConnection) -> None:
-    while await connection.receive():
-        pass
-    raise trio.BrokenResourceError("it closed the link")
+def _age(age_s: float) -> bytes:
+    return encode_command("RELAY", "AGE", int(age_s * 1e6))

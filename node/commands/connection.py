@@ -51,6 +51,8 @@ def hello(session: Session, args: list[bytes]) -> Reply:
 
     HELLO HANDOVER tells a router of a planned failover (node/cluster/relaying_routers.py).
     """
+    if len(args) > 2 and session.name == ROUTER_NAME and args[1] == b"ROUTER":
+        return _from_router(session, args[2:])
     if args[1:] == [b"HANDOVER"] and _has_login(session) and (member := process_of(session).cluster):
         return OK if member.on_handover is None else member.background_jobs.start(session, member.on_handover)
     if args[1:] == [b"ROUTER"] and isinstance(process_of(session).cluster, ClusterNode):
@@ -59,8 +61,6 @@ def hello(session: Session, args: list[bytes]) -> Reply:
     if args[1:] == [b"DATABASES"] and _has_login(session):
         layout = session.engine.database_layout
         return [session.database_number, layout.count, layout.text.encode() if layout.isolated else b""]
-    if len(args) > 2 and session.name == ROUTER_NAME and args[1] == b"ROUTER":
-        return _from_router(session, args[2:])
     return greet(session, args, unauthenticated=False)
 
 
@@ -83,6 +83,8 @@ def _from_router(session: Session, words: list[bytes]) -> Reply:
         the layout that the proxy's clients see unless the cluster has set `spread-databases`.
     SUBSCRIBERS [kind name count [name count ...]]
         for how many clients it subscribes. It first comes without arguments, which prepares the connection.
+    SUBSCRIBERS ON-DEMAND, SUBSCRIBERS COMPLETE
+        the first prepares it too. See engine/requests/withheld_channels.pyx.
     FLUSH-COST
         about how many keys FLUSHDB of database 0 would have to delete one by one.
     EPOCH
@@ -104,6 +106,11 @@ def _from_router(session: Session, words: list[bytes]) -> Reply:
             )
         case [b"SUBSCRIBERS"]:
             session.engine.observer.pubsub.begin_sharing(session)
+        case [b"SUBSCRIBERS", b"ON-DEMAND"]:
+            session.engine.observer.pubsub.begin_sharing(session)
+            return int(_has_login(session) and session.engine.observer.pubsub.withheld.offer(session))
+        case [b"SUBSCRIBERS", b"COMPLETE"]:
+            session.engine.observer.pubsub.withheld.forget(session)
         case [b"SUBSCRIBERS", *rest]:
             session.engine.observer.pubsub.share(session, rest)
         case [b"EPOCH"]:

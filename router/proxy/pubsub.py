@@ -9,6 +9,9 @@ For keyspace events, it is every primary. If a source fails, or a primary has se
 messages may be lost. The proxy then closes the client, as a single server would. Clients such as Celery fetch
 what they missed.
 
+Ordinary channels come and go quickly, so only their source and the nodes that publish are told of them. The
+others ask before their first message (node/engine/requests/withheld_channels.pyx).
+
 Nodes of 0.8 send relayed messages too. While there is one, only the sources have a subscription.
 
 Rejected: subscribing at one node, which saves requests. Messages have no numbers, so a move to another node
@@ -24,13 +27,14 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from client.resp import encode_command
 from gossip.slots import slot_of
-from node.commands.pubsub import SHARD_CHANNELS, SUBSCRIBING, UNSUBSCRIBING
+from node.commands.pubsub import CHANNELS, SHARD_CHANNELS, SUBSCRIBING, UNSUBSCRIBING
 from node.engine.proxy.messages import push_message
 from node.engine.requests.reply import CommandError
+from node.engine.requests.withheld_channels import may_withhold
 from router.proxy.attempts import timed_out
 from router.proxy.key_events import as_of_zero, gets_events, name_at_nodes
 from router.proxy.retries import REFUSALS
-from router.proxy.uplinks import BEGIN_SHARING, Uplink, plain_commands, share_commands
+from router.proxy.uplinks import COMPLETE, Uplink, plain_commands, share_commands
 
 if TYPE_CHECKING:
     from client.topology import Address
@@ -82,6 +86,7 @@ class Change:
     Attributes:
         names: its arguments.
         subscriptions: those that it adds or removes.
+        is_withheld: the nodes that publish nothing are not told of it.
         confirmed: the connections on which it is in force.
         awaited: the nodes that have yet to confirm it. None stands for the owner of a slot that has none.
         held: the messages that must not overtake its reply.
@@ -93,6 +98,7 @@ class Change:
     names: list[bytes]
     begun_ms: int
     subscriptions: list[Subscription] = field(default_factory=list)
+    is_withheld: bool = False
     confirmed: set[Backend | None] = field(default_factory=set)
     awaited: set[Address | None] = field(default_factory=set)
     held: list[bytes] = field(default_factory=list)
@@ -198,18 +204,20 @@ class SharedSubscriptions:
         self._changes[change.client], self.used_ms = change, change.begun_ms
         if change.subscriptions:
             step = 1 if change.adds else -1
-            self._tell_nodes(change.kind, change.subscriptions, step, partial(self._on_reply, change))
+            done = partial(self._on_reply, change)
+            change.is_withheld = not self._tell_nodes(change.kind, change.subscriptions, step, done)
             self._review(change)
         else:
             self._confirm(change)
 
     def _review(self, change: Change) -> None:
         """Finds the nodes that the change waits for, and confirms it if there is none."""
-        primaries = set(self.routes.owners)
         needed = {self.routes.owner(each.slot) for each in change.subscriptions} if change.adds else set()
         change.awaited = needed.difference(self._uplinks)
         for address, uplink in self._uplinks.items():
-            is_useful = address in primaries if uplink.is_in_force else change.adds
+            if change.is_withheld and uplink.withholds and uplink.is_in_force:
+                continue
+            is_useful = address in self.routes.owners if uplink.is_in_force else change.adds
             if uplink.backend not in change.confirmed and (
                 address in needed or (is_useful and not uplink.is_late)
             ):
@@ -295,32 +303,55 @@ class SharedSubscriptions:
 
     def _tell_nodes(
         self, kind: int, subscriptions: list[Subscription], step: int, done: Callable[[Uplink, bytes], None]
-    ) -> None:
-        """Adds `step` to the number of clients of each name."""
+    ) -> bool:
+        """Adds `step` to the number of clients of each name. Returns whether all nodes are told of one."""
         counts, changed = self._counts[kind], {}
         for each in subscriptions:
             counts[each.name] = changed[each.name] = counts.get(each.name, 0) + step
             if not counts[each.name]:
                 del counts[each.name]
         for_all = share_commands(kind, changed) if self.routes.shares_subscriptions else None
+        is_withheld = kind == CHANNELS and all(map(may_withhold, changed))
+        for_quiet = None if is_withheld else share_commands(kind, _never_withheld(kind, changed))
         for uplink in self._uplinks.values():
-            uplink.send(for_all or self._commands_for(uplink, kind, changed), done)
+            if not uplink.withholds:
+                uplink.send(for_all or self._commands_for(uplink, kind, changed), done)
+            elif for_quiet:
+                uplink.send(for_quiet, done)
+        return not is_withheld
 
     def _commands_for(self, uplink: Uplink, kind: int, counts: dict[bytes, int]) -> list[bytes]:
+        if uplink.withholds:
+            return share_commands(kind, _never_withheld(kind, counts))
         if self.routes.shares_subscriptions:
             return share_commands(kind, counts)
         its_names = (name for name in counts if uplink.address in _sources(self.routes, kind, name))
         return plain_commands(kind, {name: counts[name] for name in its_names})
 
-    def on_connected(self, uplink: Uplink, backend: ListeningBackend) -> None:
-        """Gives a new connection all subscriptions."""
+    def on_connected(self, uplink: Uplink, backend: ListeningBackend, commands: list[bytes]) -> None:
+        """Gives a new connection its subscriptions, behind the commands that prepare it."""
         shares = self.routes.shares_subscriptions
         backend.receivers, backend.on_event = self._receivers, self._on_event
         backend.skips_published = not shares and uplink.address != self.routes.owner(0)
-        commands = [BEGIN_SHARING] if shares else []
         for kind in KINDS:
             commands += self._commands_for(uplink, kind, self._counts[kind])
         uplink.send(commands, partial(self._on_subscribed, list(self._changes.values())))
+        if uplink.address == self.routes.owner(0):  # the slot has moved since it connected
+            self.disclose(uplink)
+
+    def disclose(self, uplink: Uplink) -> None:
+        """Tells a node of the channels that were withheld from it, and of each change from now on."""
+        if uplink.withholds:
+            uplink.withholds = False
+            commands = [*share_commands(CHANNELS, self._counts[CHANNELS]), COMPLETE]
+            uplink.send(commands, partial(self._on_disclosed, list(self._changes.values())))
+
+    def _on_disclosed(self, changes: list[Change], uplink: Uplink, error: bytes) -> None:
+        if error:
+            self._on_subscribed(changes, uplink, error)
+            return
+        for change in changes:
+            self._on_reply(change, uplink, b"")
 
     def _on_event(self) -> None:
         if (hot := self.links.pool.hot) is not None:  # the client may read the key next
@@ -335,6 +366,9 @@ class SharedSubscriptions:
         self._close_unserved(uplink.address)
         for change in changes:
             self._on_reply(change, uplink, b"")
+        if uplink.withholds:  # it was not told of the later changes, so they get no reply
+            for change in list(self._changes.values()):
+                self._review(change)
 
     def on_refused(self, uplink: Uplink, error: bytes) -> None:
         """A node does not take a new connection, or its subscriptions."""
@@ -372,6 +406,8 @@ class SharedSubscriptions:
         self._choose_uplinks()
         if (routes.owners, routes.ranges) != (before.owners, before.ranges):
             for uplink in self._uplinks.values():
+                if uplink.address == routes.owner(0):
+                    self.disclose(uplink)
                 uplink.prove(routes)
             for change in list(self._changes.values()):
                 self._review(change)
@@ -429,6 +465,12 @@ def _sources(routes: SlotOwners, kind: int, name: bytes) -> Iterable[Address | N
     if gets_events(kind, name):
         return routes.owners
     return (routes.owner(slot_of(name) if kind == SHARD_CHANNELS else 0),)
+
+
+def _never_withheld(kind: int, counts: dict[bytes, int]) -> dict[bytes, int]:
+    if kind != CHANNELS:
+        return counts
+    return {name: count for name, count in counts.items() if not may_withhold(name)}
 
 
 def _reopen_after_error(uplink: Uplink, error: bytes) -> None:

@@ -13,6 +13,7 @@ from client.resp import encode_bulk, encode_command
 from node.commands.pubsub import SUBSCRIBING, UNSUBSCRIBING
 from node.engine.proxy.messages import ListeningBackend
 from node.engine.requests.pubsub import HANDOVER_NOTICE
+from node.engine.requests.withheld_channels import PUBLISHES_NOTICE
 from router.proxy.attempts import Attempts
 from router.proxy.node_connections import RECONNECT_PAUSES_MS, TOO_LONG, Identity, LoginRefused, SlotOwners
 from router.proxy.tiering_connections import UNUSED
@@ -31,6 +32,8 @@ _SUBSCRIBE: Final = {kind: word.encode() for word, kind in SUBSCRIBING.items()}
 _UNSUBSCRIBE: Final = {kind: word.encode() for word, kind in UNSUBSCRIBING.items()}
 HELLO: Final = encode_command("HELLO")  # every user may send it
 BEGIN_SHARING: Final = encode_command("HELLO", "ROUTER", "SUBSCRIBERS")
+ON_DEMAND: Final = encode_command("HELLO", "ROUTER", "SUBSCRIBERS", "ON-DEMAND")
+COMPLETE: Final = encode_command("HELLO", "ROUTER", "SUBSCRIBERS", "COMPLETE")
 _SHARE: Final = {
     kind: BEGIN_SHARING.removeprefix(b"*3\r\n") + encode_bulk(word) for kind, word in _SUBSCRIBE.items()
 }
@@ -65,6 +68,7 @@ class Uplink:
 
     Attributes:
         is_in_force: the node has taken all earlier subscriptions on the present connection.
+        withholds: the node publishes nothing, and will ask for the ordinary channels before it does.
         is_late: it has let a client wait in vain, so the next ones wait only if they cannot do without it.
         proven_routes: the last slot map after which it has answered. It may owe messages for that one.
     """
@@ -72,13 +76,14 @@ class Uplink:
     def __init__(self, shared: SharedSubscriptions, address: Address) -> None:
         self.address = address
         self.backend: ListeningBackend | None = None
-        self.is_in_force = self.is_late = False
+        self.is_in_force = self.withholds = self.is_late = False
         self.proven_routes = SlotOwners()
         self._shared, self._engine = shared, shared.links.pool.engine
         self._unanswered: deque[_Request] = deque()
         self._waits_since_ms = self._engine.monotonic_now_ms
         self._attempts: Attempts | None = None  # since it was last in force
         self._has_ended = self._has_handed_over = False
+        self._is_offering = False  # it awaits the reply to ON_DEMAND
         shared.start(self._connect)
 
     async def _connect(self) -> None:
@@ -109,17 +114,31 @@ class Uplink:
         self.backend, self._has_handed_over = backend, False
         backend.on_push = self._on_reply
         backend.on_resume = partial(self._on_lost, backend.on_resume)
-        self._shared.on_connected(self, backend)
+        routes = self._shared.routes
+        if routes.shares_subscriptions and self.address != routes.owner(0):
+            self._is_offering, self._waits_since_ms = True, self._engine.monotonic_now_ms
+            backend.on_push = partial(self._on_offer_answered, backend)
+            backend.say(ON_DEMAND)
+        else:
+            self._shared.on_connected(self, backend, [BEGIN_SHARING] * routes.shares_subscriptions)
+
+    def _on_offer_answered(self, backend: ListeningBackend, reply: bytes) -> None:
+        if reply.startswith(b">"):
+            return
+        backend.on_push, self._is_offering = self._on_reply, False
+        self.withholds = reply == b":1\r\n"
+        is_unknown = reply.startswith(b"-")  # to a node of 0.9
+        self._shared.on_connected(self, backend, [BEGIN_SHARING] * is_unknown)
 
     def send(self, commands: list[bytes], done: Callable[[Uplink, bytes], None]) -> None:
         """Calls `done` with the first error, or with nothing, unless there is no connection or it breaks."""
-        if self.backend is None:
+        if self.backend is None or self._is_offering:
             return
         if not self._unanswered:
             self._waits_since_ms = self._engine.monotonic_now_ms
         if self._shared.routes.shares_subscriptions:
-            self._unanswered.append(_Request(len(commands), done))
-            self.backend.say(b"".join(commands))
+            self._unanswered.append(_Request(len(commands) or 1, done))
+            self.backend.say(b"".join(commands) or HELLO)
         else:  # a plain command has a reply only if it fails
             self._unanswered.append(_Request(1, done))
             self.backend.say(b"".join(commands) + HELLO)
@@ -127,6 +146,8 @@ class Uplink:
     def _on_reply(self, reply: bytes) -> None:
         if reply.startswith(b">") or not self._unanswered:  # a node that closes says why
             self._has_handed_over |= reply == HANDOVER_NOTICE
+            if reply == PUBLISHES_NOTICE:
+                self._shared.disclose(self)
             return
         request = self._unanswered[0]
         if reply.startswith(b"-"):
@@ -148,11 +169,12 @@ class Uplink:
 
         if self.address in routes.owners and self.address not in self.proven_routes.owners:
             self._has_handed_over = False
-        self.send([HELLO] if routes.shares_subscriptions else [], note)  # `send` adds one for older nodes
+        self.send([], note)
 
     def tick(self, now_ms: int, timeout_ms: int, *, is_primary: bool) -> None:
         """Notes a silent node. A primary keeps its connection, because it may only be paused."""
-        silent_ms = now_ms - self._waits_since_ms if self._unanswered or self.backend is None else 0
+        waits = self._unanswered or self._is_offering or self.backend is None
+        silent_ms = now_ms - self._waits_since_ms if waits else 0
         # Clients that went on without a primary's new connection would be closed as soon as it is in force.
         self.is_late |= silent_ms > (HICCUP_MS if is_primary and not self.is_in_force else LATE_MS)
         if (silent_ms > timeout_ms and not is_primary) or len(self._unanswered) > UNANSWERED_MAX:
@@ -172,6 +194,7 @@ class Uplink:
         if also is not None:
             also(session)
         was_in_force, self.is_in_force, self.backend = self.is_in_force, False, None
+        self.withholds = self._is_offering = False
         self._unanswered.clear()
         if was_in_force:
             self._attempts, self._waits_since_ms = None, self._engine.monotonic_now_ms

@@ -2,13 +2,17 @@
 
 from libc.stdint cimport int64_t
 
-from node.engine.memory.span cimport span_is
+from node.engine.memory.span cimport span_bytes, span_is
 from node.engine.structures.effects cimport NOBODY_READS, READER_FEEDS, READER_SYNCS
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.listeners cimport Listeners
 from node.engine.requests.pubsub cimport PubSub, repeats_primary
 from node.engine.requests.registry cimport Registry
 from node.engine.requests.session cimport Session
+
+from time import monotonic
+
+cdef str SKIPS_NOTE = "skips relayed"  # in Session.notes of a member's link: its messages are older than the first subscription
 
 
 # Forwards the message to other nodes' subscribers: to the cluster's members, or on a stand-alone node to its replicas.
@@ -29,15 +33,24 @@ cdef int _pass_on(Session s, PubSub pubsub, bint in_shard) except -1:
     return 0
 
 
+cdef inline bint _begins_here(Session s) noexcept:
+    return not (s.apply_stream and repeats_primary(s.engine))
+
+
 cdef inline bint _routers_listen(Session s, PubSub pubsub) noexcept:
-    return pubsub.of_routers.subscription_count > 0 and not (s.apply_stream and repeats_primary(s.engine))
+    return pubsub.of_routers.subscription_count > 0 and _begins_here(s)
+
+
+cdef int64_t _publish_to_routers(Session s, PubSub pubsub, int first) except -1:
+    if s.engine.cluster and pubsub.withheld.routers and _begins_here(s):
+        pubsub.withheld.send_unasked(s, span_bytes(s.argv[first]), span_bytes(s.argv[first + 1]))
+    return pubsub.of_routers.publish(s.argv[first], s.argv[first + 1]) if _routers_listen(s, pubsub) else 0
 
 
 cdef int _publish(Session s) except -1:
     cdef PubSub pubsub = (<Listeners> s.engine.observer).pubsub
     cdef int64_t count = pubsub.publish(s.argv[1], s.argv[2])
-    if _routers_listen(s, pubsub):
-        count += pubsub.of_routers.publish(s.argv[1], s.argv[2])
+    count += _publish_to_routers(s, pubsub, 1)
     _pass_on(s, pubsub, False)
     return s.reply_int64(count)
 
@@ -51,18 +64,35 @@ cdef int _spublish(Session s) except -1:
     return s.reply_int64(count)
 
 
+# RELAY AGE: the next messages were published at least so many microseconds ago.
+cdef int _note_age(Session s, PubSub pubsub) except -1:
+    cdef int64_t age_us = 0
+    if not s.int64_at(2, &age_us):
+        return 0
+    if s.notes is None:
+        s.notes = {}
+    s.notes[SKIPS_NOTE] = monotonic() - age_us / 1e6 < pubsub.first_subscribed_s
+    return s.reply_ok()
+
+
 cdef int _relay(Session s) except -1:
     cdef PubSub pubsub = (<Listeners> s.engine.observer).pubsub
     if s.argc == 1:  # a probe for whether this node supports RELAY
         return s.reply_ok()
+    if s.argc == 2 and span_is(s.argv[1], "PROBE"):
+        pubsub.answer_probe(s)
+        return s.reply_ok()
+    if s.argc == 3 and span_is(s.argv[1], "AGE"):
+        return _note_age(s, pubsub)
     if s.argc != 4:
         return s.reply_syntax_error()
     if span_is(s.argv[1], "PUBLISH"):
-        return s.reply_int64(pubsub.publish(s.argv[2], s.argv[3]))
+        skips = s.notes is not None and s.notes.get(SKIPS_NOTE)
+        return s.reply_int64(0 if skips else pubsub.publish(s.argv[2], s.argv[3]))
     if span_is(s.argv[1], "SPUBLISH"):
         return s.reply_int64(pubsub.publish_in_shard(s.argv[2], s.argv[3]))
     if span_is(s.argv[1], "ROUTERS"):  # from a removed node, where no router listens
-        return s.reply_int64(pubsub.of_routers.publish(s.argv[2], s.argv[3]))
+        return s.reply_int64(_publish_to_routers(s, pubsub, 2))
     return s.reply_syntax_error()
 
 

@@ -42,6 +42,9 @@ cdef class PubSub:
     cdef Buf message  # owned; the message being sent
     cdef Buf for_members  # owned; messages to relay to all other members of the cluster
     cdef Buf for_shard  # owned; messages to relay within our shard
+    cdef readonly object withheld  # its WithheldChannels; None within `of_routers`
+    cdef readonly double first_subscribed_s  # when this node got its first own subscriber, on time.monotonic; 0: never
+    cdef list relayers  # the links of other members that keep their messages until then
     cdef public object on_outgoing  # callable(), called after a turn that has filled `take_outgoing`; None: nothing is relayed
 
     # Sends to clients of this process; returns how many got it.

@@ -7,7 +7,8 @@ A message is encoded once and copied into each receiver's output (`Session.push`
 Messages for other members are buffered once, as RELAY commands, until the links (node/cluster/messages.py) take them.
 
 A proxy subscribes once for all its clients, at every node (router/proxy/pubsub.py). These *shared* subscriptions have a table of
-their own, which gets only what begins at this node: no relayed message, and no event of a replica.
+their own, which gets only what begins at this node: no relayed message, and no event of a replica. A node that publishes nothing
+need not know the channels (withheld_channels.pyx).
 
 Source: https://redis.io/docs/latest/develop/interact/pubsub/
 """
@@ -25,8 +26,11 @@ from node.engine.requests.replies cimport REPLIES_ON
 from node.engine.requests.resp cimport resp_bulk, resp_prefixed
 from node.engine.requests.session cimport Session
 
+from time import monotonic
+
 from node.engine.requests.authorization import forbids_like
 from node.engine.requests.reply import CommandError
+from node.engine.requests.withheld_channels import WithheldChannels
 
 cdef enum:
     MATCH_STEPS_MAX = 4000000  # for one message without checkpoints: about 10 ms
@@ -39,6 +43,9 @@ cdef enum:
 
 BY_WORD = {"channels": CHANNELS, "patterns": PATTERNS, "shard channels": SHARD_CHANNELS}
 HANDOVER_NOTICE = b">1\r\n+handed over\r\n"
+# What a node tells the links of other members (node/cluster/messages.py).
+QUIET_NOTICE = b"+quiet\r\n"
+LISTENS_NOTICE = b"+listens\r\n"
 
 cdef str SLOW_PATTERN = "a pattern of PSUBSCRIBE takes too long to match a keyspace notification: use a simpler one"
 cdef str MIXED = "ERR a connection has either its own subscriptions, or shared ones after HELLO ROUTER SUBSCRIBERS"
@@ -150,6 +157,15 @@ cdef dict _client_counts(list words):
     return counts
 
 
+cdef int _begin_listening(PubSub pubsub) except -1:
+    cdef Session link
+    pubsub.first_subscribed_s = monotonic()
+    for link in pubsub.relayers:
+        link.push(_span(LISTENS_NOTICE))
+    pubsub.relayers = []
+    return 0
+
+
 def reports_shared(Engine engine not None, int kind, bytes name not None):
     """Whether PUBSUB shows this shared subscription here. All nodes have it, and a sum over them must count it once."""
     cdef int slot = <int> slot_of_span(_span(name)) if kind == SHARD_CHANNELS else 0
@@ -160,6 +176,8 @@ cdef class PubSub:
     def __cinit__(self, PubSub of_routers=None):
         self.receivers = ({}, {}, {})
         self.of_routers = of_routers
+        self.withheld = None if of_routers is None else WithheldChannels()
+        self.relayers = []
 
     def __dealloc__(self):
         buf_free(&self.message)
@@ -181,6 +199,8 @@ cdef class PubSub:
         self._check_room(len(names))
         if own is None:
             session.subscriptions = own = Subscriptions()
+        if not self.first_subscribed_s:
+            _begin_listening(self)
         for name in names:
             self._add(session, kind, name, 1)
             self._confirm(session, BEGUN[kind], name, own.count(kind), True)
@@ -255,6 +275,8 @@ cdef class PubSub:
                 for name in list(own.names[kind]):
                     (self.of_routers if own.are_shared else self)._remove(session, kind, name)
             session.subscriptions = None
+            if own.are_shared:
+                self.withheld.forget(session)
         return 0
 
     cdef int _check_room(self, Py_ssize_t count) except -1:
@@ -384,6 +406,12 @@ cdef class PubSub:
         resp_bulk(out, payload)
         return 0
 
+    def answer_probe(self, Session link not None):
+        """Tells a member's link if no client has ever subscribed here. It then also learns of the first one that does."""
+        if not self.first_subscribed_s:
+            self.relayers = [link, *[each for each in self.relayers if each is not link and each.fd >= 0]]
+            link.push(_span(QUIET_NOTICE))
+
     def take_outgoing(self):
         """Returns and clears the encoded RELAY commands, as (for all other members, for our shard)."""
         return _take(&self.for_members), _take(&self.for_shard)
@@ -394,6 +422,10 @@ cdef class PubSub:
         """Returns the subscribed names of this kind, filtered by `pattern` if it is given."""
         names = list(self.receivers[kind])
         return names if pattern is None else [name for name in names if glob_matches_long(_span(pattern), _span(name))]
+
+    def has_receiver(self, int kind, bytes name not None, Session session):
+        """Whether this connection subscribes to the name."""
+        return session in self.receivers[kind].get(name, ())
 
     def receiver_count(self, int kind, bytes name not None):
         """The number of clients subscribed to this name."""
