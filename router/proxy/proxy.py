@@ -352,7 +352,7 @@ class Proxy:
         elif name in CHANGES:
             self.states.changes.begin(client, hears_writes=any(word.lower() == b"bcast" for word in words))
             self._begin_task(self._change_state, client, name, words)
-        else:
+        elif RULES[name] != "cursor" or not slot_commands.try_scan(client, self.states.of(client), words):
             self._begin_task(self._answer, client, name, words)
 
     def _note_crossslot(self, client: Client, name: str) -> None:

@@ -5,8 +5,9 @@ Each function returns the encoded reply, and raises CommandError or Broken.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
-from typing import Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from client.resp import encode_array, encode_bulk, encode_command
 from gossip.slots import SLOT_COUNT, slot_of
@@ -21,6 +22,10 @@ from router.proxy.request import Request, run_here
 from router.proxy.retries import Retries
 from router.proxy.scratch import count_distinct
 from router.proxy.split import split
+
+if TYPE_CHECKING:
+    from node.engine.proxy.forwarding import Client
+    from router.proxy.node_connections import NodeConnections
 
 # In SCAN's cursor (node/engine/commands/scan.pyx).
 AT_TARGET: Final = 1 << 52  # the slot moves key by key, and its owner sends this cursor on with ASK
@@ -39,23 +44,54 @@ async def ask_named_slot(retries: Retries, request: Request) -> bytes:
     return await retries.ask(links, int(words[2]), encode_command(*words))
 
 
+class _ScanStep(NamedTuple):
+    """One SCAN: where it goes, what the node gets, and what turns the node's reply into the client's."""
+
+    slot: int
+    request: bytes
+    convert: Callable[[bytes], bytes]
+
+
+def try_scan(client: Client, links: NodeConnections, words: list[bytes]) -> bool:
+    """Sends a SCAN without a task, which would cost several times as much. If not, `scan` must do it."""
+    step = None if links.identity.owner else _scan_step(links, words)
+    if step is None:
+        return False
+    backend = links.pool.bypass(step.slot) or links.pool.backend(step.slot)
+    return backend is not None and client.attempt_read(backend, words, step.request, step.convert)
+
+
 async def scan(retries: Retries, request: Request) -> bytes:
     """One SCAN, at the owner of the cursor's slot. Raises CommandError for an invalid cursor."""
-    links, (name, cursor, *options) = request.links, request.words
-    if scan_slot(cursor) is not None and int(cursor) & IN_WHOLE:
+    first, step = request.client.take_attempt(), _scan_step(request.links, request.words)
+    if step is None:
+        raise CommandError("ERR invalid cursor")
+    tried, since_ms = ([], 0) if first is None else (first.replies, first.sent_ms)
+    reply = await retries.ask(request.links, step.slot, step.request, since_ms=since_ms, tried=tried)
+    return step.convert(reply)
+
+
+def _scan_step(links: NodeConnections, words: list[bytes]) -> _ScanStep | None:
+    name, cursor, *options = words
+    identity, slot = links.identity, scan_slot(cursor)
+    if slot is not None and int(cursor) & IN_WHOLE:
         # If the database has been spread since, the keys that are still due lie in all slots.
-        cursor = b"%d" % (int(cursor) - IN_WHOLE if links.identity.whole else 0)
+        cursor, slot = (b"%d" % (int(cursor) - IN_WHOLE), slot) if identity.whole else (b"0", 0)
 
     # With the sign, a node refuses a slot that has left it, and `ask` finds the new owner.
     signed = encode_command(name, b"+" + cursor if cursor.isdigit() else cursor, *options)
-    if links.identity.whole:
-        return _marked_as_whole(await retries.ask(links, home_of(links.identity.database), signed))
-    slot = scan_slot(cursor)
+    if identity.whole:
+        return _ScanStep(home_of(identity.database), signed, _marked_as_whole)
     if slot is None:
-        raise CommandError("ERR invalid cursor")
-    reply = await retries.ask(links, slot, signed)
-    ends = (last for first, last, _ in links.routes.ranges if first <= slot <= last)
-    return scanned(reply, slot if int(cursor) & AT_TARGET else next(ends, slot))
+        return None
+    return _ScanStep(slot, signed, partial(_scanned_from, links, slot, bool(int(cursor) & AT_TARGET)))
+
+
+def _scanned_from(links: NodeConnections, slot: int, is_at_target: bool, reply: bytes) -> bytes:
+    for first, last, _ in () if is_at_target else links.routes.ranges:
+        if first <= slot <= last:
+            return scanned(reply, last)
+    return scanned(reply, slot)
 
 
 def _marked_as_whole(reply: bytes) -> bytes:

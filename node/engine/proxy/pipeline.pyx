@@ -107,6 +107,14 @@ cdef class FirstAttempt:
         raise NotImplementedError
 
 
+cdef class ReadAttempt(FirstAttempt):
+    cdef object convert
+
+    cdef bint concludes(self, Pipeline client) except -1:
+        self.replies[0] = self.convert(self.replies[0])
+        return True
+
+
 cdef class Pipeline(Requester):
     def __del__(self):  # not in __dealloc__, where the keyspace may already be freed
         cdef uint64_t number
@@ -309,12 +317,31 @@ cdef class Pipeline(Requester):
             return 0
         if not attempt.has_failed and attempt.concludes(self):
             self.attempt = None
-            self.finish(reply)
+            self.finish(attempt.replies.pop())
             return 0
         if self.is_corked:
             self._speak()
         self.pool.on_failed_attempt(self, self.command.name, attempt.words)
         return 0
+
+    def attempt_read(self, Backend backend not None, list words not None, bytes request not None, convert):
+        """Makes the first attempt of a read that Python has prepared, which saves a task. Returns False if there is no room for it.
+
+        Args:
+            words: the client's command.
+            convert: callable(reply) that returns the client's reply. It gets no error.
+        """
+        cdef ReadAttempt attempt
+        if backend.is_full():
+            return False
+        attempt = ReadAttempt(backend, words, False)
+        attempt.convert = convert
+        buf_append(&self.kept, PyBytes_AS_STRING(request), PyBytes_GET_SIZE(request))
+        try:
+            self._attempt(attempt, 1)
+        finally:
+            self._forget_answered()
+        return True
 
     def take_attempt(self):
         """Returns the command's failed first attempt, or None. The caller now answers for the connection that it borrowed."""
