@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import lru_cache
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from node.config.config import StartError
@@ -50,10 +51,14 @@ def stored_count(config: Config) -> int:
 def layout_of(config: Config, text: str | None = None) -> DatabaseLayout:
     """The layout of a cluster's member, with this value of the setting; None: with the present one."""
     text = config.text(SETTING) if text is None else text
+    return _layout(text, config.integer("databases"), config.integer("cluster-databases"))
+
+
+@lru_cache(maxsize=4)  # each INFO asks for it
+def _layout(text: str, count: int, spread: int) -> DatabaseLayout:
     if text:
-        return DatabaseLayout.parse(config.integer("databases"), text)
-    spread = config.integer("cluster-databases")
-    return DatabaseLayout(max(spread, config.integer("databases")), frozenset(range(spread)))
+        return DatabaseLayout.parse(count, text)
+    return DatabaseLayout(max(spread, count), frozenset(range(spread)))
 
 
 def memcached_conflict(config: Config, layout: DatabaseLayout) -> str:

@@ -6,6 +6,7 @@ With `masteruser grapevine-member` the members have a user of their own. Each me
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 
 from client.login import MEMBER_USER
@@ -44,5 +45,6 @@ def login_problem(login: Login, account: Account | None, commands: tuple[str, ..
     return ""
 
 
+@lru_cache(maxsize=1)  # each INFO checks the login
 def _digest(login: Login) -> str:
     return password_digest(login.password.encode(errors="surrogateescape"))
