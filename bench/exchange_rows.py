@@ -106,6 +106,12 @@ EXCHANGES: Final = {
         ),
         clients=1,
     ),
+    "scan": Exchange(
+        "SCAN COUNT 100",
+        (Step("SCAN 0 COUNT 100", "*2"),),
+        SPREAD,
+        prepare=(Step("MSET " + " ".join(f"scanned:#:{number} v" for number in range(1_250)), "+OK"),),
+    ),
     "select": Exchange("SELECT; GET", (_SELECT, _GET), prepare=(_SET,)),
     "connect": Exchange(
         "connect; AUTH; SELECT; GET; close",

@@ -25,9 +25,11 @@ from bench.harness.servers import OTHER_INSTALLATION, Kind, newest_kinds, runnin
 from chaos.launching import ServerFailed, grapevine, launched
 from client.ports import free_ports
 from client.resp import encode_command
+from deploy.local.record import ClusterRecord
 
 TITLES: Final = {name: row.title for rows in (EXCHANGES, JOB_QUEUES) for name, row in rows.items()}
 SHARDS: Final = 3
+ROUTER_PORTS: Final = 5  # left free for the routers of one cluster
 ROUNDS: Final = 20
 EXCHANGES_PER_TURN: Final = 400
 JOBS_PER_TURN: Final = 48
@@ -113,7 +115,8 @@ class _Clients:
 
 
 @contextmanager
-def _exchanging(exchange: Exchange, port: int) -> Iterator[Load]:
+def exchanging(exchange: Exchange, port: int) -> Iterator[Load]:
+    """The clients of an exchange at this port, as a load."""
     clients = _Clients(exchange, port)
     try:
         clients.prepare()
@@ -125,23 +128,41 @@ def _exchanging(exchange: Exchange, port: int) -> Iterator[Load]:
 def _load(name: str, port: int) -> AbstractContextManager[Load]:
     if name in JOB_QUEUES:
         return JOB_QUEUES[name].working(f"redis://:{PASSWORD}@127.0.0.1:{port}/{WHOLE}")
-    return _exchanging(EXCHANGES[name], port)
+    return exchanging(EXCHANGES[name], port)
+
+
+@contextmanager
+def launched_behind_proxy(
+    directory: Path, shards: int, *options: str, program: str | None = None
+) -> Iterator[tuple[int, ClusterRecord]]:
+    """A cluster with a password and without replicas: its proxy's port, and its record.
+
+    Args:
+        options: further ones of `grapevine up`.
+        program: the `grapevine` command of another installation.
+    """
+    node, *ports, proxy = free_ports(shards + ROUTER_PORTS + 1)
+    words = ["--port", str(node), "--router-port", str(ports[-ROUTER_PORTS])]
+    words += ["--shards", str(shards), "--replicas", "0", *options]
+    words += ["--set", f"router-proxy-port={proxy}", "--set", f"requirepass={PASSWORD}"]
+    with launched(directory, words, partial(grapevine, program=program)) as record:
+        yield proxy, record
+
+
+def pids_of(record: ClusterRecord, kind: str) -> list[int]:
+    """The process ids of a cluster's nodes or routers."""
+    return [each.key.pid for each in record.started if each.kind == kind]
 
 
 @contextmanager
 def _cluster(directory: Path, program: str | None = None) -> Iterator[Endpoint]:
-    node, *_, router, proxy = free_ports(SHARDS + 2)
-    words = ["--port", str(node), "--router-port", str(router)]
-    words += ["--shards", str(SHARDS), "--replicas", "0"]
-    words += ["--set", f"router-proxy-port={proxy}", "--set", f"requirepass={PASSWORD}"]
-    with launched(directory, words, partial(grapevine, program=program)) as record:
-        pids = {each.name: each.key.pid for each in record.started}
-        node_pids = [pid for name, pid in pids.items() if name.startswith("node-")]
-        yield Endpoint(proxy, pids[f"router-{router}"], node_pids)
+    with launched_behind_proxy(directory, SHARDS, program=program) as (port, record):
+        yield Endpoint(port, pids_of(record, "router")[0], pids_of(record, "node"))
 
 
 @contextmanager
-def _lone_redis(kind: Kind, directory: Path) -> Iterator[Endpoint]:
+def lone_redis(kind: Kind, directory: Path) -> Iterator[Endpoint]:
+    """One Redis with the password."""
     with running(kind, directory) as server:
         with Client(server.port) as client:
             client.ask([encode_command("CONFIG", "SET", "requirepass", PASSWORD)])
@@ -159,18 +180,24 @@ def _turn(endpoint: Endpoint, load: Load, count: int) -> Turn:
     return Turn(*(each_ns / 1000 / count for each_ns in (front_ns, nodes_ns, elapsed_ns)))
 
 
-def _take_turns(name: str, endpoints: dict[str, Endpoint], rounds: int) -> dict[str, list[Turn]]:
-    count = JOBS_PER_TURN if name in JOB_QUEUES else EXCHANGES_PER_TURN
+def take_turns(
+    load_at: Callable[[int], AbstractContextManager[Load]],
+    count: int,
+    endpoints: dict[str, Endpoint],
+    rounds: int,
+) -> dict[str, list[Turn]]:
+    """Each endpoint's turns, of `count` exchanges of the load that `load_at` makes for its port."""
     with ExitStack() as stack:
         turns = {}
         for server, endpoint in endpoints.items():
-            load = stack.enter_context(_load(name, endpoint.port))
+            load = stack.enter_context(load_at(endpoint.port))
             load(count)  # opens the connections that steady work keeps
             turns[server] = partial(_turn, endpoint, load, count)
-        return alternate(turns, lambda turn: turn.front_us, rounds)
+        return alternate(turns, lambda turn: turn.front_us + turn.nodes_us, rounds)
 
 
-def _figures(ours: Sequence[Turn], redis: Sequence[Turn]) -> dict[str, Any]:
+def figures_of(ours: Sequence[Turn], redis: Sequence[Turn]) -> dict[str, Any]:
+    """One row of the result file."""
     redis_us = [turn.front_us for turn in redis]
     costs_us = {
         "router": [turn.front_us for turn in ours],
@@ -195,6 +222,14 @@ def compared_kinds() -> list[Kind]:
     return [kind for kind in newest_kinds() if kind.name != "valkey"]
 
 
+def newest_redis() -> Kind:
+    """The Redis of `compared_kinds`. Raises ServerFailed if none is installed."""
+    redis = compared_kinds()[-1]
+    if redis.ours:
+        raise ServerFailed("redis-server is not installed (Debian, Ubuntu: apt-get install redis-server)")
+    return redis
+
+
 def measure(names: Sequence[str], directory: Path, rounds: int, also: str | None = None) -> dict[str, object]:
     """Measures and prints these rows of TITLES, and returns their figures by name.
 
@@ -204,14 +239,12 @@ def measure(names: Sequence[str], directory: Path, rounds: int, also: str | None
     Raises:
         CommandRefused, LoadFailed, ServerFailed: Redis is missing, or a server or a load has failed.
     """
-    redis = compared_kinds()[-1]
-    if redis.ours:
-        raise ServerFailed("redis-server is not installed (Debian, Ubuntu: apt-get install redis-server)")
+    redis = newest_redis()
     rows: dict[str, object] = {}
     with ExitStack() as stack:
         endpoints = {
             OURS: stack.enter_context(_cluster(directory / OURS)),
-            "redis": stack.enter_context(_lone_redis(redis, directory / "redis")),
+            "redis": stack.enter_context(lone_redis(redis, directory / "redis")),
         }
         if also is not None:
             endpoints[OTHER_INSTALLATION] = stack.enter_context(_cluster(directory / "other", also))
@@ -221,11 +254,12 @@ def measure(names: Sequence[str], directory: Path, rounds: int, also: str | None
             if name in JOB_QUEUES and not JOB_QUEUES[name].is_installed():
                 print(f"{name:14}not measured: {JOB_QUEUES[name].remedy}")
                 continue
-            turns = _take_turns(name, endpoints, rounds)
-            rows[name] = figures = _figures(turns[OURS], turns["redis"])
+            count = JOBS_PER_TURN if name in JOB_QUEUES else EXCHANGES_PER_TURN
+            turns = take_turns(partial(_load, name), count, endpoints, rounds)
+            rows[name] = figures = figures_of(turns[OURS], turns["redis"])
             print(_line(name, figures), flush=True)
             if also is not None:
-                print(_line("  the other", _figures(turns[OTHER_INSTALLATION], turns["redis"])))
+                print(_line("  the other", figures_of(turns[OTHER_INSTALLATION], turns["redis"])))
     return rows
 
 

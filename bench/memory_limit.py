@@ -9,7 +9,6 @@ The second makes cgroups below its own, for its servers only, and removes them.
 from __future__ import annotations
 
 import argparse
-import os
 import random
 import socket
 import sys
@@ -23,6 +22,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from bench.harness.cgroups import own_cgroup
 from bench.harness.client import Client
 from bench.harness.servers import Kind, Server, grapevine_kind, redis_kind, running
 from client.resp import encode_command
@@ -115,18 +115,6 @@ def stalled(kind: Kind, directory: Path, stall: str, maxmemory: int) -> tuple[fl
         STALLS[stall](stack, server.port, 40, maxmemory * 6 // 100)
         evicted = int(admin.info("stats")["evicted_clients"])
         return (status_bytes(server, "VmHWM") - empty_bytes) / maxmemory, evicted
-
-
-def own_cgroup() -> Path | None:
-    """This process's memory cgroup, if cgroups with a limit can be made below it."""
-    for line in Path("/proc/self/cgroup").read_text().splitlines():
-        _, controllers, path = line.split(":", 2)
-        directory = Path("/sys/fs/cgroup", controllers, path.lstrip("/"))
-        delegated = directory / "cgroup.subtree_control"
-        controls = controllers == "memory" or (delegated.exists() and "memory" in delegated.read_text())
-        if controls and os.access(directory, os.W_OK):
-            return directory
-    return None
 
 
 @contextmanager

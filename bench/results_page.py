@@ -13,7 +13,7 @@ from pathlib import Path
 from statistics import mean
 from typing import Any, Final
 
-from bench import exchange_tables, rate_limits, readme_table, shape_tables
+from bench import cores, exchange_tables, rate_limits, readme_table, shape_tables
 from bench.harness import plots
 from bench.harness.markdown import table
 from bench.harness.paired import Ratio
@@ -97,6 +97,10 @@ def shapes_part(data: Data) -> Part:
 
 def rate_limits_part(data: Data) -> Part:
     return rate_limits.page_lines(data), {}
+
+
+def cores_part(data: Data) -> Part:
+    return cores.page_lines(data), {}
 
 
 def exchanges_part(data: Data) -> Part:
@@ -444,6 +448,7 @@ PARTS: Final[Sequence[tuple[str, str, Callable[[Data], Part]]]] = (
     ("compare", "GET and SET", compare_part),
     ("shapes", "CPU time beside Redis and Valkey", shapes_part),
     ("exchanges", "Applications through the proxy", exchanges_part),
+    ("cores", "Several routers, and the cost of the hop", cores_part),
     ("rate_limits", "A flood under a rate limit", rate_limits_part),
     ("commands", "redis-benchmark's default list", commands_part),
     ("scripts", "Scripts and functions", scripts_part),

@@ -10,6 +10,7 @@ from typing import Final
 from bench import (
     commands,
     compare,
+    cores,
     eviction,
     exchanges,
     failover,
@@ -92,6 +93,10 @@ def shape_costs(place: Workspace) -> Figures:
 def exchange_costs(place: Workspace) -> Figures:
     rounds = 1 if place.quick else exchanges.ROUNDS
     return {"rows": exchanges.measure(list(exchanges.TITLES), place.directory / "exchanges", rounds)}
+
+
+def core_shares(place: Workspace) -> Figures:
+    return {"rows": cores.measure(cores.NAMES, place.directory / "cores", 1 if place.quick else cores.ROUNDS)}
 
 
 def limited_flood(place: Workspace) -> Figures:

@@ -88,7 +88,7 @@ def main(words: Sequence[str] | None = None) -> int:
                     used = [grapevine_kind()]
                 if chosen == "shapes":
                     used = compared_kinds()
-                if chosen == "exchanges":
+                if chosen in ("exchanges", "cores"):
                     used = exchanges.compared_kinds()
                 if chosen in ("peers", "memcached"):
                     used += filter(None, [memcached_kind()])

@@ -16,7 +16,8 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from bench.memory_limit import MB, own_cgroup
+from bench.harness.cgroups import own_cgroup
+from bench.memory_limit import MB
 from chaos import launching
 from chaos.hosts import HUB, host, inside, ip, name
 from deploy.local.processes import is_alive, send_signal

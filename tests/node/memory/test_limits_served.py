@@ -8,9 +8,10 @@ import pytest
 import redis
 
 from bench.fairness import targets
+from bench.harness.cgroups import own_cgroup
 from bench.harness.client import Client, CommandRefused
 from bench.harness.servers import grapevine_kind, running
-from bench.memory_limit import MB, STALLS, confined, own_cgroup, status_bytes, write
+from bench.memory_limit import MB, STALLS, confined, status_bytes, write
 from client.resp import encode_command
 from tests.cluster.group import running_group
 from tests.support.waiting import wait_until
