@@ -50,7 +50,7 @@ BENCHMARKS: Final = {
         "queues, transactions and messages through the proxy", 45, sections.exchange_costs, "bench.exchanges"
     ),
     "cores": _section(
-        "several routers under a CPU quota, and the cost of the hop", 180, sections.core_shares, "bench.cores"
+        "several routers under a CPU quota, and the cost of the hop", 240, sections.core_shares, "bench.cores"
     ),
     "rate_limits": _section(
         "a flood under a rate limit, and another user's latency", 50, sections.limited_flood

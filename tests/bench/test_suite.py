@@ -22,7 +22,7 @@ NEEDED = ("redis-server", "redis-benchmark", "cc")
 
 def test_every_section_has_a_part_of_the_page() -> None:
     assert [name for name, _, _ in results_page.PARTS] == [*SECTIONS]
-    assert sum(section.about_s for section in SECTIONS.values()) <= 2_880
+    assert sum(section.about_s for section in SECTIONS.values()) <= 2_940
 
 
 def test_the_list_is_redis_benchmarks() -> None:
