@@ -108,7 +108,8 @@ def _from_router(session: Session, words: list[bytes]) -> Reply:
             session.engine.observer.pubsub.begin_sharing(session)
         case [b"SUBSCRIBERS", b"ON-DEMAND"]:
             session.engine.observer.pubsub.begin_sharing(session)
-            return int(_has_login(session) and session.engine.observer.pubsub.withheld.offer(session))
+            may_delay = _may_run(session, "subscribe")  # any client can call itself a router
+            return int(may_delay and session.engine.observer.pubsub.withheld.offer(session))
         case [b"SUBSCRIBERS", b"COMPLETE"]:
             session.engine.observer.pubsub.withheld.forget(session)
         case [b"SUBSCRIBERS", *rest]:

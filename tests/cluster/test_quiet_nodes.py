@@ -16,6 +16,7 @@ from gossip.slots import slot_of
 from node.engine.requests.withheld_channels import PUBLISHES_NOTICE
 from tests.cluster.access import open_socket
 from tests.cluster.crowd_figures import replica_of
+from tests.cluster.group import running_group
 from tests.cluster.line_client import Connection
 from tests.cluster.local import running_cluster
 from tests.support.waiting import wait_until
@@ -55,6 +56,29 @@ def quiet_replica(cluster, connect, number):
 
 def calls(cluster, port, command):
     return cluster.node(port).info("commandstats").get(f"cmdstat_{command}", {"calls": 0})["calls"]
+
+
+def offer(connection):
+    """Whether the node lets this connection withhold channels, as a router would."""
+    return connection("CLIENT SETNAME grapevine-router", "HELLO ROUTER SUBSCRIBERS ON-DEMAND")
+
+
+def test_only_ordinary_channels_end_the_quiet(cluster, connect):
+    last, port = shards_of(cluster, connect)[2][0], quiet_replica(cluster, connect, 2)
+    key = next(each for each in count() if slot_of(b"%d" % each) == last)
+    assert connect(port)(f"SPUBLISH {key} m") == 0
+    router = connect(port)
+    assert offer(router) == 1
+    router("HELLO ROUTER SUBSCRIBERS COMPLETE")
+
+
+def test_a_user_who_may_not_subscribe_cannot_make_publishers_wait(cluster, connect):
+    port = quiet_replica(cluster, connect, 2)
+    connect(cluster.router_port)("ACL SETUSER idler on >pw +client|setname")
+    wait_until(lambda: "idler" in cluster.node(port).acl_users(), "the user")
+    idler = connect(port)
+    assert idler("AUTH idler pw") == b"OK"
+    assert offer(idler) == 0
 
 
 def test_a_node_learns_of_channels_from_its_first_message_on(cluster, connect, subscriber):
@@ -105,9 +129,13 @@ def test_a_silent_router_gets_the_messages_that_its_user_may_read(cluster, conne
             assert pushes.read(len(PUBLISHES_NOTICE)) == PUBLISHES_NOTICE
             leaver.socket.close()
             assert [pushes.readline() for _ in range(7)][4::2] == [b"allowed\r\n", b"too\r\n"]
+            publisher = connect(port)
+            for _ in range(50):  # more than the limit for one subscriber
+                publisher(f"PUBLISH unheard {'m' * 1_000_000}")
+            publisher("PUBLISH news last")
         finally:
             os.kill(router, signal.SIGCONT)
-    assert subscriber.read()[-1] == b"sent"
+    assert [subscriber.read()[-1] for _ in range(2)] == [b"sent", b"last"]
 
 
 def test_messages_are_relayed_to_a_node_from_its_first_subscriber_on(cluster, connect):
@@ -136,3 +164,21 @@ def test_messages_are_relayed_to_a_node_from_its_first_subscriber_on(cluster, co
     assert member("RELAY AGE 600000000", "RELAY PUBLISH heard stale") == 0
     assert member("RELAY AGE 0", "RELAY PUBLISH heard fresh") == 1
     assert listener.until_pong() == [[b"message", b"heard", b"fresh"]]
+
+
+def test_the_new_primary_of_a_group_knows_the_channels_before_the_router_knows_it(tmp_path, connect):
+    with running_group(tmp_path, "--router-mode", "proxy", replicas=1) as group:
+        subscriber = connect(group.router)
+        subscriber("SUBSCRIBE news")
+        replica = next(each for each in map(connect, group.nodes) if each("ROLE")[0] == b"slave")
+        wait_until(lambda: replica("PUBLISH news early"), "the replica, which SUBSCRIBE does not await")
+        assert subscriber.read()[-1] == b"early"
+
+        os.kill(router := group.info(group.router)["process_id"], signal.SIGSTOP)
+        try:
+            assert replica("GRAPEVINE CLUSTER FAILOVER") == b"OK"
+            wait_until(lambda: replica("ROLE")[0] == b"master", "the failover")
+            assert replica("PUBLISH news promoted") == 1
+        finally:
+            os.kill(router, signal.SIGCONT)
+        assert subscriber.read()[-1] == b"promoted"

@@ -217,6 +217,8 @@ cdef inline bint _waits_for_channels(Session session, Command command, uint32_t 
     if not flags & FLAG_MAY_REPLICATE:  # PUBSUB shows the routers' channels at the owner of slot 0
         if engine.slot_owner[0] != engine.self_owner or not command.name.startswith("pubsub|"):
             return False
+    elif command.first_key > 0 or command.name == "memcached":  # these may replicate, but use no ordinary channel
+        return False
     return engine.observer.pubsub.withheld.holds(session)
 
 

@@ -96,8 +96,10 @@ cdef int64_t _send_to_pattern(PubSub pubsub, bytes pattern, object sessions, Spa
 cdef int64_t _send_to_channel(PubSub pubsub, Span channel, Span payload) except -1:
     cdef dict channels = pubsub.receivers[CHANNELS]
     sessions = channels.get(channel.at[:channel.len_bytes]) if channels else None
-    if sessions is None:
-        return 0
+    return 0 if sessions is None else _send_message(pubsub, sessions, channel, payload)
+
+
+cdef inline int64_t _send_message(PubSub pubsub, dict sessions, Span channel, Span payload) except -1:
     pubsub._begin(3, "message", 7)
     resp_bulk(&pubsub.message, channel)
     resp_bulk(&pubsub.message, payload)
@@ -356,6 +358,11 @@ cdef class PubSub:
     def publish_locally(self, bytes channel not None, bytes payload not None):
         """Publishes to this process's clients only, without relaying. Returns the number of receivers."""
         return self.publish(_span(channel), _span(payload))
+
+    def send_to(self, list sessions not None, bytes channel not None, bytes payload not None):
+        """Sends a message to these connections as if they subscribed to its channel, and within the same limits."""
+        _send_message(self, dict.fromkeys(sessions, 0), _span(channel), _span(payload))
+        self._end()
 
     cdef int64_t publish_in_shard(self, Span channel, Span payload) except -1:
         cdef int64_t count = 0

@@ -26,10 +26,6 @@ cpdef bint may_withhold(bytes channel):
     return not channel.startswith(b"__")
 
 
-cdef int _push(Session router, bytes message) except -1:
-    return router.push(span_of(<const char *> message, len(message)))
-
-
 cdef class WithheldChannels:
     """The routers that withhold channels from this node, and the requests that wait for them."""
 
@@ -45,8 +41,8 @@ cdef class WithheldChannels:
         self._publishers = {}
 
     def offer(self, Session router not None):
-        """A router would withhold its channels. Returns whether it may."""
-        if self.on_asked is None or router.engine.monotonic_ms < self._quiet_from_ms:
+        """A router would withhold its channels. Returns whether it may. Without cluster mode no request would ask for them."""
+        if not router.engine.cluster or self.on_asked is None or router.engine.monotonic_ms < self._quiet_from_ms:
             return False
         self.routers[router] = False
         return True
@@ -81,13 +77,15 @@ cdef class WithheldChannels:
         if not may_withhold(channel):
             return
         shared, subscribe = publisher.engine.observer.pubsub.of_routers, publisher.engine.registry.get("subscribe")
-        message = b"3\r\n$7\r\nmessage\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n" % (len(channel), channel, len(payload), payload)
+        unasked = []
         for router in self.routers:
             is_denied = router.user.check(subscribe, [b"subscribe", channel], router.database)[0]
             if not is_denied and not shared.has_receiver(CHANNELS, channel, router):
-                _push(router, (b">" if router.resp >= 3 else b"*") + message)
+                unasked.append(router)
+        shared.send_to(unasked, channel, payload)
 
     cdef int _ask(self, Session publisher) except -1:
+        cdef Session router
         self._quiet_from_ms = publisher.engine.monotonic_ms + QUIET_MS
         if not self.routers or all(self.routers.values()):
             return 0
@@ -95,6 +93,6 @@ cdef class WithheldChannels:
             if not self.routers[router]:
                 self.routers[router] = True
                 self._awaited.add(router)
-                _push(router, PUBLISHES_NOTICE)
+                router.push(span_of(<const char *> PUBLISHES_NOTICE, len(PUBLISHES_NOTICE)))
         self.on_asked()
         return 0
