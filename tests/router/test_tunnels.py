@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import ctypes
 import os
 import random
 import socket
 import ssl
-import struct
 from contextlib import AsyncExitStack, contextmanager, suppress
 
 import pytest
@@ -30,7 +28,7 @@ from tests.support.in_process import TIMEOUT_MS, call, start_node
 from tests.support.oracle import Ours
 from tests.support.waiting import until
 
-ATTACH_FILTER, DETACH_FILTER = 26, 27  # socket options that Python has no names for
+IP_MINTTL = 21  # Python has no name for it
 
 
 class NodeBehindRouter(AsyncExitStack):
@@ -271,12 +269,11 @@ async def test_requests_of_one_turn_do_not_pass_the_limit_of_tunnels(group, monk
 
 @contextmanager
 def dropping_packets(fd):
-    """Gives the socket a filter of one instruction, which returns 0."""
-    instruction = ctypes.create_string_buffer(struct.pack("HBBI", 0x06, 0, 0, 0))
+    """Makes the socket demand a higher TTL than its packets have. Unlike a filter, that needs no root."""
     with socket.socket(fileno=os.dup(fd)) as sock:
-        sock.setsockopt(socket.SOL_SOCKET, ATTACH_FILTER, struct.pack("HP", 1, ctypes.addressof(instruction)))
+        sock.setsockopt(socket.IPPROTO_IP, IP_MINTTL, 255)
         yield
-        sock.setsockopt(socket.SOL_SOCKET, DETACH_FILTER, 0)
+        sock.setsockopt(socket.IPPROTO_IP, IP_MINTTL, 0)
 
 
 async def test_a_tunnel_that_loses_its_packets_is_avoided_until_it_speaks_again(group, monkeypatch):
