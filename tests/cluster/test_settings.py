@@ -195,7 +195,7 @@ def test_settings_outlive_every_process_and_decide_which_files_are_loaded(cluste
     cluster.node(cluster.primaries()[0].port).save()
     proxy.config_set("appendonly", "yes", "appendfsync", "always", "timeout", "400")
     for port in cluster.ports:
-        wait_until(lambda port=port: cluster.node(port).info("persistence").get("aof_base_size"))
+        wait_until(lambda port=port: cluster.node(port).info("persistence").get("grapevine_aof_complete"))
     proxy.set("k", "new")
     assert proxy.wait(1, 10_000) == 1
     pids = [cluster.pid(port) for port in cluster.ports]
@@ -254,7 +254,7 @@ def test_restart_and_down_know_that_a_setting_overrides_the_configuration(tmp_pa
     with running_cluster(tmp_path, shards=1, replicas=0, settings=("appendonly=no",)) as cluster:
         cluster.node(cluster.port).set("k", "v")
         shared(cluster.node(cluster.port), "SET", "appendonly", "yes", "timeout", "500")
-        wait_until(lambda: cluster.node(cluster.port).info("persistence").get("aof_base_size"))
+        wait_until(lambda: cluster.node(cluster.port).info("persistence").get("grapevine_aof_complete"))
         done = grapevine("restart", "--dir", str(tmp_path), "--set", "timeout=9")
         assert done.returncode == 0, done.stdout + done.stderr
         assert "setting of timeout overrides the new value" in " ".join(done.stdout.split())
