@@ -6,10 +6,18 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from client.connection import ClusterClient, Connection, ConnectionLost, NotConnected, WriteOutcome
+from client.connection import (
+    TIMEOUT_MS,
+    ClusterClient,
+    Connection,
+    ConnectionLost,
+    NotConnected,
+    WriteOutcome,
+)
 from client.topology import Address, SlotRange
 
 Behaviour = Callable[[trio.SocketStream], Awaitable[None]]
+NO_SLOTS = b"*0\r\n"  # a client asks for the map after an error
 
 
 async def serve(nursery: trio.Nursery, behaviour: Behaviour) -> Address:
@@ -46,7 +54,7 @@ async def refused_address() -> Address:
 
 async def write_to(address: Address) -> tuple[WriteOutcome, str]:
     """One write, to a client that believes `address` owns everything."""
-    async with ClusterClient([address], op_timeout_ms=60) as client:
+    async with ClusterClient([address], op_timeout_ms=TIMEOUT_MS) as client:
         client.slots.learn([SlotRange(0, 16383, address, ())])
         answer = await client.write("SET", "k", "v", key=b"k")
         return answer.outcome, answer.detail
@@ -67,7 +75,7 @@ async def write_to(address: Address) -> tuple[WriteOutcome, str]:
 )
 async def test_each_reply_gives_the_right_write_outcome(reply: bytes, outcome: WriteOutcome) -> None:
     async with trio.open_nursery() as nursery:
-        assert (await write_to(await serve(nursery, answers(reply))))[0] is outcome
+        assert (await write_to(await serve(nursery, answers(reply, NO_SLOTS))))[0] is outcome
         nursery.cancel_scope.cancel()
 
 
@@ -79,7 +87,12 @@ async def test_refused_connection_is_not_applied() -> None:
 async def test_silence_and_a_closed_connection_are_unknown() -> None:
     async with trio.open_nursery() as nursery:
         silent = await serve(nursery, answers())
-        assert await write_to(silent) == (WriteOutcome.UNKNOWN, f"{silent} did not answer within 60 ms")
+        async with ClusterClient([silent], op_timeout_ms=TIMEOUT_MS) as client:
+            client.slots.learn([SlotRange(0, 16383, silent, ())])
+            await client.connection(silent)  # first, because the short timeout would limit connecting too
+            client.op_timeout_ms = 60
+            lost = await client.write("SET", "k", "v", key=b"k")
+        assert (lost.outcome, lost.detail) == (WriteOutcome.UNKNOWN, f"{silent} did not answer within 60 ms")
         closing = await serve(nursery, closes_after_reading)
         outcome, detail = await write_to(closing)
         assert outcome is WriteOutcome.UNKNOWN
@@ -98,7 +111,7 @@ async def test_one_moved_reply_refreshes_the_whole_slot_map() -> None:
         owner = await serve(nursery, tell)
         reported += [b"+OK\r\n", map_of_all % owner.port, b"+OK\r\n"]
         other = await serve(nursery, answers(b"-MOVED 12539 %b\r\n" % str(owner).encode()))
-        async with ClusterClient([other]) as client:
+        async with ClusterClient([other], op_timeout_ms=TIMEOUT_MS) as client:
             client.slots.learn([SlotRange(0, 16383, other, ())])
             assert (await client.write("SET", "k", "v", key=b"k")).outcome is WriteOutcome.ACKNOWLEDGED
             assert client.slots.owner(0) == client.slots.owner(16383) == owner
@@ -119,7 +132,7 @@ async def test_follows_ask_once_and_sends_asking() -> None:
     async with trio.open_nursery() as nursery:
         importing = await serve(nursery, target)
         owner = await serve(nursery, answers(b"-ASK 7629 %b\r\n" % str(importing).encode()))
-        async with ClusterClient([owner]) as client:
+        async with ClusterClient([owner], op_timeout_ms=TIMEOUT_MS) as client:
             client.slots.learn([SlotRange(0, 16383, owner, ())])
             assert (await client.write("SET", "k", "v", key=b"k")).outcome is WriteOutcome.ACKNOWLEDGED
             assert set(client.slots.known) == {owner}
@@ -151,7 +164,7 @@ async def test_two_nodes_that_send_in_circles_end_as_not_applied() -> None:
 async def test_a_request_cut_short_closes_its_connection() -> None:
     async with trio.open_nursery() as nursery:
         address = await serve(nursery, answers())
-        connection = await Connection.open(address, 500)
+        connection = await Connection.open(address)
         with trio.move_on_after(0.01):
             await connection.request("GET", "a", timeout_ms=5_000)
         assert not connection.usable
@@ -163,13 +176,13 @@ async def test_a_request_cut_short_closes_its_connection() -> None:
 async def test_a_refused_connection_names_its_address() -> None:
     address = await refused_address()
     with pytest.raises(NotConnected, match=f"{address.port}: Connection refused"):
-        await Connection.open(address, 500)
+        await Connection.open(address)
 
 
 async def test_read_all_gives_up_with_the_reason() -> None:
     async with trio.open_nursery() as nursery:
         address = await serve(nursery, answers(*[b"-LOADING not yet\r\n"] * 50))
-        async with ClusterClient([address], op_timeout_ms=20) as client:
+        async with ClusterClient([address], op_timeout_ms=TIMEOUT_MS) as client:
             client.slots.learn([SlotRange(0, 16383, address, ())])
             with pytest.raises(TimeoutError, match=r"1 of 1 keys could not be read .*LOADING not yet"):
                 await client.read_all([b"k"], limit_ms=50)

@@ -43,8 +43,9 @@ def test_values_live_as_long_as_they_should(client: Client) -> None:
     assert cache.get("key") == {"text": "ä" * 1_000}
     assert not cache.set("key", 1, nx=True)
     assert not cache.set("other", 1, xx=True)
-    assert cache.set("key", None, ttl=0.05)
+    assert cache.set("key", None, ttl=60)
     assert cache.get("key", "nothing") is None  # that there is nothing can be known, too
+    assert cache.set("key", None, ttl=0.05)
     wait_until(lambda: not cache.exists("key"))
     assert cache.set("key", 1)
     assert client.ttl("key") == -1

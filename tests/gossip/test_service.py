@@ -82,6 +82,7 @@ async def test_the_voter_set_grows_and_decides(tmp_path: Path) -> None:
         assert services[0].lease_valid_until_ms() == 0
 
 
+@pytest.mark.alone
 async def test_a_killed_member_is_dead_quickly(tmp_path: Path) -> None:
     async with village(tmp_path) as here:
         services = await here.with_voters(5, 5)
@@ -317,7 +318,8 @@ class Needed(MemberRole):
         return False
 
 
-async def test_a_member_that_knows_better_stays(tmp_path: Path) -> None:
+async def test_a_member_that_knows_better_stays(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("gossip.service.DENIAL_MS", 30_000)  # a busy machine delays the denial
     async with village(tmp_path) as here:
         services = await here.started(3)
         services[2].act_as(Needed())

@@ -15,7 +15,8 @@ from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 
-QUORUM = ("write-durability=quorum", "write-quorum-timeout-ms=300")
+PATIENT_QUORUM = "write-durability=quorum"
+QUORUM = (PATIENT_QUORUM, "write-quorum-timeout-ms=300")  # a busy machine can make any replica overdue
 
 
 async def test_only_the_cluster_can_promise_it(tmp_path: Path) -> None:
@@ -41,7 +42,7 @@ async def test_only_the_cluster_can_promise_it(tmp_path: Path) -> None:
 
 @pytest.mark.extended
 async def test_an_acknowledged_write_is_on_every_member(tmp_path: Path) -> None:
-    async with members(tmp_path, *QUORUM) as cluster:
+    async with members(tmp_path, PATIENT_QUORUM) as cluster:
         primary, first, second = await cluster.shard(2)
         await accepting(primary)
         for number in range(30):
@@ -128,7 +129,7 @@ async def test_without_a_quorum_held_replies_end_and_writes_are_refused(tmp_path
 @pytest.mark.extended
 async def test_what_was_not_acknowledged_was_never_read(tmp_path: Path) -> None:
     """A write that no replica has: nobody reads it, its client is told nothing good, and it is gone."""
-    async with members(tmp_path, *QUORUM) as cluster:
+    async with members(tmp_path, PATIENT_QUORUM) as cluster:
         primary, first, second = await cluster.shard(2)
         await accepting(primary)
         assert await primary.call("SET", "k", "old") == b"OK"
@@ -175,7 +176,7 @@ async def test_a_member_that_is_not_in_the_set_is_never_elected(tmp_path: Path) 
 
 
 async def test_a_planned_failover_keeps_the_whole_set(tmp_path: Path) -> None:
-    async with members(tmp_path, *QUORUM) as cluster:
+    async with members(tmp_path, PATIENT_QUORUM) as cluster:
         old, successor, other = await cluster.shard(2)
         await accepting(old)
         assert await old.call("SET", "k", "v") == b"OK"

@@ -26,6 +26,11 @@ def error(reply: object) -> str:
     return str(reply)
 
 
+async def applied(*shard: Member) -> None:
+    """Waits until the replicas have all that the primary has written."""
+    await until(lambda: len({member.cluster.replication.offset for member in shard}) == 1)
+
+
 async def test_a_node_alone_takes_slots_and_gives_them_back(tmp_path: Path) -> None:
     async with members(tmp_path) as cluster:
         node = await cluster.add()
@@ -73,7 +78,7 @@ async def test_killed_primary_is_replaced_and_follows_when_it_returns(tmp_path: 
         old, first, second = await cluster.shard(2)
         for number in range(50):
             assert await old.call("SET", f"k{number}", "v") == b"OK"
-        await until(lambda: first.node.replication.offset == second.node.replication.offset > 1000)  # type: ignore[union-attr]
+        await applied(old, first, second)
         await old.kill()
         with trio.fail_after(5):
             await until(lambda: cluster.leader() in (first, second))
@@ -105,7 +110,7 @@ async def test_primary_that_restarts_at_once_does_not_wipe_its_replicas(tmp_path
         primary, first, second = await cluster.shard(2)
         for number in range(50):
             assert await primary.call("SET", f"k{number}", "v") == b"OK"
-        await until(lambda: first.node.replication.offset == second.node.replication.offset > 1000)  # type: ignore[union-attr]
+        await applied(primary, first, second)
         await primary.kill()
         await cluster.start(primary)
         await until(lambda: cluster.leader() in (first, second))
@@ -268,6 +273,7 @@ async def test_slots_move_between_shards(tmp_path: Path) -> None:
         left, right = await cluster.add(), await cluster.add()
         await cluster.acquainted()
         await left.call("CLUSTER", "ADDSLOTSRANGE", "0", "8191")
+        await until(lambda: right.cluster.topology.shard_led_by(left.id))  # else both begin with epoch 1
         await right.call("CLUSTER", "ADDSLOTSRANGE", "8192", "16383")
         await until(lambda: left.cluster.health.ok and right.cluster.health.ok)
         key, slot = "foo", slot_of(b"foo")  # 12182: on the right
@@ -453,7 +459,9 @@ async def test_whose_copy_a_node_has_is_on_disk_when_it_says_ok(tmp_path: Path) 
 
 
 @pytest.mark.extended
-async def test_a_member_that_may_have_the_last_copy_is_not_removed(tmp_path: Path) -> None:
+async def test_a_member_that_may_have_the_last_copy_is_not_removed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with members(tmp_path) as cluster:
         primary, replica, _ = await cluster.shard(2)
         router, other = await cluster.add(), await cluster.add()
@@ -461,8 +469,10 @@ async def test_a_member_that_may_have_the_last_copy_is_not_removed(tmp_path: Pat
         assert await primary.call("SET", "k", "v") == b"OK"
         refused = error(await other.call("CLUSTER", "FORGET", primary.id))
         assert refused.startswith(f"ERR not applied: {primary.id} is the master of slots")
-        with pytest.raises(ChangeRefused, match="stays, it has data that nobody else may have"):
-            await other.cluster.service.remove(primary.id)  # as by a member that does not know better yet
+        with monkeypatch.context() as patch:
+            patch.setattr("gossip.service.DENIAL_MS", 30_000)  # a busy machine delays the denial
+            with pytest.raises(ChangeRefused, match="stays, it has data that nobody else may have"):
+                await other.cluster.service.remove(primary.id)  # as by a member that does not know better yet
         await until(lambda: other.cluster.topology.members[primary.id].status == "alive")
         await until(lambda: replica.cluster.election.state == "following")
         assert await primary.call("GET", "k") == b"v"

@@ -93,7 +93,8 @@ def test_a_killed_process_leaves_the_old_file(tmp_path: Path) -> None:
         with node.wire() as wire:
             wire.pipeline([[b"SET", b"%d" % number, b"v" * 1000] for number in range(50_000)])
             wire.call(b"BGSAVE")
-            wait_until((tmp_path / "a" / "dump.rdb.new").exists)
+            # The whole save can pass between two looks.
+            wait_until(lambda: (tmp_path / "a" / "dump.rdb.new").exists() or node.info("rdb_saves") == "2")
         node.kill()
         node.start()
         assert node.call(b"DBSIZE") in (1, 50_001)

@@ -288,6 +288,8 @@ async def test_wait_counts_replicas_that_have_it() -> None:
         with trio.fail_after(5):  # asked at once, not at the next second
             assert await client(b"WAIT", b"2", b"0") == 2
         await client(b"SET", b"a", b"2")
+        source = primary.replication.feeder.source
+        await until(lambda: source.count_at(primary.engine.effects.offset) == 2)  # it may take over 50 ms
         assert await client(b"WAIT", b"3", b"50") == 2
         async with clients(first) as (to_replica,):
             assert "WAIT cannot be used with replica" in str(await to_replica(b"WAIT", b"1", b"1"))

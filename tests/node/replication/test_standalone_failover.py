@@ -107,10 +107,10 @@ async def test_a_handover_that_nobody_takes_ends_in_time_and_writes_go_on() -> N
         await stuck.send(b"PSYNC", b"?", b"-1")
         await until(lambda: bool(list(node.replication.feeder.source.attached())))
         assert await client(b"FAILOVER", b"TIMEOUT", b"100") == b"OK"
-        assert "already in progress" in str(await client(b"FAILOVER"))
         assert await other(b"SET", b"held", b"until it ends") == b"OK"
         assert not node.is_replica
         assert await client(b"FAILOVER") == b"OK"
+        assert "already in progress" in str(await client(b"FAILOVER"))
         assert await client(b"FAILOVER", b"ABORT") == b"OK"
         assert await other(b"SET", b"free", b"again") == b"OK"
 

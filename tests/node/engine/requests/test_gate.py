@@ -204,6 +204,7 @@ async def test_the_pump_sends_what_was_released_and_counts_what_is_held() -> Non
         assert await writer.reply() == b"PONG"
         node.pump.output_hard_limit_bytes = 1 << 20
         await writer.send(b"SET", b"big", b"x" * (600 << 10))
+        await until(lambda: node.engine.keyspace.exists(0, b"big"))
         await reader.send(b"GET", b"big")
         await reader.send(b"GET", b"big")
         assert "client-output-buffer-limit" in str(await reader.reply())

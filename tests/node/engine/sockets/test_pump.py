@@ -484,7 +484,7 @@ async def test_a_client_that_stays_over_the_soft_limit_is_closed(served: Served)
 
 
 async def test_a_client_that_sends_or_takes_bytes_is_not_idle(served: Served) -> None:
-    add_take(served.engine)
+    deadlines_ms = add_take(served.engine)
     stream = await served.connect()
     await stream.send_all(encode_command(b"PING")[:-3])
     await until(lambda: len(served.pump.sessions) == 1)
@@ -496,9 +496,8 @@ async def test_a_client_that_sends_or_takes_bytes_is_not_idle(served: Served) ->
     await until(lambda: session.input_bytes == 12)
     assert session.active_ms > began_ms, "half a command"
     await stream.send_all(b"\r\n" + encode_command(b"TAKE", b"k", b"0.02"))
-    await until(lambda: served.engine.waiters.count == 1)
-    deadline_ms = served.engine.waiters.next_deadline_ms
     assert await receive_exactly(stream, 12) == b"+PONG\r\n*-1\r\n"
+    (deadline_ms,) = deadlines_ms
     assert session.active_ms >= deadline_ms, "the answer, after a wait that was longer than timeout"
 
 
@@ -548,38 +547,48 @@ async def test_a_blocked_client_that_leaves_is_reported(served: Served) -> None:
     await until(lambda: len(gone) == 1)
 
 
-def add_take(engine: Engine) -> None:
-    """TAKE key timeout: waits for somebody to write a key (and nobody can)."""
+def add_take(engine: Engine) -> list[int]:
+    """TAKE key timeout: waits for somebody to write a key (and nobody can).
+
+    Returns:
+        A list to which each TAKE adds the engine's next deadline. A short wait can begin and end between two
+        looks at the engine.
+    """
+    deadlines_ms: list[int] = []
 
     def take(session: Session, args: list[bytes]) -> Reply:
-        return session.block_on([args[1]], session.wait_ms(args[2]), 0)
+        reply = session.block_on([args[1]], session.wait_ms(args[2]), 0)
+        deadlines_ms.append(engine.waiters.next_deadline_ms)
+        return reply
 
     engine.add_command(make("take", 3, take))
+    return deadlines_ms
 
 
 async def test_timeouts_come_without_anybody_asking(served: Served) -> None:
     # The only thing that drives this pump is its own descriptor.
     add_take(served.engine)
     patient, hasty, brief = [await served.connect() for _ in range(3)]
-    begun = trio.current_time()
-    await patient.send_all(encode_command(b"TAKE", b"k", b"0.06"))
+    await brief.send_all(encode_command(b"TAKE", b"k", b"0.001"))
+    assert await receive_exactly(brief, 5) == b"*-1\r\n"
+    assert served.engine.waiters.next_deadline_ms == 0
+    await patient.send_all(encode_command(b"TAKE", b"k", b"600"))
     await until(lambda: served.engine.waiters.count == 1)
-    await hasty.send_all(encode_command(b"TAKE", b"k", b"0.02"))
+    begun = trio.current_time()
+    await hasty.send_all(encode_command(b"TAKE", b"k", b"0.06"))
     await brief.send_all(encode_command(b"TAKE", b"k", b"0.001"))
     assert await receive_exactly(brief, 5) == b"*-1\r\n"
     assert await receive_exactly(hasty, 5) == b"*-1\r\n"
-    assert served.engine.waiters.count == 1
-    assert await receive_exactly(patient, 5) == b"*-1\r\n"
     assert trio.current_time() - begun > 0.055
-    assert served.engine.waiters.next_deadline_ms == 0
+    assert served.engine.waiters.count == 1
 
 
 async def test_a_timeout_comes_after_one_that_nobody_waited_for_any_more(served: Served) -> None:
-    add_take(served.engine)
+    deadlines_ms = add_take(served.engine)
     leaves, stays = [await served.connect() for _ in range(2)]
     await leaves.send_all(encode_command(b"TAKE", b"k", b"0.05"))
-    await until(lambda: served.engine.waiters.count == 1)
-    deadline_ms = served.engine.waiters.next_deadline_ms
+    await until(lambda: deadlines_ms)
+    (deadline_ms,) = deadlines_ms
     await leaves.aclose()
     await until(lambda: served.engine.waiters.count == 0)
     await until(lambda: served.engine.monotonic_now_ms >= deadline_ms)  # the turn that the timer began
