@@ -46,7 +46,7 @@ from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 
-HOSTS = ("127.0.0.1", "10.255.255.1", "::1", "example.invalid", "", "x" * 255)
+HOSTS = ("127.0.0.1", "127.255.255.1", "::1", "localhost", "", "x" * 255)  # members dial them
 NAMES = ("slots", "voters", "shard/s", "shard/", "", "*", "other")
 
 

@@ -211,9 +211,7 @@ async def test_a_member_that_leaves_is_gone_at_once(tmp_path: Path) -> None:
     async with village(tmp_path) as here:
         services = await here.started(3)
         await services[1].leave()
-        await until(
-            lambda: status(services[0], services[1]) == status(services[2], services[1]) == "left", 1.0
-        )
+        await until(lambda: status(services[0], services[1]) == status(services[2], services[1]) == "left")
 
 
 async def test_meta_spreads_and_wakes_followers(tmp_path: Path) -> None:

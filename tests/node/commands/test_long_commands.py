@@ -161,7 +161,8 @@ def test_every_command_is_answered_during_a_halt_if_and_only_if_its_row_says_so(
 
 
 def test_nobody_sees_half_of_a_write_in_info(server, client):
-    wait_until(lambda: client.info("stats")["instantaneous_ops_per_sec"] > 0, "a sample")
+    rate = client.info("stats")["instantaneous_ops_per_sec"]
+    wait_until(lambda: client.info("stats")["instantaneous_ops_per_sec"] != rate, "a sample of these keys")
     with sent(server, [b"multi"], *([b"set", b"%d" % at, b"1"] for at in range(7)), ENDLESS_READ, [b"exec"]):
         slow_id = running(client, "sscan")
         assert client.info("keyspace").get("db0", {"keys": 0})["keys"] < 8
