@@ -52,6 +52,7 @@ def writing(client: redis.Redis, name: str) -> Iterator[Writer]:
 
 def test_replicas_redirect_capable_clients_to_the_primary(group: Group) -> None:
     (primary,) = (port for port in group.nodes if group.info(port)["role"] == "master")
+    wait_until(lambda: group.info(group.reader)["role"] == "slave", "the router knows a replica in sync")
     with group.client(group.reader, single_connection_client=True) as client:
         client.execute_command("CLIENT", "CAPA", "redirect")
         with pytest.raises(redis.ResponseError, match=f"REDIRECT 127.0.0.1:{primary}$"):

@@ -81,6 +81,13 @@ def test_users_are_the_same_at_all_members(tmp_path: Path) -> None:
 def test_a_sentinel_client_fails_over_with_the_password_only(guarded: Group, protocol: int) -> None:
     password = (guarded.directory / "password").read_text().strip()
     words = ("SENTINEL", "FAILOVER", "mymaster")
+
+    def has_successor() -> bool:
+        """The reader port leads to a replica only when the router would nominate it."""
+        with guarded.client(guarded.reader, password=password) as reader:
+            return reader.info("replication").get("master_link_status") == "up"
+
+    wait_until(has_successor, "a replica that follows its primary")
     with guarded.client(guarded.sentinel, protocol=protocol) as nobody:
         before = nobody.execute_command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
         with pytest.raises(redis.AuthenticationError):
