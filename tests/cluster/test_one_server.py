@@ -62,7 +62,11 @@ def end(key, number=signal.SIGKILL):
 
 
 def end_router(directory, number):
-    end(next(each.key for each in existing_record(directory).started if each.kind == "router"), number)
+    def running():  # a new router may serve before the launcher has written its record
+        keys = (each.key for each in existing_record(directory).started if each.kind == "router")
+        return next(filter(is_alive, keys), None)
+
+    end(wait_until(running, "the router in the record"), number)
 
 
 @contextmanager

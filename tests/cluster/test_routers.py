@@ -9,7 +9,6 @@ import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
-from functools import partial
 
 import pytest
 import redis
@@ -18,6 +17,7 @@ from redis.retry import Retry
 
 from chaos.lifecycle.application.run import Application
 from chaos.lifecycle.application.terms import Harm, Server
+from deploy.local.processes import identify
 from deploy.local.record import existing_record
 from router.siblings.links import ID_BITS
 from tests.cluster.local import grapevine, launched, running_cluster
@@ -59,6 +59,16 @@ def one_at_each(cluster, port=0, **options):
 
 def listed_ids(client, *words):
     return [int(each["id"]) for each in client.execute_command("CLIENT LIST", *words)]
+
+
+def info_with(client, *, silent_routers):
+    """Awaits an INFO that has missed so many routers. A busy machine can make a running one late."""
+
+    def look():
+        info = client.info("everything")
+        return info if info["grapevine_silent_routers"] == silent_routers else None
+
+    return wait_until(look, f"{silent_routers} silent routers")
 
 
 @pytest.fixture
@@ -229,11 +239,7 @@ def test_info_counts_all_routers(clients):
         with pytest.raises(redis.ResponseError):
             client.execute_command("NO-SUCH-COMMAND")
 
-    def complete_info(client):  # a busy machine can make a router late
-        info = client.info("everything")
-        return info if info["grapevine_silent_routers"] == 0 else None
-
-    infos = [wait_until(partial(complete_info, each)) for each in clients]
+    infos = [info_with(each, silent_routers=0) for each in clients]
     for info in infos:
         assert (info["cmdstat_echo"]["calls"], info["errorstat_ERR"]["count"]) == (300, 3)
         assert 300 <= info["total_commands_processed"] < 600
@@ -279,8 +285,7 @@ def test_a_frozen_router_holds_no_command_for_ever(three, clients):
     os.kill(pid, signal.SIGSTOP)
     try:
         second.set("while frozen", 1)
-        info = first.info()
-        assert (info["grapevine_silent_routers"], info["connected_clients"] >= count - 1) == (1, True)
+        assert info_with(first, silent_routers=1)["connected_clients"] >= count - 1
         assert listed_ids(first, "ID", second.client_id()) == [second.client_id()]
         with pytest.raises(redis.ResponseError, match=f":{own_ports(three)[2]} shares this port"):
             first.client_list()
@@ -315,9 +320,12 @@ def test_a_killed_router_refuses_nobody_and_counts_no_more(three, clients):
     first, receiver, third = clients
     port, gone_id = own_ports(three)[2], third.client_id()
     third.client_tracking_on(clientid=receiver.client_id(), bcast=True)
-    os.kill(three.pid(port), signal.SIGKILL)
+    killed = identify(three.pid(port))
+    os.kill(killed.pid, signal.SIGKILL)
     for _ in range(30):
         socket.create_connection(("127.0.0.1", three.proxy_port), 30).close()
+    # A dying router may close its connections before its port. Until then, its siblings call it silent.
+    wait_until(lambda: identify(killed.pid) != killed, "the end of the process")
     wait_until(lambda: gone_id not in listed_ids(first))
     assert first.client_kill_filter(_id=gone_id) == 0
     back = one_at_each(three)[2]
