@@ -172,8 +172,11 @@ def test_automatic_backups_stay_with_their_shards(source: LocalCluster, tmp_path
         assert found.returncode == 0, found.stderr
         return json.loads(found.stdout)
 
-    wait_until(lambda: [each["name"] for each in listed()] == [name], "it is made", describe=source.logs)
-    assert listed()[0]["missing"] == []
+    wait_until(  # it is listed as soon as one shard has sealed its part
+        lambda: [(each["name"], each["missing"]) for each in listed()] == [(name, [])],
+        "it is made on all shards",
+        describe=source.logs,
+    )
     assert len(list(source.directory.glob(f"*/backups/{name}/shard.rdb"))) == 3
     copied = grapevine("backups", "--port", port, "--copy", name, "--to", str(tmp_path / "copy"))
     assert copied.returncode == 0, copied.stderr

@@ -76,7 +76,12 @@ def test_the_proxy_adds_up_the_shards_and_its_databases_have_namespaces(cluster,
     counts = {"reports": 20, "first": 3, "queue": 23, "second": 20, "default": 26}
     assert {name: each["keys"] for name, each in stats.items()} == counts
     assert stats["reports"]["maxmemory"] == 2 * MEMORY_BYTES // 10
-    assert proxy.info("namespaces")["namespace_reports"] == {**stats["reports"], "evict": "yes"}
+
+    def complete_info():  # the proxy does not wait for a primary that a busy machine makes late
+        info = proxy.info("namespaces", "stats")
+        return info if info["grapevine_silent_primaries"] == 0 else None
+
+    assert wait_until(complete_info)["namespace_reports"] == {**stats["reports"], "evict": "yes"}
     plain = cluster.node(cluster.router_port, decode_responses=True, protocol=2)
     assert namespace(plain, "STATS queue") == [
         "queue",

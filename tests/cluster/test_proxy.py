@@ -379,8 +379,8 @@ TRACKED: tuple[tuple[list[bytes], list[bytes]], ...] = (
 )
 
 
-def keys_called_old(port: int, options: list[bytes], caching: list[bytes]) -> list[bytes]:
-    """Of which keys a client that speaks RESP2 hears, on its other connection."""
+def keys_called_old(port: int, options: list[bytes], caching: list[bytes], owed: int = 0) -> list[bytes]:
+    """Of which keys a client that speaks RESP2 hears, on its other connection. It awaits `owed` of them."""
     heard: list[bytes] = []
     with wire(port) as receiver, wire(port) as reads, wire(port) as writes:
         number = receiver.call(b"CLIENT", b"ID")[1:-2]
@@ -393,7 +393,7 @@ def keys_called_old(port: int, options: list[bytes], caching: list[bytes]) -> li
         reads.pipeline([[b"MGET", b"a", b"b"], [b"GET", b"c"]])
         for key in (b"a", b"b", b"c", b"d"):
             (reads if key == b"c" else writes).call(b"SET", key, b"1")
-        while not receiver.quiet():
+        while len(heard) < owed or not receiver.quiet():
             heard += parse_reply(receiver.receive())[0][2]  # type: ignore[index, operator]
     return sorted(heard)
 
@@ -407,7 +407,7 @@ def test_whose_copies_are_old(
         pytest.skip("redis-server is not on PATH")
     with RedisServer() as server:
         expected = keys_called_old(server.port, options, caching)
-    assert keys_called_old(cluster.router_port, options, caching) == expected
+    assert keys_called_old(cluster.router_port, options, caching, len(expected)) == expected
 
 
 # What differs by design is left out: lives that end in the middle, other databases, and what needs several
