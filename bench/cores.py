@@ -7,6 +7,7 @@ import argparse
 import os
 import sys
 import tempfile
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import asdict, dataclass, replace
@@ -23,7 +24,7 @@ from bench.harness.cgroups import cpu_quota, own_cgroup
 from bench.harness.client import CommandRefused
 from bench.harness.load import LoadFailed
 from bench.harness.markdown import table
-from bench.harness.measure import resident_bytes
+from bench.harness.measure import resident_bytes, resting_cpu_ns
 from bench.harness.paired import OURS, Ratio, alternate, ratio_of
 from bench.harness.servers import OTHER_INSTALLATION
 from chaos.launching import ServerFailed
@@ -34,6 +35,7 @@ QUOTA_SHARDS: Final = 4
 QUOTA_ROUTERS: Final = {"routers-4": 4, "routers-1": 1}
 QUOTA_ROUNDS: Final = 6
 QUOTA_REQUESTS: Final = 20_000
+REST_S: Final = 2
 KEYS: Final = 10_000
 MB: Final = 1 << 20
 _MEMORY: Final = "each router's memory, MB"
@@ -81,6 +83,9 @@ class Row:
 
 
 _RESULT: Final = Row("a Celery result", partial(exchanges.exchanging, EXCHANGES["result"]))
+_SPREAD_RESULT: Final = Row(
+    "a Celery result, spread", partial(exchanges.exchanging, replace(EXCHANGES["result"], database=SPREAD))
+)
 ROWS: Final = {
     "get-50": Row("GET, 50 connections", partial(_getting, _GET), 40_000),
     "get-1": Row("GET, one connection", partial(_getting, replace(_GET, connections=1)), 8_000),
@@ -89,6 +94,8 @@ ROWS: Final = {
     ),
     "result": _RESULT,
     "result-24": replace(_RESULT, title="a Celery result, with 24 nodes", shards=24),
+    "spread-result": _SPREAD_RESULT,
+    "spread-result-24": replace(_SPREAD_RESULT, title="a Celery result, spread, with 24 nodes", shards=24),
     "scan": Row(EXCHANGES["scan"].title, partial(exchanges.exchanging, EXCHANGES["scan"]), 2_000),
     "info": Row(_INFO.title, partial(exchanges.exchanging, _INFO), 2_000, at_node=True),
 }
@@ -125,6 +132,16 @@ def _doors(directory: Path, shards: int, program: str | None) -> Iterator[tuple[
         yield proxy, Endpoint(node.port, node.key.pid)
 
 
+def _rest_cost(endpoint: Endpoint, turns: Sequence[exchanges.Turn]) -> float:
+    """The microseconds that the nodes use without any client, in the time of one exchange."""
+    if not endpoint.node_pids:
+        return 0
+    before_ns = resting_cpu_ns(endpoint.node_pids)
+    time.sleep(REST_S)
+    share = (resting_cpu_ns(endpoint.node_pids) - before_ns) / 1e9 / REST_S
+    return share * fmean(turn.elapsed_us for turn in turns)
+
+
 def _costs(
     names: Sequence[str], redis: Endpoint, directory: Path, rounds: int, also: str | None
 ) -> Iterator[tuple[str, Figures]]:
@@ -141,6 +158,7 @@ def _costs(
             turns = exchanges.take_turns(row.load_at, row.count, {**endpoints, "redis": redis}, rounds)
             for server, endpoint in endpoints.items():
                 figures = exchanges.figures_of(turns[server], turns["redis"])
+                figures["at_rest"] = _rest_cost(endpoint, turns[server]) / figures["redis_us"]
                 figures["router_bytes"] = [] if row.at_node else [resident_bytes(endpoint.pid)]
                 yield name if server == OURS else f"{name}, the other", figures
 
@@ -183,10 +201,10 @@ def _rate_cells(figures: Figures) -> list[str]:
 
 def _cost_cells(figures: Figures) -> list[str]:
     ratios = figures["ratios"]
-    parts = [f"{ratios[part]['value']:.2f}" for part in ("router", "nodes")]
+    parts = [ratios["router"]["value"], ratios["nodes"]["value"], figures["at_rest"]]
     return [
         str(Ratio(**ratios["both"])),
-        *(parts if figures["router_bytes"] else ("-", "-")),
+        *(f"{part:.2f}" if figures["router_bytes"] else "-" for part in parts),
         f"{figures['redis_us']:.1f}",
         _memory_cell(figures),
     ]
@@ -203,11 +221,12 @@ def page_lines(data: Figures) -> list[str]:
         "",
         *table(["routers", "requests, divided by Redis's", "a second, Grapevine/Redis", _MEMORY], rates),
         "Processor time without a quota, divided by that of one Redis. The cluster has one router, a password"
-        f" and no replicas, and {exchanges.SHARDS} shards unless the row says otherwise. The nodes' idle cost"
-        f" counts. A Celery result is `{EXCHANGES['result'].title}`, in a whole database. GET and SCAN use a"
+        f" and no replicas, and {exchanges.SHARDS} shards unless the row says otherwise. The nodes' time"
+        f" includes what they would use at rest meanwhile. A Celery result is `{EXCHANGES['result'].title}`,"
+        " each with its own name. It uses a whole database unless the row says otherwise, and GET and SCAN a"
         f" spread one. Values have {len(VALUE)} bytes.",
         "",
-        *table(["", "together", "router", "nodes", "Redis, us", _MEMORY], costs),
+        *table(["", "together", "router", "nodes", "of that at rest", "Redis, us", _MEMORY], costs),
     ]
 
 
@@ -222,7 +241,7 @@ def main(words: Sequence[str] | None = None) -> int:
     if options.rounds < 1:
         parser.error("--rounds must be at least 1")
     print("routers | requests, divided by Redis's | a second | MB of each router")
-    print("others | CPU time, divided by Redis's | router | nodes | Redis, us | MB of the router")
+    print("others | CPU time, divided by Redis's | router | nodes | at rest | Redis, us | MB of the router")
     try:
         with tempfile.TemporaryDirectory(prefix="grapevine-bench-") as directory:
             measure(options.rows or NAMES, Path(directory), options.rounds, options.also)

@@ -22,8 +22,8 @@ class Step:
     """Commands that go out together.
 
     Attributes:
-        commands: separated by semicolons; `#` stands for the client's number. Without any, the step reads
-            one reply or message.
+        commands: separated by semicolons; `#` stands for the client's number, and `@` for one of the
+            exchange's names. Without any, the step reads one reply or message.
         expected: how the last reply begins. None: the command blocks, and a later step reads its reply.
         connection: which of the client's connections is used, from 0.
     """
@@ -41,6 +41,7 @@ class Exchange:
         prepare: the steps that run once, unmeasured.
         clients: how many run it side by side.
         reconnects: each exchange has a new connection, which has not logged in.
+        name_count: the exchanges take so many names in turn.
     """
 
     title: str
@@ -49,6 +50,7 @@ class Exchange:
     prepare: tuple[Step, ...] = ()
     clients: int = 8
     reconnects: bool = False
+    name_count: int = 1
 
 
 _SET: Final = Step(f"SET key:# {VALUE}", "+OK")
@@ -99,12 +101,13 @@ EXCHANGES: Final = {
     "result": Exchange(
         "SUBSCRIBE; MULTI, SETEX, PUBLISH, EXEC; UNSUBSCRIBE",
         (
-            Step("SUBSCRIBE result", "*3", connection=1),
-            Step(f"MULTI; SETEX result 60 {VALUE}; PUBLISH result {VALUE}; EXEC", "*2"),
+            Step("SUBSCRIBE result:@", "*3", connection=1),
+            Step(f"MULTI; SETEX result:@ 60 {VALUE}; PUBLISH result:@ {VALUE}; EXEC", "*2"),
             Step("", "*3", connection=1),
-            Step("UNSUBSCRIBE result", "*3", connection=1),
+            Step("UNSUBSCRIBE result:@", "*3", connection=1),
         ),
         clients=1,
+        name_count=400,
     ),
     "scan": Exchange(
         "SCAN COUNT 100",

@@ -70,13 +70,14 @@ class _Clients:
         self._port = port
         self._connections: dict[int, list[Client]] = {}
         self._requests = {
-            step: [self._encode(step, number) for number in range(exchange.clients)]
+            (step, name): [self._encode(step, number, name) for number in range(exchange.clients)]
             for step in (*exchange.prepare, *exchange.steps)
+            for name in range(exchange.name_count)
         }
 
     @staticmethod
-    def _encode(step: Step, number: int) -> list[bytes]:
-        commands = step.commands.replace("#", str(number)).split(";")
+    def _encode(step: Step, number: int, name: int) -> list[bytes]:
+        commands = step.commands.replace("#", str(number)).replace("@", str(name)).split(";")
         return [encode_command(*command.split()) for command in commands if command]
 
     def prepare(self) -> None:
@@ -85,12 +86,12 @@ class _Clients:
             self._take(step)
 
     def run(self, count: int) -> None:
-        for _ in range(count // self._exchange.clients):
+        for done in range(count // self._exchange.clients):
             if self._exchange.reconnects:
                 self.close()
                 self._connect(partial(Client, self._port))
             for step in self._exchange.steps:
-                self._take(step)
+                self._take(step, done % self._exchange.name_count)
 
     def close(self) -> None:
         for connections in self._connections.values():
@@ -98,11 +99,11 @@ class _Clients:
                 connection.close()
 
     def _connect(self, dial: Callable[[], Client]) -> None:
-        for number in {step.connection for step in self._requests}:
+        for number in {step.connection for step, _ in self._requests}:
             self._connections[number] = [dial() for _ in range(self._exchange.clients)]
 
-    def _take(self, step: Step) -> None:
-        pairs = list(zip(self._connections[step.connection], self._requests[step], strict=True))
+    def _take(self, step: Step, name: int = 0) -> None:
+        pairs = list(zip(self._connections[step.connection], self._requests[step, name], strict=True))
         for connection, commands in pairs:
             connection.send(commands)
         if step.expected is None:

@@ -26,6 +26,7 @@ import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
+from operator import call
 from typing import Final, NamedTuple, cast
 
 import trio
@@ -102,18 +103,18 @@ class MessageLinks:
         """Relays the messages published on this member, until cancelled."""
         async with trio.open_nursery() as nursery:
             self._pubsub.on_outgoing = partial(self._pass_on, nursery)
-            self._pubsub.withheld.on_asked = partial(nursery.start_soon, self._limit_wait)
+            self._pubsub.withheld.on_waiting = partial(nursery.start_soon, self._limit_wait)
             try:
                 await self._watch_topology()
             finally:
                 self._pubsub.on_outgoing = None
-                self._pubsub.withheld.on_asked = self._pubsub.withheld.give_up
+                self._pubsub.withheld.on_waiting = call
 
-    async def _limit_wait(self) -> None:
+    async def _limit_wait(self, give_up: Callable[[], None]) -> None:
         try:
             await trio.sleep(ROUTERS_WAIT_S)
         finally:
-            self._pubsub.withheld.give_up()
+            give_up()
 
     def _pass_on(self, nursery: trio.Nursery) -> None:
         for_members, for_shard = self._pubsub.take_outgoing()

@@ -83,7 +83,7 @@ def _from_router(session: Session, words: list[bytes]) -> Reply:
         the layout that the proxy's clients see unless the cluster has set `spread-databases`.
     SUBSCRIBERS [kind name count [name count ...]]
         for how many clients it subscribes. It first comes without arguments, which prepares the connection.
-    SUBSCRIBERS ON-DEMAND, SUBSCRIBERS COMPLETE
+    SUBSCRIBERS ON-DEMAND, SUBSCRIBERS TOLD, SUBSCRIBERS COMPLETE
         the first prepares it too. See engine/requests/withheld_channels.pyx.
     FLUSH-COST
         about how many keys FLUSHDB of database 0 would have to delete one by one.
@@ -95,6 +95,8 @@ def _from_router(session: Session, words: list[bytes]) -> Reply:
         a script that the node may lack. It replies with its own flush mark.
     """
     match words:
+        case [b"SUBSCRIBERS", _, _, *_]:  # by far the most frequent
+            session.engine.observer.pubsub.share(session, words[1:])
         case [b"RESUME"]:
             resume(session)
         case [b"CLIENT", token, address, name]:
@@ -109,11 +111,11 @@ def _from_router(session: Session, words: list[bytes]) -> Reply:
         case [b"SUBSCRIBERS", b"ON-DEMAND"]:
             session.engine.observer.pubsub.begin_sharing(session)
             may_delay = _may_run(session, "subscribe")  # any client can call itself a router
-            return int(may_delay and session.engine.observer.pubsub.withheld.offer(session))
+            return session.engine.observer.pubsub.withheld.offer(session) if may_delay else 0
+        case [b"SUBSCRIBERS", b"TOLD"]:
+            session.engine.observer.pubsub.withheld.note_answer(session)
         case [b"SUBSCRIBERS", b"COMPLETE"]:
             session.engine.observer.pubsub.withheld.forget(session)
-        case [b"SUBSCRIBERS", *rest]:
-            session.engine.observer.pubsub.share(session, rest)
         case [b"EPOCH"]:
             return _standing(session)
         case [b"SCRIPT" | b"OFFER", *_] if session.engine.loading:

@@ -9,8 +9,8 @@ For keyspace events, it is every primary. If a source fails, or a primary has se
 messages may be lost. The proxy then closes the client, as a single server would. Clients such as Celery fetch
 what they missed.
 
-Ordinary channels come and go quickly, so only their source and the nodes that publish are told of them. The
-others ask before their first message (node/engine/requests/withheld_channels.pyx).
+Ordinary channels come and go quickly, so only their source and the nodes that have asked for their slot are
+told of them. A node asks before its first message there (node/engine/requests/withheld_channels.pyx).
 
 Nodes of 0.8 send relayed messages too. While there is one, only the sources have a subscription.
 
@@ -20,9 +20,11 @@ would lose or repeat some.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections import ChainMap
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
+from operator import gt, or_
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from client.resp import encode_command
@@ -30,11 +32,11 @@ from gossip.slots import slot_of
 from node.commands.pubsub import CHANNELS, SHARD_CHANNELS, SUBSCRIBING, UNSUBSCRIBING
 from node.engine.proxy.messages import push_message
 from node.engine.requests.reply import CommandError
-from node.engine.requests.withheld_channels import may_withhold
+from node.engine.requests.withheld_channels import topic_of
 from router.proxy.attempts import timed_out
 from router.proxy.key_events import as_of_zero, gets_events, name_at_nodes
 from router.proxy.retries import REFUSALS
-from router.proxy.uplinks import COMPLETE, Uplink, plain_commands, share_commands
+from router.proxy.uplinks import ALL_TOPICS, COMPLETE, TOLD, Uplink, plain_commands, share_commands
 
 if TYPE_CHECKING:
     from client.topology import Address
@@ -86,7 +88,7 @@ class Change:
     Attributes:
         names: its arguments.
         subscriptions: those that it adds or removes.
-        is_withheld: the nodes that publish nothing are not told of it.
+        topics: those of its subscriptions, which decide the nodes that are told of it.
         confirmed: the connections on which it is in force.
         awaited: the nodes that have yet to confirm it. None stands for the owner of a slot that has none.
         held: the messages that must not overtake its reply.
@@ -98,7 +100,7 @@ class Change:
     names: list[bytes]
     begun_ms: int
     subscriptions: list[Subscription] = field(default_factory=list)
-    is_withheld: bool = False
+    topics: Collection[int] = ()
     confirmed: set[Backend | None] = field(default_factory=set)
     awaited: set[Address | None] = field(default_factory=set)
     held: list[bytes] = field(default_factory=list)
@@ -162,9 +164,11 @@ class SharedSubscriptions:
             former: those that have its subscriptions from before a login as another user.
         """
         change = Change(client, True, kind, names, self._engine.monotonic_now_ms)
-        known = [each._confirmed.get(client, {}) for each in (self, *former)]
+        known: Mapping[tuple[int, bytes], Subscription] = self._confirmed.get(client, {})
+        if former:
+            known = ChainMap(*(each._confirmed.get(client, {}) for each in (self, *former)))
         for own_name in dict.fromkeys(names):
-            if not any((kind, own_name) in each for each in known):
+            if (kind, own_name) not in known:
                 name = name_at_nodes(kind, own_name, unnamed_database)
                 subscription = Subscription(kind, name, own_name, partial(change.hold, name != own_name))
                 self._receivers[kind].setdefault(name, {})[subscription.receiver] = None
@@ -205,7 +209,7 @@ class SharedSubscriptions:
         if change.subscriptions:
             step = 1 if change.adds else -1
             done = partial(self._on_reply, change)
-            change.is_withheld = not self._tell_nodes(change.kind, change.subscriptions, step, done)
+            change.topics = self._tell_nodes(change.kind, change.subscriptions, step, done)
             self._review(change)
         else:
             self._confirm(change)
@@ -214,9 +218,12 @@ class SharedSubscriptions:
         """Finds the nodes that the change waits for, and confirms it if there is none."""
         needed = {self.routes.owner(each.slot) for each in change.subscriptions} if change.adds else set()
         change.awaited = needed.difference(self._uplinks)
-        for address, uplink in self._uplinks.items():
-            if change.is_withheld and uplink.withholds and uplink.is_in_force:
-                continue
+        uplinks = self._uplinks.values()
+        concerned = {
+            each for topic in change.topics for each in uplinks if each.wanted[topic] or not each.is_in_force
+        }
+        for uplink in concerned:
+            address = uplink.address
             is_useful = address in self.routes.owners if uplink.is_in_force else change.adds
             if uplink.backend not in change.confirmed and (
                 address in needed or (is_useful and not uplink.is_late)
@@ -303,28 +310,23 @@ class SharedSubscriptions:
 
     def _tell_nodes(
         self, kind: int, subscriptions: list[Subscription], step: int, done: Callable[[Uplink, bytes], None]
-    ) -> bool:
-        """Adds `step` to the number of clients of each name. Returns whether all nodes are told of one."""
-        counts, changed = self._counts[kind], {}
+    ) -> set[int]:
+        """Adds `step` to the number of clients of each name. Returns their topics."""
+        counts, changed, topics = self._counts[kind], {}, set()
         for each in subscriptions:
+            topics.add(topic_of(kind, each.name))
             counts[each.name] = changed[each.name] = counts.get(each.name, 0) + step
             if not counts[each.name]:
                 del counts[each.name]
-        for_all = share_commands(kind, changed) if self.routes.shares_subscriptions else None
-        is_withheld = kind == CHANNELS and all(map(may_withhold, changed))
-        for_quiet = None if is_withheld else share_commands(kind, _never_withheld(kind, changed))
-        for uplink in self._uplinks.values():
-            if not uplink.withholds:
-                uplink.send(for_all or self._commands_for(uplink, kind, changed), done)
-            elif for_quiet:
-                uplink.send(for_quiet, done)
-        return not is_withheld
+        are_alike = self.routes.shares_subscriptions and len(topics) == 1
+        for_all = share_commands(kind, changed) if are_alike else None
+        for uplink in {each for topic in topics for each in self._uplinks.values() if each.wanted[topic]}:
+            uplink.send(for_all or self._commands_for(uplink, kind, changed), done)
+        return topics
 
     def _commands_for(self, uplink: Uplink, kind: int, counts: dict[bytes, int]) -> list[bytes]:
-        if uplink.withholds:
-            return share_commands(kind, _never_withheld(kind, counts))
         if self.routes.shares_subscriptions:
-            return share_commands(kind, counts)
+            return share_commands(kind, _among(uplink.wanted, kind, counts))
         its_names = (name for name in counts if uplink.address in _sources(self.routes, kind, name))
         return plain_commands(kind, {name: counts[name] for name in its_names})
 
@@ -339,12 +341,15 @@ class SharedSubscriptions:
         if uplink.address == self.routes.owner(0):  # the slot has moved since it connected
             self.disclose(uplink)
 
-    def disclose(self, uplink: Uplink) -> None:
-        """Tells a node of the channels that were withheld from it, and of each change from now on."""
-        if uplink.withholds:
-            uplink.withholds = False
-            commands = [*share_commands(CHANNELS, self._counts[CHANNELS]), COMPLETE]
-            uplink.send(commands, partial(self._on_disclosed, list(self._changes.values())))
+    def disclose(self, uplink: Uplink, wanted: bytes = ALL_TOPICS) -> None:
+        """Tells a node of the withheld channels of these topics, and of each change there from now on."""
+        if uplink.wanted == ALL_TOPICS:
+            return
+        added = bytes(map(gt, wanted, uplink.wanted))
+        uplink.wanted = bytes(map(or_, wanted, uplink.wanted))
+        commands = share_commands(CHANNELS, _among(added, CHANNELS, self._counts[CHANNELS]))
+        commands.append(COMPLETE if uplink.wanted == ALL_TOPICS else TOLD)
+        uplink.send(commands, partial(self._on_disclosed, list(self._changes.values())))
 
     def _on_disclosed(self, changes: list[Change], uplink: Uplink, error: bytes) -> None:
         if error:
@@ -366,7 +371,7 @@ class SharedSubscriptions:
         self._close_unserved(uplink.address)
         for change in changes:
             self._on_reply(change, uplink, b"")
-        if uplink.withholds:  # it was not told of the later changes, so they get no reply
+        if uplink.wanted != ALL_TOPICS:  # later changes get no reply if it was not told of them
             for change in list(self._changes.values()):
                 self._review(change)
 
@@ -467,10 +472,8 @@ def _sources(routes: SlotOwners, kind: int, name: bytes) -> Iterable[Address | N
     return (routes.owner(slot_of(name) if kind == SHARD_CHANNELS else 0),)
 
 
-def _never_withheld(kind: int, counts: dict[bytes, int]) -> dict[bytes, int]:
-    if kind != CHANNELS:
-        return counts
-    return {name: count for name, count in counts.items() if not may_withhold(name)}
+def _among(topics: bytes, kind: int, counts: dict[bytes, int]) -> dict[bytes, int]:
+    return {name: count for name, count in counts.items() if topics[topic_of(kind, name)]}
 
 
 def _reopen_after_error(uplink: Uplink, error: bytes) -> None:

@@ -13,7 +13,7 @@ from client.resp import encode_bulk, encode_command
 from node.commands.pubsub import SUBSCRIBING, UNSUBSCRIBING
 from node.engine.proxy.messages import ListeningBackend
 from node.engine.requests.pubsub import HANDOVER_NOTICE
-from node.engine.requests.withheld_channels import PUBLISHES_NOTICE
+from node.engine.requests.withheld_channels import PUBLISHES_NOTICE, TOPIC_OF_ALL
 from router.proxy.attempts import Attempts
 from router.proxy.node_connections import RECONNECT_PAUSES_MS, TOO_LONG, Identity, LoginRefused, SlotOwners
 from router.proxy.tiering_connections import UNUSED
@@ -28,11 +28,13 @@ NAMES_PER_COMMAND: Final = 1_000
 UNANSWERED_MAX: Final = 100_000
 LATE_MS: Final = 500
 HICCUP_MS: Final = 4_000
+ALL_TOPICS: Final = b"\1" * (TOPIC_OF_ALL + 1)
 _SUBSCRIBE: Final = {kind: word.encode() for word, kind in SUBSCRIBING.items()}
 _UNSUBSCRIBE: Final = {kind: word.encode() for word, kind in UNSUBSCRIBING.items()}
 HELLO: Final = encode_command("HELLO")  # every user may send it
 BEGIN_SHARING: Final = encode_command("HELLO", "ROUTER", "SUBSCRIBERS")
 ON_DEMAND: Final = encode_command("HELLO", "ROUTER", "SUBSCRIBERS", "ON-DEMAND")
+TOLD: Final = encode_command("HELLO", "ROUTER", "SUBSCRIBERS", "TOLD")
 COMPLETE: Final = encode_command("HELLO", "ROUTER", "SUBSCRIBERS", "COMPLETE")
 _SHARE: Final = {
     kind: BEGIN_SHARING.removeprefix(b"*3\r\n") + encode_bulk(word) for kind, word in _SUBSCRIBE.items()
@@ -41,8 +43,10 @@ _SHARE: Final = {
 
 def share_commands(kind: int, counts: dict[bytes, int]) -> list[bytes]:
     """The commands that tell a node how many clients subscribe to each name."""
-    pairs = [encode_bulk(name) + encode_bulk(b"%d" % count) for name, count in counts.items()]
-    commands = []
+    pairs, commands = [], []
+    for name, count in counts.items():
+        digits = b"%d" % count
+        pairs.append(b"$%d\r\n%b\r\n$%d\r\n%b\r\n" % (len(name), name, len(digits), digits))
     for at in range(0, len(pairs), NAMES_PER_COMMAND):
         part = pairs[at : at + NAMES_PER_COMMAND]
         commands.append(b"*%d\r\n%b%b" % (4 + 2 * len(part), _SHARE[kind], b"".join(part)))
@@ -54,6 +58,11 @@ def plain_commands(kind: int, counts: dict[bytes, int]) -> list[bytes]:
     return [
         encode_command((_SUBSCRIBE if count else _UNSUBSCRIBE)[kind], name) for name, count in counts.items()
     ]
+
+
+def _topics_in(reply: bytes) -> bytes:
+    """The slots at the end of a node's reply or notice, and TOPIC_OF_ALL."""
+    return reply[-2 - TOPIC_OF_ALL : -2] + b"\1"
 
 
 @dataclass(slots=True)
@@ -68,7 +77,7 @@ class Uplink:
 
     Attributes:
         is_in_force: the node has taken all earlier subscriptions on the present connection.
-        withholds: the node publishes nothing, and will ask for the ordinary channels before it does.
+        wanted: by `topic_of`, whether the node is told of a subscription. It asks before it needs more.
         is_late: it has let a client wait in vain, so the next ones wait only if they cannot do without it.
         proven_routes: the last slot map after which it has answered. It may owe messages for that one.
     """
@@ -76,7 +85,8 @@ class Uplink:
     def __init__(self, shared: SharedSubscriptions, address: Address) -> None:
         self.address = address
         self.backend: ListeningBackend | None = None
-        self.is_in_force = self.withholds = self.is_late = False
+        self.is_in_force = self.is_late = False
+        self.wanted = ALL_TOPICS
         self.proven_routes = SlotOwners()
         self._shared, self._engine = shared, shared.links.pool.engine
         self._unanswered: deque[_Request] = deque()
@@ -126,7 +136,8 @@ class Uplink:
         if reply.startswith(b">"):
             return
         backend.on_push, self._is_offering = self._on_reply, False
-        self.withholds = reply == b":1\r\n"
+        if reply.startswith(b"$"):
+            self.wanted = _topics_in(reply)
         is_unknown = reply.startswith(b"-")  # to a node of 0.9
         self._shared.on_connected(self, backend, [BEGIN_SHARING] * is_unknown)
 
@@ -146,8 +157,8 @@ class Uplink:
     def _on_reply(self, reply: bytes) -> None:
         if reply.startswith(b">") or not self._unanswered:  # a node that closes says why
             self._has_handed_over |= reply == HANDOVER_NOTICE
-            if reply == PUBLISHES_NOTICE:
-                self._shared.disclose(self)
+            if reply.startswith(PUBLISHES_NOTICE):
+                self._shared.disclose(self, _topics_in(reply))
             return
         request = self._unanswered[0]
         if reply.startswith(b"-"):
@@ -194,7 +205,7 @@ class Uplink:
         if also is not None:
             also(session)
         was_in_force, self.is_in_force, self.backend = self.is_in_force, False, None
-        self.withholds = self._is_offering = False
+        self.wanted, self._is_offering = ALL_TOPICS, False
         self._unanswered.clear()
         if was_in_force:
             self._attempts, self._waits_since_ms = None, self._engine.monotonic_now_ms

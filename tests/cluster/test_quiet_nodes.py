@@ -8,11 +8,11 @@ from __future__ import annotations
 import os
 import signal
 from contextlib import ExitStack
-from itertools import count
+from itertools import count, takewhile
 
 import pytest
 
-from gossip.slots import slot_of
+from gossip.slots import SLOT_COUNT, slot_of
 from node.engine.requests.withheld_channels import PUBLISHES_NOTICE
 from tests.cluster.access import open_socket
 from tests.cluster.crowd_figures import replica_of
@@ -59,7 +59,7 @@ def calls(cluster, port, command):
 
 
 def offer(connection):
-    """Whether the node lets this connection withhold channels, as a router would."""
+    """The slots that this connection must not withhold as a router; 0 for all."""
     return connection("CLIENT SETNAME grapevine-router", "HELLO ROUTER SUBSCRIBERS ON-DEMAND")
 
 
@@ -68,7 +68,7 @@ def test_only_ordinary_channels_end_the_quiet(cluster, connect):
     key = next(each for each in count() if slot_of(b"%d" % each) == last)
     assert connect(port)(f"SPUBLISH {key} m") == 0
     router = connect(port)
-    assert offer(router) == 1
+    assert offer(router) == bytes(SLOT_COUNT)
     router("HELLO ROUTER SUBSCRIBERS COMPLETE")
 
 
@@ -91,8 +91,8 @@ def test_a_node_learns_of_channels_from_its_first_message_on(cluster, connect, s
     node = connect(port)
     assert (node("PUBLISH news first"), node("PUBLISH result:1 late")) == (1, 0)
     assert subscriber.read()[-1] == b"first"
-    other("SUBSCRIBE later")
-    wait_until(lambda: node("PUBLISH later second"), "the replica, which SUBSCRIBE does not await")
+    other("SUBSCRIBE {news}later")
+    wait_until(lambda: node("PUBLISH {news}later second"), "the replica, which SUBSCRIBE does not await")
     assert other.read()[-1] == b"second"
 
 
@@ -120,7 +120,8 @@ def test_a_silent_router_gets_the_messages_that_its_user_may_read(cluster, conne
         limited.sendall(b"HELLO 3 AUTH reader pw SETNAME grapevine-router\r\n")
         limited.sendall(b"ECHO forbidden\r\nHELLO ROUTER SUBSCRIBERS ON-DEMAND\r\n")
         assert any(line.startswith(b"-NOPERM") for line in pushes)
-        assert pushes.readline() == b":1\r\n"
+        assert pushes.readline() == b"$%d\r\n" % SLOT_COUNT
+        assert not any(pushes.readline().strip())
 
         os.kill(router := cluster.pid(cluster.router_port), signal.SIGSTOP)
         try:
@@ -128,7 +129,9 @@ def test_a_silent_router_gets_the_messages_that_its_user_may_read(cluster, conne
             leaver.send("PUBLISH news sent", "PUBLISH allowed too")
             assert pushes.read(len(PUBLISHES_NOTICE)) == PUBLISHES_NOTICE
             leaver.socket.close()
-            assert [pushes.readline() for _ in range(7)][4::2] == [b"allowed\r\n", b"too\r\n"]
+            before = list(takewhile(b"too\r\n".__ne__, pushes))
+            assert b"allowed\r\n" in before
+            assert b"news\r\n" not in before
             publisher = connect(port)
             for _ in range(50):  # more than the limit for one subscriber
                 publisher(f"PUBLISH unheard {'m' * 1_000_000}")

@@ -2,7 +2,7 @@
 
 from libc.stdint cimport int64_t
 
-from node.engine.memory.span cimport span_bytes, span_is
+from node.engine.memory.span cimport span_is
 from node.engine.structures.effects cimport NOBODY_READS, READER_FEEDS, READER_SYNCS
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.listeners cimport Listeners
@@ -43,7 +43,7 @@ cdef inline bint _routers_listen(Session s, PubSub pubsub) noexcept:
 
 cdef int64_t _publish_to_routers(Session s, PubSub pubsub, int first) except -1:
     if s.engine.cluster and pubsub.withheld.routers and _begins_here(s):
-        pubsub.withheld.send_unasked(s, span_bytes(s.argv[first]), span_bytes(s.argv[first + 1]))
+        pubsub.withheld.send_unasked(s, first)
     return pubsub.of_routers.publish(s.argv[first], s.argv[first + 1]) if _routers_listen(s, pubsub) else 0
 
 

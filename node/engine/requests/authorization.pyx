@@ -95,7 +95,7 @@ def forbids_like(Call call not None, str name, list arguments not None):
     """
     cdef Command command = call.engine.registry.get(name)
     cdef bytes refusal = NOAUTH if must_log_in(call) else disabled(call, command)
-    if refusal is not None:
+    if refusal is not None or not call.user.limited:
         return refusal
     reason, word = call.user.check(command, [*name.encode("ascii").split(b"|"), *arguments], call.database)
     if reason == PERMITTED:

@@ -219,7 +219,7 @@ cdef inline bint _waits_for_channels(Session session, Command command, uint32_t 
             return False
     elif command.first_key > 0 or command.name == "memcached":  # these may replicate, but use no ordinary channel
         return False
-    return engine.observer.pubsub.withheld.holds(session)
+    return engine.observer.pubsub.withheld.holds(session, command.name)
 
 
 # In RESP2 a subscriber could not tell the replies of most commands from messages.

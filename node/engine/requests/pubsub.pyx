@@ -7,8 +7,8 @@ A message is encoded once and copied into each receiver's output (`Session.push`
 Messages for other members are buffered once, as RELAY commands, until the links (node/cluster/messages.py) take them.
 
 A proxy subscribes once for all its clients, at every node (router/proxy/pubsub.py). These *shared* subscriptions have a table of
-their own, which gets only what begins at this node: no relayed message, and no event of a replica. A node that publishes nothing
-need not know the channels (withheld_channels.pyx).
+their own, which gets only what begins at this node: no relayed message, and no event of a replica. A node need not know the
+channels on which it does not publish (withheld_channels.pyx).
 
 Source: https://redis.io/docs/latest/develop/interact/pubsub/
 """

@@ -1,9 +1,16 @@
-"""Lets routers withhold their clients' channels from a node that publishes nothing, so that SUBSCRIBE need not go to every node.
+"""Lets routers withhold the channels on which a node does not publish, so that SUBSCRIBE need not go to every node.
+
+A node names the channels that it wants by their slots, with one byte for each slot.
 
     router                                   node
-    HELLO ROUTER SUBSCRIBERS ON-DEMAND  ->   1: agreed, because nothing was published here lately
-                                        <-   PUBLISHES_NOTICE: a request that may publish has arrived, and waits
-    all channels, and then COMPLETE     ->   the request runs. The router tells of each change from now on
+    HELLO ROUTER SUBSCRIBERS ON-DEMAND  ->   the slots that it wants so far, or 0 if it wants all channels
+                                        <-   PUBLISHES_NOTICE with more slots: a request would publish there, and waits
+    their channels, and then TOLD       ->   the request runs. The router tells of each change in those slots from now on
+
+COMPLETE takes the place of TOLD once the router withholds nothing.
+
+Job queues and locks name a channel after its key. So a node that publishes in a slot of its shard asks for all slots of the shard,
+and a SUBSCRIBE goes to one such node. Other slots are asked for one by one, up to a limit. A script may publish on any channel.
 
 So PUBLISH finds and counts all subscribers. If a router is silent, the request runs without its answer. That router then gets every
 message that its user may read, until it has answered: only the count lacks its clients.
@@ -11,88 +18,177 @@ message that its user may read, until it has answered: only the count lacks its 
 Patterns, shard channels and the channels of keyspace events are never withheld.
 """
 
-from node.engine.memory.span cimport span_of
+from libc.stdint cimport int64_t, uint8_t
+
+from node.engine.memory.hashing cimport slot_of_span
+from node.engine.memory.span cimport Span, span_bytes, span_of
+from node.engine.requests.engine cimport Engine
 from node.engine.requests.session cimport Session
 
+from functools import partial
+
+from node.engine.scripts.publishing import RUN_SCRIPTS, may_publish
+
 cdef enum:
-    QUIET_MS = 60000  # without a request that may publish. So such requests wait at most once in this time
+    SLOTS = 16384
+    FOREIGN_SLOTS_MAX = 16  # each makes a publisher wait for the routers, so beyond these the node asks for all
+    ASKS_HOLD_MS = 60000  # a router that connects within this time of an ask begins with its slots, and nobody waits again
     CHANNELS = 0  # as in pubsub.pxd, which imports this module
 
-PUBLISHES_NOTICE = b">1\r\n+publishes\r\n"
+PUBLISHES_NOTICE = b">2\r\n+publishes\r\n"  # the slots follow
+TOPIC_OF_ALL = SLOTS
 
 
-cpdef bint may_withhold(bytes channel):
-    """Whether a router may withhold this ordinary channel."""
-    return not channel.startswith(b"__")
+cdef inline int _topic(Span channel) noexcept:
+    if channel.len_bytes >= 2 and channel.at[0] == c'_' and channel.at[1] == c'_':
+        return SLOTS
+    return <int> slot_of_span(channel)
+
+
+def topic_of(int kind, bytes name not None):
+    """The slot by which nodes ask for this subscription, or TOPIC_OF_ALL if it is never withheld."""
+    return _topic(span_of(<const char *> name, len(name))) if kind == CHANNELS else SLOTS
 
 
 cdef class WithheldChannels:
     """The routers that withhold channels from this node, and the requests that wait for them."""
 
-    cdef readonly dict routers  # connection -> whether it has been asked
-    cdef public object on_asked  # callable(), which must lead to `give_up`; None: no router may withhold
+    cdef readonly dict routers  # connection -> the number of asks that it has not answered
+    cdef public object on_waiting  # callable(give_up), which must call that after a while; None: no router may withhold
+    cdef uint8_t _wanted[SLOTS + 1]  # by topic. Each of the routers has been asked for at least these
+    cdef int _foreign_count
+    cdef bint _wants_all
+    cdef int64_t _asked_ms
     cdef set _awaited
-    cdef dict _publishers  # the waiting sessions, in order; values are None
-    cdef long long _quiet_from_ms
+    cdef dict _publishers  # the waiting sessions, in order; values are None. Each wait has its own dictionary
 
     def __cinit__(self):
         self.routers = {}
+        self._wanted[SLOTS] = True
         self._awaited = set()
         self._publishers = {}
 
     def offer(self, Session router not None):
-        """A router would withhold its channels. Returns whether it may. Without cluster mode no request would ask for them."""
-        if not router.engine.cluster or self.on_asked is None or router.engine.monotonic_ms < self._quiet_from_ms:
-            return False
-        self.routers[router] = False
-        return True
+        """A router would withhold channels. Returns the slots that it must not withhold, or 0 for all of them."""
+        cdef int slot
+        if not router.engine.cluster or self.on_waiting is None:  # no request would ask for them
+            return 0
+        if router.engine.monotonic_ms >= self._asked_ms + ASKS_HOLD_MS:
+            self._foreign_count, self._wants_all = 0, False
+            for slot in range(SLOTS):
+                self._wanted[slot] = False
+        if self._wants_all:
+            return 0
+        self.routers[router] = 0
+        return self._wanted[:SLOTS]
+
+    def note_answer(self, Session router not None):
+        """The router has told the channels of its oldest open ask."""
+        if self.routers.get(router):
+            self.routers[router] -= 1
+            if not self.routers[router]:
+                self._stop_awaiting(router)
 
     def forget(self, Session router not None):
         """The router has told all its channels, or has gone."""
         self.routers.pop(router, None)
-        self._awaited.discard(router)
-        if not self._awaited:
-            self.give_up()
+        self._stop_awaiting(router)
 
-    def holds(self, Session session not None):
-        """Whether a request that needs all channels must wait. If so, its session is resumed later."""
-        self._ask(session)
-        if not self._awaited or session.fd < 0 or session in self.routers:
+    def holds(self, Session session not None, str command not None):
+        """Whether the request in argv needs channels that have yet to arrive. If so, its session is resumed later."""
+        if not self.routers:
+            return False
+        if command == "publish":
+            is_concerned = self._ask_for_channel(session.engine, session.argv[1])
+        elif command == "exec":
+            is_concerned = self._ask_for_queued(session)
+        elif command in RUN_SCRIPTS:
+            is_concerned = may_publish(session.engine, command, span_bytes(session.argv[1])) and self._ask_for_all(session.engine)
+        else:  # PUBSUB
+            is_concerned = self._ask_for_all(session.engine)
+
+        if not is_concerned or not self._awaited or session.fd < 0 or session in self.routers:
             return False
         self._publishers[session] = None
         session.waits_for_halt = True  # the wait is as brief as one behind a halt, so the request outlasts its client's close too
         return True
 
-    def give_up(self):
-        """Lets the waiting requests run."""
-        publishers, self._publishers = self._publishers, {}
-        self._awaited.clear()
-        for session in publishers:
-            session.resume()
-
-    def send_unasked(self, Session publisher not None, bytes channel not None, bytes payload not None):
-        """Sends a message to the routers that have yet to say whether they want it."""
+    def send_unasked(self, Session publisher not None, int first):
+        """Sends the channel and the message from argv[first] on to the routers that have yet to say whether they want it."""
         cdef Session router
-        self._ask(publisher)
-        if not may_withhold(channel):
+        if not self._ask_for_channel(publisher.engine, publisher.argv[first]) or not any(self.routers.values()):
             return
+        channel = span_bytes(publisher.argv[first])
         shared, subscribe = publisher.engine.observer.pubsub.of_routers, publisher.engine.registry.get("subscribe")
         unasked = []
-        for router in self.routers:
-            is_denied = router.user.check(subscribe, [b"subscribe", channel], router.database)[0]
-            if not is_denied and not shared.has_receiver(CHANNELS, channel, router):
-                unasked.append(router)
-        shared.send_to(unasked, channel, payload)
+        for router, open_asks in self.routers.items():
+            if open_asks and not shared.has_receiver(CHANNELS, channel, router):
+                is_denied = router.user.check(subscribe, [b"subscribe", channel], router.database)[0]
+                if not is_denied:
+                    unasked.append(router)
+        shared.send_to(unasked, channel, span_bytes(publisher.argv[first + 1]))
 
-    cdef int _ask(self, Session publisher) except -1:
+    # Each `_ask_for_` returns whether the request may use a channel that routers withhold.
+    cdef bint _ask_for_channel(self, Engine engine, Span channel) except -1:
+        cdef int slot, topic = _topic(channel)
+        if self._wanted[topic]:
+            return topic != SLOTS
+        if 0 <= engine.self_owner == engine.slot_owner[topic]:
+            for slot in range(SLOTS):
+                self._wanted[slot] |= engine.slot_owner[slot] == engine.self_owner
+        elif self._foreign_count < FOREIGN_SLOTS_MAX:
+            self._foreign_count += 1
+            self._wanted[topic] = True
+        else:
+            return self._ask_for_all(engine)
+        self._ask(engine)
+        return True
+
+    cdef bint _ask_for_queued(self, Session session) except -1:
+        cdef bint is_concerned = False, loads_script = False
+        cdef bytes word
+        for words in session.transaction.queued:
+            command = words[0].lower().decode("latin-1")
+            loads_script |= command in ("script", "function")
+            if command == "publish":
+                word = words[1]
+                is_concerned |= self._ask_for_channel(session.engine, span_of(<const char *> word, len(word)))
+            elif command in RUN_SCRIPTS and (loads_script or may_publish(session.engine, command, words[1])):
+                return self._ask_for_all(session.engine)
+        return is_concerned
+
+    cdef bint _ask_for_all(self, Engine engine) except -1:
+        cdef int slot
+        if not self._wants_all:
+            self._wants_all = True
+            for slot in range(SLOTS):
+                self._wanted[slot] = True
+            self._ask(engine)
+        return True
+
+    cdef int _ask(self, Engine engine) except -1:
         cdef Session router
-        self._quiet_from_ms = publisher.engine.monotonic_ms + QUIET_MS
-        if not self.routers or all(self.routers.values()):
-            return 0
-        for router in self.routers:
-            if not self.routers[router]:
-                self.routers[router] = True
+        cdef bytes notice = b"%b$%d\r\n%b\r\n" % (PUBLISHES_NOTICE, SLOTS, self._wanted[:SLOTS])
+        was_waiting = bool(self._awaited)
+        self._asked_ms = engine.monotonic_ms
+        for router in list(self.routers):
+            if not self.routers[router]:  # otherwise it is awaited already, or has let a request wait in vain
                 self._awaited.add(router)
-                router.push(span_of(<const char *> PUBLISHES_NOTICE, len(PUBLISHES_NOTICE)))
-        self.on_asked()
+            self.routers[router] += 1
+            router.push(span_of(<const char *> notice, len(notice)))
+        if self._awaited and not was_waiting:
+            self.on_waiting(partial(self._give_up, self._publishers))
         return 0
+
+    def _stop_awaiting(self, Session router):
+        self._awaited.discard(router)
+        if not self._awaited:
+            self._give_up(self._publishers)
+
+    def _give_up(self, dict publishers):
+        """Ends a wait, unless it has ended already."""
+        if publishers is self._publishers:
+            self._publishers = {}
+            self._awaited.clear()
+            for session in publishers:
+                session.resume()

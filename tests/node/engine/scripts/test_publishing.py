@@ -1,0 +1,71 @@
+"""A script that publishes is known to do so before it runs, however it names the command."""
+
+from hashlib import sha1
+from itertools import product
+
+import pytest
+
+from node.engine.scripts.publishing import TEXT_BYTES_MAX, may_publish, text_may_publish
+
+CALLS = [
+    "redis.call(%s)",
+    "redis . pcall (\n%s)",
+    "server.call(%s)",
+    "pcall(redis.call, %s)",
+    "local run = redis.call; run(%s)",
+    "local r = redis; r.call(%s)",
+    "redis['ca' .. 'll'](%s)",
+    "_G['re' .. 'dis']['call'](%s)",
+    "_G.redis['call'](%s)",
+    "redis.--\ncall(%s)",
+    "redis.--[[ ]]call(%s)",
+    "local s = [[\n-- ]] redis.call(%s)",
+    "redis.call('get', 'k')\n-- get\nredis.call(%s)",
+]
+ARGUMENTS = [
+    "'publish', 'news', 'm'",
+    '"PUBLISH", "news", "m"',
+    "'pub' .. 'lish', 'news', 'm'",
+    r"'\112ublish', 'news', 'm'",
+    "[[publish]], 'news', 'm'",
+    "'get' and 'publish', 'news', 'm'",
+    "unpack({'publish', 'news', 'm'})",
+]
+HARMLESS = [
+    "return 1",
+    "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end",
+    '-- counts in redis\nlocal n = redis.pcall( "INCR", KEYS[1])\nreturn redis.status_reply(n)',
+    "return redis.call('spublish', KEYS[1], 'm') + redis.call('dbsize')",
+]
+
+
+def test_whatever_publishes_may_publish(ours):
+    subscriber = ours.connect()
+    subscriber.feed(b"SUBSCRIBE news\r\n")
+    for call, arguments in product(CALLS, ARGUMENTS):
+        text = (call % arguments).encode()
+        assert may_publish(subscriber.engine, "eval", text), text
+        assert not ours.call(b"EVAL", text, b"0").startswith(b"-"), text
+        assert b"news" in subscriber.take_output(), text
+
+
+@pytest.mark.parametrize("text", HARMLESS)
+def test_a_script_that_spells_out_other_commands_does_not(text):
+    assert not text_may_publish(text.encode())
+    assert text_may_publish(text.encode() + b" " * TEXT_BYTES_MAX)
+
+
+def test_a_digest_and_a_function_stand_for_their_text(ours):
+    engine = ours.connect().engine
+    for name, publishes in ((b"get", False), (b"publish", True)):
+        text = b"return redis.call('%b', 'a', 'b')" % name
+        digest = sha1(text).hexdigest().upper().encode()
+        assert not may_publish(engine, "evalsha", digest)  # it gets NOSCRIPT
+        assert not may_publish(engine, "fcall", name)
+
+        ours.call(b"SCRIPT", b"LOAD", text)
+        library = b"#!lua name=%b\nredis.register_function('%b', function() %b end)" % (name, name, text)
+        assert name in ours.call(b"FUNCTION", b"LOAD", library)
+        assert may_publish(engine, "evalsha", digest) == publishes
+        assert may_publish(engine, "fcall", name.upper()) == publishes
+    assert not may_publish(engine, "fcall", b"get")
