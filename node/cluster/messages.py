@@ -57,7 +57,8 @@ ANSWER_BYTES_MAX: Final = 4096
 PROBE_BYTES: Final = 256 << 10  # a link asks again whether its node is quiet, when it keeps this much
 KEPT_BYTES_MAX: Final = 4 << 20  # it has had no answer, so it sends them
 KEPT_OVERHEAD_BYTES: Final = 150  # of the objects that hold one turn's messages
-ROUTERS_WAIT_S: Final = 0.5  # for the channels that routers withhold
+ROUTERS_WAIT_S: Final = 2.0  # for the channels that routers withhold
+ROUTERS_WAIT_STEPS: Final = 10
 
 _GREETING: Final = b"CLIENT SETNAME grapevine-messages\r\nRELAY\r\n"
 _REFUSED: Final = (b"-NOAUTH", b"-WRONGPASS", b"-NOPERM")
@@ -103,16 +104,17 @@ class MessageLinks:
         """Relays the messages published on this member, until cancelled."""
         async with trio.open_nursery() as nursery:
             self._pubsub.on_outgoing = partial(self._pass_on, nursery)
-            self._pubsub.withheld.on_waiting = partial(nursery.start_soon, self._limit_wait)
+            self._pubsub.withheld.on_asked = partial(nursery.start_soon, self._limit_wait)
             try:
                 await self._watch_topology()
             finally:
                 self._pubsub.on_outgoing = None
-                self._pubsub.withheld.on_waiting = call
+                self._pubsub.withheld.on_asked = call
 
     async def _limit_wait(self, give_up: Callable[[], None]) -> None:
         try:
-            await trio.sleep(ROUTERS_WAIT_S)
+            for _ in range(ROUTERS_WAIT_STEPS):  # a stall of our own, as in a long script, uses up only one
+                await trio.sleep(ROUTERS_WAIT_S / ROUTERS_WAIT_STEPS)
         finally:
             give_up()
 

@@ -32,7 +32,7 @@ from gossip.slots import slot_of
 from node.commands.pubsub import CHANNELS, SHARD_CHANNELS, SUBSCRIBING, UNSUBSCRIBING
 from node.engine.proxy.messages import push_message
 from node.engine.requests.reply import CommandError
-from node.engine.requests.withheld_channels import topic_of
+from node.engine.requests.withheld_channels import among, topic_of
 from router.proxy.attempts import timed_out
 from router.proxy.key_events import as_of_zero, gets_events, name_at_nodes
 from router.proxy.retries import REFUSALS
@@ -326,7 +326,7 @@ class SharedSubscriptions:
 
     def _commands_for(self, uplink: Uplink, kind: int, counts: dict[bytes, int]) -> list[bytes]:
         if self.routes.shares_subscriptions:
-            return share_commands(kind, _among(uplink.wanted, kind, counts))
+            return share_commands(kind, among(uplink.wanted, kind, counts))
         its_names = (name for name in counts if uplink.address in _sources(self.routes, kind, name))
         return plain_commands(kind, {name: counts[name] for name in its_names})
 
@@ -347,7 +347,8 @@ class SharedSubscriptions:
             return
         added = bytes(map(gt, wanted, uplink.wanted))
         uplink.wanted = bytes(map(or_, wanted, uplink.wanted))
-        commands = share_commands(CHANNELS, _among(added, CHANNELS, self._counts[CHANNELS]))
+        counts = among(added, CHANNELS, self._counts[CHANNELS]) if any(added) else {}
+        commands = share_commands(CHANNELS, counts)
         commands.append(COMPLETE if uplink.wanted == ALL_TOPICS else TOLD)
         uplink.send(commands, partial(self._on_disclosed, list(self._changes.values())))
 
@@ -470,10 +471,6 @@ def _sources(routes: SlotOwners, kind: int, name: bytes) -> Iterable[Address | N
     if gets_events(kind, name):
         return routes.owners
     return (routes.owner(slot_of(name) if kind == SHARD_CHANNELS else 0),)
-
-
-def _among(topics: bytes, kind: int, counts: dict[bytes, int]) -> dict[bytes, int]:
-    return {name: count for name, count in counts.items() if topics[topic_of(kind, name)]}
 
 
 def _reopen_after_error(uplink: Uplink, error: bytes) -> None:

@@ -83,12 +83,16 @@ def test_a_user_who_may_not_subscribe_cannot_make_publishers_wait(cluster, conne
 
 def test_a_node_learns_of_channels_from_its_first_message_on(cluster, connect, subscriber):
     port, other = quiet_replica(cluster, connect, 0), connect(cluster.router_port)
+    node = connect(port)
+    other("SUBSCRIBE __never-withheld")
+    wait_until(lambda: node("PUBLISH __never-withheld m"), "the router's connection to the replica")
+    other.read()
+    other("UNSUBSCRIBE")
     before = calls(cluster, port, "hello")
     for number in range(100):
         other(f"SUBSCRIBE result:{number}", "UNSUBSCRIBE")
     assert calls(cluster, port, "hello") - before < 20
 
-    node = connect(port)
     assert (node("PUBLISH news first"), node("PUBLISH result:1 late")) == (1, 0)
     assert subscriber.read()[-1] == b"first"
     other("SUBSCRIBE {news}later")

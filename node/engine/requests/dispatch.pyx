@@ -206,12 +206,15 @@ cdef inline bytes _session_refusal(Session session, Command command, uint32_t fl
         )
     if session.monitors and flags & (FLAG_WRITE | FLAG_READONLY | FLAG_MAY_REPLICATE):
         return b"ERR Replica can't interact with the keyspace"
-    return WAIT if _is_paused(session, command, flags) or _waits_for_channels(session, command, flags) else None
+    return WAIT if _is_paused(session, command, flags) or _waits_for_channels(session, command) else None
 
 
 # Whether the node must first learn of the channels that routers withhold (withheld_channels.pyx).
-cdef inline bint _waits_for_channels(Session session, Command command, uint32_t flags) except -1:
+cdef inline bint _waits_for_channels(Session session, Command command) except -1:
     cdef Engine engine = session.engine
+    cdef uint32_t flags = command.flags
+    if _ends_transaction(session, command) and session.transaction.some_flags & RUNS_SCRIPT:  # a queued function has only one of them
+        flags |= FLAG_MAY_REPLICATE
     if not flags & (FLAG_MAY_REPLICATE | FLAG_PUBSUB) or not engine.cluster or session.running_script_or_multi:
         return False
     if not flags & FLAG_MAY_REPLICATE:  # PUBSUB shows the routers' channels at the owner of slot 0

@@ -1,8 +1,6 @@
 from collections.abc import Callable
 from typing import Any
 
-from node.engine.scripts.scripts import Scripts
-
 class Command:
     name: str
     arity: int
@@ -30,7 +28,6 @@ class Command:
     def reset_statistics(self) -> None: ...
 
 class Registry:
-    scripts: Scripts | None
     def add(self, spec: Any) -> None: ...
     def load(self, engine_module: str) -> None: ...
     def get(self, name: str) -> Command | None: ...

@@ -19,6 +19,7 @@ Patterns, shard channels and the channels of keyspace events are never withheld.
 """
 
 from libc.stdint cimport int64_t, uint8_t
+from libc.string cimport memchr, memcpy, memset
 
 from node.engine.memory.hashing cimport slot_of_span
 from node.engine.memory.span cimport Span, span_bytes, span_of
@@ -26,8 +27,6 @@ from node.engine.requests.engine cimport Engine
 from node.engine.requests.session cimport Session
 
 from functools import partial
-
-from node.engine.scripts.publishing import RUN_SCRIPTS, may_publish
 
 cdef enum:
     SLOTS = 16384
@@ -37,6 +36,8 @@ cdef enum:
 
 PUBLISHES_NOTICE = b">2\r\n+publishes\r\n"  # the slots follow
 TOPIC_OF_ALL = SLOTS
+
+cdef frozenset RUN_SCRIPTS = frozenset({"eval", "evalsha", "fcall"})  # their read-only forms cannot publish
 
 
 cdef inline int _topic(Span channel) noexcept:
@@ -50,33 +51,46 @@ def topic_of(int kind, bytes name not None):
     return _topic(span_of(<const char *> name, len(name))) if kind == CHANNELS else SLOTS
 
 
+def among(bytes topics not None, int kind, dict counts not None):
+    """The entries of `counts` whose names have one of these topics. `topics` has a byte for each, up to TOPIC_OF_ALL."""
+    cdef bytes name
+    if kind != CHANNELS:
+        return counts if topics[SLOTS] else {}
+    return {name: count for name, count in counts.items() if topics[_topic(span_of(<const char *> name, len(name)))]}
+
+
+cdef inline bint _script_may_publish(Engine engine, str command, bytes word) except -1:
+    return engine.registry.scripts is None or engine.registry.scripts.may_publish(command, word)
+
+
 cdef class WithheldChannels:
     """The routers that withhold channels from this node, and the requests that wait for them."""
 
     cdef readonly dict routers  # connection -> the number of asks that it has not answered
-    cdef public object on_waiting  # callable(give_up), which must call that after a while; None: no router may withhold
+    cdef public object on_asked  # callable(give_up), which must call that after a while; None: no router may withhold
     cdef uint8_t _wanted[SLOTS + 1]  # by topic. Each of the routers has been asked for at least these
+    cdef uint8_t _settled[SLOTS + 1]  # those of them for which no router is awaited
     cdef int _foreign_count
     cdef bint _wants_all
     cdef int64_t _asked_ms
-    cdef set _awaited
-    cdef dict _publishers  # the waiting sessions, in order; values are None. Each wait has its own dictionary
+    cdef int64_t _ask_count
+    cdef dict _awaited  # router -> the number of the ask since which it is awaited
+    cdef dict _publishers  # the waiting sessions, in order; values are None
 
     def __cinit__(self):
         self.routers = {}
-        self._wanted[SLOTS] = True
-        self._awaited = set()
+        self._wanted[SLOTS] = self._settled[SLOTS] = True
+        self._awaited = {}
         self._publishers = {}
 
     def offer(self, Session router not None):
         """A router would withhold channels. Returns the slots that it must not withhold, or 0 for all of them."""
-        cdef int slot
-        if not router.engine.cluster or self.on_waiting is None:  # no request would ask for them
+        if not router.engine.cluster or self.on_asked is None:  # no request would ask for them
             return 0
         if router.engine.monotonic_ms >= self._asked_ms + ASKS_HOLD_MS:
             self._foreign_count, self._wants_all = 0, False
-            for slot in range(SLOTS):
-                self._wanted[slot] = False
+            memset(self._wanted, False, SLOTS)
+            memset(self._settled, False, SLOTS)
         if self._wants_all:
             return 0
         self.routers[router] = 0
@@ -87,12 +101,14 @@ cdef class WithheldChannels:
         if self.routers.get(router):
             self.routers[router] -= 1
             if not self.routers[router]:
-                self._stop_awaiting(router)
+                self._awaited.pop(router, None)
+                self._end_wait()
 
     def forget(self, Session router not None):
         """The router has told all its channels, or has gone."""
         self.routers.pop(router, None)
-        self._stop_awaiting(router)
+        self._awaited.pop(router, None)
+        self._end_wait()
 
     def holds(self, Session session not None, str command not None):
         """Whether the request in argv needs channels that have yet to arrive. If so, its session is resumed later."""
@@ -103,7 +119,8 @@ cdef class WithheldChannels:
         elif command == "exec":
             is_concerned = self._ask_for_queued(session)
         elif command in RUN_SCRIPTS:
-            is_concerned = may_publish(session.engine, command, span_bytes(session.argv[1])) and self._ask_for_all(session.engine)
+            word = span_bytes(session.argv[1])
+            is_concerned = _script_may_publish(session.engine, command, word) and self._ask_for_all(session.engine)
         else:  # PUBSUB
             is_concerned = self._ask_for_all(session.engine)
 
@@ -116,7 +133,8 @@ cdef class WithheldChannels:
     def send_unasked(self, Session publisher not None, int first):
         """Sends the channel and the message from argv[first] on to the routers that have yet to say whether they want it."""
         cdef Session router
-        if not self._ask_for_channel(publisher.engine, publisher.argv[first]) or not any(self.routers.values()):
+        self._ask_for_channel(publisher.engine, publisher.argv[first])
+        if not any(self.routers.values()) or _topic(publisher.argv[first]) == SLOTS:
             return
         channel = span_bytes(publisher.argv[first])
         shared, subscribe = publisher.engine.observer.pubsub.of_routers, publisher.engine.registry.get("subscribe")
@@ -128,11 +146,11 @@ cdef class WithheldChannels:
                     unasked.append(router)
         shared.send_to(unasked, channel, span_bytes(publisher.argv[first + 1]))
 
-    # Each `_ask_for_` returns whether the request may use a channel that routers withhold.
+    # Each `_ask_for_` returns whether the request may use a channel that an awaited router withholds.
     cdef bint _ask_for_channel(self, Engine engine, Span channel) except -1:
         cdef int slot, topic = _topic(channel)
         if self._wanted[topic]:
-            return topic != SLOTS
+            return not self._settled[topic]
         if 0 <= engine.self_owner == engine.slot_owner[topic]:
             for slot in range(SLOTS):
                 self._wanted[slot] |= engine.slot_owner[slot] == engine.self_owner
@@ -153,42 +171,40 @@ cdef class WithheldChannels:
             if command == "publish":
                 word = words[1]
                 is_concerned |= self._ask_for_channel(session.engine, span_of(<const char *> word, len(word)))
-            elif command in RUN_SCRIPTS and (loads_script or may_publish(session.engine, command, words[1])):
+            elif command in RUN_SCRIPTS and (loads_script or _script_may_publish(session.engine, command, words[1])):
                 return self._ask_for_all(session.engine)
         return is_concerned
 
     cdef bint _ask_for_all(self, Engine engine) except -1:
-        cdef int slot
         if not self._wants_all:
-            self._wants_all = True
-            for slot in range(SLOTS):
-                self._wanted[slot] = True
+            memset(self._wanted, True, SLOTS)
             self._ask(engine)
         return True
 
     cdef int _ask(self, Engine engine) except -1:
         cdef Session router
         cdef bytes notice = b"%b$%d\r\n%b\r\n" % (PUBLISHES_NOTICE, SLOTS, self._wanted[:SLOTS])
-        was_waiting = bool(self._awaited)
+        self._wants_all = memchr(self._wanted, False, SLOTS) == NULL
+        self._ask_count += 1
         self._asked_ms = engine.monotonic_ms
         for router in list(self.routers):
             if not self.routers[router]:  # otherwise it is awaited already, or has let a request wait in vain
-                self._awaited.add(router)
+                self._awaited[router] = self._ask_count
             self.routers[router] += 1
             router.push(span_of(<const char *> notice, len(notice)))
-        if self._awaited and not was_waiting:
-            self.on_waiting(partial(self._give_up, self._publishers))
+        self.on_asked(partial(self._give_up, self._ask_count))
         return 0
 
-    def _stop_awaiting(self, Session router):
-        self._awaited.discard(router)
-        if not self._awaited:
-            self._give_up(self._publishers)
+    def _give_up(self, int64_t ask_number):
+        for router in [each for each, since in self._awaited.items() if since == ask_number]:
+            del self._awaited[router]
+        self._end_wait()
 
-    def _give_up(self, dict publishers):
-        """Ends a wait, unless it has ended already."""
-        if publishers is self._publishers:
-            self._publishers = {}
-            self._awaited.clear()
+    cdef int _end_wait(self) except -1:
+        """Lets the waiting requests run, unless a router is awaited."""
+        if not self._awaited:
+            memcpy(self._settled, self._wanted, SLOTS)
+            publishers, self._publishers = self._publishers, {}
             for session in publishers:
                 session.resume()
+        return 0

@@ -11,6 +11,7 @@ cdef class Script:
     cdef readonly bytes body
     cdef int reference  # the compiled function's reference in Lua's registry
     cdef int flags  # SCRIPT_*
+    cdef object may_publish  # by publishing.py; None: nobody has asked yet
     cdef long long last_use  # ScriptCache.use_count at its last use
     cdef readonly bytes description  # only for a function; None: it has none
     cdef readonly tuple flag_names  # a function's flags; None: this is a script
@@ -30,6 +31,7 @@ cdef class ScriptCache:
 
     # Returns the script with this text, and compiles it if it is new. Raises CommandError if compiling fails.
     cdef Script script_of(self, Span body)
+    cdef Script find_text(self, bytes body)  # None: not found
     cdef Script find(self, Span name)  # by digest, in upper or lower case; None: not found
     cdef Script add(self, bytes body, bint kept)
     cdef int forget(self, Script script) except -1

@@ -32,6 +32,20 @@ cdef inline int _near(const uint8_t *digits) noexcept:
     return (digits[0] * 31 + digits[1] * 7 + digits[2]) & (NEAR - 1)
 
 
+cdef inline bytes _digest(bytes body):
+    return hashlib.sha1(body, usedforsecurity=False).hexdigest().encode()
+
+
+cdef inline Script _near_text(ScriptCache cache, Span body):
+    cdef Script script
+    if cache.near_bodies[body.len_bytes & (NEAR - 1)] == NULL:
+        return None
+    script = <Script> <PyObject *> cache.near_bodies[body.len_bytes & (NEAR - 1)]
+    if PyBytes_GET_SIZE(script.body) != body.len_bytes:
+        return None
+    return script if memcmp(PyBytes_AS_STRING(script.body), body.at, <size_t> body.len_bytes) == 0 else None
+
+
 cdef inline Script _used(ScriptCache cache, Script script):
     cache.use_count += 1
     script.last_use = cache.use_count
@@ -62,18 +76,15 @@ cdef class ScriptCache:
         Raises:
             CommandError: it cannot be compiled.
         """
-        cdef int place = body.len_bytes & (NEAR - 1)
-        cdef Script script
-        if self.near_bodies[place] != NULL:
-            script = <Script> <PyObject *> self.near_bodies[place]
-            if (
-                PyBytes_GET_SIZE(script.body) == body.len_bytes
-                and memcmp(PyBytes_AS_STRING(script.body), body.at, <size_t> body.len_bytes) == 0
-            ):
-                return _used(self, script)
+        cdef Script script = _near_text(self, body)
+        if script is not None:
+            return _used(self, script)
         script = self.add(span_bytes(body), False)
-        self.near_bodies[place] = <void *> <PyObject *> script
+        self.near_bodies[body.len_bytes & (NEAR - 1)] = <void *> <PyObject *> script
         return script
+
+    cdef Script find_text(self, bytes body):
+        return _near_text(self, span_of(PyBytes_AS_STRING(body), PyBytes_GET_SIZE(body))) or self.by_name.get(_digest(body))
 
     cdef Script find(self, Span name):
         """Returns the script with this digest, in upper or lower case, or None."""
@@ -101,7 +112,7 @@ cdef class ScriptCache:
         Raises:
             CommandError: it cannot be compiled.
         """
-        cdef bytes name = hashlib.sha1(body, usedforsecurity=False).hexdigest().encode()
+        cdef bytes name = _digest(body)
         cdef Script script = self.by_name.get(name)
         if script is None:
             script = Script()

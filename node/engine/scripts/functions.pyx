@@ -21,6 +21,7 @@ from node.engine.commands.dump import VERSIONS_READ
 from node.engine.memory.crc64 import crc64
 from node.engine.memory.lzf import unpack
 from node.engine.requests.reply import CommandError
+from node.engine.scripts.publishing import text_may_publish
 
 cdef enum:
     OPCODE = 0xF5
@@ -64,7 +65,7 @@ def load_library(Engine engine not None, bytes code not None, bint replace, bint
 
 
 cdef Library _build(Scripts scripts, bytes code, bint limited):
-    cdef Script whole = Script()
+    cdef Script function, whole = Script()
     name, body = read_library_head(code)
     scripts.cache.compile(whole, body, b"@user_function")
     try:
@@ -73,6 +74,9 @@ cdef Library _build(Scripts scripts, bytes code, bint limited):
         scripts.cache.release(whole)
     if not functions:
         raise CommandError("ERR No functions registered")
+    may_publish = text_may_publish(body)
+    for function in functions:
+        function.may_publish = may_publish
     return Library(name, code, functions)
 
 

@@ -59,6 +59,7 @@ from node.engine.scripts.lua_sandbox cimport (
 from node.engine.sockets.ticks cimport CLOCK_BOOTTIME, clock_us
 
 from node.engine.requests.reply import NO_DATA, CommandError
+from node.engine.scripts.publishing import text_may_publish
 
 cdef enum:
     LITTER_BYTES = 16777216  # if the interpreter holds more after a script, its garbage is collected in idle time
@@ -274,6 +275,21 @@ cdef class Scripts:
         if declared & SCRIPT_NO_WRITES:
             return flags
         return flags | FLAG_WRITE | (0 if declared & SCRIPT_ALLOW_OOM else FLAG_DENYOOM)
+
+    def may_publish(self, str command not None, bytes word not None):
+        """Whether `eval`, `evalsha` or `fcall` may publish. `word` is its text, its digest or the function's name."""
+        cdef Script script
+        if command == "evalsha":
+            script = self.cache.find(span_of(<const char *> word, len(word)))
+        elif command == "fcall":
+            script = self.functions.get(word.lower())
+        else:
+            script = self.cache.find_text(word)
+        if script is None:
+            return command == "eval" and text_may_publish(word)
+        if script.may_publish is None:
+            script.may_publish = text_may_publish(script.body)
+        return not script.flags & SCRIPT_NO_WRITES and script.may_publish
 
     def keep(self, bytes body not None):
         """SCRIPT LOAD: caches a script until SCRIPT FLUSH, and returns its digest.

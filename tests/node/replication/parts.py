@@ -63,7 +63,7 @@ class Client:
             return int(rest)
         if kind == b"$":
             return None if rest == b"-1" else (await self.exactly(int(rest) + 2))[:-2]
-        assert kind == b"*", line
+        assert kind in (b"*", b">"), line
         return [await self.reply() for _ in range(int(rest))]
 
     async def _more(self) -> None:

@@ -1,0 +1,90 @@
+"""A node asks a router for its channels before it publishes, in whatever way. The test plays the router."""
+
+from contextlib import asynccontextmanager
+from hashlib import sha1
+
+import pytest
+import trio
+
+from gossip.slots import SLOT_COUNT, slot_of
+from node.cluster import messages
+from tests.node.cluster.parts import members
+from tests.node.replication.parts import clients
+
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
+
+SHARE = (b"HELLO", b"ROUTER", b"SUBSCRIBERS")
+SCRIPT = b"return redis.call('publish', 'news', 'm')"
+LIBRARY = b"#!lua name=lib\nredis.register_function('tell', function() %b end)" % SCRIPT
+REQUESTS = {
+    "publish": (b"PUBLISH", b"news", b"m"),
+    "eval": (b"EVAL", SCRIPT, b"0"),
+    "shebang": (b"EVAL", b"#!lua\n" + SCRIPT, b"0"),
+    "evalsha": (b"EVALSHA", sha1(SCRIPT).hexdigest().encode(), b"0"),
+    "fcall": (b"FCALL", b"tell", b"0"),
+}
+# What comes before the router connects, and so asks for nothing.
+PREPARATIONS = ("none", "readonly", "queued")
+
+
+@asynccontextmanager
+async def lone_primary(directory):
+    async with members(directory) as cluster:
+        (member,) = await cluster.shard(0)
+        async with clients(member.port, member.port, member.port) as connections:
+            yield member, *connections
+
+
+async def offer(router):
+    await router.send(b"CLIENT", b"REPLY", b"SKIP")
+    await router.send(b"HELLO", b"3", b"SETNAME", b"grapevine-router")
+    return await router(*SHARE, b"ON-DEMAND")
+
+
+async def await_ask(router):
+    word, slots = await router.reply()
+    assert (word, slots[slot_of(b"news")]) == (b"publishes", 1)
+
+
+async def answer_ask(router):
+    assert await router(*SHARE, b"subscribe", b"news", b"3") == b"OK"
+    assert await router(*SHARE, b"TOLD") == b"OK"
+
+
+@pytest.mark.parametrize("way", REQUESTS)
+@pytest.mark.parametrize("preparation", PREPARATIONS)
+async def test_the_first_message_counts_the_routers_clients(tmp_path, monkeypatch, way, preparation):
+    monkeypatch.setattr(messages, "ROUTERS_WAIT_S", 60)
+    async with lone_primary(tmp_path) as (_, client, router, late_router):
+        await client(b"SCRIPT", b"LOAD", SCRIPT)
+        await client(b"FUNCTION", b"LOAD", LIBRARY)
+        request = REQUESTS[way]
+        if preparation == "readonly":
+            await client(b"READONLY")
+        elif preparation == "queued":
+            await client(b"MULTI")
+            assert await client(*request) == b"QUEUED"
+            request = (b"EXEC",)
+        assert await offer(router) == bytes(SLOT_COUNT)
+
+        await client.send(*request)
+        await await_ask(router)
+        await answer_ask(router)
+        assert await client.reply() == ([3] if preparation == "queued" else 3)
+        assert await router.reply() == [b"message", b"news", b"m"]
+        assert await offer(late_router) == 0  # the node's shard has all slots
+
+
+async def test_a_long_script_does_not_use_up_the_wait_for_a_router(tmp_path):
+    async with lone_primary(tmp_path) as (member, client, router, other):
+        await client(b"CONFIG", b"SET", b"busy-reply-threshold", b"1")
+        await offer(router)
+        await client.send(*REQUESTS["publish"])
+        await await_ask(router)
+        await other.send(b"EVAL", b"while true do end", b"0")
+        await trio.sleep(messages.ROUTERS_WAIT_S)  # the timer must have its chance
+        assert await member.call("SCRIPT", "KILL") == b"OK"
+        await other.reply()
+
+        await answer_ask(router)
+        assert await client.reply() == 3
