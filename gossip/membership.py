@@ -69,7 +69,7 @@ class SelfMeta:
     machine: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)  # each INFO makes one, and a frozen one takes three times as long
 class Statistics:
     """Counts since the start.
 

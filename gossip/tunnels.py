@@ -94,6 +94,8 @@ class Tunnels:
 
     def without_udp(self) -> tuple[Address, ...]:
         """The bus addresses from which datagrams arrive only through a tunnel."""
+        if not self._incoming:
+            return ()
         return tuple(sorted(each.address for each in self._incoming.values() if each.is_proven))
 
     def reaches(self, address: Address) -> bool:

@@ -11,7 +11,6 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
-from functools import lru_cache
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from node.config.config import StartError
@@ -51,11 +50,7 @@ def stored_count(config: Config) -> int:
 def layout_of(config: Config, text: str | None = None) -> DatabaseLayout:
     """The layout of a cluster's member, with this value of the setting; None: with the present one."""
     text = config.text(SETTING) if text is None else text
-    return _layout(text, config.integer("databases"), config.integer("cluster-databases"))
-
-
-@lru_cache(maxsize=4)  # each INFO asks for it
-def _layout(text: str, count: int, spread: int) -> DatabaseLayout:
+    count, spread = config.integer("databases"), config.integer("cluster-databases")
     if text:
         return DatabaseLayout.parse(count, text)
     return DatabaseLayout(max(spread, count), frozenset(range(spread)))

@@ -27,7 +27,7 @@ def used_service(engine: Engine) -> SearchService | None:
     if is_halted():  # INFO and /metrics: a new catalog must wait until the engine is open
         return cast("SearchService | None", engine.search)
     role = getattr(getattr(engine.context, "cluster", None), "shard_role", None)  # a router has none
-    if engine.search is None and (role is None or not role.topology.search.revision):
+    if engine.search is None and (role is None or not role.service.topology.search.revision):
         return None
     return search_service(engine)
 

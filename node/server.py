@@ -576,11 +576,17 @@ class Node:
         cluster.meeting = own_host.meeting
         nursery.start_soon(own_host.run)
         hot_keys = HotKeyNews(self.engine, self.replication, config, lambda: tags.serves)
-        assert self.settings is not None
-        parts = (cluster, hot_keys, follow, self.settings, cluster_users)
+        settings = self.settings
+        assert settings is not None
         self.info_sections = {
             **self.info_sections,
-            "cluster": lambda: [field for part in parts for field in part.info_fields()],
+            "cluster": lambda: [
+                *cluster.info_fields(),
+                *hot_keys.info_fields(),
+                *follow.info_fields(),
+                *settings.info_fields(),
+                *cluster_users.info_fields(),
+            ],
         }
         await nursery.start(follow.jobs.run)
         await nursery.start(cluster.run)

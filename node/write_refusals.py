@@ -17,18 +17,20 @@ class Reason(IntEnum):
 
 
 class WriteRefusals:
-    """Installs the current refusal in the engine."""
+    """Installs the current refusal in the engine.
+
+    Attributes:
+        fault: the first refusal that the operator did not ask for.
+    """
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
         self._texts: dict[Reason, bytes | None] = dict.fromkeys(Reason)
-
-    @property
-    def fault(self) -> bytes | None:
-        """The first refusal that the operator did not ask for."""
-        return next((text for why, text in self._texts.items() if text and why is not Reason.FOLLOWING), None)
+        self.fault: bytes | None = None
 
     def note(self, reason: Reason, text: bytes | None) -> None:
         """Sets the error reply for this reason; None clears it."""
         self._texts[reason] = text
         self._engine.write_refusal = next(filter(None, self._texts.values()), None)
+        faults = (each for why, each in self._texts.items() if why is not Reason.FOLLOWING)
+        self.fault = next(filter(None, faults), None)

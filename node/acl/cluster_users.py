@@ -20,7 +20,7 @@ from __future__ import annotations
 import logging
 import random
 import re
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -163,9 +163,9 @@ class ClusterUsers:
                 self._log_login_problem()
                 await self._service.wait_changed(version)
 
-    def info_fields(self) -> Iterator[tuple[str, object]]:
+    def info_fields(self) -> list[tuple[str, object]]:
         """For the section `cluster` of INFO."""
-        yield "grapevine_login_problem", self._login_problem()
+        return [("grapevine_login_problem", self._login_problem())]
 
     def _login_problem(self) -> str:
         members = self._service.topology.members

@@ -6,17 +6,21 @@ With `masteruser grapevine-member` the members have a user of their own. Each me
 
 from __future__ import annotations
 
-from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 
-from client.login import MEMBER_USER
+from client.login import MEMBER_USER, Login
 from node.acl.rules import Account, password_digest
 
 if TYPE_CHECKING:
-    from client.login import Login
+    from node.config.config import Config
 
 ALL_RIGHTS: Final = ("on", "~*", "&*", "+@all")
 FOR_REPLICATION: Final = ("ping", "replconf", "psync")
+
+
+def configured_login(config: Config) -> Login:
+    """How a process with this configuration logs in to other members."""
+    return Login(config.text("masteruser"), config.text("masterauth"))
 
 
 def is_own(login: Login) -> bool:
@@ -45,6 +49,5 @@ def login_problem(login: Login, account: Account | None, commands: tuple[str, ..
     return ""
 
 
-@lru_cache(maxsize=1)  # each INFO checks the login
 def _digest(login: Login) -> str:
     return password_digest(login.password.encode(errors="surrogateescape"))

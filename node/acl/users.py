@@ -21,7 +21,14 @@ from typing import TYPE_CHECKING, Final
 from client.login import MEMBER_USER, Login
 from client.resp import as_bytes
 from node.acl.log import AUTH, AclLog
-from node.acl.member_login import ALL_RIGHTS, FOR_REPLICATION, is_own, login_problem, password_rule
+from node.acl.member_login import (
+    ALL_RIGHTS,
+    FOR_REPLICATION,
+    configured_login,
+    is_own,
+    login_problem,
+    password_rule,
+)
 from node.acl.rules import Account, CommandCatalogue, RuleError, has_blanks, joined_selectors, password_digest
 from node.acl.tokens import TOKEN_MARK, BadToken, check_token, read_keys
 from node.config.config import ConfigError
@@ -77,6 +84,8 @@ class Users:
         self.cluster: ClusterUsers | None = None  # sets users for all members
         self._users: dict[str, User] = {DEFAULT: engine.default_user}
         self._unconfirmed = False
+        self._checked_login: tuple[Login, Account | None, bool] | None = None
+        self._login_problem = ""
         self._rate_limits: dict[str, int] = {}
         self.on_certified: Callable[[Session], None] = lambda _session: None
         self.watchers: list[Callable[[], None]] = []  # called after each change that affects logins
@@ -170,7 +179,7 @@ class Users:
     @property
     def member_login(self) -> Login:
         """How this process logs in to other members."""
-        return Login(self._config.text("masteruser"), self._config.text("masterauth"))
+        return self._config.rendered(configured_login)
 
     @property
     def contains_password(self) -> bool:
@@ -183,7 +192,11 @@ class Users:
         if not login.password and self._config.text("tls-auth-clients-user") != "off":
             return ""  # its certificate names its user
         account = self.accounts.get((login.user if login.password else "") or DEFAULT)
-        return login_problem(login, account, FOR_REPLICATION if replicates else ())
+        # Each INFO asks. A change replaces the login or the account, so the answer holds while both stay.
+        if (question := (login, account, replicates)) != self._checked_login:
+            self._login_problem = login_problem(login, account, FOR_REPLICATION if replicates else ())
+            self._checked_login = question
+        return self._login_problem
 
     @property
     def defines_member_user(self) -> bool:

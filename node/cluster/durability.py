@@ -20,7 +20,7 @@ transaction.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 
 from gossip.topology import ShardView, Topology
 from node.cluster.in_sync import LATE, Copy, InSync
@@ -120,19 +120,21 @@ class Durability:
             return False
         return member_id in self._feeder.source.overrun or self._in_sync.has_lagged(member_id)
 
-    def info_fields(self, shard: ShardView) -> Iterator[tuple[str, object]]:
+    def info_fields(self, shard: ShardView) -> list[tuple[str, object]]:
         """Fields for INFO cluster. `shard` is this node's shard, as primary or as replica."""
         gate = self._engine.gate
         if self._in_sync is not None:  # a primary knows of its own changes before gossip does
             shard = self._shard
         mode = "fsync" if shard.synced else "quorum" if shard.quorum else "async"
-        yield "grapevine_write_durability", mode
-        yield "grapevine_committed_offset", gate.copied if gate.closed else self._engine.effects.offset
-        yield "grapevine_clients_held", gate.waiting_count
         refusal = self.write_refusal or self._refusals.fault or b""
         if not refusal and self._in_sync is not None and self.quorum_wanted and not self._shard.quorum:
             refusal = b"NOREPLICAS write-durability quorum is not decided yet"  # writes would have to wait
-        yield "grapevine_writes_refused", refusal.decode()
+        return [
+            ("grapevine_write_durability", mode),
+            ("grapevine_committed_offset", gate.copied if gate.closed else self._engine.effects.offset),
+            ("grapevine_clients_held", gate.waiting_count),
+            ("grapevine_writes_refused", refusal.decode()),
+        ]
 
     # -- events from the shard role
 

@@ -83,10 +83,12 @@ class HotKeyNews:
         self._keep_ms = keep_ms
         self._wanted.set()
 
-    def info_fields(self) -> Iterator[tuple[str, object]]:
+    def info_fields(self) -> list[tuple[str, object]]:
         """Fields for INFO cluster."""
-        yield "grapevine_hot_keys", len(self.keys)
-        yield "grapevine_hot_key_answers", self._engine.observer.answered
+        return [
+            ("grapevine_hot_keys", len(self.keys)),
+            ("grapevine_hot_key_answers", self._engine.observer.answered),
+        ]
 
     async def run(self) -> None:
         """Samples reads and announces hot keys until cancelled."""

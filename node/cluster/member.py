@@ -77,31 +77,34 @@ class ClusterMember:
         with self.meeting(host):
             await self.service.meet(host, bus_port)
 
-    def gossip_fields(self) -> Iterator[tuple[str, object]]:
+    def gossip_fields(self) -> list[tuple[str, object]]:
         """Fields for INFO cluster about the cluster bus."""
         statistics = self.service.statistics()
-        yield "grapevine_gossip_sealed", int(statistics.sealed)
-        yield "grapevine_gossip_awareness", statistics.awareness
-        yield "grapevine_gossip_bytes_sent", statistics.bytes_out
+        fields: list[tuple[str, object]] = [
+            ("grapevine_gossip_sealed", int(statistics.sealed)),
+            ("grapevine_gossip_awareness", statistics.awareness),
+            ("grapevine_gossip_bytes_sent", statistics.bytes_out),
+        ]
         if statistics.without_udp:
-            yield (
-                "grapevine_gossip_no_udp_from",
-                ",".join(sorted({host for host, _ in statistics.without_udp})),
-            )
-        if (topology := self.topology) is not self._described:  # these fields walk all members
+            hosts = sorted({host for host, _ in statistics.without_udp})
+            fields.append(("grapevine_gossip_no_udp_from", ",".join(hosts)))
+        if (topology := self.service.topology) is not self._described:  # these fields walk all members
             self._about_routers = list(self._router_fields())
             self._about_nodes = [*self._voter_fields(), *self._placement_fields()]
             self._described = topology
-        yield from self._about_routers
-        yield from self._former_fields()
+        fields += self._about_routers
+        members = self.service.core.detector.members
+        if members.former.revision or members.all_gone():  # most clusters have lost nobody
+            fields += self._former_fields()
         if self.health.is_removed:
-            yield "grapevine_removed", 1
+            fields.append(("grapevine_removed", 1))
         if (wish := topology.wish) is not None and wish.spare and wish.asked is None:
-            yield "grapevine_leaving", ",".join(wish.spare)
-        yield "grapevine_reaches_majority", int(self.health.reaches_majority)
-        yield from self._about_nodes
-        dropped = sorted(statistics.dropped.items())
-        yield "grapevine_gossip_dropped", ",".join(f"{reason}={count}" for reason, count in dropped)
+            fields.append(("grapevine_leaving", ",".join(wish.spare)))
+        fields.append(("grapevine_reaches_majority", int(self.health.reaches_majority)))
+        fields += self._about_nodes
+        dropped = [f"{reason}={count}" for reason, count in sorted(statistics.dropped.items())]
+        fields.append(("grapevine_gossip_dropped", ",".join(dropped)))
+        return fields
 
     def _router_fields(self) -> Iterator[tuple[str, object]]:
         # Only here does a node list routers: operators need their addresses, and clients never read this.

@@ -12,7 +12,7 @@ from __future__ import annotations
 import logging
 import random
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -119,10 +119,9 @@ class ClusterNode(ClusterMember):
         self.shard_role.routes.preferred = preferred
         self.shard_role.route()
 
-    def info_fields(self) -> Iterator[tuple[str, object]]:
+    def info_fields(self) -> list[tuple[str, object]]:
         """The section `cluster` of INFO."""
-        yield from self.shard_role.info_fields()
-        yield from self.gossip_fields()
+        return self.shard_role.info_fields() + self.gossip_fields()
 
     # -- running
 

@@ -11,7 +11,7 @@ change may be the remedy for that.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -175,21 +175,22 @@ class ClusterSettings:
         except (ChangeRefused, NoMajority) as error:  # another member has ended it, or will
             log.info("this member has not ended the freeze of databases: %s", error)
 
-    def info_fields(self) -> Iterator[tuple[str, object]]:
+    def info_fields(self) -> list[tuple[str, object]]:
         """For the section `cluster` of INFO."""
-        yield "grapevine_settings_revision", self.applied.decided.revision
-        yield "grapevine_settings_count", len(self.applied.decided.values())
-        yield "grapevine_settings_refused", ",".join(sorted(self.applied.refused))
+        decided = self.applied.decided
         self._numbers.follow(topology := self._service.topology)
         shard_id = topology.members[self._service.id].shard_id
-        yield "grapevine_shard_number", self._numbers.by_shard.get(shard_id, 0)
-        yield "grapevine_databases_setting", self._config.text(SETTING)
-        layout = layout_of(self._config)
-        yield "grapevine_databases", layout.count
-        yield "grapevine_databases_spread", layout.text
-        if (change := self.kind_change) is not None:
-            yield "grapevine_databases_change", change.text
-        yield "grapevine_parameters", self._config.rendered(compared_values)
+        fields = [
+            ("grapevine_settings_revision", decided.revision),
+            ("grapevine_settings_count", len(decided.values())),
+            ("grapevine_settings_refused", ",".join(sorted(self.applied.refused))),
+            ("grapevine_shard_number", self._numbers.by_shard.get(shard_id, 0)),
+            *self._config.rendered(_database_fields),
+        ]
+        if (change := change_in(decided)) is not None:
+            fields.append(("grapevine_databases_change", change.text))
+        fields.append(("grapevine_parameters", self._config.rendered(compared_values)))
+        return fields
 
     async def set(self, pairs: Sequence[tuple[str, str]]) -> Outcome:
         """Sets parameters for all members, and returns when those that answer have applied them.
@@ -408,3 +409,12 @@ def _after_freeze(
 
 def _decided_at(settings: Settings, revision: int) -> dict[str, str | None]:
     return {name: each.value for name, each in settings.by_name.items() if each.revision == revision}
+
+
+def _database_fields(config: Config) -> tuple[tuple[str, object], ...]:
+    layout = layout_of(config)
+    return (
+        ("grapevine_databases_setting", config.text(SETTING)),
+        ("grapevine_databases", layout.count),
+        ("grapevine_databases_spread", layout.text),
+    )

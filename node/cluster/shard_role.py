@@ -200,21 +200,27 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
     def moving(self) -> Iterator[str]:
         return iter(()) if self.is_replica else self.routes.moving()
 
-    def info_fields(self) -> Iterator[tuple[str, object]]:
+    def info_fields(self) -> list[tuple[str, object]]:
         """The section `cluster` of INFO."""
         election = self.election
-        yield "grapevine_member_id", self.id
-        yield "grapevine_shard_id", election.shard.id
-        yield "grapevine_shard_epoch", election.shard.epoch
-        yield "grapevine_election_state", election.state
+        shard = election.shard
+        fields: list[tuple[str, object]] = [
+            ("grapevine_member_id", self.id),
+            ("grapevine_shard_id", shard.id),
+            ("grapevine_shard_epoch", shard.epoch),
+            ("grapevine_election_state", election.state),
+        ]
         if election.leads:
-            yield "grapevine_has_lease", int(self.has_lease or self.serving.clients_paused)
-        yield "grapevine_in_sync", ",".join(election.shard.in_sync)
-        yield "grapevine_promotable", int(election.promotable)
-        yield "grapevine_last_choice", int(election.last_choice)
-        yield "grapevine_why_not_electable", election.why_not
-        yield from self.durability.info_fields(election.shard)
-        yield "grapevine_failovers_told", len(election.failover_records)
+            fields.append(("grapevine_has_lease", int(self.has_lease or self.serving.clients_paused)))
+        fields += [
+            ("grapevine_in_sync", ",".join(shard.in_sync)),
+            ("grapevine_promotable", int(election.promotable)),
+            ("grapevine_last_choice", int(election.last_choice)),
+            ("grapevine_why_not_electable", election.why_not),
+            *self.durability.info_fields(shard),
+            ("grapevine_failovers_told", len(election.failover_records)),
+        ]
+        return fields
 
     def loaded(self) -> None:
         """Called when the data from disk is in memory."""

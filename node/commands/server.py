@@ -61,8 +61,10 @@ _DEBUG_HELP: Final = (
 
 
 def info(session: Session, args: list[bytes]) -> Reply:
-    node, sections = process_of(session), [shown(word) for word in with_checkpoints(args[1:])]
-    if [each.lower() for each in sections] == ["permissions"]:  # about the client, so no part of `everything`
+    node = process_of(session)
+    sections = [shown(word) for word in with_checkpoints(args[1:])] if len(args) > 1 else []
+    # This section is about the client, so it is no part of `everything`.
+    if len(sections) == 1 and sections[0].lower() == "permissions":
         text = f"# Permissions\r\ndenied_commands:{','.join(node.users.denied_commands(session.user))}\r\n"
     else:
         text = render(node, sections)

@@ -22,7 +22,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, Literal, TypeAlias
+from typing import Any, Final, Literal, TypeAlias, TypeVar
 
 from node.config.config_file import ConfigFile, UnreadableFile, split_words
 from node.config.config_text import parameter_line, user_line
@@ -49,6 +49,7 @@ from node.config.redis_defaults import DEFAULTS
 from node.config.size_advice import size_advice
 
 Apply: TypeAlias = Callable[[Value], None]
+_Rendered = TypeVar("_Rendered")
 
 _REWRITE_MARK: Final = "# Set while running"
 _INCLUDES_DEEP: Final = 8  # the depth limit, which also stops circular includes
@@ -103,7 +104,7 @@ class Config:
         """
         self.file: Path | None = file
         self._values: dict[str, Value] = {parameter.name: parameter.default for parameter in EVERY_PARAMETER}
-        self._rendered: dict[Callable[[Config], str], str] = {}
+        self._rendered: dict[Callable[[Config], object], Any] = {}
         self._replaced_namespaces: list[str] = []
         self.given: set[str] = set()  # names set by the file or the command line
         self.on_command_line: set[str] = set()
@@ -231,11 +232,12 @@ class Config:
             return None
         return parameter.kind.show(self._values[parameter.name])
 
-    def rendered(self, render: Callable[[Config], str]) -> str:
+    def rendered(self, render: Callable[[Config], _Rendered]) -> _Rendered:
         """`render(self)`, kept until a value changes. Pass a module's function that reads only parameters."""
         if render not in self._rendered:
             self._rendered[render] = render(self)
-        return self._rendered[render]
+        kept: _Rendered = self._rendered[render]
+        return kept
 
     def shown(self) -> dict[str, str]:
         """Every name (aliases too) and its value as text, except for hidden parameters."""

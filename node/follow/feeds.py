@@ -46,7 +46,7 @@ class Feeds:
 
     @property
     def connected_count(self) -> int:
-        return sum(feed.connected for feed in self._feeds.values())
+        return sum(feed.connected for feed in self._feeds.values()) if self._feeds else 0
 
     def begin(self, session: Session, name: bytes, position: Position, *, compress: bool) -> None:
         """Makes this connection a feed, in place of an earlier one of that name.

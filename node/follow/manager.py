@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from random import Random
 from typing import TYPE_CHECKING
@@ -62,7 +62,7 @@ class FollowManager:
         self.settings: ClusterSettings | None = None
         self.feeds = Feeds(self)
         self.last_checkpoint = LastCheckpoint()
-        self.cluster_id: Callable[[], str] = lambda: role.topology.cluster_id
+        self.cluster_id: Callable[[], str] = lambda: role.service.topology.cluster_id
         self._refusals = refusals
         self._follower: ShardFollower | None = None
         self._final = FollowStatus()
@@ -151,29 +151,33 @@ class FollowManager:
             keys=sum(map(keyspace.size, range(keyspace.shown_count))),
         )
 
-    def info_fields(self) -> Iterator[tuple[str, object]]:
+    def info_fields(self) -> list[tuple[str, object]]:
         """For the section `cluster` of INFO. Followers read it (source_map.py)."""
-        setting, follower = self.role.topology.follow, self._follower
+        setting, follower, engine = self.role.service.topology.follow, self._follower, self.role.engine
         sources = (setting.source_id,) if follower is None else follower.lineage
-        yield "grapevine_follow_mode", setting.mode
+        fields: list[tuple[str, object]] = [("grapevine_follow_mode", setting.mode)]
         if setting.mode != "none":
-            yield "grapevine_follow_writes_to", setting.writes_to
+            fields.append(("grapevine_follow_writes_to", setting.writes_to))
         if setting.mode == "following":
-            yield "grapevine_follow_source", setting.seeds[0]
-        yield "grapevine_follow_lineage", " ".join((self.cluster_id(), *sources)).strip()
-        yield "grapevine_follow_serving", self.serving
-        yield "grapevine_follow_databases", self.role.engine.keyspace.shown_count
-        yield "grapevine_follow_translates", True
-        yield "grapevine_follow_tickets", len(setting.tickets)
-        engine = self.role.engine
-        yield "grapevine_follow_needs_redis_7", bool(engine.keyspace.had_streams or library_codes(engine))
-        yield "grapevine_follow_feeds", self.feeds.connected_count
+            fields.append(("grapevine_follow_source", setting.seeds[0]))
+        fields += [
+            ("grapevine_follow_lineage", " ".join((self.cluster_id(), *sources)).strip()),
+            ("grapevine_follow_serving", self.serving),
+            ("grapevine_follow_databases", engine.keyspace.shown_count),
+            ("grapevine_follow_translates", True),
+            ("grapevine_follow_tickets", len(setting.tickets)),
+            ("grapevine_follow_needs_redis_7", bool(engine.keyspace.had_streams or library_codes(engine))),
+            ("grapevine_follow_feeds", self.feeds.connected_count),
+        ]
         if setting.mode == "following" and self.role.election.leads:
             status = FollowStatus() if follower is None else follower.status(self._owned())
-            yield "grapevine_follow_in_sync", status.in_sync
-            yield "grapevine_follow_lag_bytes", status.lag_bytes
-            yield "grapevine_follow_lag_ms", status.lag_ms
-            yield "grapevine_follow_error", " ".join(status.error.split())
+            fields += [
+                ("grapevine_follow_in_sync", status.in_sync),
+                ("grapevine_follow_lag_bytes", status.lag_bytes),
+                ("grapevine_follow_lag_ms", status.lag_ms),
+                ("grapevine_follow_error", " ".join(status.error.split())),
+            ]
+        return fields
 
 
 def _refusal(setting: FollowSetting) -> bytes | None:

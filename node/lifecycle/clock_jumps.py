@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 import ssl
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -90,11 +90,11 @@ class ClockJumps:
         if not self._jumped.is_set() and self._offset_ms():
             self._jumped.set()
 
-    def info_fields(self) -> Iterator[tuple[str, object]]:
+    def info_fields(self) -> list[tuple[str, object]]:
         """For the server section of INFO."""
         offset_ms = self._offset_ms()
-        yield "grapevine_clock_offset_ms", offset_ms
-        yield "grapevine_clock_steady_ms", 0 if offset_ms else max(0, boottime_ms() - self._steady_from_ms)
+        steady_ms = 0 if offset_ms else max(0, boottime_ms() - self._steady_from_ms)
+        return [("grapevine_clock_offset_ms", offset_ms), ("grapevine_clock_steady_ms", steady_ms)]
 
     async def run(self) -> None:
         """Handles each jump, until cancelled."""

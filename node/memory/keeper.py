@@ -9,7 +9,7 @@ import logging
 import os
 import resource
 import time
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Final
 
@@ -192,16 +192,16 @@ class MemoryKeeper:
             keys_bytes = keys_bytes * expiring // max(1, sum(map(keyspace.size, databases)))
         return min(keys_bytes, max(0, self._usage.data - budget.share_bytes))
 
-    def info_fields(self) -> Iterator[tuple[str, object]]:
+    def info_fields(self) -> list[tuple[str, object]]:
         """For the memory section of INFO."""
-        budget = self.budget
-        yield "memory_limit", budget.limit_bytes if budget else 0
-        yield "memory_limit_source", "none" if not budget else "cgroup" if self._cgroup_limit else "config"
-        yield "memory_limit_for_data", self._engine.evictor.ceiling_bytes
-        yield "mem_account_outside", self._usage.outside if budget else 0
-        counts = self._engine.event_counts
-        for event in _EVENTS:
-            yield event, counts.get(event, 0)
+        budget, counts = self.budget, self._engine.event_counts
+        return [
+            ("mem_account_outside", self._usage.outside if budget else 0),
+            ("memory_limit", budget.limit_bytes if budget else 0),
+            ("memory_limit_source", "none" if not budget else "cgroup" if self._cgroup_limit else "config"),
+            ("memory_limit_for_data", self._engine.evictor.ceiling_bytes),
+            *[(event, counts.get(event, 0)) for event in _EVENTS],
+        ]
 
     def _beat_ms(self) -> int:
         if self.budget is None:

@@ -20,26 +20,24 @@ def measure(pump: Pump, resident_bytes: int, outside_bytes: int = 0) -> Usage:
     Allocated memory counts before its pages are touched, so the sum can exceed `resident_bytes`.
     """
     engine = pump.engine
-    heap, counts, scripts = HeapAccounts(engine.keyspace), pump.census.count(), scripts_in(engine)
+    keyspace = engine.keyspace
+    heap, counts, lua = HeapAccounts(keyspace), pump.census.count(), scripts_in(engine)
     buffers = counts.client_bytes - counts.argument_bytes
+    set_aside = 0
+    for snapshot in open_snapshots(engine):
+        set_aside += snapshot.waiting_bytes
+    keys = max(0, heap.wanted - heap.indexes - heap.old_copy)
+    fragmentation = max(0, heap.held - heap.wanted - heap.loose - heap.kept_for_snapshots)
+    clients = buffers + heap.loose
     replication = engine.effects.held_bytes + counts.replica_bytes
-    set_aside = sum(each.waiting_bytes for each in open_snapshots(engine))
-    lua = scripts.used_bytes + scripts.cache.text_bytes + scripts.library_bytes
-    namespaces = 0 if engine.keyspace.namespaces is None else engine.keyspace.namespaces.held_bytes
-    forecast = 0 if engine.keyspace.forecast is None else engine.keyspace.forecast.held_bytes
-    known = heap.held + namespaces + forecast + buffers + replication + set_aside + lua + QUERIES.used_bytes
-    return Usage(
-        keys=max(0, heap.wanted - heap.indexes - heap.old_copy),
-        indexes=heap.indexes,
-        old_copy=heap.old_copy,
-        fragmentation=max(0, heap.held - heap.wanted - heap.loose - heap.kept_for_snapshots),
-        clients=buffers + heap.loose,
-        replication=replication,
-        snapshots=set_aside + heap.kept_for_snapshots,
-        scripts=lua,
-        queries=QUERIES.used_bytes,
-        namespaces=namespaces,
-        forecast=forecast,
-        process=max(0, resident_bytes - known),
-        outside=outside_bytes,
-    )
+    snapshots = set_aside + heap.kept_for_snapshots
+    scripts = lua.used_bytes + lua.cache.text_bytes + lua.library_bytes
+    queries = QUERIES.used_bytes
+    namespaces = 0 if keyspace.namespaces is None else keyspace.namespaces.held_bytes
+    forecast = 0 if keyspace.forecast is None else keyspace.forecast.held_bytes
+    known = heap.held + namespaces + forecast + buffers + replication + set_aside + scripts + queries
+    process = max(0, resident_bytes - known)
+    return Usage(  # each INFO makes one, and keywords take twice as long
+        keys, heap.indexes, heap.old_copy, fragmentation, clients, replication, snapshots, scripts, queries,
+        namespaces, forecast, process, outside_bytes,
+    )  # fmt: skip

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from client.user_figures import user_fields
 from node.databases import database_fields, prefix_fields
-from node.engine.data.survey import average_ttl_ms
+from node.engine.data.survey import average_ttl_ms, count_keys
 from node.engine.memory.checkpoints import is_write_halted
 from node.engine.requests.info_lines import Lines, split_lines
 from node.engine.scripts.scripts import scripts_in
@@ -45,6 +45,11 @@ Section: TypeAlias = str | Iterable[tuple[str, object]]  # finished lines, or fi
 
 LOCAL: Final = "local"  # as an argument of INFO: a proxy leaves out the primaries' figures
 _ACCOUNT_FIELDS: Final = tuple(f"mem_account_{name}" for name in Usage._fields)
+_VERSIONS: Final = (
+    f"redis_version:{REDIS_VERSION}\r\n"
+    f"valkey_version:{VALKEY_VERSION}\r\n"
+    f"grapevine_version:{GRAPEVINE_VERSION}\r\n"
+)
 _PLATFORM: Final = (
     f"os:{platform.system()} {platform.release()} {platform.machine()}\r\n"
     f"arch_bits:{64 if sys.maxsize > (1 << 32) else 32}\r\n"
@@ -114,12 +119,14 @@ def ratio(part: int, whole: int) -> float:
 
 def render(node: ProcessContext, wanted: Sequence[str] = ()) -> str:
     """The text of INFO. See `section_names` for `wanted`."""
-    names = section_names(wanted) if wanted else _DEFAULT
     lines = Lines()
-    for name, (title, section) in _SECTIONS.items():
-        if name in names:
-            lines.add_section(title, section(node), name in _OPTIONAL)
+    for title, section, is_optional in _chosen(section_names(wanted)) if wanted else _USUAL:
+        lines.add_section(title, section(node), is_optional)
     return str(lines)
+
+
+def _chosen(names: Set[str]) -> list[tuple[str, Callable[[ProcessContext], Section], bool]]:
+    return [(*row, name in _OPTIONAL) for name, row in _SECTIONS.items() if name in names]
 
 
 def section_names(wanted: Sequence[str]) -> set[str]:
@@ -161,32 +168,29 @@ def _as_lines(fields: Iterable[tuple[str, object]]) -> str:
 
 
 def _server(node: ProcessContext) -> str:
-    config, now_us, stops_in_ms = node.config, node.clock_us(), node.stops_in_ms
-    up_s = max(0, node.engine.monotonic_now_ms - node.started_ms) // 1000
-    hz = config.integer("hz")
+    config, engine, now_us, stops_in_ms = node.config, node.engine, node.clock_us(), node.stops_in_ms
+    up_s = max(0, engine.monotonic_now_ms - node.started_ms) // 1000
+    supervised, port, hz, location = config.rendered(_configured_lines)
     stopping = "" if stops_in_ms is None else f"shutdown_in_milliseconds:{stops_in_ms}\r\n"
     return (
-        f"redis_version:{REDIS_VERSION}\r\n"
-        f"valkey_version:{VALKEY_VERSION}\r\n"
-        f"grapevine_version:{GRAPEVINE_VERSION}\r\n"
-        f"redis_mode:{'cluster' if node.engine.cluster else 'standalone'}\r\n"
+        f"{_VERSIONS}"
+        f"redis_mode:{'cluster' if engine.cluster else 'standalone'}\r\n"
         f"{_PLATFORM}"
         f"grapevine_python_blocks:{node.meter.process().python_blocks}\r\n"
         f"process_id:{os.getpid()}\r\n"
-        f"process_supervised:{config.text('supervised')}\r\n"
+        f"{supervised}"
         f"run_id:{node.run_id}\r\n"
-        f"tcp_port:{config.integer('port')}\r\n"
+        f"{port}"
         f"server_time_usec:{now_us}\r\n"
         f"uptime_in_seconds:{up_s}\r\n"
         f"uptime_in_days:{up_s // 86400}\r\n"
-        f"hz:{hz}\r\n"
-        f"configured_hz:{hz}\r\n"
+        f"{hz}"
         f"lru_clock:{now_us // 1_000_000 % (1 << 24)}\r\n"  # as Redis defines it
         f"executable:{sys.executable}\r\n"
         "io_threads_active:0\r\n"
         f"{stopping}"
         f"config_file:{'' if config.file is None else _real_path(config.file)}\r\n"
-        f"{config.rendered(_location)}"
+        f"{location}"
         f"{_as_lines(node.info_sections.get('server', tuple)())}"
     )
 
@@ -205,10 +209,16 @@ def _resolved(file: Path, *_identity: int) -> Path:
     return file.resolve()
 
 
-def _location(config: Config) -> str:
-    zone = config.text("zone")
+def _configured_lines(config: Config) -> tuple[str, str, str, str]:
+    """The parts of the section `server` that depend only on parameters."""
+    zone, hz = config.text("zone"), config.integer("hz")
     place = [("zone", zone), ("availability_zone", zone), ("machine", config.text("machine"))]
-    return _as_lines([*_listeners(config), *place])
+    return (
+        _as_lines([("process_supervised", config.text("supervised"))]),
+        _as_lines([("tcp_port", config.integer("port"))]),
+        _as_lines([("hz", hz), ("configured_hz", hz)]),
+        _as_lines([*_listeners(config), *place]),
+    )
 
 
 def _listeners(config: Config) -> Fields:
@@ -223,13 +233,15 @@ def _memory(node: ProcessContext) -> str:
     return memory_lines(node, scripts_in(node.engine), memory, budget_fields(node, memory.resident))
 
 
-def budget_fields(node: ProcessContext, resident: int | None = None) -> Iterable[tuple[str, object]]:
+def budget_fields(node: ProcessContext, resident: int | None = None) -> list[tuple[str, object]]:
     """The memory budget: its accounts as `mem_account_*`, its limits, and the counts of its steps."""
     usage = measure(node.pump, resident or resident_bytes())
-    fields: dict[str, object] = {"maxmemory_clients": node.pump.clients_limit_bytes}
-    fields.update(zip(_ACCOUNT_FIELDS, usage, strict=True))
-    fields.update(node.info_sections.get("memory", tuple)())
-    return fields.items()
+    keeper = node.info_sections.get("memory")  # only the keeper measures the last account, `outside`
+    return [
+        ("maxmemory_clients", node.pump.clients_limit_bytes),
+        *zip(_ACCOUNT_FIELDS, usage if keeper is None else usage[:-1], strict=False),
+        *(() if keeper is None else keeper()),
+    ]
 
 
 def _persistence(node: ProcessContext) -> Iterable[tuple[str, object]]:
@@ -237,13 +249,16 @@ def _persistence(node: ProcessContext) -> Iterable[tuple[str, object]]:
     return [("loading", node.engine.loading)] if section is None else section()
 
 
-def _replication(node: ProcessContext) -> Fields:
+def _replication(node: ProcessContext) -> Section:
     section = node.info_sections.get("replication")
-    if section is not None:
-        yield from section()
-        if node.is_replica:
-            yield "slave_priority", node.config.integer("replica-priority")
-        return
+    if section is None:
+        return _without_replication(node)
+    if node.is_replica:
+        return [*section(), ("slave_priority", node.config.integer("replica-priority"))]
+    return section()
+
+
+def _without_replication(node: ProcessContext) -> Fields:
     effects = node.engine.effects
     yield "role", "master"
     yield "connected_slaves", 0
@@ -296,9 +311,8 @@ def _errorstats(node: ProcessContext) -> Fields:
         yield f"errorstat_{code.decode('ascii', 'backslashreplace')}", f"count={count}"
 
 
-def _cluster(node: ProcessContext) -> Fields:
-    yield "cluster_enabled", node.engine.cluster
-    yield from node.info_sections.get("cluster", tuple)()
+def _cluster(node: ProcessContext) -> Section:
+    return [("cluster_enabled", node.engine.cluster), *node.info_sections.get("cluster", tuple)()]
 
 
 def _hitratio(node: ProcessContext) -> Fields:
@@ -307,7 +321,7 @@ def _hitratio(node: ProcessContext) -> Fields:
 
 
 def _keyspace(node: ProcessContext) -> Fields:
-    counts = node.meter.key_counts if is_write_halted() else node.meter.count_keys()
+    counts = node.meter.key_counts if is_write_halted() else count_keys(node.engine.keyspace)
     for number, (keys, expires, hashes) in counts.items():
         average_ms = average_ttl_ms(node.engine.keyspace, number)
         yield f"db{number}", f"keys={keys},expires={expires},avg_ttl={average_ms},subexpiry={hashes}"
@@ -346,3 +360,4 @@ _DEFAULT: Final = frozenset(_SECTIONS) - {
     "prefixes",
     "databases",
 }
+_USUAL: Final = _chosen(_DEFAULT)

@@ -24,7 +24,7 @@ from __future__ import annotations
 
 import logging
 import os
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable
 from contextlib import closing
 from dataclasses import dataclass
 from itertools import count
@@ -268,28 +268,33 @@ class AppendLog:
             not self._complete or writer.lost or writer.broken or writer.written < self._unlogged_acked_offset
         )
 
-    def info_fields(self) -> Iterator[tuple[str, object]]:
+    def info_fields(self) -> list[tuple[str, object]]:
         """Fields for INFO persistence."""
         writer, rewrite = self._writer, self._rewrite
-        yield "aof_enabled", writer is not None
-        yield "aof_rewrite_in_progress", rewrite is not None
-        yield "aof_rewrite_scheduled", writer is not None and rewrite is None and not self._complete
-        yield "aof_last_rewrite_time_sec", self._took_s
         running_s = -1 if rewrite is None else (self._clock_ms() - rewrite.began_ms) // 1000
-        yield "aof_current_rewrite_time_sec", running_s
-        yield "aof_last_bgrewrite_status", "ok" if self._good else "err"
-        yield "aof_rewrites", self._rewrites
-        yield "aof_rewrites_consecutive_failures", self._failures
-        yield "aof_last_write_status", "err" if self.trouble else "ok"
-        yield "aof_last_cow_size", 0
+        fields: list[tuple[str, object]] = [
+            ("aof_enabled", writer is not None),
+            ("aof_rewrite_in_progress", rewrite is not None),
+            ("aof_rewrite_scheduled", writer is not None and rewrite is None and not self._complete),
+            ("aof_last_rewrite_time_sec", self._took_s),
+            ("aof_current_rewrite_time_sec", running_s),
+            ("aof_last_bgrewrite_status", "ok" if self._good else "err"),
+            ("aof_rewrites", self._rewrites),
+            ("aof_rewrites_consecutive_failures", self._failures),
+            ("aof_last_write_status", "err" if self.trouble else "ok"),
+            ("aof_last_cow_size", 0),
+        ]
         if writer is not None:
-            yield "aof_current_size", self._size_bytes(writer)
-            yield "aof_base_size", self._rewritten_bytes
-            yield "aof_pending_rewrite", 0
-            yield "aof_buffer_length", writer.queued_bytes
-            yield "aof_pending_bio_fsync", int(writer.synced < writer.written)
-            yield "aof_delayed_fsync", writer.delayed
-            yield "grapevine_aof_complete", self.has_all
+            fields += [
+                ("aof_current_size", self._size_bytes(writer)),
+                ("aof_base_size", self._rewritten_bytes),
+                ("aof_pending_rewrite", 0),
+                ("aof_buffer_length", writer.queued_bytes),
+                ("aof_pending_bio_fsync", int(writer.synced < writer.written)),
+                ("aof_delayed_fsync", writer.delayed),
+                ("grapevine_aof_complete", self.has_all),
+            ]
+        return fields
 
     # --- starting, rewriting and stopping -----------------------------------------------------------------
     def loaded(self, manifest: LogManifest, total_bytes: int) -> None:

@@ -293,46 +293,52 @@ class Persistence(DataFiles):
         """LASTSAVE: Unix time of the last good file, or of the start."""
         return self._status.saved_s
 
-    def info_fields(self) -> Iterator[tuple[str, object]]:
+    def info_fields(self) -> list[tuple[str, object]]:
         """The section `persistence` of INFO."""
         save, loading, status = self._save, self._loading, self._status
         snapshot = None if save is None else save.snapshot
-        yield "loading", self._engine.loading
-        yield "async_loading", 0
-        for name in ("current_cow_peak", "current_cow_size", "current_cow_size_age"):
-            yield name, 0
-        yield "current_fork_perc", f"{0 if snapshot is None else 100 * snapshot.progress:.2f}"
-        yield "current_save_keys_processed", 0 if snapshot is None else snapshot.entry_count
-        yield "current_save_keys_total", 0 if snapshot is None else snapshot.entries
-        yield "rdb_changes_since_last_save", self._changes
-        yield "rdb_bgsave_in_progress", save is not None
-        yield "rdb_last_save_time", status.saved_s
-        yield "rdb_last_bgsave_status", "ok" if status.good else "err"
-        yield "rdb_last_bgsave_time_sec", status.took_s
         running_s = -1 if save is None else (self._clock_ms() - save.began_ms) // 1000
-        yield "rdb_current_bgsave_time_sec", running_s
-        yield "rdb_saves", status.saves
-        yield "rdb_saves_consecutive_failures", status.failures
-        yield "rdb_last_cow_size", 0
-        yield "rdb_last_load_keys_expired", status.loaded_expired
-        yield "rdb_last_load_keys_loaded", status.loaded_keys
-        yield from self.log.info_fields()
-        yield "grapevine_disk_failure", self.failure
-        yield "grapevine_rdb_save_due", self.is_save_due
-        yield "grapevine_aof_dropped_bytes", status.dropped_bytes
-        yield "grapevine_shutdown", "saving" if self._ending else "refused" if self._refused_to_end else "no"
-        yield "grapevine_encryption_key", self._files.key_name
-        for name in ("module_fork_in_progress", "module_fork_last_cow_size"):
-            yield name, 0
+        fields: list[tuple[str, object]] = [
+            ("loading", self._engine.loading),
+            ("async_loading", 0),
+            ("current_cow_peak", 0),
+            ("current_cow_size", 0),
+            ("current_cow_size_age", 0),
+            ("current_fork_perc", "0.00" if snapshot is None else f"{100 * snapshot.progress:.2f}"),
+            ("current_save_keys_processed", 0 if snapshot is None else snapshot.entry_count),
+            ("current_save_keys_total", 0 if snapshot is None else snapshot.entries),
+            ("rdb_changes_since_last_save", self._changes),
+            ("rdb_bgsave_in_progress", save is not None),
+            ("rdb_last_save_time", status.saved_s),
+            ("rdb_last_bgsave_status", "ok" if status.good else "err"),
+            ("rdb_last_bgsave_time_sec", status.took_s),
+            ("rdb_current_bgsave_time_sec", running_s),
+            ("rdb_saves", status.saves),
+            ("rdb_saves_consecutive_failures", status.failures),
+            ("rdb_last_cow_size", 0),
+            ("rdb_last_load_keys_expired", status.loaded_expired),
+            ("rdb_last_load_keys_loaded", status.loaded_keys),
+            *self.log.info_fields(),
+            ("grapevine_disk_failure", self.failure),
+            ("grapevine_rdb_save_due", self.is_save_due),
+            ("grapevine_aof_dropped_bytes", status.dropped_bytes),
+            ("grapevine_shutdown", "saving" if self._ending else "refused" if self._refused_to_end else "no"),
+            ("grapevine_encryption_key", self._files.key_name),
+            ("module_fork_in_progress", 0),
+            ("module_fork_last_cow_size", 0),
+        ]
         if loading is not None:
             part = loading.loaded_bytes / max(1, loading.total_bytes)
             spent_s = self._now_s() - loading.began_s
-            yield "loading_start_time", loading.began_s
-            yield "loading_total_bytes", loading.total_bytes
-            yield "loading_rdb_used_mem", 0
-            yield "loading_loaded_bytes", loading.loaded_bytes
-            yield "loading_loaded_perc", f"{100 * part:.2f}"
-            yield "loading_eta_seconds", round(spent_s * (1 - part) / part) if part else 1
+            fields += [
+                ("loading_start_time", loading.began_s),
+                ("loading_total_bytes", loading.total_bytes),
+                ("loading_rdb_used_mem", 0),
+                ("loading_loaded_bytes", loading.loaded_bytes),
+                ("loading_loaded_perc", f"{100 * part:.2f}"),
+                ("loading_eta_seconds", round(spent_s * (1 - part) / part) if part else 1),
+            ]
+        return fields
 
     # --- commands -----------------------------------------------------------------------------------------
     def save(self, session: Session) -> Reply:

@@ -8,7 +8,7 @@ import sys
 from functools import cache, cached_property
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from node.engine.data.survey import expiring_hashes
+from node.engine.data.survey import count_keys
 from node.engine.requests.info_lines import total_ticks
 from node.engine.scripts.scripts import scripts_in
 from node.recorders.closed_clients import ClosedClients
@@ -68,15 +68,6 @@ class Meter:
         self._counted_changes = -1
         self.sample(now_ms)
 
-    def count_keys(self) -> dict[int, tuple[int, int, int]]:
-        """For each database that has keys: their number, those that expire, and hashes whose fields do."""
-        keyspace = self._engine.keyspace
-        return {
-            number: (size, keyspace.expiring(number), expiring_hashes(keyspace, number))
-            for number in range(keyspace.shown_count)
-            if (size := keyspace.size(number))
-        }
-
     def sample(self, now_ms: int) -> None:
         """Takes a sample.
 
@@ -101,7 +92,8 @@ class Meter:
         self._samples = [*self._samples[-_SAMPLES:], (now_ms, taken)]
         self._rates = self._process = None
         if self._counted_changes != self._engine.keyspace.changes:
-            self._counted_changes, self.key_counts = self._engine.keyspace.changes, self.count_keys()
+            self._counted_changes = self._engine.keyspace.changes
+            self.key_counts = count_keys(self._engine.keyspace)
         heap = self._engine.keyspace.memory()
         if heap["used_bytes"] > self.peak_bytes:
             self.peak_bytes, self.peak_s = heap["used_bytes"], self._engine.now_ms // 1000

@@ -12,48 +12,53 @@ from node.replication.manager import ReplicationManager
 from node.replication.source import SyncStage
 
 
-def info_fields(manager: ReplicationManager, now_ms: int) -> Iterator[tuple[str, object]]:
+def info_fields(manager: ReplicationManager, now_ms: int) -> list[tuple[str, object]]:
     """The section `replication` of INFO."""
-    yield "role", "slave" if manager.is_replica else "master"
+    fields: list[tuple[str, object]] = [("role", "slave" if manager.is_replica else "master")]
     if manager.target is not None:
-        yield from _replica_fields(manager, now_ms)
+        fields += _replica_fields(manager, now_ms)
     replicas = list(manager.feeder.source.attached())
-    yield "connected_slaves", len(replicas)
+    fields.append(("connected_slaves", len(replicas)))
     for number, replica in enumerate(replicas):
-        yield (
-            f"slave{number}",
+        description = (
             f"ip={replica.address},port={replica.port},state={replica.stage.label},"
-            f"offset={replica.ack_offset},lag={replica.lag_s(now_ms)}",
+            f"offset={replica.ack_offset},lag={replica.lag_s(now_ms)}"
         )
+        fields.append((f"slave{number}", description))
     ring = manager.feeder.ring()
     history = manager.history
-    yield "master_failover_state", manager.failover.phase.value
-    yield "master_replid", history.id
-    yield "master_replid2", history.second_id or NO_ID
-    yield "master_repl_offset", manager.offset
-    yield "second_repl_offset", history.second_end + 1 if history.second_id else -1
-    yield "repl_backlog_active", int(ring is not None)
-    yield "repl_backlog_size", manager.settings.backlog_bytes
-    yield "repl_backlog_first_byte_offset", 0 if ring is None else ring.start + 1
-    yield "repl_backlog_histlen", 0 if ring is None else ring.end - ring.start
+    fields += [
+        ("master_failover_state", manager.failover.phase.value),
+        ("master_replid", history.id),
+        ("master_replid2", history.second_id or NO_ID),
+        ("master_repl_offset", manager.offset),
+        ("second_repl_offset", history.second_end + 1 if history.second_id else -1),
+        ("repl_backlog_active", int(ring is not None)),
+        ("repl_backlog_size", manager.settings.backlog_bytes),
+        ("repl_backlog_first_byte_offset", 0 if ring is None else ring.start + 1),
+        ("repl_backlog_histlen", 0 if ring is None else ring.end - ring.start),
+    ]
     if manager.data.divergence_count:
-        yield "grapevine_divergences", manager.data.divergence_count
-        yield "grapevine_last_divergence", " ".join(manager.data.last_divergence.split())
+        fields.append(("grapevine_divergences", manager.data.divergence_count))
+        fields.append(("grapevine_last_divergence", " ".join(manager.data.last_divergence.split())))
     throttle = manager.throttling.throttle
     slowest = throttle.waits_for(now_ms)
-    yield "repl_throttle_active", int(bool(slowest))
+    fields.append(("repl_throttle_active", 1 if slowest else 0))
     if slowest:
-        yield "repl_throttle_waits_for", slowest
-    yield "repl_throttle_activation_events", throttle.activation_count
-    yield "repl_throttle_waited_ms", throttle.waited_ms
+        fields.append(("repl_throttle_waits_for", slowest))
+    fields.append(("repl_throttle_activation_events", throttle.activation_count))
+    fields.append(("repl_throttle_waited_ms", throttle.waited_ms))
+    return fields
 
 
-def sync_fields(manager: ReplicationManager) -> Iterator[tuple[str, object]]:
+def sync_fields(manager: ReplicationManager) -> list[tuple[str, object]]:
     """The counts of full and partial syncs, for the section `stats` of INFO."""
     feeder = manager.feeder
-    yield "sync_full", feeder.full_sync_count
-    yield "sync_partial_ok", feeder.partial_sync_count
-    yield "sync_partial_err", feeder.refused_partial_count
+    return [
+        ("sync_full", feeder.full_sync_count),
+        ("sync_partial_ok", feeder.partial_sync_count),
+        ("sync_partial_err", feeder.refused_partial_count),
+    ]
 
 
 def reset_syncs(manager: ReplicationManager) -> None:

@@ -57,6 +57,16 @@ def expiring_hashes(Keyspace keyspace not None, int number):
     return 0 if database == NULL or database.hashes_with_expiry == NULL else members_count(database.hashes_with_expiry)
 
 
+def count_keys(Keyspace keyspace not None):
+    """For each database that has keys: their number, those that expire, and hashes whose fields do."""
+    cdef dict counts = {}
+    cdef int number
+    for number in range(keyspace.shown_count):
+        if keyspace.count(number):
+            counts[number] = (keyspace.count(number), keyspace.expiring(number), expiring_hashes(keyspace, number))
+    return counts
+
+
 def lazyfreed_objects(Keyspace keyspace not None):
     """How many large collections and keys of flushed databases were freed."""
     return keyspace.reclaim.freed_objects
