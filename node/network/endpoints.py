@@ -18,9 +18,8 @@ from node.engine.requests.dialled_host import DIALLED, LOOPBACK
 if TYPE_CHECKING:
     from node.engine.requests.session import Session
 
-_INFO_WITH_HOSTS: Final = re.compile(
-    rb"^(?:master_host|slave\d+|grapevine_(?:routers|voters_down)\w*):.*", re.MULTILINE
-)
+# A title precedes the first field. A pattern that begins with `^` would be tried at every byte.
+_INFO_WITH_HOSTS: Final = re.compile(rb"\n(?:master_host|slave\d+|grapevine_(?:routers|voters_down)\w*):.*")
 _LOOPBACK: Final = re.compile(rb"\b127\.0\.0\.1\b")
 
 
