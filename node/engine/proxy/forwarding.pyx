@@ -122,13 +122,15 @@ cdef inline int _take(Client client, Span raw) except -1:
         return WAITS
     if client.engine.changing_databases and _meets_change(client, command):
         return client._wait_for_replies(0)
-    if _names_digest(client, command) and _waits_for_text(client):
+    routing = routing_of(client.pool, command)
+    if routing == ROUTING_SCRIPT and _names_digest(client, command) and _waits_for_text(client):
         return client._wait_for_replies(0)
     if client.transaction is not None and is_queued(command):
         return queue(client, command)
     if client.pool.changing and not command.flags & FLAG_READONLY and client.pool.holds(client, command.name, may_write(command)):
         return client._wait_for_replies(0)
-    routing = ROUTING_IN_PYTHON if client.subscribed else routing_of(client.pool, command)
+    if client.subscribed:
+        routing = ROUTING_IN_PYTHON
     if routing == ROUTING_BLOCKING and client.pool.readers is None and not can_block(client, command):
         routing = ROUTING_ONE  # but not on the reader port, where all reads of a stream go to its primary
     if routing in (ROUTING_OWN, ROUTING_MULTI, ROUTING_REFUSED):
@@ -140,8 +142,9 @@ cdef inline int _take(Client client, Span raw) except -1:
     return _forward(client, command, routing, raw)
 
 
-cdef inline bint _names_digest(Client client, Command command) except -1:
-    return routing_of(client.pool, command) == ROUTING_SCRIPT and client.pool.scripts is not None and command.name.startswith("evalsha")
+# Whether a command with ROUTING_SCRIPT has a digest in place of its text.
+cdef bint _names_digest(Client client, Command command) except -1:
+    return client.pool.scripts is not None and command.name.startswith("evalsha")
 
 
 # Whether the router must first look for the script of this EVALSHA. One of the client's earlier requests may bring it to a node.
@@ -224,7 +227,7 @@ cdef inline int _forward(Client client, Command command, int routing, Span raw) 
         slot = 0 if command.flags & FLAG_PUBSUB else <int> (client.id & 16383)
     if client.pool.bypasses is not None and client._choose_connection(slot, not reads or command.flags & FLAG_MAY_REPLICATE != 0) == WAITS:
         return WAITS
-    if _names_digest(client, command):
+    if routing == ROUTING_SCRIPT and _names_digest(client, command):
         client.pool.scripts.offer(client.pool.find(slot, reads, client), span_bytes(client.argv[1]))
     if reads and client.pool.uses_hot and client.pool.hot is not None and not client.listens:
         outcome = send_read(client, command, slot, raw)
