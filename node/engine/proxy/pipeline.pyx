@@ -137,7 +137,9 @@ cdef class Pipeline(Requester):
     cpdef enter(self, Pool pool):
         """Switches to the connections and the database of this pool. No request may be under way."""
         pool.was_entered = True
-        self.pool, self.proxy_layout, self.database, self.prefix = pool, pool.layout, pool.database, pool.prefix
+        self.pool, self.proxy_layout, self.database = pool, pool.layout, pool.database
+        if self.key_prefix is None or self.key_prefix.text != pool.prefix:  # some clients select their database before each request
+            self.prefix = pool.prefix
         self.home = -1 if self.key_prefix is None else <int> self.key_prefix.slot
 
     cdef Py_ssize_t forwarding_bytes(self) noexcept:
