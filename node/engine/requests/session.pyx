@@ -16,6 +16,7 @@ from libc.string cimport memcpy
 
 from node.engine.data.entries cimport prefetch_step
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly, progress, require_open
+from node.engine.memory.table cimport __builtin_prefetch, table_candidate, word_entry
 from node.engine.requests.dispatch cimport DISPATCHED, STALLED, dispatch_command, has_any_mode
 from node.engine.requests.replica_apply cimport Applied
 from node.engine.requests.authorization cimport must_log_in, unauthenticated_limits
@@ -46,6 +47,7 @@ from node.engine.requests.replies cimport REPLIES_OFF, REPLIES_ON
 from node.engine.requests.routers cimport fence, is_router
 from node.engine.requests.routing cimport ROUTE_SECURE
 from node.engine.memory.span cimport Span, int64_to_bytes, same_short, span_bytes, span_of
+from node.engine.structures.database cimport Database
 from node.engine.structures.effects cimport READER_FEEDS
 from node.engine.requests.transaction cimport Transaction, Watch
 from node.engine.memory.value cimport MAPPED_BYTES_MIN, VALUE_BYTES_MIN, Value, value_bytes, value_new, value_resize
@@ -66,6 +68,8 @@ cdef extern from *:
 cdef Py_ssize_t KEPT_INPUT_BYTES = 0 if GRAPEVINE_PLAIN_MALLOC else 64 * 1024
 
 cdef enum:
+    PREFETCHED_BYTES = 128  # of each entry, by prefetch_step
+    PREFETCHED_BYTES_MAX = 512  # the processor itself reads ahead in a longer copy
     BATCH_COMMANDS = 32  # this many commands are parsed, and their keys prefetched, before the first one runs
     BATCH_ARGUMENTS = 256
     ARGUMENT_BYTES_MIN = 4096  # a large argument gets its own block once this much of it has arrived
@@ -165,6 +169,30 @@ cdef int _serve_waiters(Session session, int *command_budget) except -1:
     if session.slice_end_ticks == 0:  # a woken command has halted
         command_budget[0] = 0
     return 0
+
+
+cdef inline void _prefetch_batch(Session session, const Parsed *batch, int count) noexcept:
+    cdef Database *database = session.keyspace.databases[session.database]
+    cdef int step, index
+    for step in range(1, 3):
+        for index in range(count):
+            if batch[index].key_index > 0:
+                prefetch_step(database, &batch[index].key, step)
+    # The client's average reply stands for the values' sizes. Reading those would wait for each entry.
+    if database != NULL and session.output_bytes > PREFETCHED_BYTES * session.command_count > 0:
+        _prefetch_values(database, batch, count, min(session.output_bytes // session.command_count, <int64_t> PREFETCHED_BYTES_MAX))
+
+
+# Prefetches the rest of entries whose values have this size. One more line allows for their headers and keys.
+cdef inline void _prefetch_values(Database *database, const Parsed *batch, int count, int64_t size_bytes) noexcept:
+    cdef uint64_t *word
+    cdef int64_t at_bytes
+    cdef int index
+    for index in range(count):
+        word = NULL if batch[index].key_index == 0 else table_candidate(&database.table[batch[index].key.slot], batch[index].key.hash)
+        if word != NULL:
+            for at_bytes in range(PREFETCHED_BYTES, size_bytes + 64, 64):
+                __builtin_prefetch(<char *> word_entry(word[0]) + at_bytes)
 
 
 cdef class Session(Blocking):
@@ -401,7 +429,6 @@ cdef class Session(Blocking):
         cdef int most
         cdef int count
         cdef int outcome
-        cdef int step
         cdef int index
         cdef bint typed
         cdef bint finished
@@ -461,10 +488,7 @@ cdef class Session(Blocking):
                     item.key_index = first_key
                     prefetch_step(self.keyspace.databases[self.database], &item.key, 0)  # the line loads while the next key is hashed
             if count > 1:
-                for step in range(1, 3):
-                    for index in range(count):
-                        if batch[index].key_index > 0:
-                            prefetch_step(self.keyspace.databases[self.database], &batch[index].key, step)
+                _prefetch_batch(self, batch, count)
             self.engine.timed_count = 0
             if self.engine.tick_source != NULL:
                 self.engine.ticks_mark = self.engine.tick_source()
