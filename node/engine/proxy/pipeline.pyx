@@ -319,7 +319,7 @@ cdef class Pipeline(Requester):
             return 0
         if not attempt.has_failed and attempt.concludes(self):
             self.attempt = None
-            self.finish(attempt.replies.pop())
+            self.finish(attempt.replies[len(attempt.replies) - 1])
             return 0
         if self.is_corked:
             self._speak()
