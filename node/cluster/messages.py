@@ -104,7 +104,7 @@ class MessageLinks:
         """Relays the messages published on this member, until cancelled."""
         async with trio.open_nursery() as nursery:
             self._pubsub.on_outgoing = partial(self._pass_on, nursery)
-            self._pubsub.withheld.on_asked = partial(nursery.start_soon, self._limit_wait)
+            self._pubsub.withheld.on_asked = lambda give_up: nursery.start_soon(self._limit_wait, give_up)
             try:
                 await self._watch_topology()
             finally:
