@@ -73,6 +73,7 @@ class Row:
         load_at: makes the load for a port.
         count: the requests or exchanges of one turn.
         at_node: the client talks to a node, and only that one counts.
+        subscribes: it needs a cluster of its own, whose nodes have yet to ask for channels.
     """
 
     title: str
@@ -80,11 +81,14 @@ class Row:
     count: int = exchanges.EXCHANGES_PER_TURN
     shards: int = exchanges.SHARDS
     at_node: bool = False
+    subscribes: bool = False
 
 
-_RESULT: Final = Row("a Celery result", partial(exchanges.exchanging, EXCHANGES["result"]))
-_SPREAD_RESULT: Final = Row(
-    "a Celery result, spread", partial(exchanges.exchanging, replace(EXCHANGES["result"], database=SPREAD))
+_RESULT: Final = Row("a Celery result", partial(exchanges.exchanging, EXCHANGES["result"]), subscribes=True)
+_SPREAD_RESULT: Final = replace(
+    _RESULT,
+    title="a Celery result, spread",
+    load_at=partial(exchanges.exchanging, replace(EXCHANGES["result"], database=SPREAD)),
 )
 ROWS: Final = {
     "get-50": Row("GET, 50 connections", partial(_getting, _GET), 40_000),
@@ -145,7 +149,7 @@ def _rest_cost(endpoint: Endpoint, turns: Sequence[exchanges.Turn]) -> float:
 def _costs(
     names: Sequence[str], redis: Endpoint, directory: Path, rounds: int, also: str | None
 ) -> Iterator[tuple[str, Figures]]:
-    """These rows of ROWS, which have the same number of shards."""
+    """These rows of ROWS, on one cluster with the first row's number of shards."""
     programs = {OURS: None} if also is None else {OURS: None, OTHER_INSTALLATION: also}
     with ExitStack() as stack:
         doors = {
@@ -182,9 +186,10 @@ def measure(
                 f"{name} (a quota stands in for more cores)", *_rate_cells(rows[name]), sep=" | ", flush=True
             )
         costs = [name for name in ROWS if name in names]
-        for shards in sorted({ROWS[name].shards for name in costs}):
-            alike = [name for name in costs if ROWS[name].shards == shards]
-            for name, figures in _costs(alike, redis, directory / f"shards-{shards}", rounds, also):
+        groups = [[name] for name in costs if ROWS[name].subscribes]
+        groups.append([name for name in costs if not ROWS[name].subscribes])
+        for group in filter(None, groups):
+            for name, figures in _costs(group, redis, directory / group[0], rounds, also):
                 rows[name] = figures
                 print(name, *_cost_cells(figures), sep=" | ", flush=True)
     return {name: rows[name] for name in NAMES if name in rows}
@@ -224,7 +229,8 @@ def page_lines(data: Figures) -> list[str]:
         f" and no replicas, and {exchanges.SHARDS} shards unless the row says otherwise. The nodes' time"
         f" includes what they would use at rest meanwhile. A Celery result is `{EXCHANGES['result'].title}`,"
         " each with its own name. It uses a whole database unless the row says otherwise, and GET and SCAN a"
-        f" spread one. Values have {len(VALUE)} bytes.",
+        " spread one. With 3 shards, the owner of slot 0 has that whole database, so a result concerns one"
+        f" node instead of two. Values have {len(VALUE)} bytes.",
         "",
         *table(["", "together", "router", "nodes", "of that at rest", "Redis, us", _MEMORY], costs),
     ]
