@@ -57,7 +57,7 @@ ANSWER_BYTES_MAX: Final = 4096
 PROBE_BYTES: Final = 256 << 10  # a link asks again whether its node is quiet, when it keeps this much
 KEPT_BYTES_MAX: Final = 4 << 20  # it has had no answer, so it sends them
 KEPT_OVERHEAD_BYTES: Final = 150  # of the objects that hold one turn's messages
-ROUTERS_WAIT_S: Final = 2.0  # for the channels that routers withhold
+ROUTERS_WAIT_S: Final = 0.5  # for withheld channels. All that a proxy has sent behind the request waits too
 ROUTERS_WAIT_STEPS: Final = 10
 
 _GREETING: Final = b"CLIENT SETNAME grapevine-messages\r\nRELAY\r\n"

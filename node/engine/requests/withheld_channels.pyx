@@ -31,7 +31,7 @@ from functools import partial
 cdef enum:
     SLOTS = 16384
     FOREIGN_SLOTS_MAX = 16  # each makes a publisher wait for the routers, so beyond these the node asks for all
-    ASKS_HOLD_MS = 60000  # a router that connects within this time of an ask begins with its slots, and nobody waits again
+    ASKS_HOLD_MS = 60000  # after the last ask, the wanted slots stay at least this long, so that reconnecting causes no new waits
     CHANNELS = 0  # as in pubsub.pxd, which imports this module
 
 PUBLISHES_NOTICE = b">2\r\n+publishes\r\n"  # the slots follow
@@ -60,7 +60,9 @@ def among(bytes topics not None, int kind, dict counts not None):
 
 
 cdef inline bint _script_may_publish(Engine engine, str command, bytes word) except -1:
-    return engine.registry.scripts is None or engine.registry.scripts.may_publish(command, word)
+    if engine.registry.scripts is None or (engine.renamed and b"publish" in engine.renamed):
+        return True
+    return engine.registry.scripts.may_publish(command, word)
 
 
 cdef class WithheldChannels:
@@ -87,7 +89,7 @@ cdef class WithheldChannels:
         """A router would withhold channels. Returns the slots that it must not withhold, or 0 for all of them."""
         if not router.engine.cluster or self.on_asked is None:  # no request would ask for them
             return 0
-        if router.engine.monotonic_ms >= self._asked_ms + ASKS_HOLD_MS:
+        if not self.routers and router.engine.monotonic_ms >= self._asked_ms + ASKS_HOLD_MS:
             self._foreign_count, self._wants_all = 0, False
             memset(self._wanted, False, SLOTS)
             memset(self._settled, False, SLOTS)

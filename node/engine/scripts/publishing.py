@@ -20,7 +20,7 @@ _OTHER_COMMAND: Final = re.compile(rb"""(['"])(?!publish\1)[\w.|-]+\1""", re.IGN
 _UNCLEAR: Final = re.compile(
     rb"""[.:]\s*+p?call\b(?!\s*+\(\s*+'other'\s*+[,)])  # a call of another name, or an alias of the function
        | \b(?:redis|server|_G)\b(?!\s*+\.\s*+\w)        # a table that leads to the function
-       | \bloadstring\b | \bload\s*+\(                  # code in a string""",
+       | \bload(?:string)?\b                            # code in a string""",
     re.VERBOSE,
 )
 

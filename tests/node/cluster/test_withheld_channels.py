@@ -28,8 +28,8 @@ PREPARATIONS = ("none", "readonly", "queued")
 
 
 @asynccontextmanager
-async def lone_primary(directory):
-    async with members(directory) as cluster:
+async def lone_primary(directory, *settings):
+    async with members(directory, *settings) as cluster:
         (member,) = await cluster.shard(0)
         async with clients(member.port, member.port, member.port) as connections:
             yield member, *connections
@@ -75,7 +75,18 @@ async def test_the_first_message_counts_the_routers_clients(tmp_path, monkeypatc
         assert await offer(late_router) == 0  # the node's shard has all slots
 
 
-async def test_a_long_script_does_not_use_up_the_wait_for_a_router(tmp_path):
+async def test_a_script_that_calls_a_renamed_publish_asks_too(tmp_path, monkeypatch):
+    monkeypatch.setattr(messages, "ROUTERS_WAIT_S", 60)
+    async with lone_primary(tmp_path, "rename-commands=publish tell") as (_, client, router, _):
+        await offer(router)
+        await client.send(b"EVAL", SCRIPT.replace(b"publish", b"tell"), b"0")
+        await await_ask(router)
+        await answer_ask(router)
+        assert await client.reply() == 3
+
+
+async def test_a_long_script_does_not_use_up_the_wait_for_a_router(tmp_path, monkeypatch):
+    monkeypatch.setattr(messages, "ROUTERS_WAIT_S", 2)
     async with lone_primary(tmp_path) as (member, client, router, other):
         await client(b"CONFIG", b"SET", b"busy-reply-threshold", b"1")
         await offer(router)

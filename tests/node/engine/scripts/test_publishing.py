@@ -28,6 +28,8 @@ CALLS = [
     "--[ x\rredis.call(%s) -- ]]",
     "local t = {} t[ [[a]] ] = 1 redis.call(%s)",
     "#!lua\nredis.call(%s)",
+    "loadstring([=[redis.call(%s)]=])()",
+    "local parts, run = {[=[redis.call(%s)]=]}, load; run(function() return table.remove(parts) end)()",
     "redis.call('get', 'k')\n-- get\nredis.call(%s)",
 ]
 ARGUMENTS = [
@@ -43,7 +45,7 @@ HARMLESS = [
     "return 1",
     "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end",
     '-- counts in redis\nlocal n = redis.pcall( "INCR", KEYS[1])\nreturn redis.status_reply(n)',
-    "local load = redis.call('get', 'server:1') -- don't ask redis twice\r\nreturn 'rate:call'",
+    "local loaded = redis.call('get', 'server:1') -- don't ask redis twice\r\nreturn 'rate:call'",
     "--[[ redis.call('publish', 'a', 'b') ]] return redis.call('get', [[redis]])",
     "return redis.call('spublish', KEYS[1], 'm') + redis.call('dbsize')",
 ]
