@@ -43,6 +43,7 @@ ARGUMENTS = [
 ]
 HARMLESS = [
     "return 1",
+    "return redis.call( -- the count\n'get', KEYS[1])",
     "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end",
     '-- counts in redis\nlocal n = redis.pcall( "INCR", KEYS[1])\nreturn redis.status_reply(n)',
     "local loaded = redis.call('get', 'server:1') -- don't ask redis twice\r\nreturn 'rate:call'",
