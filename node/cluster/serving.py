@@ -150,7 +150,7 @@ class Serving:
             self._engine.set_serving(False, b"The cluster is down: " + why)
         else:
             self._engine.set_serving(True)
-        self._replication.feeder.awaits_lease = self.state is State.LAPSED
+        self._replication.feeder.may_have_successor = self.state in (State.LAPSED, State.HANDING_OVER)
         self._settle(replies)
         self._hold(held)
 

@@ -114,7 +114,7 @@ class Feeder:
     Attributes:
         source: the state of each attached replica.
         full_sync_count, partial_sync_count, refused_partial_count: for INFO.
-        awaits_lease: we may have a successor, so a PING could fork the stream and cost us a full sync.
+        may_have_successor: a PING could fork the stream, and cost us and our replicas a full sync.
         no_lease: the reason to refuse Grapevine replicas (`send_away`); '' while they are served.
         may_be_deposed: returns True while a member must not copy our data, because a newer primary may exist.
         watch_acknowledgements: if set, every acknowledgement calls `wake`.
@@ -158,7 +158,7 @@ class Feeder:
         self._work_us = work_us
         self._stream_database = stream_database
         self.no_lease = ""
-        self.awaits_lease = False
+        self.may_have_successor = False
         self.may_be_deposed: Callable[[], bool] = lambda: False
         self.watch_acknowledgements = False
         self.listener = ReplicationListener()
@@ -370,7 +370,8 @@ class Feeder:
         self.check_ring()
         self._older_compression.note(self.source.attached(), now_ms)
         is_due = self._pinged_ms is None or now_ms >= self._pinged_ms + settings.ping_period_ms
-        if pings and is_due and not self.awaits_lease and any(True for _ in self.source.attached()):
+        pings = pings and not self.may_have_successor
+        if pings and is_due and any(True for _ in self.source.attached()):
             self._pinged_ms = now_ms
             self.append([b"PING"])
             for replica in self.source.waiting() if self._round is not None else []:  # they may wait long
@@ -381,20 +382,17 @@ class Feeder:
         due_ms = [on_beat(now_ms + 1000, IDLE_BEAT_MS, late_ms=IDLE_BEAT_MS)]
         due_ms += [waiter.deadline_ms for waiter in self._waiters if waiter.deadline_ms is not None]
         due_ms += [now_ms + DISK_POLL_INTERVAL_MS for waiter in self._waiters if waiter.for_disk]
-        due_ms += [self._check_cut(each, now_ms) for each in list(self.source.attached()) if each.epoch >= 0]
+        members = [each for each in self.source.attached() if each.epoch >= 0]
+        due_ms += [self._check_cut(each, now_ms, pings=pings) for each in members]
         return min(due_ms)
 
-    def _check_cut(self, replica: Replica, now_ms: int) -> int:
+    def _check_cut(self, replica: Replica, now_ms: int, *, pings: bool) -> int:
         """Drops a silent cluster replica that our packets do not reach. Returns the next check's time."""
         settings = self._settings()
         missed_ms = replica.heard_ms + settings.ack_period_ms
         if now_ms <= missed_ms:
             return next_beat_ms(missed_ms, IDLE_BEAT_MS)
-        if (
-            replica.stage is SyncStage.ONLINE
-            and replica.probed_ms <= replica.heard_ms
-            and not self.awaits_lease
-        ):
+        if pings and replica.stage is SyncStage.ONLINE and replica.probed_ms <= replica.heard_ms:
             replica.probed_ms = now_ms
             self.append([b"PING"])
         cut_ms = missed_ms + settings.cut_timeout_ms

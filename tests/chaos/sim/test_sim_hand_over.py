@@ -158,3 +158,25 @@ def test_the_nomination_of_a_successor_that_stays_outside_the_set_is_withdrawn()
     assert shard.within(1_000, lambda: role_of(shard.primary).duties.successor)
     assert shard.within(6_000, lambda: not role_of(shard.primary).duties.successor)
     assert shard.takes_writes(shard.primary)
+
+
+@pytest.mark.slow
+@pytest.mark.extended
+@pytest.mark.parametrize("durability", ["async", "quorum"])
+def test_no_handover_costs_a_full_sync(durability: str) -> None:
+    """Whatever the old primary adds to its stream after the successor's promotion would fork the history."""
+    shard = BusyShard("repl-ping-replica-period=1", replicas=2, durability=durability)
+    copies = [shard.primary, *shard.replicas]
+    feeders = [process_of(each).node.replication.feeder for each in copies]
+    full_syncs = [each.full_sync_count for each in feeders]
+    rng = shard.events.rng("handovers")
+    for _ in range(12):
+        shard.within(rng.randrange(1_000))
+        shard.primary.slow_disk = (100, 300)
+        ask_to_lead(shard)
+        assert shard.within(10_000, lambda: shard.takes_writes(shard.replicas[0]))
+        shard.primary.slow_disk = None
+        shard.primary, shard.replicas = shard.replicas[0], [shard.replicas[1], shard.primary]
+        assert shard.within(10_000, lambda: all(role_of(each).replication.in_sync for each in copies))
+        assert shard.within(10_000, lambda: all(map(shard.is_in_sync, shard.replicas)))
+        assert [each.full_sync_count for each in feeders] == full_syncs

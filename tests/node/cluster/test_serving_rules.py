@@ -59,7 +59,7 @@ def test_a_primary_waits_from_the_end_of_its_lease_until_the_timeout(quorum):
     assert primary.feeder.may_be_deposed() is quorum
     for passed_ms in (0, TIMEOUT_MS - 1):
         assert primary.state_after(passed_ms) is State.LAPSED
-        assert primary.feeder.awaits_lease is True
+        assert primary.feeder.may_have_successor is True
         assert not primary.pump.release_replies.called
         assert not primary.pump.drop_replies.called
     assert primary.state_after(1) is State.CUT_OFF
