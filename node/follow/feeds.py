@@ -19,6 +19,7 @@ from node.kinds.change import UNDER_WAY
 from node.namespaces.manager import resend_namespaces
 from node.replication.actions import Position
 from node.replication.capabilities import GRAPEVINE
+from node.replication.data_set import keep_backlog
 from node.replication.history import Continue
 from node.snapshots.paced_snapshot import PacedSnapshot
 from node.snapshots.saved_indexes import resend_indexes
@@ -93,7 +94,7 @@ class _Feed:
         self.session = session
         self._manager, self._replication = manager, manager.role.replication
         self._effects = session.engine.effects
-        self._effects.activate()
+        keep_backlog(session.engine)
         self._frames = FrameWriter(compress=compress)
         self._history = self._replication.history.id, self._effects.breaks
         decision = self._replication.history.decide(

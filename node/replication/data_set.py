@@ -30,6 +30,12 @@ class OffsetMoved(AssertionError):
     """Something other than a leader, or its stream, has moved the replication offset."""
 
 
+def keep_backlog(engine: Engine) -> None:
+    """Keeps the stream for replicas from now on. It then has the messages of PUBLISH, which no AOF needs."""
+    engine.effects.activate()
+    engine.observer.pubsub.is_replicated = True
+
+
 class DataSet:
     """The data of one node, with its history.
 
@@ -195,7 +201,7 @@ class DataSet:
 
     def follow(self, *, hidden: bool) -> None:
         """Waits for a primary's stream. `hidden`: clients may not read until it comes."""
-        self._engine.effects.activate()
+        keep_backlog(self._engine)
         self.happened(CopyEvent.FOLLOW)
         if hidden:
             self.happened(CopyEvent.HIDE)

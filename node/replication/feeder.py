@@ -46,6 +46,7 @@ from node.engine.requests.session import Session
 from node.engine.scripts.functions import functions_snapshot
 from node.engine.scripts.shard_scripts import script_facts
 from node.replication.capabilities import FIELD_EXPIRY, IDEMPOTENCY, Capabilities, Feature, capabilities_of
+from node.replication.data_set import keep_backlog
 from node.replication.events import ReplicationListener
 from node.replication.history import Continue, Full, History, Ring
 from node.replication.link import END_CAPABILITY, RANKING_CAPABILITY
@@ -244,7 +245,7 @@ class Feeder:
             return NO_REPLY
         session.kind = SessionKind.REPLICA
         log.info("replica %s asks for a full sync: %s", session.address, why.reason)
-        self._engine.effects.activate()
+        keep_backlog(self._engine)
         self._wake()
         return NO_REPLY
 
@@ -502,6 +503,7 @@ class Feeder:
         session.write(line + b"\r\n")
         replica.offset = decision.offset
         replica.ack_offset = decision.offset
+        keep_backlog(self._engine)
         session.start_feed(decision.offset)
         if replica.epoch >= 0 and decision.offset < replica.proof_offset:
             self.ask_offsets()  # so that it reports as soon as it has caught up

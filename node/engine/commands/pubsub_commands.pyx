@@ -3,7 +3,7 @@
 from libc.stdint cimport int64_t
 
 from node.engine.memory.span cimport span_is
-from node.engine.structures.effects cimport NOBODY_READS, READER_FEEDS, READER_SYNCS
+from node.engine.structures.effects cimport NOBODY_READS, READER_LOG
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.listeners cimport Listeners
 from node.engine.requests.pubsub cimport PubSub, repeats_primary
@@ -24,8 +24,9 @@ cdef int _pass_on(Session s, PubSub pubsub, bint in_shard) except -1:
         return pubsub.relay(s.argv[1], s.argv[2], in_shard)
     if s.apply_stream or s.keyspace.replica_mode:
         return 0
-    if engine.effects.needed[READER_FEEDS] == NOBODY_READS and engine.effects.needed[READER_SYNCS] == NOBODY_READS:
-        return 0  # no replica reads the stream, and the AOF does not need messages
+    # A replica that is away gets the message from the backlog. The AOF does not need it.
+    if not engine.effects.active or (not pubsub.is_replicated and engine.effects.needed[READER_LOG] != NOBODY_READS):
+        return 0
     s.effect(s.argc)
     for index in range(s.argc):
         s.effect_arg(s.argv[index])

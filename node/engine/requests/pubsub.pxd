@@ -45,6 +45,7 @@ cdef class PubSub:
     cdef readonly object withheld  # its WithheldChannels; None within `of_routers`
     cdef readonly double first_subscribed_s  # when this node got its first own subscriber, on time.monotonic; 0: never
     cdef list relayers  # the links of other members that keep their messages until then
+    cdef public bint is_replicated  # the stream has had a replica, or came from a primary: some replica may resume it
     cdef public object on_outgoing  # callable(), called after a turn that has filled `take_outgoing`; None: nothing is relayed
 
     # Sends to clients of this process; returns how many got it.

@@ -25,6 +25,7 @@ class PubSub:
     of_routers: PubSub
     withheld: WithheldChannels
     first_subscribed_s: float
+    is_replicated: bool
     on_outgoing: Callable[[], None] | None
     def subscribe(self, session: Session, kind: int, names: list[bytes]) -> None: ...
     def unsubscribe(self, session: Session, kind: int, names: list[bytes]) -> None: ...
