@@ -43,10 +43,8 @@ _SHARE: Final = {
 
 def share_commands(kind: int, counts: dict[bytes, int]) -> list[bytes]:
     """The commands that tell a node how many clients subscribe to each name."""
-    pairs, commands = [], []
-    for name, count in counts.items():
-        digits = b"%d" % count
-        pairs.append(b"$%d\r\n%b\r\n$%d\r\n%b\r\n" % (len(name), name, len(digits), digits))
+    pairs = [encode_bulk(name) + encode_bulk(b"%d" % count) for name, count in counts.items()]
+    commands = []
     for at in range(0, len(pairs), NAMES_PER_COMMAND):
         part = pairs[at : at + NAMES_PER_COMMAND]
         commands.append(b"*%d\r\n%b%b" % (4 + 2 * len(part), _SHARE[kind], b"".join(part)))

@@ -10,6 +10,7 @@ from gossip.slots import SLOT_COUNT, slot_of
 from node.cluster import messages
 from tests.node.cluster.parts import members
 from tests.node.replication.parts import clients
+from tests.support.oracle import Ours
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
@@ -99,3 +100,32 @@ async def test_a_long_script_does_not_use_up_the_wait_for_a_router(tmp_path, mon
 
         await answer_ask(router)
         assert await client.reply() == 3
+
+
+async def test_a_silent_router_delays_only_the_first_message_and_still_gets_it(tmp_path):
+    async with lone_primary(tmp_path) as (_, client, router, _):
+        await offer(router)
+        for _ in range(2):
+            assert await client(*REQUESTS["publish"]) == 0
+        await await_ask(router)
+        for _ in range(2):
+            assert await router.reply() == [b"message", b"news", b"m"]
+
+
+def test_the_wait_for_a_router_ends_long_before_a_proxy_gives_up_its_requests():
+    assert Ours().config.integer("router-timeout-ms") >= 10 * messages.ROUTERS_WAIT_S * 1000
+
+
+def test_a_node_keeps_its_slots_until_no_router_is_left():
+    ours = Ours("cluster-enabled=yes")
+    withheld = ours.engine.observer.pubsub.withheld
+    withheld.on_asked = lambda _give_up: None
+    first, second = ours.connect(), ours.connect()
+    assert withheld.offer(first) == bytes(SLOT_COUNT)
+    ours.call(*REQUESTS["publish"])
+
+    ours.engine.set_clock_ms(ours.engine.now_ms, ours.engine.monotonic_now_ms + 3_600_000)
+    assert withheld.offer(second)[slot_of(b"news")]
+    withheld.forget(first)
+    withheld.forget(second)
+    assert withheld.offer(first) == bytes(SLOT_COUNT)
