@@ -240,6 +240,7 @@ class PlannedFailover:
         """Pauses clients, waits until the successor has the last writes, and releases our lease."""
         node = self._node
         await self._hold_clients()
+        node.replication.feeder.seal()
         await self._catch_up()
         await node.background_jobs.within(STEP_MS, self._until_confirmed())
         await node.background_jobs.within(LOG_MS, self._until_logged())

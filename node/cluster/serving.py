@@ -150,9 +150,16 @@ class Serving:
             self._engine.set_serving(False, b"The cluster is down: " + why)
         else:
             self._engine.set_serving(True)
-        self._replication.feeder.may_have_successor = self.state in (State.LAPSED, State.HANDING_OVER)
+        self._mind_stream()
         self._settle(replies)
         self._hold(held)
+
+    def _mind_stream(self) -> None:
+        """What we add to the stream after a successor's promotion forks it, and costs full syncs."""
+        feeder = self._replication.feeder
+        feeder.may_have_successor = self.state in (State.LAPSED, State.HANDING_OVER)
+        if not feeder.may_have_successor:
+            feeder.unseal(leads=self._election.leads)
 
     def _note_lease(self, lease_ms: int, now_ms: int) -> None:
         self._served_until_ms = lease_ms

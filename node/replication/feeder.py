@@ -160,6 +160,7 @@ class Feeder:
         self._stream_database = stream_database
         self.no_lease = ""
         self.may_have_successor = False
+        self._deferred: list[list[bytes]] | None = None  # what `append` got while the stream is sealed
         self.may_be_deposed: Callable[[], bool] = lambda: False
         self.watch_acknowledgements = False
         self.listener = ReplicationListener()
@@ -440,11 +441,26 @@ class Feeder:
         )
 
     def append(self, args: list[bytes]) -> None:
-        """Sends the replicas a command that changes no data."""
+        """Sends the replicas a command that changes no data; after `seal`, only once that ends."""
         effects = self._engine.effects
-        if not self.is_replica():  # a replica only forwards its primary's stream
+        if self._deferred is not None:
+            self._deferred = [*(each for each in self._deferred if each != args), args]
+        elif not self.is_replica():  # a replica only forwards its primary's stream
             effects.append(max(effects.database, 0), args)
             self._pump.interrupt()
+
+    def seal(self) -> None:
+        """Ends the stream for a handover, with a request to acknowledge it. Clients must be held."""
+        if self._deferred is None:
+            self.ask_offsets()
+            self._deferred = []
+
+    def unseal(self, *, leads: bool) -> None:
+        """Ends `seal`, if it holds. `leads`: the handover has failed, so the deferred commands are sent."""
+        deferred, self._deferred = self._deferred, None
+        if deferred and leads:
+            for args in deferred:
+                self.append(args)
 
     # --- inside -------------------------------------------------------------------------------------------
     def _capabilities(self, replica: Replica) -> Capabilities:

@@ -10,6 +10,7 @@ from chaos.sim.network import Network, Weather
 from client.resp import encode_command
 from node.cluster import manual_failover
 from node.engine.requests.session import Session
+from node.lifecycle.graceful_shutdown import Departure
 from tests.chaos.sim.scenes import BusyShard, ask_to_lead, process_of, role_of
 
 STALL_MS = 1_300
@@ -180,3 +181,21 @@ def test_no_handover_costs_a_full_sync(durability: str) -> None:
         assert shard.within(10_000, lambda: all(role_of(each).replication.in_sync for each in copies))
         assert shard.within(10_000, lambda: all(map(shard.is_in_sync, shard.replicas)))
         assert [each.full_sync_count for each in feeders] == full_syncs
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("event", ["shutdown", "durability"])
+def test_a_primary_adds_nothing_to_its_stream_once_its_successor_may_lead(event: str) -> None:
+    shard = BusyShard(replicas=2)
+    old, successor = process_of(shard.primary), role_of(shard.replicas[0])
+    shard.primary.slow_disk = (100, 300)
+    ask_to_lead(shard)
+    assert shard.within(5_000, lambda: successor.election.leads)
+    assert old.node.cluster.handing_over
+    if event == "shutdown":
+        assert old.node.jobs.start_own(Departure(old.node.engine, old.node.replication, old.node.cluster).run)
+    else:
+        old.configure({"write-durability": "quorum"})
+    shard.within(3_000)
+    assert role_of(shard.replicas[1]).replication.in_sync
+    assert successor.replication.feeder.full_sync_count == 0
