@@ -46,7 +46,6 @@ from node.replication.actions import Cause
 from node.replication.data_set import OffsetMoved
 from node.replication.link import LinkState
 from node.replication.manager import ReplicationManager
-from node.replication.sessions import Redirect
 from node.write_refusals import WriteRefusals
 
 if TYPE_CHECKING:
@@ -504,9 +503,9 @@ class Node:
     def interrupt(self) -> None:
         """Does nothing, because replicas are fed at the end of every event."""
 
-    def end_clients(self, reason: str, redirect: Redirect | None = None) -> None:
+    def end_clients(self, reason: str, *, spares_proxies: bool = False) -> None:
         """Closes all client connections, as the pump does. No simulated client is a proxy."""
-        del redirect
+        del spares_proxies
         for session in list(self.sessions.values()):
             if session.is_client:
                 self.close(session, reason)

@@ -58,7 +58,6 @@ from node.cluster.unused_epoch import UnusedEpoch
 from node.config.config import Config
 from node.engine.memory.checkpoints import when_open
 from node.engine.requests.engine import Engine
-from node.engine.requests.session import Session
 from node.network.endpoints import client_port
 from node.persistence.data_files import DataFiles
 from node.replication.actions import Cause, Report, Target
@@ -549,7 +548,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         was_primary, self._was_primary = self._was_primary, self.election.leads
         self.engine.read_only = not self.election.leads
         if was_primary and not self.election.leads:  # connected clients would get READONLY for hours
-            self.replication.pump.end_clients("another node is the primary now", _send_proxy_away)
+            self.replication.pump.end_clients("another node is the primary now", spares_proxies=True)
 
     async def found_shard(self) -> str:
         """Creates a shard with this node as its primary, and returns its id. The node must have no shard.
@@ -591,8 +590,3 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         if primary and self.may_go():
             log.info("moving to primary %s, which has no replica left", primary)
             self.background_jobs.start_own(partial(self._migrate, primary))
-
-
-def _send_proxy_away(_session: Session, _may_wait: bool) -> bytes:
-    """A group's MOVED. After a close, the proxy could not tell which of its held requests have run."""
-    return b"TRYAGAIN another node is the primary now"

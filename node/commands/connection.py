@@ -57,11 +57,18 @@ def hello(session: Session, args: list[bytes]) -> Reply:
         return OK if member.on_handover is None else member.background_jobs.start(session, member.on_handover)
     if args[1:] == [b"ROUTER"] and isinstance(process_of(session).cluster, ClusterNode):
         session.is_metered = False
+        if not session.engine.cluster:
+            session.redirect = _send_proxy_away
         return OK
     if args[1:] == [b"DATABASES"] and _has_login(session):
         layout = session.engine.database_layout
         return [session.database_number, layout.count, layout.text.encode() if layout.isolated else b""]
     return greet(session, args, unauthenticated=False)
+
+
+def _send_proxy_away(_session: Session, _may_wait: bool) -> bytes:
+    """A group's MOVED, for what a proxy with an old map asks of a replica."""
+    return b"TRYAGAIN another node is the primary now"
 
 
 def _has_login(session: Session) -> bool:

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Protocol, TypeAlias
+from typing import Protocol
 
 from node.engine.requests.session import Session
-
-Redirect: TypeAlias = Callable[[Session, bool], bytes | None]  # see Session.redirect
 
 
 class Sessions(Protocol):
@@ -28,8 +26,8 @@ class Sessions(Protocol):
         """Wakes the pump, because there is new output to send."""
         ...
 
-    def end_clients(self, reason: str, redirect: Redirect | None = None) -> None:
-        """Closes all connections except those of replicas. With `redirect`, proxies stay and get that."""
+    def end_clients(self, reason: str, *, spares_proxies: bool = False) -> None:
+        """Closes all connections except those of replicas, and with `spares_proxies` those of proxies."""
         ...
 
     def release_replies(self) -> None:

@@ -156,6 +156,17 @@ def test_messages_at_a_groups_proxy_reach_every_copy(group: Group, router_ports:
     assert heard == list(range(1, writer.count + 1))
 
 
+def test_a_replica_sends_a_proxys_new_connection_away(group: Group) -> None:
+    """A proxy that was slow to learn of a handover opens connections to the former primary."""
+    primary = wait_until(lambda: primary_of(group), "the group is whole")
+    with connect(next(port for port in group.nodes if port != primary)) as sock:
+        proxy = Connection(sock)
+        proxy("HELLO ROUTER")
+        for request in ("PUBLISH news late", "GET absent", "SET absent 1"):
+            assert "TRYAGAIN" in str(proxy(request))
+        assert proxy("READONLY", "GET absent") is None
+
+
 def test_a_groups_proxy_hides_a_handover(group: Group, router_ports: dict[str, int]) -> None:
     def read_own_write(number: int) -> None:
         assert client("INCR own") == number

@@ -622,20 +622,18 @@ cdef class Pump(Inflow):
 
     # --------------------------------------------------------------------------------------- housekeeping
 
-    def end_clients(self, str reason, redirect=None):
+    def end_clients(self, str reason, *, bint spares_proxies=False):
         """Closes all connections except replication links.
 
         Clients without cluster support cannot be redirected, but they reach the new primary when they reconnect.
 
         Args:
-            redirect: if given, a proxy's connections stay open, with this as their `Session.redirect`.
+            spares_proxies: their connections stay open. After a close, a proxy could not tell which of its held requests have run.
         """
         cdef Session session
         require_open()
         for session in list(self.sessions.values()):
-            if redirect is not None and is_router(session):
-                session.redirect = redirect
-            elif is_client(session):
+            if is_client(session) and not (spares_proxies and is_router(session)):
                 self.close(session, reason)
 
     def resume_stalled(self):
