@@ -246,7 +246,10 @@ class Feeder:
             return NO_REPLY
         session.kind = SessionKind.REPLICA
         log.info("replica %s asks for a full sync: %s", session.address, why.reason)
-        keep_backlog(self._engine)
+        if replica.rdb_only:
+            self._engine.effects.activate()
+        else:
+            keep_backlog(self._engine)
         self._wake()
         return NO_REPLY
 

@@ -3,7 +3,8 @@
 from libc.stdint cimport int64_t
 
 from node.engine.memory.span cimport span_is
-from node.engine.structures.effects cimport NOBODY_READS, READER_LOG
+from node.engine.structures.effects cimport NOBODY_READS, READER_FEEDS, READER_LOG
+from node.engine.requests.call cimport EFFECTS_PENDING
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.listeners cimport Listeners
 from node.engine.requests.pubsub cimport PubSub, repeats_primary
@@ -27,11 +28,19 @@ cdef int _pass_on(Session s, PubSub pubsub, bint in_shard) except -1:
     # A replica that is away gets the message from the backlog. The AOF does not need it.
     if not engine.effects.active or (not pubsub.is_replicated and engine.effects.needed[READER_LOG] != NOBODY_READS):
         return 0
-    s.effect(s.argc)
+    # No reply depends on a message, so it leaves `gate.written` alone. An EXEC would not, and reads would await the replica.
+    if s.transaction_effects == EFFECTS_PENDING and engine.effects.needed[READER_FEEDS] == NOBODY_READS and engine.gate.closed:
+        engine.effects.begin(s.database, s.argc)
+    else:
+        s.effect(s.argc)
     for index in range(s.argc):
         s.effect_arg(s.argv[index])
-    engine.gate.written = engine.effects.offset
     return 0
+
+
+# Whether the message comes from the AOF. Subscribers have had it in an earlier run.
+cdef inline bint _is_old(Session s) noexcept:
+    return s.apply_stream and s.engine.loading
 
 
 cdef inline bint _begins_here(Session s) noexcept:
@@ -50,7 +59,10 @@ cdef int64_t _publish_to_routers(Session s, PubSub pubsub, int first) except -1:
 
 cdef int _publish(Session s) except -1:
     cdef PubSub pubsub = (<Listeners> s.engine.observer).pubsub
-    cdef int64_t count = pubsub.publish(s.argv[1], s.argv[2])
+    cdef int64_t count
+    if _is_old(s):
+        return 0
+    count = pubsub.publish(s.argv[1], s.argv[2])
     count += _publish_to_routers(s, pubsub, 1)
     _pass_on(s, pubsub, False)
     return s.reply_int64(count)
@@ -58,7 +70,10 @@ cdef int _publish(Session s) except -1:
 
 cdef int _spublish(Session s) except -1:
     cdef PubSub pubsub = (<Listeners> s.engine.observer).pubsub
-    cdef int64_t count = pubsub.publish_in_shard(s.argv[1], s.argv[2])
+    cdef int64_t count
+    if _is_old(s):
+        return 0
+    count = pubsub.publish_in_shard(s.argv[1], s.argv[2])
     if _routers_listen(s, pubsub):
         count += pubsub.of_routers.publish_in_shard(s.argv[1], s.argv[2])
     _pass_on(s, pubsub, True)
