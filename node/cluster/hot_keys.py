@@ -114,7 +114,7 @@ class HotKeyNews:
     @property
     def _helpers(self) -> bool:
         attached = self._replication.feeder.source.attached()
-        return self._engine.cluster and self._serves() and any(True for _ in attached)
+        return self._serves() and any(True for _ in attached)
 
     def _rest(self) -> None:
         """Stops sampling, because no replica can help or the feature is off."""

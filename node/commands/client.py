@@ -18,7 +18,15 @@ from node.commands.arguments import (
     timeout,
     wrong_subcommand,
 )
-from node.commands.client_filters import SYNTAX, Filter, flags_of, read_filters, split_options, state_of
+from node.commands.client_filters import (
+    SYNTAX,
+    Filter,
+    capa_of,
+    flags_of,
+    read_filters,
+    split_options,
+    state_of,
+)
 from node.commands.help import help_row
 from node.commands.tracking import caching, getredir, tracking, trackinginfo
 from node.context import node_of, process_of
@@ -65,7 +73,7 @@ def describe(session: Session, now_ms: int, asker: Session | None = None) -> str
         f" lib-name={shown(session.library_name)} lib-ver={shown(session.library_version)}"
         f" io-thread=0 tot-net-in={session.input_bytes} tot-net-out={session.output_bytes}"
         f" tot-cmds={finished}{relay_field(session)}"
-        f"{'' if session.redirect is None else ' capa=r'}"  # some clients refuse fields that they do not know
+        f"{' capa=r' if capa_of(session) else ''}"  # some clients refuse fields that they do not know
     )
 
 

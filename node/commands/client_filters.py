@@ -9,7 +9,7 @@ from node.commands.arguments import SYNTAX_ERROR, integer, shown
 from node.context import process_of
 from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.requests.connection_state import ConnectionState
-from node.engine.requests.reply import CommandError
+from node.engine.requests.reply import ROUTER_NAME, CommandError
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session
@@ -129,7 +129,7 @@ def _read_filter(caller: Session, option: str, values: list[bytes]) -> Filter:
             if not letters.issubset(_LETTERS[name]):
                 which = "provided" if name == option else option.upper()
                 raise CommandError(f"ERR Unknown {name} found in the {which} filter: {text}")
-            return lambda other: letters.issubset(flags_of(other) if name == "flags" else _capa_of(other))
+            return lambda other: letters.issubset(flags_of(other) if name == "flags" else capa_of(other))
         case "authenticated":
             wanted = _yes_or_no(value)
             return lambda other: _is_authenticated(other) == wanted
@@ -149,8 +149,9 @@ def _yes_or_no(word: bytes) -> bool:
     return word.lower() == b"yes"
 
 
-def _capa_of(session: Session) -> str:
-    return "" if session.redirect is None else "r"
+def capa_of(session: Session) -> str:
+    """What the client has announced with CLIENT CAPA. A proxy's connection is redirected without that."""
+    return "" if session.redirect is None or session.name == ROUTER_NAME else "r"
 
 
 def _type_of(session: Session) -> str:

@@ -5,7 +5,8 @@ from libc.stdint cimport uint32_t
 
 from node.engine.requests.call cimport ROUTE_READONLY, Call
 from node.engine.requests.databases cimport database_refusal
-from node.engine.requests.registry cimport FLAG_MOVABLEKEYS, FLAG_WRITE, Command
+from node.engine.requests.hot_keys cimport HotKeys
+from node.engine.requests.registry cimport FLAG_MOVABLEKEYS, FLAG_READONLY, FLAG_WRITE, Command
 from node.engine.requests.routing cimport route_command, route_keyless_write
 
 cdef enum Origin:
@@ -29,7 +30,7 @@ cdef inline bytes misplaced(Call call, Command command, uint32_t flags, Origin o
             return refusal
     if call.engine.read_only:
         refusal = call.redirection(flags, True) if origin == FROM_CLIENT else None
-        if refusal is not None:
+        if refusal is not None and not _reads_hot_key(call, command, flags):
             return refusal
         if flags & FLAG_WRITE:
             return b"READONLY You can't write against a read only replica."
@@ -41,6 +42,13 @@ cdef inline bytes misplaced(Call call, Command command, uint32_t flags, Origin o
             if refusal is not None:
                 return refusal
     return None
+
+
+# Whether the command only reads one key, which our primary lets us serve.
+cdef inline bint _reads_hot_key(Call call, Command command, uint32_t flags) noexcept:
+    if flags & (FLAG_READONLY | FLAG_WRITE) != FLAG_READONLY or not 0 < command.first_key == command.last_key < call.argc:
+        return False
+    return (<HotKeys> call.engine.observer).may_answer(call.argv[command.first_key], call.keyspace.now_ms)
 
 
 # A script or a transaction that has begun can neither wait nor go to another node.

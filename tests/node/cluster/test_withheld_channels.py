@@ -102,7 +102,7 @@ async def test_a_long_script_does_not_use_up_the_wait_for_a_router(tmp_path, mon
         assert await client.reply() == 3
 
 
-async def test_a_silent_router_delays_only_the_first_message_and_still_gets_it(tmp_path):
+async def test_a_silent_router_gets_the_messages_but_is_not_counted(tmp_path):
     async with lone_primary(tmp_path) as (_, client, router, _):
         await offer(router)
         for _ in range(2):

@@ -1,0 +1,38 @@
+"""What a group's replica serves for a proxy: the reader port's reads, and hot keys."""
+
+import socket
+
+import pytest
+
+from client.ports import free_ports
+from tests.cluster.asking import until
+from tests.cluster.group import running_group
+from tests.cluster.line_client import Connection
+from tests.cluster.local import process
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
+
+HOT_KEYS = ("--set", "hot-key-replica-ms=2000")
+
+
+def test_a_groups_replica_serves_the_reader_port_and_announced_hot_keys(tmp_path_factory):
+    def reads_at_replica(port):
+        with group.client(replica) as node, socket.create_connection(("127.0.0.1", port), 30) as sock:
+            node.config_resetstat()
+            assert Connection(sock)(*["GET key"] * 1000) == b"1"
+            return node.info("commandstats").get("cmdstat_get", {}).get("calls", 0)
+
+    directory = tmp_path_factory.mktemp("router")
+    with running_group(tmp_path_factory.mktemp("group"), *HOT_KEYS, replicas=1) as group:
+        proxy, reader = free_ports(2)
+        words = ["--port", str(proxy), "--dir", str(directory), "--join", f"127.0.0.1:{group.router}"]
+        words += ["--set", "router-mode=proxy", "--set", f"router-reader-port={reader}", *HOT_KEYS]
+        with process("router", *words, log=directory / "log"):
+            until(proxy, "SET key 1", ["OK"])
+            (replica,) = wait_until(lambda: [at for at in group.nodes if group.info(at)["role"] == "slave"])
+            with group.client(replica) as node:
+                wait_until(lambda: node.get("key") == b"1", "the replica has the key")
+            wait_until(lambda: reads_at_replica(reader), "the replica serves the reader port")
+            wait_until(lambda: reads_at_replica(proxy), "the replica serves the hot key")
+            assert group.info(replica)["grapevine_hot_key_answers"] > 0
