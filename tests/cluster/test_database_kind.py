@@ -63,8 +63,12 @@ def grown(tmp_path_factory):
 
 @pytest.fixture
 def cluster(grown):
-    """Empty, and all databases are whole."""
+    """Empty, all databases are whole, and the router has no connection on which a worker has waited."""
     until(grown.router_port, "FLUSHALL|CONFIG SET spread-databases none", ["OK", "OK"])
+    for node in map(grown.node, nodes(grown)):
+        for each in node.client_list():
+            if each["cmd"] == "brpop":
+                node.client_kill_filter(_id=each["id"])
     return grown
 
 

@@ -153,7 +153,13 @@ def test_a_change_of_scripts_that_meets_a_handover_reaches_the_new_primary(clust
 
 @pytest.mark.parametrize("trouble", ["death", pytest.param("pause", marks=pytest.mark.long)])
 def test_a_script_of_eval_runs_elsewhere_while_its_primary_is_away(cluster, connect, trouble):
-    client, port, text = connect(), copies_of(cluster, "a")[0], f"return('{trouble}')"
+    def routers_primaries():
+        return [row[2][1] for row in cluster.node(cluster.router_port).execute_command("CLUSTER SLOTS")]
+
+    # The router asks only replicas of the in-sync set. It learns of that set with the new primary.
+    client, port, text = connect(), copies_of(cluster, "a")[1], f"return('{trouble}')"
+    hand_over(cluster, "a")
+    wait_until(lambda: port in routers_primaries(), "the router knows the new primary")
     assert client(f"EVAL {text} 1 a", "WAIT 1 0") == 1
     with ExitStack() as stack:
         if trouble == "pause":
