@@ -45,7 +45,7 @@ class SimulatedWriter:
         forgetful: bool = False,
     ) -> None:
         self.taken = self.written = self.synced = 0
-        self.file_bytes = self.queued_bytes = self.delayed = self.trouble = 0
+        self._file_bytes = self.queued_bytes = self.delayed = self.trouble = 0
         self.lost, self.broken, self.complete = True, False, False
         self._disk, self._rng, self._now_ms, self._later = disk, rng, now_ms, later
         self._forgetful = forgetful
@@ -90,6 +90,14 @@ class SimulatedWriter:
     def kept(self) -> int:
         """The offset up to which the stream is on disk; -1 if the files are incomplete."""
         return self.synced if self.complete and not self.lost else -1
+
+    @property
+    def is_switching(self) -> bool:
+        return any(piece.fd >= 0 for piece in self._queue)
+
+    @property
+    def file_bytes(self) -> int:
+        return 0 if self.is_switching else self._file_bytes
 
     @property
     def promises_disk(self) -> bool:
@@ -205,7 +213,7 @@ class SimulatedWriter:
                 self._mark()
                 self._sync(self.written)
                 self._disk.close(self._fd)
-            self._fd, self.broken, self.trouble, self.file_bytes = piece.fd, False, 0, 0
+            self._fd, self.broken, self.trouble, self._file_bytes = piece.fd, False, 0, 0
             self._framer = Framer(piece.history)
             self.written = piece.end
             self._add(piece.data)
@@ -246,9 +254,9 @@ class SimulatedWriter:
         except OSError as error:
             self.trouble = error.errno or errno.EIO
             try:
-                self._disk.shorten(self._fd, self.file_bytes)
+                self._disk.shorten(self._fd, self._file_bytes)
             except OSError:
                 self.broken = True
             return False
-        self.file_bytes += len(data)
+        self._file_bytes += len(data)
         return True

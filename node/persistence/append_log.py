@@ -74,6 +74,8 @@ class EffectsWriter(Protocol):
     @property
     def synced(self) -> int: ...
     @property
+    def is_switching(self) -> bool: ...
+    @property
     def file_bytes(self) -> int: ...
     @property
     def queued_bytes(self) -> int: ...
@@ -730,6 +732,9 @@ class AppendLog:
             base_bytes = await self._write_file(
                 snapshot, base, lambda: rewrite.wanted and not writer.lost and not writer.broken
             )
+        # Until the writer has left the old file, its offsets may be those of the stream before a full sync.
+        while writer.is_switching and not writer.trouble:
+            await self._jobs.pause(CATCH_UP_MS)
         await self._save(self.manifest.rebased(base, increment))
         if writer is self._writer:  # the log may have been turned off during the last flushes
             self._complete, self._needs_new_base, self._postponed = True, False, None

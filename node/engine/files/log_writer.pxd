@@ -44,6 +44,7 @@ cdef struct WriterState:
     uint64_t written
     uint64_t synced
     uint64_t file_bytes
+    uint64_t queued_files  # FILE pieces that the writer has not switched to
     uint64_t delayed  # counts syncs that were due while the previous one was still running
     int trouble
     int broken

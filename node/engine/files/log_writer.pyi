@@ -14,7 +14,10 @@ class LogWriter:
     """The stream offset up to which data was written to the OS, so it survives a crash of the process."""
     synced: int
     """The stream offset up to which data was synced to the disk."""
+    is_switching: bool
+    """The thread has yet to finish the file before the last `begin`. The offsets are still that file's."""
     file_bytes: int
+    """The size of the file of the last `begin`."""
     queued_bytes: int
     delayed: int
     """Counts syncs that were due while the previous one was still running."""

@@ -396,6 +396,7 @@ cdef int _run_order(WriterState *context, Piece *piece) noexcept nogil:
             close(context.fd)
         context.fd = piece.fd
         if piece.whole and get_flag(&context.broken):
+            add_number(&context.queued_files, -1)
             return 0  # it would continue a file that has a gap, so it is broken too
         seal_free(context.sealing)
         context.sealing = piece.sealing
@@ -407,6 +408,7 @@ cdef int _run_order(WriterState *context, Piece *piece) noexcept nogil:
         set_flag(&context.trouble, 0)
         set_number(&context.synced, min(context.synced, piece.end))  # a full sync may lower the offset
         set_number(&context.written, piece.end)
+        add_number(&context.queued_files, -1)
         piece.kind = HEAD
     if piece.kind == HEAD:
         trouble = _write_line(context, _content(piece) + ID_BYTES, piece.len_bytes - ID_BYTES)
@@ -714,6 +716,7 @@ cdef class LogWriter:
         self.breaks = effects.breaks
         self.lost = False
         effects.keep(READER_LOG, self.taken)
+        add_number(&self.context.queued_files, 1)
         self._hand(piece)
 
     def caught_up(self, Effects effects not None):
@@ -771,8 +774,14 @@ cdef class LogWriter:
         return get_number(&self.context.synced)
 
     @property
+    def is_switching(self):
+        """Whether the thread has yet to finish the file before the last `begin`."""
+        return get_number(&self.context.queued_files) != 0
+
+    @property
     def file_bytes(self):
-        return get_number(&self.context.file_bytes)
+        """The size of the file of the last `begin`."""
+        return 0 if self.is_switching else get_number(&self.context.file_bytes)
 
     @property
     def queued_bytes(self):

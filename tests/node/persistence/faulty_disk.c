@@ -17,6 +17,12 @@ static int has_fault(int fd, const char *fault) {
     return readlink(name, found, sizeof found - 1) > 0 && !strncmp(found, directory, strlen(directory));
 }
 
+static int is_increment(int fd) {
+    char name[64], found[4096] = {0};
+    snprintf(name, sizeof name, "/proc/self/fd/%d", fd);
+    return readlink(name, found, sizeof found - 1) > 0 && strstr(found, ".incr.aof");
+}
+
 ssize_t writev(int fd, const struct iovec *pieces, int count) {
     static __thread int was_short;
     int fails = has_fault(fd, "eio");
@@ -50,4 +56,7 @@ int fsync(int fd) {
     return -1;
 }
 
-int fdatasync(int fd) { return fsync(fd); }
+int fdatasync(int fd) {
+    while (has_fault(fd, "slow-log") && is_increment(fd)) usleep(1000);
+    return fsync(fd);
+}

@@ -200,6 +200,25 @@ def test_a_node_serves_while_a_write_to_the_log_hangs(tmp_path):
         assert node.start().call(b"STRLEN", b"text") == length
 
 
+@pytest.mark.extended
+def test_a_rewrite_waits_for_the_last_flush_of_the_old_increment(tmp_path):
+    """Until then the writer's size and offsets are those of the old file."""
+    settings = ("appendonly=yes", "auto-aof-rewrite-min-size=100kb")
+    with bad_disk(tmp_path, "slow-log") as disk, OnDisk(tmp_path, disk.directory, *settings) as node:
+        node.environment = disk.environment
+        node.start()
+        grow = (b"MSET", b"k", b"v" * 120_000, b"k", b"small")
+        with disk.failing():
+            node.call(*grow)
+            wait_until(lambda: list(disk.directory.glob("appendonlydir/*.base.rdb")), "the new base")
+            assert node.info("aof_rewrite_in_progress") == "1"
+            assert 120_000 < int(node.info("aof_current_size")) < 130_000
+        wait_until(lambda: node.info("aof_rewrite_in_progress") == "0")
+        assert int(node.info("aof_base_size")) < 10_000
+        node.call(*grow)
+        wait_until(lambda: node.info("aof_rewrites") == "2", "the next rewrite")
+
+
 def test_a_refused_shutdown_leaves_a_node_that_saves(tmp_path):
     with small_disk(tmp_path / "disk") as data, OnDisk(tmp_path, data, "save=3600 1").start() as node:
         append(node, 3)
