@@ -225,7 +225,8 @@ cdef class Connections:
         else:
             if session.tls != NULL:
                 tls_end(session.tls)
-            socket_close(session.fd)  # this also removes it from epoll
+            self.poller.remove(session.fd)
+            socket_close(session.fd)
         self._newcomers.discard(session)
         self.priority_clients.discard(session)
         self.overflow_sessions.pop(session, None)

@@ -149,11 +149,17 @@ cdef class Poller:
         return _watch(self.fd, EPOLL_CTL_MOD, fd, events, tag)
 
     cdef int remove(self, int fd) noexcept:
-        """Stops watching a descriptor. Closing a descriptor does that too."""
+        """Stops watching a descriptor. Call it before closing one whose tag is an address.
+
+        Closing alone is not enough: epoll watches a socket until its last copy is closed, and a child process that is starting
+        has copies of all descriptors.
+        """
         if channel_at(fd) != NULL:
             channel_at(fd).interest = 0
             return 0
-        return epoll_ctl(self.fd, EPOLL_CTL_DEL, fd, NULL)
+        if epoll_ctl(self.fd, EPOLL_CTL_DEL, fd, NULL) < 0 and self._newcomers_fd >= 0:
+            epoll_ctl(self._newcomers_fd, EPOLL_CTL_DEL, fd, NULL)
+        return 0
 
     cdef int add_newcomer(self, int fd, uint64_t tag) except -1:
         if is_channel(fd):

@@ -6,6 +6,7 @@ import contextlib
 import gc
 import os
 import resource
+import select
 import socket
 import ssl
 import time
@@ -892,3 +893,22 @@ def test_a_send_fails_when_the_other_side_has_ended_tls(engine: Engine, tmp_path
         assert stream.receive() == b""
         with pytest.raises(ConnectionError, match="the connection broke"):
             stream.send(b"PING\r\n")
+
+
+@pytest.mark.parametrize("is_in_handshake", [False, True])
+def test_a_closed_session_gets_no_event_while_its_socket_has_a_copy(
+    engine: Engine, listener: socket.socket, is_in_handshake: bool
+) -> None:
+    """A child process has such copies until its exec. The event would hold the freed session's address."""
+    pump = Pump(engine)
+    context = TlsContext(cert_file="", key_file="", auth_clients="no")
+    pump.listen(listener.fileno(), context if is_in_handshake else None)
+    with socket.create_connection(listener.getsockname()) as client:
+        pump.run(0, 60_000_000)
+        (session,) = pump.sessions.values()
+        with socket.socket(fileno=os.dup(session.fd)) as copy:
+            pump.close(session)
+            pump.run(0, 0)
+            client.sendall(b"PING\r\n")
+            assert select.select([copy], [], [], 60)[0]
+            assert not select.select([pump], [], [], 0)[0]
