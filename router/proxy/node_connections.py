@@ -198,6 +198,7 @@ class SlotOwners:
         owners: the primaries, in the order of the engine's owner indexes.
         readers: for each owner, the node that serves read-only requests.
         helpers: for each owner, the replicas that may serve hot keys.
+        replicas: for each owner, its in-sync replicas, or all live ones if it has none.
         slots: for each owner, one of its slots.
         ranges: (first slot, last slot, owner index).
         relieved: the former primaries that have handed over by plan, and so will answer what they got.
@@ -211,6 +212,7 @@ class SlotOwners:
     owners: tuple[Address, ...] = ()
     readers: tuple[Address, ...] = ()
     helpers: tuple[tuple[Address, ...], ...] = ()
+    replicas: tuple[tuple[Address, ...], ...] = ()
     slots: tuple[int, ...] = ()
     ranges: tuple[tuple[int, int, int], ...] = ()
     has_older_nodes: bool = False
@@ -245,17 +247,21 @@ def routes_of(topology: Topology, zone: str, *, helped: bool = False) -> SlotOwn
     owners, ranges = owners_of(topology)
     readers: list[Address] = []
     helpers: list[tuple[Address, ...]] = []
+    best_copies: list[tuple[Address, ...]] = []
     for shard_id, primary in owners.items():
         replicas = readable(topology, topology.shards[shard_id])
         nearest = next(iter(nearest_first(replicas, zone, {})), primary)
         readers.append(member_address(nearest))
         helpers.append(tuple(member_address(each) for each in replicas) if helped else ())
+        live = (each for each in topology.replicas_of(shard_id) if each.usable)
+        best_copies.append(tuple(map(member_address, replicas or live)))
     slots = {owner: first for first, _, owner in reversed(ranges)}
     nodes = [each for each in topology.members.values() if each.kind == "node" and each.usable]
     return SlotOwners(
         tuple(map(member_address, owners.values())),
         tuple(readers),
         tuple(helpers),
+        tuple(best_copies),
         tuple(slots[each] for each in range(len(owners))),
         ranges,
         not all(is_at_least(each.version, SINCE) for each in topology.members.values() if each.shard_id),

@@ -87,9 +87,10 @@ class ScriptSearch:
 
     async def _find(self, links: NodeConnections, nodes: set[Address], digest: bytes) -> Script | None:
         """A replica may lag behind a flush, so it speaks only for a primary that does not answer."""
-        replica_of = dict(zip(links.routes.owners, links.routes.readers, strict=True))
+        replicas_of = dict(zip(links.routes.owners, links.routes.replicas, strict=True))
         script, unanswered = await self._ask_all(links, nodes, digest)
-        if script is None and (replicas := {replica_of.get(each, each) for each in unanswered} - nodes):
+        replicas = {replica for each in unanswered for replica in replicas_of.get(each, ())} - nodes
+        if script is None and replicas:
             script, _ = await self._ask_all(links, replicas, digest)
         return script
 

@@ -156,7 +156,7 @@ def test_a_script_of_eval_runs_elsewhere_while_its_primary_is_away(cluster, conn
     def routers_primaries():
         return [row[2][1] for row in cluster.node(cluster.router_port).execute_command("CLUSTER SLOTS")]
 
-    # The router asks only replicas of the in-sync set. It learns of that set with the new primary.
+    # Just after a handover, the router may not know yet that the former primary is in sync.
     client, port, text = connect(), copies_of(cluster, "a")[1], f"return('{trouble}')"
     hand_over(cluster, "a")
     wait_until(lambda: port in routers_primaries(), "the router knows the new primary")
