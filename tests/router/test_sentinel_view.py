@@ -7,6 +7,7 @@ import pytest
 from client.tls import speak_tls
 from gossip.topology import SLOT_COUNT, MemberView, Range, ShardView, Topology
 from gossip.votes import VoterSet
+from router.proxy.node_connections import routes_of
 from router.sentinel_view import (
     MonitoredGroup,
     expects_successor,
@@ -77,6 +78,12 @@ def test_flags_mark_instances_that_are_down() -> None:
 def test_several_shards_are_no_group(ranges: tuple[Range, ...]) -> None:
     seen = topology(ranges=ranges)
     assert (group_of(seen, "shop"), current_primary(seen), readable(seen)) == (None, None, ())
+
+
+@pytest.mark.parametrize(("dead", "ports"), [("", [2]), ("b", [3]), ("bc", [])])
+def test_a_replica_that_is_not_in_sync_stands_in_only_if_none_is(dead: str, ports: list[int]) -> None:
+    (replicas,) = routes_of(topology(**dict.fromkeys(dead, "dead")), zone="").replicas
+    assert [each.port for each in replicas] == ports
 
 
 def test_readers_go_to_replicas_in_sync_and_share_them() -> None:
