@@ -1,7 +1,7 @@
 # Every target prepares .venv first (deploy/prepare.sh: quick when nothing changed).
 # Options for a target's command go into ARGS: make test ARGS="-k router -x"
 .DEFAULT_GOAL := help
-.PHONY: help up manage test long quick peers lowest pythons machines frameworks awsclients sequences console sanitize mutants kubernetes partitions lifecycle operator interruptions site image build wheel bench lint clean
+.PHONY: help up manage test long jitter quick peers lowest pythons machines frameworks awsclients sequences console sanitize mutants kubernetes partitions lifecycle operator interruptions site image build wheel bench lint clean
 ARGS ?=
 BIN := .venv/bin
 export PATH := $(PATH):$(CURDIR)/.venv/peers/bin
@@ -36,6 +36,11 @@ test: ## build and run the short tests, in four processes (ARGS="-n 0": in one)
 long: ## run the tests that make test leaves out: the costly ones, and those that depend on time
 	$(PREPARE) test
 	@$(BIN)/python -m pytest -n 4 --dist loadfile --no-loadscope-reorder -m "$(LONG)" $(ARGS)
+
+jitter: ## run the tests while all threads stall at random, to find races (ARGS="tests/cluster": only these)
+	$(PREPARE) test
+	@mkdir -p build && cc -O2 -shared -fPIC -o build/jitter.so tests/support/jitter.c
+	@LD_PRELOAD=$(CURDIR)/build/jitter.so $(BIN)/python -m pytest -n 6 --dist loadfile --no-loadscope-reorder -m "not alone" $(ARGS)
 
 quick: ## build and run only the fast tests
 	$(PREPARE) test
