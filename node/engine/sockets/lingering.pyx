@@ -53,10 +53,13 @@ cdef class Lingering:
         socket.tls = tls
         socket.output = output
         socket.until_ms = now_ms + LINGER_MS
+        try:
+            self.poller.change(fd, EPOLLIN | EPOLLOUT, _tag_of(fd))
+        except FileNotFoundError:  # the pump stops watching a socket whose client is gone, so nobody would read the output
+            return 0
         if len(self.sockets) >= SOCKETS_MAX:
             del self.sockets[next(iter(self.sockets))]
         self.sockets[fd] = socket
-        self.poller.change(fd, EPOLLIN | EPOLLOUT, _tag_of(fd))
         return self.serve(fd)
 
     cdef int serve(self, int fd) except -1:

@@ -58,6 +58,17 @@ def test_only_client_pause_drops_a_write_and_any_pause_withdraws_a_pop(node, own
     assert node.ours.call(b"LLEN", b"jobs") == b":1\r\n"
 
 
+@pytest.mark.parametrize("resets", [False, True])
+def test_a_closed_client_with_held_requests_can_be_evicted(node, resets):
+    node.engine.pause(boottime_ms() + 600_000, False, "leadership")
+    node.send_and_close("APPEND k a", resets=resets)
+    (session,) = node.pump.sessions.values()
+    node.pump.close(session, "it uses too much memory", b"-ERR evicted\r\n")
+    node.engine.unpause("leadership")
+    node.finish()
+    assert node.ours.call(b"GET", b"k") == b"$-1\r\n"
+
+
 def test_a_closed_pipeline_stays_ahead_of_its_retry_under_a_rate_limit(node):
     set_rate_limit(node.engine, node.engine.default_user, 400)
     node.send_and_close("|".join(["APPEND k a"] * 100))
