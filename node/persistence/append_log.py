@@ -700,8 +700,14 @@ class AppendLog:
             blocking=self._blocking,
             pause=self._jobs.pause,
             wanted=wanted,
+            may_finish=self._has_switched,
             sync_often=self._config.flag("aof-rewrite-incremental-fsync"),
         )
+
+    def _has_switched(self) -> bool:
+        """Until the writer has left the old increment, its offsets may be those from before a full sync."""
+        writer = self._writer
+        return writer is None or not writer.is_switching or writer.trouble != 0
 
     async def _write_base(self, rewrite: _Rewrite, writer: EffectsWriter) -> None:
         await self._read_manifest()
@@ -732,9 +738,6 @@ class AppendLog:
             base_bytes = await self._write_file(
                 snapshot, base, lambda: rewrite.wanted and not writer.lost and not writer.broken
             )
-        # Until the writer has left the old file, its offsets may be those of the stream before a full sync.
-        while writer.is_switching and not writer.trouble:
-            await self._jobs.pause(CATCH_UP_MS)
         await self._save(self.manifest.rebased(base, increment))
         if writer is self._writer:  # the log may have been turned off during the last flushes
             self._complete, self._needs_new_base, self._postponed = True, False, None

@@ -21,6 +21,7 @@ PIECES_BYTES: Final = 128 << 10
 # The writes of one hand-off to the other thread. A hand-off costs as much processor time as encoding one
 # write, and on a busy machine both threads then wait for a processor.
 WRITES_AT_ONCE: Final = 4
+FINISH_PAUSE_MS: Final = 1
 
 
 class SaveCancelled(Exception):
@@ -36,6 +37,7 @@ async def write_snapshot(
     pause: Callable[[int], Awaitable[None]],
     pressure: Callable[[], float] = lambda: 0.0,
     wanted: Callable[[], bool] = lambda: True,
+    may_finish: Callable[[], bool] = lambda: True,
     sync_often: bool = True,
 ) -> int:
     """Writes the whole snapshot and atomically replaces `path`. Returns the file's size in bytes.
@@ -45,6 +47,7 @@ async def write_snapshot(
         pause: sleeps for the given ms; 0 only yields to other tasks.
         pressure: see Throttle.rest_ms.
         wanted: polled throughout; False cancels the save.
+        may_finish: polled once all is written; the file replaces `path` only after it has returned True.
 
     Raises:
         OSError: the disk is full or broken.
@@ -65,6 +68,10 @@ async def write_snapshot(
                 if not wanted():
                     raise SaveCancelled
             await blocking(_write, file, pieces)
+        while not may_finish():
+            await pause(FINISH_PAUSE_MS)
+            if not wanted():
+                raise SaveCancelled
         await blocking(file.finish)
     except Exception:
         await blocking(file.discard)

@@ -404,10 +404,10 @@ cdef int _run_order(WriterState *context, Piece *piece) noexcept nogil:
         context.whole = True
         set_number(&context.file_bytes, 0 if context.sealing == NULL else HEAD_BYTES)
         frame_begin(&context.frame, _content(piece))
-        set_flag(&context.broken, 0)
-        set_flag(&context.trouble, 0)
         set_number(&context.synced, min(context.synced, piece.end))  # a full sync may lower the offset
         set_number(&context.written, piece.end)
+        set_flag(&context.broken, 0)
+        set_flag(&context.trouble, 0)
         add_number(&context.queued_files, -1)
         piece.kind = HEAD
     if piece.kind == HEAD:

@@ -210,13 +210,28 @@ def test_a_rewrite_waits_for_the_last_flush_of_the_old_increment(tmp_path):
         grow = (b"MSET", b"k", b"v" * 120_000, b"k", b"small")
         with disk.failing():
             node.call(*grow)
-            wait_until(lambda: list(disk.directory.glob("appendonlydir/*.base.rdb")), "the new base")
+            wait_until(lambda: list(disk.directory.glob("appendonlydir/*.base.*")), "the base is begun")
             assert node.info("aof_rewrite_in_progress") == "1"
             assert 120_000 < int(node.info("aof_current_size")) < 130_000
         wait_until(lambda: node.info("aof_rewrite_in_progress") == "0")
         assert int(node.info("aof_base_size")) < 10_000
         node.call(*grow)
         wait_until(lambda: node.info("aof_rewrites") == "2", "the next rewrite")
+
+
+@pytest.mark.extended
+def test_a_rewrite_that_waits_for_a_flush_leaves_no_unlisted_base(tmp_path):
+    with bad_disk(tmp_path, "slow-log") as disk, OnDisk(tmp_path, disk.directory, "appendonly=yes") as node:
+        node.environment = disk.environment
+        node.start()
+        length = append(node, 3)
+        wait_until(lambda: node.info("aof_buffer_length") == "0")
+        with disk.failing():
+            node.call(b"BGREWRITEAOF")
+            wait_until(lambda: list(disk.directory.glob("appendonlydir/*.base.*")), "the base is begun")
+            node.kill()
+        assert not list(disk.directory.glob("appendonlydir/*.base.rdb"))
+        assert node.start().call(b"STRLEN", b"text") == length
 
 
 def test_a_refused_shutdown_leaves_a_node_that_saves(tmp_path):
