@@ -23,6 +23,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import product
 from typing import TYPE_CHECKING, Final
 
@@ -54,6 +55,7 @@ QUIET_MS: Final = 2_000  # with `save` rules, a snapshot starts when no slots ha
 KEYS_PER_SLICE: Final = 200  # how many keys are deleted before other tasks get a turn
 RECHECK_INTERVAL_MS: Final = 1_000
 SILENT_MS: Final = 2_000  # an import ends after this much silence, if its source's shard has a new epoch
+SOURCE_LEFT: Final = "the connection to the source ended"
 
 
 @dataclass(slots=True)
@@ -274,8 +276,25 @@ class SlotImports:
         for found in [each for each in self._live.values() if each.session is session]:
             if found.state == "success":
                 del self._live[found.name]
+            elif found.state == "occurring-failover":
+                self._release(found)
+                if not self._node.background_jobs.start_own(partial(self._learn_outcome, found)):
+                    self._fail(found, SOURCE_LEFT)
             else:
-                self._end(found, "the connection to the source ended")
+                self._end(found, SOURCE_LEFT)
+
+    async def _learn_outcome(self, found: SlotImport) -> None:
+        """Sets the last state of an import whose source has left, maybe before we heard of its success."""
+        node = self._node
+        try:
+            owners = await confirmed_owners(node.service)
+        except (ChangeRefused, NoMajority) as error:
+            self._fail(found, f"{SOURCE_LEFT}, and the slots' owner is not known: {error}")
+            return
+        if owners[min(found.slots)] == node.election.shard.id:
+            found.state, found.changed_ms = "success", node.engine.now_ms
+        else:
+            self._fail(found, SOURCE_LEFT)
 
     def cancel(self, name: str) -> bool:
         """Cancels an import, unless the source may be asking the voters already. Returns whether it did."""
@@ -286,12 +305,19 @@ class SlotImports:
         return True
 
     def _end(self, found: SlotImport, why: str, state: str = "failed") -> None:
-        self._live.pop(found.name, None)
-        self._node.engine.saving_slots.difference_update(found.slots)
+        self._fail(found, why, state)
+        self._release(found)
+
+    def _fail(self, found: SlotImport, why: str, state: str = "failed") -> None:
         if found.active:
             found.state, found.message = state, why
             found.changed_ms = self._node.engine.now_ms
             log.warning("import of slots %s failed: %s", write_ranges(found.ranges), why)
+
+    def _release(self, found: SlotImport) -> None:
+        """Leaves the import's data to `tend`."""
+        self._live.pop(found.name, None)
+        self._node.engine.saving_slots.difference_update(found.slots)
         self._recheck_ms = 0
         self._node.wake()
 

@@ -12,7 +12,7 @@ from gossip.topology import SLOTS_REGISTER
 from node.engine.namespaces.limits import Limits
 from node.engine.namespaces.namespaces import set_namespaces
 from node.engine.requests.reply import BLOCKED, OK, CommandError
-from tests.node.slots.two_shards import AFTER, GIVING, SLOT
+from tests.node.slots.two_shards import AFTER, BEFORE, GIVING, SLOT
 from tests.support.oracle import attach_tier
 from tests.support.protocol import request
 
@@ -142,6 +142,8 @@ async def test_confirmed_keys_stay_while_the_move_can_still_be_decided(shards, a
     target, shards.source.election.leads = shards.target, False
     shards.change_shard("s", giving=GIVING)
     target.imports.on_close(arrive(target))
+    await trio.sleep(1)
+    shards.steps.remove("slots")  # that read decides only the import's last state
     for shards.majority in (False, True):
         await target.tend()
         await target.tend()
@@ -153,6 +155,23 @@ async def test_confirmed_keys_stay_while_the_move_can_still_be_decided(shards, a
         shards.registers[SLOTS_REGISTER] = AFTER
     await target.tend()
     assert target.key_counts() == (0, 0, int(ours))
+
+
+@pytest.mark.parametrize(
+    ("ranges", "majority", "state"),
+    [(AFTER, True, "success"), (BEFORE, True, "failed"), (BEFORE, False, "failed")],
+)
+async def test_the_voters_tell_how_an_import_ended_that_its_source_left_after_the_transfer(
+    shards, autojump_clock, ranges, majority, state
+):
+    target = shards.target
+    session = arrive(target)
+    shards.registers[SLOTS_REGISTER], shards.majority = ranges, majority  # the target has not heard of it
+    target.imports.on_close(session)
+    assert target.migrations.history[0].active
+    await trio.sleep(1)
+    assert target.migrations.history[0].state == state
+    assert target.imports.incoming() == set()
 
 
 async def test_unconfirmed_keys_go_with_their_connection_also_at_the_replicas(shards, autojump_clock):
