@@ -200,6 +200,7 @@ def test_a_full_sync_has_whole_writes(cluster):
         assert_equal(primary, replica)
 
 
+@pytest.mark.alone  # a move is called off if its target needs more than a second for the last writes
 def test_a_slot_moves_with_whole_writes(cluster):
     port, _ = shard_ports(cluster)
     source = node(cluster, port)
