@@ -91,6 +91,8 @@ class Wires:
         self._thread.join()
         for key in list(self._selector.get_map().values()):
             key.fileobj.close()
+            if not isinstance(key.data, int):  # a router's end that has sent all is not registered
+                key.data[0].close()
         self._selector.close()
 
     def cut(self, *, request: bool, share: float) -> None:
