@@ -74,6 +74,7 @@ async def test_a_frozen_primary_goes_on_and_follows(tmp_path: Path) -> None:
     assert as_json(result)["scenario"] == "freeze-primary"
 
 
+@pytest.mark.alone  # Redis must win its first election, or the keys cannot be read in time
 async def test_nobody_restarts(tmp_path: Path) -> None:
     async with redis_cluster(tmp_path, PeerOptions(node_timeout_ms=500)) as addresses:
         plan = Plan(

@@ -211,6 +211,7 @@ def test_a_slow_router_loses_no_write_when_a_former_primary_leads_again(group: G
 
 
 @pytest.mark.long
+@pytest.mark.alone  # a handover waits only HANDSHAKE_MS for such a client
 def test_a_tls_client_gets_from_its_handshake_to_its_write(tmp_path: Path) -> None:
     def push(number: int) -> None:
         with context.wrap_socket(connect(group.primary)) as sock:
