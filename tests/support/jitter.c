@@ -1,4 +1,4 @@
-/* Preloaded into a process: its threads stall at random where they flush, connect, send or wake up.
+/* Preloaded into a process: its threads stall at random where they write, flush, connect, send or wake up.
  *
  * A stall lasts from 1 to 224 ms, and a thread stalls for about a tenth of its time at most. So a thread that
  * rarely runs is often late. A load on the processor does not do that, because Linux prefers such threads.
@@ -13,6 +13,7 @@
 #include <stdio.h>
 #include <sys/epoll.h>
 #include <sys/socket.h>
+#include <sys/uio.h>
 #include <time.h>
 
 enum { STALLED_ONE_IN = 10, CREDIT_US_MAX = 200000 };
@@ -83,6 +84,12 @@ ssize_t send(int fd, const void *data, size_t size, int flags) {
     ssize_t sent = real(fd, data, size, flags);
     stall(RARELY);
     return sent;
+}
+
+ssize_t writev(int fd, const struct iovec *pieces, int count) {
+    FIND_REAL(writev);
+    stall(SOMETIMES);
+    return real(fd, pieces, count);
 }
 
 int epoll_wait(int fd, struct epoll_event *events, int room, int timeout_ms) {

@@ -33,7 +33,7 @@ cdef struct Piece:
 # The state that the threads share. A field that one thread writes and another reads is accessed atomically.
 cdef struct WriterState:
     Piece *arrived  # newest first
-    sem_t wake
+    int woken  # a futex
     int sleeps
     int ending
     int policy

@@ -73,7 +73,22 @@ cdef extern from "semaphore.h" nogil:
     int sem_destroy(sem_t *sem)
     int sem_post(sem_t *sem)
     int sem_wait(sem_t *sem)
-    int sem_timedwait(sem_t *sem, const timespec *until)
+
+# sem_timedwait counts by the time of day, so a step back would put off a flush. sem_clockwait needs glibc 2.30.
+cdef extern from * nogil:
+    """
+    #include <linux/futex.h>
+    #include <sys/syscall.h>
+    #include <time.h>
+    #include <unistd.h>
+    static void futex_wait(int *flag, int64_t ms) {
+        struct timespec limit = {ms / 1000, ms % 1000 * 1000000};
+        syscall(SYS_futex, flag, FUTEX_WAIT_PRIVATE, 0, ms < 0 ? NULL : &limit);
+    }
+    static void futex_wake(int *flag) { syscall(SYS_futex, flag, FUTEX_WAKE_PRIVATE, 1); }
+    """
+    void futex_wait(int *flag, int64_t ms)
+    void futex_wake(int *flag)
 
 cdef extern from "pthread.h" nogil:
     ctypedef void *(*thread_fn)(void *) noexcept nogil
@@ -190,18 +205,17 @@ cdef bint _collect(WriterState *context) noexcept nogil:
 
 # Sleeps until a piece arrives, for at most `ms` milliseconds; -1: no timeout.
 cdef void _sleep(WriterState *context, int64_t ms) noexcept nogil:
-    cdef timespec until
-    cdef int64_t until_us
     set_flag(&context.sleeps, 1)
     if get_piece(&context.arrived) == NULL and not get_flag(&context.ending):
-        if ms < 0:
-            sem_wait(&context.wake)
-        else:
-            until_us = _clock_us(CLOCK_REALTIME) + ms * 1000
-            until.tv_sec = until_us // 1000000
-            until.tv_nsec = until_us % 1000000 * 1000
-            sem_timedwait(&context.wake, &until)
+        futex_wait(&context.woken, ms)
+        set_flag(&context.woken, 0)
     set_flag(&context.sleeps, 0)
+
+
+# Ends the writer's sleep, or its next one.
+cdef void _wake_writer(WriterState *context) noexcept nogil:
+    if not swap_flag(&context.woken, 1):
+        futex_wake(&context.woken)
 
 
 cdef void _drop_first(WriterState *context) noexcept nogil:
@@ -576,13 +590,12 @@ cdef class LogWriter:
         self.context.policy = SYNC_EVERY_SECOND
         self.lost = True
         self.bound_to = UNBOUND if may_bind else NEVER_BOUND
-        sem_init(&self.context.wake, 0, 0)
         sem_init(&self.context.sync_wake, 0, 0)
         if pthread_create(&self.writer, NULL, _writer, self.context) != 0:
             raise OSError("no thread for the log: the limit of processes is reached (ulimit -u)")
         if pthread_create(&self.flusher, NULL, _flusher, self.context) != 0:
             set_flag(&self.context.ending, 1)
-            sem_post(&self.context.wake)
+            _wake_writer(self.context)
             pthread_join(self.writer, NULL)
             raise OSError("no thread for the log: the limit of processes is reached (ulimit -u)")
         self.runs = True
@@ -591,7 +604,6 @@ cdef class LogWriter:
         if self.context != NULL:
             if self.runs:
                 self._end()
-            sem_destroy(&self.context.wake)
             sem_destroy(&self.context.sync_wake)
             seal_free(self.context.sealing)
             free(self.context.record)
@@ -600,7 +612,7 @@ cdef class LogWriter:
     cdef void _end(self) noexcept:
         with nogil:
             set_flag(&self.context.ending, 1)
-            sem_post(&self.context.wake)
+            _wake_writer(self.context)
             pthread_join(self.writer, NULL)
             pthread_join(self.flusher, NULL)
         self.runs = False
@@ -628,7 +640,7 @@ cdef class LogWriter:
             if push_piece(&self.context.arrived, piece.next, piece):
                 break
         if get_flag(&self.context.sleeps) and swap_flag(&self.context.sleeps, 0):
-            sem_post(&self.context.wake)
+            _wake_writer(self.context)
 
     cdef int take(self, Effects effects) except -1:
         cdef int64_t now_us
@@ -763,7 +775,7 @@ cdef class LogWriter:
         """Sets appendfsync and aof-timestamp-enabled."""
         set_flag(&self.context.stamped, stamped)
         set_flag(&self.context.policy, POLICIES[policy])
-        sem_post(&self.context.wake)
+        _wake_writer(self.context)
 
     @property
     def written(self):

@@ -18,7 +18,7 @@ from posix.unistd cimport close, ftruncate, pread, pwrite, usleep, write
 
 import os
 
-from node.engine.sockets.ticks cimport CLOCK_MONOTONIC, CLOCK_REALTIME, clock_us, timespec
+from node.engine.sockets.ticks cimport CLOCK_MONOTONIC, clock_us, timespec
 
 ctypedef void *(*thread_fn)(void *) noexcept nogil
 
@@ -28,11 +28,15 @@ cdef extern from "pthread.h" nogil:
         pass
     ctypedef struct pthread_cond_t:
         pass
+    ctypedef struct pthread_condattr_t:
+        pass
     int pthread_create(pthread_t *thread, const void *attributes, thread_fn work, void *argument)
     int pthread_detach(pthread_t thread)
     int pthread_mutex_init(pthread_mutex_t *lock, const void *attributes)
     int pthread_mutex_lock(pthread_mutex_t *lock)
     int pthread_mutex_unlock(pthread_mutex_t *lock)
+    int pthread_condattr_init(pthread_condattr_t *attributes)
+    int pthread_condattr_setclock(pthread_condattr_t *attributes, int clock)
     int pthread_cond_init(pthread_cond_t *condition, const void *attributes)
     int pthread_cond_wait(pthread_cond_t *condition, pthread_mutex_t *lock)
     int pthread_cond_timedwait(pthread_cond_t *condition, pthread_mutex_t *lock, const timespec *until)
@@ -197,13 +201,16 @@ cdef class Request:
 
 cdef class Disk:
     def __init__(self, int fd, *, size_t align_bytes, int wake_fd=-1):
+        cdef pthread_condattr_t steady
         cdef Shared *shared = <Shared *> calloc(1, sizeof(Shared))
         if shared == NULL:
             raise MemoryError("no memory for the threads of the tiering file")
         pthread_mutex_init(&shared.lock, NULL)
         pthread_cond_init(&shared.has_read, NULL)
         pthread_cond_init(&shared.has_write, NULL)
-        pthread_cond_init(&shared.has_finished, NULL)
+        pthread_condattr_init(&steady)
+        pthread_condattr_setclock(&steady, CLOCK_MONOTONIC)  # a step of the time of day must not lengthen `wait`
+        pthread_cond_init(&shared.has_finished, &steady)
         shared.owners, shared.fd, shared.wake_fd = 1, fd, -1
         self.shared, self.align_bytes = shared, align_bytes
         if wake_fd >= 0:
@@ -273,7 +280,7 @@ cdef class Disk:
         return count
 
     cdef int wait(self, int64_t timeout_us) except -1:
-        cdef int64_t until_us = clock_us(CLOCK_REALTIME) + timeout_us
+        cdef int64_t until_us = clock_us(CLOCK_MONOTONIC) + timeout_us
         cdef timespec until = timespec(until_us // 1000000, until_us % 1000000 * 1000)
         with nogil:
             pthread_mutex_lock(&self.shared.lock)
