@@ -6,8 +6,9 @@ from functools import partial
 from typing import Any, Final
 
 from chaos.lifecycle.clients import memcached
+from chaos.lifecycle.clock import CLOCK
 from chaos.lifecycle.hosting import STORED_PREFIXES
-from chaos.lifecycle.kinds import DATABASES, KINDS, items_of, now_ms
+from chaos.lifecycle.kinds import DATABASES, KINDS, items_of
 from chaos.lifecycle.model import Failure, Item, Model, Value
 from chaos.lifecycle.region import APP, Region, owns, until
 from client.connection import REFUSALS, Connection, NoAnswer
@@ -99,9 +100,9 @@ async def _compare(connection: Connection, model: Model, items: list[Item], wher
     atomic = bool(items) and KINDS[items[0].kind].scope == "key"
     if atomic:
         batches = [[("MULTI",), *batch, ("EXEC",)] for batch in batches]
-    sent_ms = now_ms()
+    sent_ms = CLOCK.earliest_ms()
     replies = await connection.pipeline([encode_command(*words) for batch in batches for words in batch])
-    answered_ms, rest = now_ms(), iter(replies)
+    answered_ms, rest = CLOCK.latest_ms(), iter(replies)
     _check_answered(replies)
     for item, batch in zip(items, batches, strict=True):
         own: Any = [next(rest) for _ in batch]
@@ -142,6 +143,7 @@ async def _check_flags(region: Region, model: Model) -> None:
     }
     for item in items:
         flags, text = found.get(item.name, (b"", b""))
-        model.observe(item, Value(text) if text else None, now_ms(), now_ms(), "the memcached port")
+        seen = Value(text) if text else None
+        model.observe(item, seen, CLOCK.earliest_ms(), CLOCK.latest_ms(), "the memcached port")
         if flags != text.partition(b" ")[0]:
             raise Failure(f"{item} with the value {text!r} has the flags {flags!r}")

@@ -10,7 +10,8 @@ from typing import Final
 
 import trio
 
-from chaos.lifecycle.kinds import KINDS, now_ms
+from chaos.lifecycle.clock import CLOCK
+from chaos.lifecycle.kinds import KINDS
 from chaos.lifecycle.model import Failure, Item, Model, Write
 from chaos.lifecycle.region import APP, PATIENCE_S, POLL_S, Region, until
 from client.connection import REFUSALS, Connection, ConnectionLost, NotConnected, WriteOutcome
@@ -80,7 +81,7 @@ class Client:
 
     async def send(self, region: Region, write: Write) -> str:
         """Sends a write once. Returns why it was not acknowledged, or ''."""
-        sent_ms, item = now_ms(), write.items[0]
+        sent_ms, item = CLOCK.earliest_ms(), write.items[0]
         try:
             outcome, reply = await self._attempt(region, write)
         except NotConnected as error:
@@ -88,14 +89,14 @@ class Client:
         except ConnectionLost as error:
             outcome, reply = WriteOutcome.UNKNOWN, ErrorReply(str(error))
         if outcome is WriteOutcome.ACKNOWLEDGED:
-            self._model.acknowledged(write, reply, sent_ms, now_ms())
+            self._model.acknowledged(write, reply, sent_ms, CLOCK.latest_ms())
             return ""
         may_be_refused = write.recent and region.running != grapevine_argv([])
         if may_be_refused and any(text in repr(reply) for text in TOO_RECENT):
             return ""
         self._moved.pop((region.port, slot_of(item.name.encode())), None)
         if outcome is WriteOutcome.UNKNOWN:
-            self._model.unknown(write, sent_ms, now_ms())
+            self._model.unknown(write, sent_ms, CLOCK.latest_ms())
         return f"{item}: {write.words[0]!s} is not acknowledged: {reply!r}"
 
     async def _attempt(self, region: Region, write: Write) -> tuple[WriteOutcome, Reply]:

@@ -24,6 +24,7 @@ from chaos.lifecycle import machine
 from chaos.lifecycle.application.terms import Harm
 from chaos.lifecycle.check import check, replicated
 from chaos.lifecycle.clients import memcached
+from chaos.lifecycle.clock import CLOCK
 from chaos.lifecycle.flood import limited_flood
 from chaos.lifecycle.hosting import PAGES_NAMESPACE, QUEUE_TAG
 from chaos.lifecycle.interruption import Interruption, faults_of
@@ -39,7 +40,6 @@ from chaos.lifecycle.kinds import (
     User,
     expire,
     items_of,
-    now_ms,
 )
 from chaos.lifecycle.model import Failure
 from chaos.lifecycle.region import Region, owns, until
@@ -152,7 +152,7 @@ def _replica(region: Region, rng: Random) -> NodeView:
 
 
 async def _sleep_past(when_ms: int) -> None:
-    await trio.sleep(max(0, when_ms - now_ms()) / 1000)
+    await trio.sleep(max(0, when_ms - CLOCK.latest_ms()) / 1000)
 
 
 class PlannedFailover(Event):
@@ -381,7 +381,7 @@ class CutLinks(Event):
         keys, hashes = String().items(), fields.items()[:20]
         ports = f"{region.port}:{region.port + PORTS}"
         async with world.writers.held():
-            old_ms = now_ms() + 3_000
+            old_ms = CLOCK.latest_ms() + 3_000
             await world.writers.write(expire(item, old_ms) for item in keys)
             await world.writers.write(fields.put(item, b"a", b"kept", old_ms) for item in hashes)
             await replicated(region)
@@ -498,7 +498,7 @@ class Backup(Event):
         await world.add_ballast(rng, 6 << 20)
         async with world.writers.held():
             await world.writers.write(
-                fields.put(item, b"b", b"long", now_ms() + HOURS_MS) for item in fields.items()
+                fields.put(item, b"b", b"long", CLOCK.latest_ms() + HOURS_MS) for item in fields.items()
             )
             with world.model.recording() as states:
                 async with trio.open_nursery() as nursery:
@@ -514,7 +514,8 @@ class Backup(Event):
         fields = ExpiringFields()
         while not ended.is_set() and not await trio.to_thread.run_sync(_has_data, folder):
             item = rng.choice(fields.items())
-            await world.writers.write([fields.put(item, b"a", b"short", now_ms() // 100 * 100 + 900)])
+            soon_ms = CLOCK.latest_ms() // 100 * 100 + 900
+            await world.writers.write([fields.put(item, b"a", b"short", soon_ms)])
             await trio.sleep(0.005)
         # An invalidation now would let the model accept a backup without tagged keys.
         others = [item for item in items_of("key") if item.kind not in ("fields", "tagged")]

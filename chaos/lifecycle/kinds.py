@@ -8,7 +8,6 @@ from __future__ import annotations
 import json
 import re
 import struct
-import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -16,6 +15,7 @@ from functools import partial
 from random import Random
 from typing import Any, ClassVar, Final, Literal
 
+from chaos.lifecycle.clock import CLOCK
 from chaos.lifecycle.model import Failure, Item, Model, State, Value, Words, Write, with_fields
 from client.resp import ErrorReply
 
@@ -28,13 +28,8 @@ Change = tuple[Words, Callable[[Any], Any]]
 """A command, and the content after it as a function of the content before (None: no key)."""
 
 
-def now_ms() -> int:
-    """Unix time, which the nodes share with this process."""
-    return time.time_ns() // 1_000_000
-
-
 def _deadline_ms(rng: Random) -> int:
-    return now_ms() // 100 * 100 + (rng.randrange(2, 80) * 100 if rng.random() < 0.3 else HOURS_MS)
+    return CLOCK.latest_ms() // 100 * 100 + (rng.randrange(2, 80) * 100 if rng.random() < 0.3 else HOURS_MS)
 
 
 def _text(rng: Random) -> bytes:
@@ -347,7 +342,7 @@ class Stream(Key):
     name = "stream"
 
     def change(self, rng: Random, item: Item) -> Change:
-        entry = (b"%d-0" % (time.time_ns() // 1_000), _text(rng))
+        entry = (b"%d-0" % CLOCK.latest_us(), _text(rng))
         words = ("XADD", item.name, "MAXLEN", 20, entry[0], "f", entry[1])
         return words, lambda old: (*(old or ()), entry)[-20:]
 
@@ -371,7 +366,7 @@ class ConsumerGroup(Key):
         return pending[1] > 5 and redis.call('XACK', KEYS[1], 'g', pending[2]) or 0"""
 
     def change(self, _rng: Random, item: Item) -> Change:
-        entry_id = b"%d-0" % (time.time_ns() // 1_000)
+        entry_id = b"%d-0" % CLOCK.latest_us()
         return ("EVAL", self.DELIVER, 1, item.name, entry_id), lambda old: (*(old or ()), entry_id)[-5:]
 
     def read(self, key: str) -> Words:

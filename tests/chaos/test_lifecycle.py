@@ -1,5 +1,6 @@
 """The lifecycle test's model and shrinking, and one short run. `make lifecycle` runs all events."""
 
+import os
 import subprocess
 from contextlib import nullcontext
 from random import Random
@@ -19,6 +20,7 @@ from client.connection import Connection, WriteOutcome
 from client.resp import encode_command
 from deploy.local.spawn import grapevine_argv
 from tests.support.in_process import HANG_UP, TIMEOUT_MS, pipeline, start_node, start_scripted
+from tests.support.shifted_clock import ShiftedClock
 
 ITEM = Counter().items()[0]
 INCR = Counter().changing(Random(0), ITEM)
@@ -158,17 +160,42 @@ def test_bad_options_start_nothing(words):
         main(words.split())
 
 
+def short_run(events):
+    """The command line. Skips the test on a machine that cannot run it."""
+    try:
+        machine.check_available()
+    except machine.Unavailable as reason:
+        pytest.skip(str(reason))
+    words = f"chaos lifecycle --seed 1 --events {events} --restarts 0 --shrink-minutes 0"
+    return grapevine_argv(words.split())
+
+
 @pytest.mark.slow
 @pytest.mark.long
 @pytest.mark.parametrize(
     "events", ["kill-replica,cut-links", "failover,scale-in --full"], ids=["a cut link", "full shards"]
 )
 def test_a_short_run_keeps_every_kind_of_state(events):
-    try:
-        machine.check_available()
-    except machine.Unavailable as reason:
-        pytest.skip(str(reason))
-    words = f"chaos lifecycle --seed 1 --events {events} --restarts 0 --shrink-minutes 0"
-    done = subprocess.run(grapevine_argv(words.split()), capture_output=True, text=True, check=False)
+    done = subprocess.run(short_run(events), capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     assert "2 events in" in done.stdout
+
+
+@pytest.mark.slow
+@pytest.mark.long
+@pytest.mark.parametrize("step_s", [10, -10])
+def test_a_step_of_the_machines_clock_is_no_failure(tmp_path, step_s):
+    clock, said = ShiftedClock(tmp_path), ""
+    with subprocess.Popen(
+        short_run("rewrite,kill-replica,failover"),
+        env=os.environ | clock.environment(),
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+    ) as run:
+        for line in run.stdout:
+            said += line
+            if line.split()[:1] == ["rewrite"]:
+                clock.shift(step_s)
+    assert run.returncode == 0, said
+    assert "3 events in" in said
