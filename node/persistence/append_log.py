@@ -306,6 +306,8 @@ class AppendLog:
 
     async def mark_outdated(self) -> None:
         """Call it after a snapshot. If the log is off, it records that the log's files hold older data."""
+        while self._rewrite is not None and not self._rewrite.wanted:
+            await self._jobs.pause(CATCH_UP_MS)  # in its last flush, it still replaces the manifest
         try:
             found = await self._blocking(LogManifest.read, self._files, self.manifest_path)
             if found is not None and not self.on:

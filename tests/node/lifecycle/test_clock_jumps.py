@@ -43,7 +43,8 @@ class Machine:
             for name, value in self.clock.environment().items():
                 patch.setenv(name, value)
             stack.enter_context(process("node", "--port", str(self.port), *words, log=self._log))
-        self.client = stack.enter_context(redis.Redis(port=self.port, password=PASSWORD, socket_timeout=60))
+        client = redis.Redis(port=self.port, password=PASSWORD, socket_timeout=60, retry=None)
+        self.client = stack.enter_context(client)
         self.wait_for_log("ready")
 
     def wait_for_log(self, text):

@@ -17,10 +17,10 @@ static int has_fault(int fd, const char *fault) {
     return readlink(name, found, sizeof found - 1) > 0 && !strncmp(found, directory, strlen(directory));
 }
 
-static int is_increment(int fd) {
+static int is_named(int fd, const char *part) {
     char name[64], found[4096] = {0};
     snprintf(name, sizeof name, "/proc/self/fd/%d", fd);
-    return readlink(name, found, sizeof found - 1) > 0 && strstr(found, ".incr.aof");
+    return readlink(name, found, sizeof found - 1) > 0 && strstr(found, part);
 }
 
 ssize_t writev(int fd, const struct iovec *pieces, int count) {
@@ -50,6 +50,7 @@ ssize_t write(int fd, const void *data, size_t size) {
 }
 
 int fsync(int fd) {
+    while (has_fault(fd, "slow-base") && is_named(fd, ".base.")) usleep(1000);
     if (!has_fault(fd, "fsync"))
         return syscall(SYS_fsync, fd);
     errno = EIO;
@@ -57,6 +58,6 @@ int fsync(int fd) {
 }
 
 int fdatasync(int fd) {
-    while (has_fault(fd, "slow-log") && is_increment(fd)) usleep(1000);
+    while (has_fault(fd, "slow-log") && is_named(fd, ".incr.aof")) usleep(1000);
     return fsync(fd);
 }

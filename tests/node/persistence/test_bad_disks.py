@@ -234,6 +234,28 @@ def test_a_rewrite_that_waits_for_a_flush_leaves_no_unlisted_base(tmp_path):
         assert node.start().call(b"STRLEN", b"text") == length
 
 
+@pytest.mark.extended
+def test_a_snapshot_marks_the_log_as_outdated_although_a_cancelled_rewrite_ends_later(tmp_path):
+    settings = ("appendonly=yes", "cluster-enabled=yes")
+    with bad_disk(tmp_path, "slow-base") as disk, OnDisk(tmp_path, disk.directory, *settings) as node:
+        node.environment, files = disk.environment, disk.directory / "appendonlydir"
+        node.start()
+        wait_until(lambda: node.call(b"CLUSTER", b"ADDSLOTSRANGE", b"0", b"16383") == OK)
+        wait_until(lambda: node.call(b"SET", b"k", b"in the log") == OK)
+        wait_until(lambda: node.info("grapevine_aof_complete") == "1")
+        with disk.failing():
+            node.call(b"BGREWRITEAOF")
+            wait_until(lambda: any(b"in the log" in each.read_bytes() for each in files.glob("*.base.*")))
+            assert node.call(b"CONFIG", b"SET", b"appendonly", b"no") == OK
+            assert node.call(b"SET", b"k", b"in the snapshot") == OK
+            node.call(b"BGSAVE")
+            wait_until((disk.directory / "dump.rdb").exists)
+        wait_until(lambda: node.info("aof_rewrite_in_progress") == node.info("rdb_bgsave_in_progress") == "0")
+        manifest = (files / "appendonly.aof.manifest").read_text()
+        assert ".base." in manifest
+        assert (files / "appendonly.aof.outdated").read_text() == manifest
+
+
 def test_a_refused_shutdown_leaves_a_node_that_saves(tmp_path):
     with small_disk(tmp_path / "disk") as data, OnDisk(tmp_path, data, "save=3600 1").start() as node:
         append(node, 3)
