@@ -414,7 +414,7 @@ cdef class Client(Pipeline):
             return TAKEN
         note_taken(self)
         taken_bytes[0] = size
-        self.waits_ms = 0
+        self.waits_ms = self.last_leaver = 0
         if parser.arrived.used_bytes > 0:
             parser_drop_arrived(parser, &self.keyspace.store.values)
         parser_restart(parser)

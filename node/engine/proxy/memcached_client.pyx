@@ -132,7 +132,7 @@ cdef class MemcachedClient(Client):
         if outcome == TAKEN:
             note_taken(self)
             taken_bytes[0] = line.len_bytes
-            self.waits_ms = 0
+            self.waits_ms = self.last_leaver = 0
         return outcome
 
     cdef int _take_line(self, Line *line, Span raw) except -1:

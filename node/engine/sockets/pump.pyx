@@ -205,6 +205,14 @@ cdef bint _next_newcomer(Pump pump, epoll_event *event) except -1:
     return pump.poller.next_newcomer(event) or pump.tunnels.next_newcomer(event)
 
 
+# A deferred session is served once in a turn. A close that it missed would let its client's retry overtake its write.
+cdef void _update_deferred(const epoll_event *events, int count) noexcept:
+    cdef int index
+    for index in range(count):
+        if not events[index].data.u64 & 1 and (<Session> events[index].data.ptr).deferred_events:
+            (<Session> events[index].data.ptr).deferred_events |= events[index].events
+
+
 cdef class Pump(Inflow):
     def __cinit__(self):
         self.handshake_ms = 10000
@@ -511,6 +519,7 @@ cdef class Pump(Inflow):
             count = self.tunnels.add_events(events, count, EVENTS_PER_TURN)
         handled = count + (len(self._deferred) > 0)
         if self._deferred:
+            _update_deferred(events, count)
             late = self._serve_deferred(deadline_us)
         for index in range(count):
             tag = events[index].data.u64
@@ -530,8 +539,6 @@ cdef class Pump(Inflow):
                 continue
             session = <Session> <PyObject *> events[index].data.ptr
             if session.served_turn == self._turn_number:
-                if session.deferred_events:  # it was deferred again, and would otherwise miss EPOLLOUT
-                    self._defer(session, events[index].events)
                 continue
             # Defer late events ourselves. epoll would report them again in the same order, so a busy client would always be first.
             late = late or (index > 0 and clock_us(CLOCK_BOOTTIME) >= deadline_us)

@@ -15,6 +15,7 @@ import pytest
 import trio
 
 from client.ports import free_port
+from node.engine.proxy.forwarding import Client
 from tests.router.proxy.scripted_nodes import Cluster
 from tests.support.waiting import until
 
@@ -192,6 +193,48 @@ async def test_a_router_that_stood_still_runs_a_write_ahead_of_its_retry(cluster
     assert await cluster.outcome() == 1
     assert cluster.commands["a"][-2] in (b"SET", b"EXEC", b"MEMCACHED")
     assert cluster.commands["a"][-1] == b"APPEND"
+
+
+@pytest.mark.parametrize("kind", ["behind a read", "watched"])
+async def test_a_write_that_missed_its_turn_runs_ahead_of_its_retry(cluster, kind):
+    (sock, _), (busy, session) = await connected(cluster, kind), await connected(cluster, "plain")
+    handle = session.pool.handle_in_python
+
+    def stand_still(*request):
+        """The router has seen the write's input, and no time is left to read it in this turn."""
+        session.pool.handle_in_python = handle
+        time.sleep(TIMEOUT_S)
+        sock.close()
+        os.write(cluster.client.stream.socket.fileno(), b"APPEND k later\r\n")
+        handle(*request)
+
+    session.pool.handle_in_python = stand_still
+    cluster.commands["a"].clear()
+    with sock, busy:
+        busy.sendall(b"SUBSCRIBE channel\r\n")
+        sock.sendall(encoded(kind))
+        assert await cluster.outcome() == 1
+    assert [each for each in cluster.commands["a"] if each in (b"EXEC", b"APPEND")] == [b"EXEC", b"APPEND"]
+
+
+@pytest.mark.parametrize("kind", ["behind a read", "watched"])
+async def test_a_client_waits_for_each_closed_one_and_not_only_for_the_first(cluster, kind):
+    (follower,) = [each for each in cluster.router.pump.sessions.values() if isinstance(each, Client)]
+    for _ in range(3):
+        cluster.commands["a"].clear()
+        cluster.replies["a"] = [b""]
+        sock, session = await connected(cluster, kind)
+        with sock:
+            sock.sendall(encoded(kind))
+            await until(lambda: cluster.commands["a"])
+        await until(lambda session=session: session.leaves)
+        read_bytes, waiting = follower.input_bytes, cluster.last_stream
+        await cluster.send("APPEND k later")
+        await until(lambda read_bytes=read_bytes: follower.input_bytes > read_bytes)
+        os.write(waiting.socket.fileno(), b"+OK\r\n")
+        await cluster.outcome()
+        await until(lambda session=session: session.fd < 0)
+        assert cluster.commands["a"][-2:] == [b"EXEC", b"APPEND"]
 
 
 @pytest.mark.extended
