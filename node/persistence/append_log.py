@@ -304,9 +304,13 @@ class AppendLog:
         self.manifest, self._has_read_manifest = manifest, True
         self._other_bytes = self._rewritten_bytes = total_bytes
 
-    async def mark_outdated(self) -> None:
-        """Call it after a snapshot. If the log is off, it records that the log's files hold older data."""
-        while self._rewrite is not None and not self._rewrite.wanted:
+    async def mark_outdated(self, wanted: Callable[[], bool]) -> None:
+        """Call it after a snapshot. If the log is off, it records that the log's files hold older data.
+
+        Args:
+            wanted: polled while a cancelled rewrite ends; False ends that wait.
+        """
+        while wanted() and self._rewrite is not None and not self._rewrite.wanted:
             await self._jobs.pause(CATCH_UP_MS)  # in its last flush, it still replaces the manifest
         try:
             found = await self._blocking(LogManifest.read, self._files, self.manifest_path)

@@ -723,7 +723,7 @@ class Persistence(DataFiles):
             while written is None:
                 written = await self._write_once(save)
             if not self.log.on and any(map(self._config.flag, ("cluster-enabled", "replication-group"))):
-                await self.log.mark_outdated()
+                await self.log.mark_outdated(lambda: save.wanted)
         except SaveCancelled:
             return f"{path} is not written: it was cancelled"
         except OSError as error:

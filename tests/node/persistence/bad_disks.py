@@ -51,6 +51,9 @@ class BadDisk:
                 "FAULTY_CONTROL": str(self._control),
             }
 
+    def has_held_a_flush(self) -> bool:
+        return self._control.with_suffix(".held").is_symlink()
+
     @contextmanager
     def failing(self) -> Iterator[None]:
         if self.fault == "full":

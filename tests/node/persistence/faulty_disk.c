@@ -49,8 +49,18 @@ ssize_t write(int fd, const void *data, size_t size) {
     return writev(fd, &piece, 1);
 }
 
+/* Waits while the fault lasts. The link FAULTY_CONTROL.held tells the test so. */
+static void hold(int fd, const char *fault, const char *part) {
+    char held[4096];
+    snprintf(held, sizeof held, "%s.held", getenv("FAULTY_CONTROL"));
+    while (has_fault(fd, fault) && is_named(fd, part)) {
+        symlink(fault, held);
+        usleep(1000);
+    }
+}
+
 int fsync(int fd) {
-    while (has_fault(fd, "slow-base") && is_named(fd, ".base.")) usleep(1000);
+    hold(fd, "slow-base", ".base.");
     if (!has_fault(fd, "fsync"))
         return syscall(SYS_fsync, fd);
     errno = EIO;
@@ -58,6 +68,6 @@ int fsync(int fd) {
 }
 
 int fdatasync(int fd) {
-    while (has_fault(fd, "slow-log") && is_named(fd, ".incr.aof")) usleep(1000);
+    hold(fd, "slow-log", ".incr.aof");
     return fsync(fd);
 }

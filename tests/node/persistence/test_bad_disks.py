@@ -6,6 +6,7 @@ import os
 import re
 import subprocess
 import sys
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -101,6 +102,7 @@ def test_no_file_is_damaged_by_a_failing_disk(tmp_path, fault, encrypted):
 
 WRITE_SMALL_FILES = """
 import sys
+from contextlib import contextmanager
 from pathlib import Path
 from deploy.local.password import write_process_config
 from gossip.state import replace_file
@@ -234,26 +236,44 @@ def test_a_rewrite_that_waits_for_a_flush_leaves_no_unlisted_base(tmp_path):
         assert node.start().call(b"STRLEN", b"text") == length
 
 
+@contextmanager
+def saving_behind_a_cancelled_rewrite(disk, node):
+    """During the block, the rewrite's last flush hangs, and a later snapshot is in place."""
+    node.environment, node.settings = disk.environment, ("appendonly=yes", "cluster-enabled=yes")
+    node.start()
+    wait_until(lambda: node.call(b"CLUSTER", b"ADDSLOTSRANGE", b"0", b"16383") == OK)
+    wait_until(lambda: node.call(b"SET", b"k", b"in the log") == OK)
+    wait_until(lambda: node.info("grapevine_aof_complete") == "1")
+    with disk.failing():
+        node.call(b"BGREWRITEAOF")
+        wait_until(disk.has_held_a_flush)
+        assert node.call(b"CONFIG", b"SET", b"appendonly", b"no") == OK
+        wait_until(lambda: node.call(b"SET", b"k", b"in the snapshot") == OK)
+        node.call(b"BGSAVE")
+        wait_until((disk.directory / "dump.rdb").exists)
+        yield
+
+
 @pytest.mark.extended
 def test_a_snapshot_marks_the_log_as_outdated_although_a_cancelled_rewrite_ends_later(tmp_path):
-    settings = ("appendonly=yes", "cluster-enabled=yes")
-    with bad_disk(tmp_path, "slow-base") as disk, OnDisk(tmp_path, disk.directory, *settings) as node:
-        node.environment, files = disk.environment, disk.directory / "appendonlydir"
-        node.start()
-        wait_until(lambda: node.call(b"CLUSTER", b"ADDSLOTSRANGE", b"0", b"16383") == OK)
-        wait_until(lambda: node.call(b"SET", b"k", b"in the log") == OK)
-        wait_until(lambda: node.info("grapevine_aof_complete") == "1")
-        with disk.failing():
-            node.call(b"BGREWRITEAOF")
-            wait_until(lambda: any(b"in the log" in each.read_bytes() for each in files.glob("*.base.*")))
-            assert node.call(b"CONFIG", b"SET", b"appendonly", b"no") == OK
-            assert node.call(b"SET", b"k", b"in the snapshot") == OK
-            node.call(b"BGSAVE")
-            wait_until((disk.directory / "dump.rdb").exists)
+    with bad_disk(tmp_path, "slow-base") as disk, OnDisk(tmp_path, disk.directory) as node:
+        with saving_behind_a_cancelled_rewrite(disk, node):
+            assert node.info("aof_rewrite_in_progress") == "1"
         wait_until(lambda: node.info("aof_rewrite_in_progress") == node.info("rdb_bgsave_in_progress") == "0")
-        manifest = (files / "appendonly.aof.manifest").read_text()
-        assert ".base." in manifest
-        assert (files / "appendonly.aof.outdated").read_text() == manifest
+        manifest = disk.directory / "appendonlydir/appendonly.aof.manifest"
+        assert ".base." in manifest.read_text()
+        assert manifest.with_suffix(".outdated").read_text() == manifest.read_text()
+
+
+@pytest.mark.extended
+def test_a_cancelled_snapshot_waits_for_no_rewrite(tmp_path):
+    with (
+        bad_disk(tmp_path, "slow-base") as disk,
+        OnDisk(tmp_path, disk.directory) as node,
+        saving_behind_a_cancelled_rewrite(disk, node),
+    ):
+        node.call(b"BGSAVE", b"CANCEL")
+        wait_until(lambda: node.info("rdb_bgsave_in_progress") == "0", "the snapshot ends")
 
 
 def test_a_refused_shutdown_leaves_a_node_that_saves(tmp_path):
