@@ -29,6 +29,11 @@ class Clock:
         """For stream ids, which must grow."""
         return self._read()[1] // 1_000
 
+    @property
+    def steps_ms(self) -> int:
+        """How far the earliest and the latest time are apart."""
+        return (self._highest_ns - self._lowest_ns) // 1_000_000
+
     def _read(self) -> tuple[int, int]:
         wall_ns = time.time_ns()  # first, so that a stall between the two cannot look like a step forward
         steady_ns = _steady_ns()

@@ -15,9 +15,10 @@ import trio
 
 from chaos.lifecycle import machine
 from chaos.lifecycle.clients import Writers
+from chaos.lifecycle.clock import CLOCK
 from chaos.lifecycle.events import EVENTS, WALKS, RestartFromLog, Upgrade
 from chaos.lifecycle.kinds import items_of
-from chaos.lifecycle.model import Failure, Model
+from chaos.lifecycle.model import STALE_CLOCK_MS, Failure, Model
 from chaos.lifecycle.operator.run import Operator
 from chaos.lifecycle.region import Region
 from chaos.lifecycle.world import COMPRESSING, FULL, MAXMEMORY, TIERING, World
@@ -102,6 +103,8 @@ async def _live(world: World, plan: Plan, result: Result) -> None:
             sys.stdout.write(f"  {event:22} {took_s:5.1f} s {count:8} writes acknowledged\n")
             sys.stdout.flush()
         nursery.cancel_scope.cancel()
+    if CLOCK.steps_ms > STALE_CLOCK_MS:
+        sys.stdout.write(f"  the clock has jumped: expiry was allowed {CLOCK.steps_ms // 1000} s of error\n")
 
 
 async def _operate(disk: Path, plan: Plan, result: Result) -> None:

@@ -199,3 +199,4 @@ def test_a_step_of_the_machines_clock_is_no_failure(tmp_path, step_s):
                 clock.shift(step_s)
     assert run.returncode == 0, said
     assert "3 events in" in said
+    assert "the clock has jumped" in said
