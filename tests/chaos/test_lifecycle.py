@@ -9,6 +9,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from chaos.launching import AttachedProcess
 from chaos.lifecycle import machine
 from chaos.lifecycle.cli import main, shrink, shuffled
 from chaos.lifecycle.clients import Client, Writers, memcached_outcome
@@ -186,12 +187,11 @@ def test_a_short_run_keeps_every_kind_of_state(events):
 @pytest.mark.parametrize("step_s", [10, -10])
 def test_a_step_of_the_machines_clock_is_no_failure(tmp_path, step_s):
     clock, said = ShiftedClock(tmp_path), ""
-    with subprocess.Popen(
+    with AttachedProcess(
         short_run("rewrite,kill-replica,failover"),
         env=os.environ | clock.environment(),
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
-        text=True,
     ) as run:
         for line in run.stdout:
             said += line
