@@ -103,9 +103,15 @@ class Upstream:
 
 @dataclass(slots=True)
 class _Place:
-    """A new client's place in the line to the primary."""
+    """A new client's place in the line to the primary.
 
-    connects: trio.Event = field(default_factory=trio.Event)
+    Attributes:
+        change_count: the watch's, when the client last began to connect.
+        moved: set when it begins to connect, and then replaced; or set when it is done.
+    """
+
+    change_count: int = -1
+    moved: trio.Event = field(default_factory=trio.Event)
     done: trio.Event = field(default_factory=trio.Event)
 
 
@@ -477,19 +483,24 @@ class Endpoints:
                         if failure_count == self._failure_count or not _may_have_closed(client):
                             self.carrier.carry(client, server, led)
                         return
-                place.connects = trio.Event()
         finally:
-            place.connects.set()
+            place.moved.set()
             place.done.set()
             if self._last_held is place:
                 self._last_held = None
 
     async def _until_it_may_connect(self, place: _Place, ahead: _Place | None) -> None:
-        """A node reads waiting connections in the order in which they were opened."""
+        """A node reads waiting connections in the order in which they were opened.
+
+        A connection from before the last change does not count, because its client will open another.
+        """
         await self.watch.serving()
-        if ahead is not None and not ahead.connects.is_set():
-            await ahead.connects.wait()
-        place.connects.set()
+        while ahead is not None and not ahead.done.is_set() and ahead.change_count != self.watch.change_count:
+            await ahead.moved.wait()
+            await self.watch.serving()
+        place.change_count = self.watch.change_count
+        place.moved.set()
+        place.moved = trio.Event()
 
     def _is_full(self) -> bool:
         if self._pump.spare_descriptors < 2 * (len(self._held) + 1):  # for a client and its way to the node

@@ -165,6 +165,39 @@ async def test_clients_that_close_in_a_hiccup_are_relayed_in_their_order(router,
     assert carried == ports
 
 
+async def test_clients_that_have_connected_to_the_old_primary_reach_the_new_one_first(router, monkeypatch):
+    """A node that accepts late reads its connections in the order in which they were opened."""
+    opened, carried, slow_dial_ends = [], [], trio.Event()
+    dial, carry = module.dial, router.endpoints.carrier.carry
+
+    async def dial_in_order(*address):
+        number = len(opened)
+        opened.append(address)
+        if number == 0:
+            await slow_dial_ends.wait()
+        opened[number] = await dial(*address)
+        return opened[number]
+
+    def note(client, server, led):
+        carried.append(opened.index(server))
+        carry(client, server, led)
+
+    monkeypatch.setattr(module, "dial", dial_in_order)
+    monkeypatch.setattr(router.endpoints.carrier, "carry", note)
+    router.process.config.set_many([("router-tunnels", "no")])
+    for _ in range(3):
+        await router.connect("primary")
+    await until(lambda: len(opened) == 3)
+    router.cluster.change(shards={"s": "bac"})
+    watch = router.endpoints.watch
+    await until(lambda: watch.primary.member_id == "b" and watch.serves)
+    await router.connect("primary")
+    await until(lambda: router.clients() == [0, 0, 4])
+    slow_dial_ends.set()
+    await until(lambda: len(carried) == 4)
+    assert carried == sorted(carried)
+
+
 async def test_clients_that_close_in_a_hiccup_take_no_place(router):
     router.process.config.set_many([("maxclients", "1")])
     router.process.pump.uncounted_leavers_max = 2
