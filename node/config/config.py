@@ -93,6 +93,16 @@ class HeldValue:
     source: Literal["file", "cluster", "local"]
 
 
+@dataclass(frozen=True, slots=True)
+class _OnceForAll:
+    """A callback of `Config.watch`."""
+
+    apply: Callable[[], None]
+
+    def __call__(self, _value: Value) -> None:
+        self.apply()
+
+
 class Config:
     """All parameters of a node with their present values."""
 
@@ -327,7 +337,9 @@ class Config:
             apply(self._values[BY_ANY_NAME[name].name])
 
     def watch(self, names: Iterable[str], apply: Callable[[], None]) -> None:
-        """Like `on_change`, for a callback that reads the parameters itself. It runs once now.
+        """Like `on_change`, for a callback that reads the parameters itself.
+
+        It runs once now, and once for each change, however many of the names that has.
 
         Raises:
             StartError: `apply` refuses the present values.
@@ -336,8 +348,9 @@ class Config:
             apply()
         except ValueError as reason:
             raise StartError(str(reason)) from None
+        once = _OnceForAll(apply)
         for name in names:
-            self.on_change(name, lambda _: apply(), now=False)
+            self.on_change(name, once, now=False)
 
     def after_change(self, name: str, follow: Callable[[], None]) -> None:
         """Calls `follow` after each successful CONFIG SET of a parameter."""
@@ -448,6 +461,8 @@ class Config:
         try:
             for name, value in wanted.items():
                 for apply in self._appliers.get(name, ()):
+                    if isinstance(apply, _OnceForAll) and any(apply is done for _, done in acted):
+                        continue
                     with _refusing(name):
                         apply(value)
                     acted.append((name, apply))

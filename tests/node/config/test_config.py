@@ -144,6 +144,21 @@ def test_a_change_that_cannot_be_applied_is_taken_back() -> None:
     assert seen == [0, 7, 0]
 
 
+def test_a_watcher_runs_once_for_a_change_of_several_parameters_and_once_to_take_it_back() -> None:
+    config, names = Config(), ("timeout", "hz")
+    seen: list[list[int]] = []
+
+    def refuse(_value: object) -> None:
+        raise ValueError("no")
+
+    config.watch(names, lambda: seen.append([config.integer(name) for name in names]))
+    config.on_change("maxclients", refuse, now=False)
+    config.set_many([("timeout", "1"), ("hz", "2")])
+    with pytest.raises(SetError):
+        config.set_many([("timeout", "3"), ("hz", "4"), ("maxclients", "5")])
+    assert seen == [[0, 10], [1, 2], [3, 4], [1, 2]]
+
+
 def test_a_listener_that_refused_is_not_asked_again_when_changes_are_taken_back() -> None:
     """The system may have less to give than when the old value was chosen."""
     config = Config()
