@@ -123,6 +123,7 @@ async def test_a_killed_primary_is_noticed_without_any_report(tmp_path: Path) ->
             assert Service.now_ms() - began_ms < 1_500  # 300 on a quiet machine
 
 
+@pytest.mark.alone
 async def test_a_frozen_primary_is_replaced_only_after_its_lease(tmp_path: Path) -> None:
     async with village(tmp_path, CONFIG) as here:
         await here.start("m0")
