@@ -102,7 +102,6 @@ def test_no_file_is_damaged_by_a_failing_disk(tmp_path, fault, encrypted):
 
 WRITE_SMALL_FILES = """
 import sys
-from contextlib import contextmanager
 from pathlib import Path
 from deploy.local.password import write_process_config
 from gossip.state import replace_file
@@ -272,7 +271,7 @@ def test_a_cancelled_snapshot_waits_for_no_rewrite(tmp_path):
         OnDisk(tmp_path, disk.directory) as node,
         saving_behind_a_cancelled_rewrite(disk, node),
     ):
-        node.call(b"BGSAVE", b"CANCEL")
+        assert isinstance(node.call(b"BGSAVE", b"CANCEL"), Status)
         wait_until(lambda: node.info("rdb_bgsave_in_progress") == "0", "the snapshot ends")
 
 

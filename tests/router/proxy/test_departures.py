@@ -197,12 +197,14 @@ async def test_a_router_that_stood_still_runs_a_write_ahead_of_its_retry(cluster
 
 @pytest.mark.parametrize("kind", ["behind a read", "watched"])
 async def test_a_write_that_missed_its_turn_runs_ahead_of_its_retry(cluster, kind):
-    (sock, _), (busy, session) = await connected(cluster, kind), await connected(cluster, "plain")
-    handle = session.pool.handle_in_python
+    sock, late = await connected(cluster, kind)
+    busy, session = await connected(cluster, "plain")
+    handle, read_bytes = session.pool.handle_in_python, []
 
     def stand_still(*request):
         """The router has seen the write's input, and no time is left to read it in this turn."""
         session.pool.handle_in_python = handle
+        read_bytes.append(late.input_bytes)
         time.sleep(TIMEOUT_S)
         sock.close()
         os.write(cluster.client.stream.socket.fileno(), b"APPEND k later\r\n")
@@ -214,6 +216,7 @@ async def test_a_write_that_missed_its_turn_runs_ahead_of_its_retry(cluster, kin
         busy.sendall(b"SUBSCRIBE channel\r\n")
         sock.sendall(encoded(kind))
         assert await cluster.outcome() == 1
+    assert read_bytes == [0]
     assert [each for each in cluster.commands["a"] if each in (b"EXEC", b"APPEND")] == [b"EXEC", b"APPEND"]
 
 
