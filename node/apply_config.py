@@ -133,10 +133,9 @@ def watch_eviction(config: Config, engine: Engine) -> None:
 
 def watch_forecast(config: Config, engine: Engine) -> None:
     """Applies `hit-ratio-forecast` to a node. Call it after `watch_config`, which sets the evictor."""
-    config.watch(
-        ("hit-ratio-forecast", "maxmemory", "maxmemory-policy"),
-        lambda: set_forecast(engine, config.flag("hit-ratio-forecast")),
-    )
+    # The forecast reads the evictor, which takes a change one parameter at a time.
+    for name in ("hit-ratio-forecast", "maxmemory", "maxmemory-policy"):
+        config.watch([name], lambda: set_forecast(engine, config.flag("hit-ratio-forecast")))
 
 
 def watch_renames(config: Config, engine: Engine) -> None:

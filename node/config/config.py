@@ -339,7 +339,8 @@ class Config:
     def watch(self, names: Iterable[str], apply: Callable[[], None]) -> None:
         """Like `on_change`, for a callback that reads the parameters itself.
 
-        It runs once now, and once for each change, however many of the names that has.
+        It runs once now, and once for each change. It does so at the first changed name, so it must not read
+        what the callbacks of the other names set.
 
         Raises:
             StartError: `apply` refuses the present values.
