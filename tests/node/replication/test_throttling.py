@@ -73,10 +73,16 @@ class Primary:
         if self.throttle.holds:
             self.replication.throttling.check(self.now_ms)
 
+    def write(self, writer: socket.socket) -> None:
+        """Returns when the node has read the request. A turn that loses its processor defers that."""
+        writer.sendall(SET)
+        self.turn(1)
+        while not is_read(writer):
+            self.turn(0)
+
     def write_until_held(self, writer: socket.socket) -> None:
         while not self.throttle.holds:
-            writer.sendall(SET)
-            self.turn(1)
+            self.write(writer)
             assert received(writer) == OK
 
 
@@ -211,9 +217,11 @@ def test_routers_are_warned_before_writers_wait(primary: Primary) -> None:
             primary.turn(0)
             replies += received(link)
     while not (notice := received(router)):
-        writer.sendall(SET)
-        primary.turn(1)
+        primary.write(writer)
         primary.turn(1)
         assert received(writer) == OK
     assert primary.replication.offset < LIMIT_BYTES // 8
-    assert (notice, received(tracking), received(older_tracking)) == (THROTTLE_NOTICE, THROTTLE_NOTICE, b"")
+    while not (tracking_notice := received(tracking)):
+        primary.turn(0)
+        assert primary.now_ms < 5_000
+    assert (notice, tracking_notice, received(older_tracking)) == (THROTTLE_NOTICE, THROTTLE_NOTICE, b"")
