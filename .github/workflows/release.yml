@@ -1,4 +1,4 @@
-# Builds the wheels, the source archive, the image and the chart from a tag such as v0.10.0, tests each, and then publishes them all.
+# Builds the wheels, the source archive, the image and the chart from a tag such as v0.11.0, tests each, and then publishes them all.
 # CONTRIBUTING.md lists the settings that the repository needs. A run by hand publishes nothing.
 name: release
 
