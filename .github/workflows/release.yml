@@ -1,5 +1,8 @@
 # Builds the wheels, the source archive, the image and the chart from a tag such as v0.11.0, tests each, and then publishes them all.
 # CONTRIBUTING.md lists the settings that the repository needs. A run by hand publishes nothing.
+#
+# No job here uses the build cache. A tag's run can read the caches of main, where any test or dependency may have written
+# them, and nothing proves that a cached module comes from its source. No later tag could read what this run saves.
 name: release
 
 on:
@@ -17,7 +20,7 @@ jobs:
   version:
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - if: github.event_name == 'push'
         run: sh deploy/packaging/release.sh check "$GITHUB_REF_NAME"
 
@@ -33,10 +36,10 @@ jobs:
       image: python:${{ matrix.python }}-bookworm # Debian 12 gives the wheels glibc 2.34
       options: --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - name: Build the wheel, install it without a compiler, and take a cluster through a failover
         run: make pythons ARGS=python3
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: wheel-${{ matrix.python }}-${{ runner.arch }}
           path: dist/*.whl
@@ -47,9 +50,9 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 40
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: sh deploy/packaging/release.sh sdist
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: sdist
           path: dist/*.tar.gz
@@ -65,11 +68,11 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 40
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: make image
       - run: sh deploy/packaging/release.sh test-image
       - run: docker save --output "image-${{ matrix.arch }}.tar" "grapevine:$(sh deploy/packaging/release.sh version)"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: image-${{ matrix.arch }}
           path: image-${{ matrix.arch }}.tar
@@ -80,10 +83,10 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v4
-      - uses: azure/setup-helm@v4
+      - uses: actions/checkout@v7
+      - uses: azure/setup-helm@v5
       - run: sh deploy/packaging/release.sh chart
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: image-amd64
       - uses: helm/kind-action@v1
@@ -97,7 +100,7 @@ jobs:
           kind load docker-image --name release "${REPOSITORY:+$REPOSITORY/}grapevine:$version"
           helm install cache "dist/grapevine-chart-$version.tgz" --wait --timeout 10m --values tests/kubernetes/release_values.yaml
           helm test cache
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: chart
           path: dist/*.tgz
@@ -112,14 +115,14 @@ jobs:
       contents: read
       id-token: write # the package index trusts this workflow, so there is no token to keep
     steps:
-      - uses: actions/checkout@v4
-      - uses: azure/setup-helm@v4
-      - uses: actions/download-artifact@v4
+      - uses: actions/checkout@v7
+      - uses: azure/setup-helm@v5
+      - uses: actions/download-artifact@v8
         with:
           pattern: "{wheel-*,sdist}"
           merge-multiple: true
           path: packages
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           pattern: "{image-*,chart}"
           merge-multiple: true

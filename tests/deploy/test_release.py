@@ -55,6 +55,10 @@ def test_nothing_is_published_before_everything_is_tested() -> None:
     ]
 
 
+def test_nothing_that_is_published_comes_from_a_cache() -> None:
+    assert "actions/cache" not in WORKFLOW.read_text()
+
+
 def test_a_tag_must_name_the_version_of_everything(checkout: Path) -> None:
     tag = f"v{GRAPEVINE_VERSION}"
     assert release(checkout, "check", tag).returncode == 0
