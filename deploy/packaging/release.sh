@@ -5,7 +5,7 @@
 #   deploy/packaging/release.sh check TAG     fails unless TAG, the chart and the changelog name that version
 #   deploy/packaging/release.sh chart         packs the chart into dist/, with $REPOSITORY as the place of its image
 #   deploy/packaging/release.sh sdist         packs the sources into dist/, and builds and runs Grapevine from that archive
-#   deploy/packaging/release.sh test-image    runs a cluster in the image that `make image` has built
+#   deploy/packaging/release.sh test-image    runs a cluster and a drop-in in the image that `make image` has built
 #   deploy/packaging/release.sh push          pushes dist/image-*.tar and the chart to $REPOSITORY
 set -eu
 cd "$(dirname "$0")/../.."
@@ -54,11 +54,38 @@ test_image() {
     # shellcheck disable=SC2016  # the container's shell expands it
     docker run --rm --init --read-only --tmpfs /data:mode=1777 "grapevine:$version" sh -ec '
         grapevine --version | grep -F "$0"
-        grapevine up --detach --dir /data/cluster --router-mode proxy
+        grapevine up --detach --dir cluster --router-mode proxy
         redis-cli set greeting hello
         grapevine chaos kill-primary --port 7000 --rounds 1
         [ "$(redis-cli get greeting)" = hello ]
-        grapevine down --dir /data/cluster' "$version"
+        grapevine down --dir cluster' "$version"
+
+    # The command and the health check of docs/operate/one-machine.md. `docker stop` sends SIGTERM too.
+    # shellcheck disable=SC2016
+    docker run --rm --init --read-only --tmpfs /data:mode=1777 "grapevine:$version" sh -ec '
+        start() {
+            grapevine up --drop-in --set bind=0.0.0.0 &
+            launcher=$!
+            for _ in $(seq 120); do
+                redis-cli -e exists health >/dev/null 2>&1 && return
+                kill -0 "$launcher" || break
+                sleep 1
+            done
+            echo "grapevine: the drop-in did not become healthy" >&2
+            exit 1
+        }
+        stop() {
+            kill -TERM "$launcher"
+            wait "$launcher"
+        }
+        start
+        redis-cli info cluster | grep -F cluster_enabled:0
+        redis-cli -e mset greeting hello name world
+        stop
+        start
+        [ "$(redis-cli mget greeting name | xargs)" = "hello world" ]
+        stop
+        echo "grapevine: the drop-in kept its keys"'
 }
 
 push() {

@@ -1,13 +1,16 @@
 """The steps of the release workflow that need no container engine."""
 
 import os
+import shlex
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 import yaml
 
+from chaos.lifecycle.machine import Unavailable, check_available, private
 from node.version import GRAPEVINE_VERSION
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -96,3 +99,33 @@ def test_the_chart_and_the_image_get_paths_of_their_own_directly_below_the_repos
         *(f"push {REPOSITORY}/grapevine:{GRAPEVINE_VERSION}-{arch}" for arch in ("amd64", "arm64")),
         f"push dist/grapevine-chart-{GRAPEVINE_VERSION}.tgz oci://{REPOSITORY}",
     ]
+
+
+def test_the_images_test_starts_the_drop_in_of_the_manual() -> None:
+    for name in ("docs/operate/one-machine.md", "deploy/packaging/release.sh"):
+        text = (ROOT / name).read_text()
+        assert "grapevine up --drop-in --set bind=0.0.0.0" in text
+        assert "redis-cli -e exists health" in text
+
+
+@needs("redis-cli")
+@pytest.mark.long
+@pytest.mark.failure_detection
+def test_the_images_test_passes_with_this_checkout(checkout: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The stand-in for Docker gives each command an empty directory, and a network with only the loopback."""
+    try:
+        check_available()
+    except Unavailable as error:
+        pytest.skip(str(error))
+    container = private(["env", "-i", f"PATH={Path(sys.executable).parent}:{os.environ['PATH']}"])
+    (checkout / "docker").write_text(f"""#!/bin/sh -e
+        until [ "$1" = grapevine:{GRAPEVINE_VERSION} ]; do shift; done
+        shift
+        cd "$(mktemp -d data.XXXXXX)"
+        exec {shlex.join(container)} HOME="$PWD" "$@"
+    """)
+    (checkout / "docker").chmod(0o755)
+    monkeypatch.setenv("PATH", str(checkout), prepend=os.pathsep)
+    done = release(checkout, "test-image")
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "the drop-in kept its keys" in done.stdout
