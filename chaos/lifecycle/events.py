@@ -838,9 +838,8 @@ class Flood(Event):
     name = "flood"
 
     async def happen(self, world: World, rng: Random) -> None:
-        if world.region.running == world.program:  # 0.8 has no limits
-            async with limited_flood(world.region):
-                await rng.choice((PlannedFailover(), MoveSlots())).happen(world, rng)
+        async with limited_flood(world.region):
+            await rng.choice((PlannedFailover(), MoveSlots())).happen(world, rng)
 
 
 class Upgrade(Event):

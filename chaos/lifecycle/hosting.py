@@ -28,7 +28,6 @@ NAMESPACES: Final[dict[str, Words]] = {
     PAGES_NAMESPACE: ("PREFIX", PAGES, "MAXMEMORY", "40kb"),  # keeps the cache full on up to four shards
 }
 NEIGHBOUR: Final = ("neighbour", "password-of-neighbour")
-BROKEN_IN_0_8: Final = ("cache", "records", "scans")
 
 
 def has_redis_py() -> bool:
@@ -49,13 +48,12 @@ async def _add_neighbour(region: Region) -> None:
 
 @asynccontextmanager
 async def application(
-    region: Region, harm: Harm | None, seed: int, *, is_old: bool = False, second_port: int = 0
+    region: Region, harm: Harm | None, seed: int, *, second_port: int = 0
 ) -> AsyncIterator[None]:
     """The application works during the block, and until the cluster is healthy again.
 
     Args:
         harm: what the block may cost it. With None, it does not run.
-        is_old: the released program runs, whose known faults must not count.
         second_port: the proxy port of another router.
     Raises:
         Failure: a promise to it is broken.
@@ -70,8 +68,7 @@ async def application(
     for name, options in NAMESPACES.items():
         if name.encode() not in defined:
             await region.send_to(region.nodes[:1], "NAMESPACE", "SET", name, *options)
-    if not is_old:
-        await _add_neighbour(region)
+    await _add_neighbour(region)
     password, ca = read_password(region.directory), str(ca_file(region.directory))
     server = Server(
         region.router.host,
@@ -82,10 +79,7 @@ async def application(
         second_port=second_port,
         users=(NEIGHBOUR,),
     )
-    if is_old:
-        harm |= Harm.FAILURE  # its router does not drain
-    without = BROKEN_IN_0_8 if is_old else ()
-    with Application(server, harm, seed, without, has_neighbours=not is_old) as running:
+    with Application(server, harm, seed, has_neighbours=True) as running:
         await trio.to_thread.run_sync(running.start)
         yield
         await region.healthy()

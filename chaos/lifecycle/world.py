@@ -57,10 +57,7 @@ class World:
         self, harm: Harm | None, rng: Random, second_port: int = 0
     ) -> AbstractAsyncContextManager[None]:
         """Runs the application during the block, unless `harm` is None. Raises Failure."""
-        is_old = self.region.running != self.program
-        return hosting.application(
-            self.region, harm, rng.getrandbits(32), is_old=is_old, second_port=second_port
-        )
+        return hosting.application(self.region, harm, rng.getrandbits(32), second_port=second_port)
 
     async def check(self) -> None:
         """Holds the writers and compares every copy with the model. Raises Failure."""

@@ -81,10 +81,10 @@ class FilledRelease:
         return Server(host, port, PASSWORD, "/tmp/ca.crt")
 
     @contextmanager
-    def operation(self, name: str, harm: Harm = Harm.NONE, without: tuple[str, ...] = ()) -> Iterator[None]:
+    def operation(self, name: str, harm: Harm = Harm.NONE) -> Iterator[None]:
         """The application works during the block, and until the cluster is what the values say."""
         began_s = time.monotonic()
-        words = (*TENANT, "work", self._server, self._keys, str(harm.value), *without)
+        words = (*TENANT, "work", self._server, self._keys, str(harm.value))
         with self.space.running_python(words, "working") as finish:
             yield
             self.settle()

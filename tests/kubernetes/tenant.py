@@ -1,9 +1,9 @@
 """Runs the application in a pod beside a release, on top of enough data to fill the shards.
 
     python -m tests.kubernetes.tenant fill SERVER KEYS
-    python -m tests.kubernetes.tenant work SERVER KEYS HARM [PART ...]
+    python -m tests.kubernetes.tenant work SERVER KEYS HARM
 
-SERVER is a `Server` as JSON, HARM the value of a `Harm`, and each PART is left out. `work` says `working`,
+SERVER is a `Server` as JSON, and HARM the value of a `Harm`. `work` says `working`,
 goes on until its input closes, and prints an `Experience` as JSON.
 """
 
@@ -63,9 +63,9 @@ def count_lost(server: Server, keys: int) -> int:
         )
 
 
-def work(server: Server, keys: int, harm: Harm, without: list[str]) -> Experience:
+def work(server: Server, keys: int, harm: Harm) -> Experience:
     faults = ""
-    with Application(server, harm, without=without, pace=PACE) as application:
+    with Application(server, harm, pace=PACE) as application:
         application.start()
         print("working", flush=True)
         sys.stdin.read()
@@ -76,12 +76,12 @@ def work(server: Server, keys: int, harm: Harm, without: list[str]) -> Experienc
     return Experience(dict(application.counts), application.longest_wait_s, count_lost(server, keys), faults)
 
 
-def main(action: str, address: str, keys: str, harm: str = "0", *without: str) -> None:
+def main(action: str, address: str, keys: str, harm: str = "0") -> None:
     server = Server(**json.loads(address))
     if action == "fill":
         fill(server, int(keys))
     else:
-        print(json.dumps(asdict(work(server, int(keys), Harm(int(harm)), list(without)))))
+        print(json.dumps(asdict(work(server, int(keys), Harm(int(harm))))))
 
 
 if __name__ == "__main__":

@@ -16,8 +16,6 @@ from typing import Any
 
 import pytest
 
-from chaos.lifecycle.application.terms import Harm
-from chaos.lifecycle.hosting import BROKEN_IN_0_8
 from node.version import GRAPEVINE_VERSION
 from tests.kubernetes.filled_release import MEMORY, WAIT_MAX_S, FilledRelease, Layout
 from tests.kubernetes.local_cluster import ZONES
@@ -195,18 +193,9 @@ def test_the_application_is_served(
 
 
 def upgrade(release: FilledRelease) -> None:
-    """With fewer than five pods, docs/reference/older-upgrades.md lets the routers wait for the nodes."""
-
-    def hold_routers(count: int) -> None:
-        patch = {"spec": {"updateStrategy": {"rollingUpdate": {"partition": count}}}}
-        release.space.kubectl("patch", "statefulset", "grapevine-router", "-p", json.dumps(patch))
-
-    with release.operation("upgrade from 0.8", Harm.FAILURE, BROKEN_IN_0_8):  # its routers do not drain
-        if len(release.pods()) < 5:
-            hold_routers(99)
+    with release.operation("upgrade from the last release"):
         release.space.upgrade(f"image.tag={GRAPEVINE_VERSION}")
         release.space.wait_ready(within_s=400)
-        hold_routers(0)
     assert len(release.space.kubectl("get", "poddisruptionbudgets", "-o", "name").split()) == 1
 
 
