@@ -19,6 +19,7 @@ from tests.cluster.local import LocalCluster, running_cluster
 from tests.support.collections_oracle import Rolled, families
 from tests.support.oracle import RedisServer, Wire, compare
 from tests.support.protocol import parse_reply
+from tests.support.seeds import seeds
 from tests.support.strategies import Command
 from tests.support.waiting import wait_until
 
@@ -435,7 +436,7 @@ def test_random_sequences_are_answered_as_by_one_server(cluster: LocalCluster, d
         pytest.skip("redis-server is not on PATH")
     known = families()
     with RedisServer() as server, server.connect() as theirs, wire(cluster.router_port) as ours:
-        for seed in range(60):
+        for seed in seeds(60):
             chooser = Rolled(seed)
             commands: list[Command] = []
             while len(commands) < 60:

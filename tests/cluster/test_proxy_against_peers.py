@@ -10,6 +10,7 @@ from tests.cluster.proxy_differential.faults import CHANGES, FAMILIES, MOVES, ar
 from tests.cluster.proxy_differential.state import SCENES
 from tests.cluster.proxy_differential.table import LEFT_OUT, PARTS, REDIS, ROWS
 from tests.support.peers import needs
+from tests.support.seeds import one_seed, seeds
 
 pytestmark = [
     pytest.mark.slow,
@@ -34,7 +35,7 @@ def test_a_short_round(playing):
 @pytest.mark.parametrize("scene", SCENES)
 def test_what_a_connection_remembers(playing, scene):
     playing.set_spread({0, 2})
-    for seed in range({"cache": 6, "counter": 4}.get(scene, 3)):
+    for seed in seeds({"cache": 6, "counter": 4}.get(scene, 3)):
         playing.play_scene(scene, seed)
 
 
@@ -42,12 +43,12 @@ def test_what_a_connection_remembers(playing, scene):
 @pytest.mark.parametrize("family", FAMILIES)
 def test_the_nodes_random_commands(playing, family):
     playing.set_spread({0, 2})
-    for seed in range(2):
+    for seed in seeds(2):
         playing.play_family(family, seed)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", seeds(3))
 def test_logins_and_changes_of_users(playing, seed):
     playing.set_spread({0, 2})
     playing.play_logins(seed)
@@ -61,7 +62,7 @@ def test_each_reason_to_leave_out_a_command_is_needed():
 @pytest.mark.extended
 def test_every_row_of_the_command_table(playing):
     playing.set_spread({0, 2})
-    for seed in range(PARTS):
+    for seed in seeds(PARTS):
         playing.play_table(seed)
     assert sum(playing.counts[f"ran {spec.name}"] > 0 for spec in ROWS) > 0.7 * len(ROWS)
     assert playing.counts["rows beside Redis"] > playing.counts["rows beside a node"] > 0
@@ -80,14 +81,14 @@ def test_with_three_routers_behind_the_ports(tmp_path):
 @pytest.mark.long
 def test_every_row_while_the_cluster_changes(playing):
     playing.set_spread({0, 2})
-    for seed in range(PARTS, 2 * PARTS):
+    for seed in seeds(PARTS, first=PARTS):
         playing.play_table(seed, CHANGES)
 
 
 @pytest.mark.long
 def test_at_the_endpoints_of_a_group(tmp_path):
     with group_arena(tmp_path) as group:
-        for seed in range(PARTS):
+        for seed in seeds(PARTS):
             group.play_table(seed)
         for seed, scene in enumerate(SCENES):
             group.play_scene(scene, seed)
@@ -97,37 +98,37 @@ def test_at_the_endpoints_of_a_group(tmp_path):
 
 @pytest.mark.long
 def test_what_a_connection_remembers_while_the_cluster_changes(playing):
-    for seed in range(3):
+    for seed in seeds(3):
         for scene in ("cache", "events", "login", "scripts"):
             playing.play_scene(scene, seed, CHANGES)
 
 
 @pytest.mark.long
 def test_in_a_quiet_cluster(playing):
-    playing.play(1, [], batches=1_000)
+    playing.play(one_seed(1), [], batches=1_000)
 
 
 @pytest.mark.long
 def test_while_slots_move(playing):
     playing.set_spread({0, 2})
-    playing.play(2, [*MOVES] * 4, batches=30)
+    playing.play(one_seed(2), [*MOVES] * 4, batches=30)
 
 
 @pytest.mark.long
 def test_while_node_connections_break(playing):
-    playing.play(3, ["cut_request", "cut_reply"] * 40, batches=10)
+    playing.play(one_seed(3), ["cut_request", "cut_reply"] * 40, batches=10)
     assert playing.counts["unknown outcomes"]
 
 
 @pytest.mark.long
 def test_while_primaries_fail_over(playing):
-    playing.play(4, ["hand_over", "move_by_key", "crash", "move_at_once", "cut_reply"], batches=30)
+    playing.play(one_seed(4), ["hand_over", "move_by_key", "crash", "move_at_once", "cut_reply"], batches=30)
 
 
 @pytest.mark.long
 def test_in_spread_and_whole_databases(tmp_path):
     with arena(tmp_path, memcached=False) as playing:
-        playing.explore(6, steps=1_500)
+        playing.explore(one_seed(6), steps=1_500)
         assert all(playing.counts[each] for each in ("changes", "refused changes", "refusals"))
         playing.set_spread({1, 3})
-        playing.play(7, [*MOVES * 3, "hand_over", "cut_reply"], batches=20)
+        playing.play(one_seed(7), [*MOVES * 3, "hand_over", "cut_reply"], batches=20)

@@ -1,4 +1,4 @@
-"""A short run of every target, always the same inputs; and proof that the nets hold fish."""
+"""A short run of every target, with the same inputs for one seed; and proof that the nets hold fish."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ from tests.fuzz.grammar import decode, encode
 from tests.fuzz.guide import Guide
 from tests.fuzz.target import Finding, Target
 from tests.fuzz.targets import TARGETS, Lzf, Rdb
+from tests.support.seeds import one_seed
 
 INPUTS = {
     "bus": 3000,
@@ -46,7 +47,7 @@ INPUTS = {
 @pytest.mark.slow
 @pytest.mark.parametrize("name", sorted(TARGETS))
 def test_nothing_is_found(name: str, tmp_path: Path) -> None:
-    fuzzer = Fuzzer(TARGETS[name](), 1, journal=tmp_path / "journal", guided=False)
+    fuzzer = Fuzzer(TARGETS[name](), one_seed(1), journal=tmp_path / "journal", guided=False)
     assert fuzzer.parents, "the corpus is missing"
     fuzzer.run(seconds=600, inputs=INPUTS[name])
     assert fuzzer.count >= INPUTS[name]

@@ -42,6 +42,7 @@ from gossip.messages import (
     Vitals,
 )
 from tests.gossip.village import status, village
+from tests.support.seeds import seeds
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -158,7 +159,7 @@ class Vandal:
         )
 
 
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", seeds(2))
 async def test_datagrams_of_a_vandal(tmp_path: Path, seed: int) -> None:
     async with village(tmp_path) as here:
         ours = await here.started(2)
@@ -174,7 +175,7 @@ async def test_datagrams_of_a_vandal(tmp_path: Path, seed: int) -> None:
         assert not here.ended["m0"].is_set()
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", seeds(5))
 @pytest.mark.extended
 async def test_frames_of_a_vandal(tmp_path: Path, seed: int) -> None:
     async with village(tmp_path) as here:

@@ -53,6 +53,7 @@ from gossip.votes import (
     decode,
     freeze,
 )
+from tests.support.seeds import seeds
 
 Key = tuple[str, int, int]
 
@@ -547,7 +548,7 @@ def test_a_member_that_is_refused_for_what_nobody_knew_of_makes_it_known() -> No
     world.check()
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", seeds(20))
 def test_two_candidates_with_slow_disks_do_not_undo_each_others_promises(seed: int) -> None:
     """Two of three voters are left, both want to lead, and each vote takes up to 400 ms."""
     world = World(seed, 3)
@@ -562,7 +563,7 @@ def test_two_candidates_with_slow_disks_do_not_undo_each_others_promises(seed: i
     world.check()
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", seeds(20))
 def test_two_candidates_that_begin_at_once_do_not_wait_for_each_other(seed: int) -> None:
     world = World(seed, 3)
     world.stop(world.ids[2])
@@ -861,12 +862,12 @@ def test_two_proposers_that_block_each_others_voter_both_finish(round_timeout_ms
         assert [type(each) for each in world.settle(*keys)] == [Decided, Decided], seed
 
 
-@pytest.mark.parametrize("seeds", [4, pytest.param(100, marks=pytest.mark.long)])
-def test_overwriting_leftovers_never_undoes_a_decision(seeds: int) -> None:
+@pytest.mark.parametrize("count", [4, pytest.param(100, marks=pytest.mark.long)])
+def test_overwriting_leftovers_never_undoes_a_decision(count: int) -> None:
     """Every other member treats all undecided values as leftovers. The rest complete them, as 0.9 does."""
 
     def make(member: str, voters: VoterSet, rng: random.Random) -> Registers:
         return Registers(member, voters, rng, is_unwanted=lambda _register, _data: int(member, 16) % 2 == 1)
 
-    for seed in range(seeds):
+    for seed in seeds(count):
         rough_weather(World(seed, 6, voters=5, make=make), 60, voter_changes=seed % 2 == 1)

@@ -187,7 +187,7 @@ def test_policy_is_sound_and_comes_to_rest(
     assert again is None or sorted(again) != sorted(chosen), "a change to itself"
 
 
-@settings(max_examples=60, deadline=None, derandomize=True)
+@settings(max_examples=60, deadline=None)
 @given(st.lists(st.integers(0, 3), min_size=3, max_size=9), st.integers(1, 3))
 def test_no_machine_of_three_keeps_a_majority(machines: list[int], zones: int) -> None:
     members = {

@@ -12,6 +12,7 @@ from node.cluster import manual_failover
 from node.engine.requests.session import Session
 from node.lifecycle.graceful_shutdown import Departure
 from tests.chaos.sim.scenes import BusyShard, ask_to_lead, process_of, role_of
+from tests.support.seeds import seeds
 
 STALL_MS = 1_300
 """Of all disks at once, as when they are one; it begins when clients are held."""
@@ -27,7 +28,7 @@ def reported(machine: Machine, key: bytes) -> bytes:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", seeds(3))
 def test_stalled_disks_make_clients_wait_and_refuse_none(seed: int) -> None:
     events = Events(str(seed))
     cluster = Cluster(events, Network(events, Weather()), nodes=6, shards=3, voters=5)

@@ -4,12 +4,13 @@ import pytest
 
 from chaos.sim.checkers import Violation
 from chaos.sim.helm_upgrades import PLANTED, HelmUpgrades
+from tests.support.seeds import seeds
 
 pytestmark = [pytest.mark.slow, pytest.mark.long]
 FIRST_SEEDS = {"count-pods": 5, "no-machine": 2}  # the seeds before them only take time
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", seeds(3))
 def test_upgrades_lose_nothing_and_leave_copies_apart(seed: int) -> None:
     release = HelmUpgrades(seed)
     release.run()

@@ -8,10 +8,11 @@ from chaos.sim.network import Network, Weather
 from gossip.topology import ShardView, Topology
 from node.cluster.durability import Durability
 from tests.chaos.sim.scenes import process_of
+from tests.support.seeds import seeds
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", seeds(3))
 @pytest.mark.extended
 def test_one_change_at_a_time(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """While one is undecided the primary asks for no other: the outcome of the first would be taken for that

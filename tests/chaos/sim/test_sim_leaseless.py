@@ -5,6 +5,7 @@ import pytest
 from chaos.sim.cluster import Cluster, Machine
 from chaos.sim.events import Events
 from chaos.sim.network import Network, Weather
+from tests.support.seeds import seeds
 
 SERVED_WITHIN_MS = 4_000
 """One lease until it has none, one until it sends its replicas away, a look now and then, and votes."""
@@ -17,7 +18,7 @@ def cut(network: Network, cluster: Cluster, primary: Machine) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", seeds(4))
 def test_a_replica_that_reaches_voters_leads_instead(seed: int) -> None:
     events = Events(str(seed))
     network = Network(events, Weather())

@@ -9,6 +9,7 @@ from client.resp import encode_command
 from node.engine.requests.session import Session
 from node.replication.link import LinkState
 from tests.chaos.sim.scenes import process_of
+from tests.support.seeds import seeds
 
 VALUE = b"v" * 200_000  # so that a full sync takes many packets
 SERVED_WITHIN_MS = 5_000
@@ -24,7 +25,7 @@ def write(machine: Machine, key: bytes, value: bytes) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("load", ["auto", "flush-before-load"])
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", seeds(2))
 @pytest.mark.extended
 def test_the_old_copy_leads_again(seed: int, load: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Everything that was acknowledged is in the old primary, which has a tail that nobody else got, and so

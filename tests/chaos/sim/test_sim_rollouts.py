@@ -4,6 +4,7 @@ import pytest
 
 from chaos.sim.checkers import Violation
 from chaos.sim.rollouts import Rollouts
+from tests.support.seeds import seeds
 
 pytestmark = pytest.mark.slow
 
@@ -31,7 +32,7 @@ def test_a_part_of_a_stopped_cluster_returns(routine, routers) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", seeds(4))
 def test_series_of_routines(seed: int) -> None:
     rollouts = Rollouts(seed)
     rollouts.run()

@@ -11,6 +11,7 @@ from chaos.cli import main
 from chaos.sim.campaign import Found, Record, run_batch, table
 from chaos.sim.run import BUGS, PLANTED, Outcome, options_of, run
 from chaos.sim.scenario import names
+from tests.support.seeds import one_seed
 
 SAFETY_MS = 10_000
 
@@ -25,10 +26,11 @@ def outcome(scenario: str, seed: int, *bugs: str) -> Outcome:
     [pytest.param(name, marks=[pytest.mark.long] * (at % 3 > 0)) for at, name in enumerate(names())],
 )
 def test_no_invariant_breaks_under_faults(scenario: str) -> None:
-    found = outcome(scenario, 1)
-    assert found.violation == ""
+    seed = one_seed(1)
+    found = outcome(scenario, seed)
+    assert found.violation == "", f"seed {seed}"
     assert found.acknowledged > 50
-    assert 0 <= found.converged_ms <= options_of(scenario, 1).liveness_ms
+    assert 0 <= found.converged_ms <= options_of(scenario, seed).liveness_ms
 
 
 @pytest.mark.extended

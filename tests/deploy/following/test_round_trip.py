@@ -19,6 +19,7 @@ from deploy.local.password import read_password
 from tests.cluster.local import HERE, grapevine, kill_leftovers
 from tests.deploy.following.sides import Peer, ask, vacant_port
 from tests.support.peers import needs
+from tests.support.seeds import seeds
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
@@ -140,7 +141,7 @@ def move_in(operator, source, application, old):
         pytest.param(Source(), id="page", marks=needs(KINDS[0])),
         *(
             pytest.param(drawn(seed), id=f"seed{seed}", marks=[pytest.mark.long, needs(drawn(seed).peer)])
-            for seed in range(8)
+            for seed in seeds(8)
         ),
     ],
 )

@@ -17,6 +17,7 @@ from deploy.local.supervision import (
     ProcessState,
     Supervision,
 )
+from tests.support.seeds import seeds
 
 
 def in_state(state: ProcessState) -> Supervision:
@@ -103,7 +104,7 @@ class World:
 
 
 @pytest.mark.parametrize("restart", [True, False])
-@pytest.mark.parametrize("seed", range(100))
+@pytest.mark.parametrize("seed", seeds(100))
 def test_supervision_keeps_its_rules_for_any_event_sequence(seed: int, restart: bool) -> None:
     world = World(seed, restart=restart)
     world.carry_out(world.core.handle(ProcessEvent.START, 0))

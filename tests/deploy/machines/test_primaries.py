@@ -5,6 +5,7 @@ from itertools import product
 from random import Random
 
 from deploy.machines.primaries import spread
+from tests.support.seeds import seeds
 
 
 def loads(machines):
@@ -12,7 +13,7 @@ def loads(machines):
 
 
 def test_the_result_is_the_most_even_one_and_stays():
-    for seed in range(300):
+    for seed in seeds(300):
         rng = Random(seed)
         machines = "abcde"[: rng.randint(3, 5)]
         choices = {str(shard): rng.sample(machines, rng.randint(1, 3)) for shard in range(rng.randint(1, 7))}

@@ -26,6 +26,7 @@ from node.replication.manager import ReplicationManager
 from node.snapshots.disk import Files
 from tests.support.oracle import Ours
 from tests.support.protocol import parse_reply
+from tests.support.seeds import seeds
 
 SHARDS = 4
 HOLD_MS = 30
@@ -181,7 +182,7 @@ def saved(shard: Shard, session: Session) -> set[int]:
     return {int(name) for name in keyspace.scan(0, 0, 1_000_000)[1]}
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", seeds(30))
 def test_a_backup_is_of_one_instant_or_none(seed: int) -> None:
     world = World(seed)
     shards = [Shard(world) for _ in range(SHARDS)]

@@ -8,6 +8,7 @@ import random
 import pytest
 
 from node.cluster.in_sync import IN, LATE, OUTSIDE, OVERDUE, READY, TABLE, Copy, InSync
+from tests.support.seeds import seeds
 
 P, Q, R, S = ("p" * 40, "q" * 40, "r" * 40, "s" * 40)
 STATES = [OUTSIDE, READY, IN, LATE, OVERDUE]
@@ -259,7 +260,7 @@ def test_an_awaited_replica_that_freezes_holds_commits_once_and_briefly() -> Non
     assert 0 < held_ms <= 800
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", seeds(20))
 def test_what_is_committed_is_in_every_set_that_may_be_decided(seed: int) -> None:
     """Random acknowledgements, proposals with and without an outcome: whoever could be elected has it all."""
     rng = random.Random(seed)

@@ -9,6 +9,7 @@ import pytest
 from gossip.settings_register import NO_SETTINGS, Settings
 from gossip.slots import SLOT_COUNT
 from node.cluster.shard_numbers import ShardNumbers
+from tests.support.seeds import seeds
 
 PIECES = 8
 
@@ -21,7 +22,7 @@ def topology(owners, settings):
     )
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", seeds(10))
 def test_numbers_stay(seed):
     rng, leader, settings = Random(seed), ShardNumbers(), NO_SETTINGS
     owners = [""] * PIECES

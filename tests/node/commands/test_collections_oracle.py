@@ -20,6 +20,7 @@ from tests.support.collections_oracle import (
     script,
     smaller,
 )
+from tests.support.seeds import seeds
 
 pytestmark = [pytest.mark.oracle, pytest.mark.slow]
 
@@ -47,7 +48,7 @@ def test_short_sequences(pair: Pair, name: str, data: st.DataObject) -> None:
 @pytest.mark.parametrize("name", FAMILIES)
 def test_sequences_of_fifty(pair: Pair, name: str) -> None:
     """The beginning of what `python -m tests.support.collections_oracle` does for hours."""
-    for seed in range(100):
+    for seed in seeds(100):
         wanted = script(FAMILIES[name], Rolled(seed), 50, 50)
         if difference(pair, FAMILIES[name], wanted):
             pytest.fail(f"seed {seed}: " + smaller(pair, FAMILIES[name], wanted))

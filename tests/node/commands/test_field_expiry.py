@@ -21,6 +21,7 @@ from node.engine.requests.reply import Failure, Reply
 from tests.support.collections_oracle import Chooser, Drawn, Rolled
 from tests.support.engines import BEGAN_MS, Clocked, effects_since
 from tests.support.protocol import parse_reply
+from tests.support.seeds import seeds
 
 MOMENT_MAX_MS = (1 << 46) - 1
 KEYS = (b"h", b"h", b"g")
@@ -319,7 +320,7 @@ def test_short_sequences_do_what_the_model_does(data: st.DataObject) -> None:
 
 @pytest.mark.extended
 def test_long_sequences_do_what_the_model_does() -> None:
-    for seed in range(200):
+    for seed in seeds(200):
         run(Rolled(seed), 60)
 
 

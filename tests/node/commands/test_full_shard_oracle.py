@@ -6,6 +6,7 @@ import pytest
 
 from tests.support.collections_oracle import Rolled, difference, families, script, smaller
 from tests.support.full_shard import FullPair, full_pair
+from tests.support.seeds import seeds
 
 pytestmark = [pytest.mark.oracle, pytest.mark.slow]
 
@@ -21,7 +22,7 @@ def pair(request: pytest.FixtureRequest, redis_server: object) -> Iterator[FullP
 @pytest.mark.parametrize("name", FAMILIES)
 def test_sequences_of_fifty(pair: FullPair, name: str) -> None:
     evicted = pair.ours.engine.keyspace.evicted
-    for seed in range(6):
+    for seed in seeds(6):
         family = pair.fit(FAMILIES[name])
         wanted = script(family, Rolled(seed), 50, 50)
         if difference(pair, family, wanted):

@@ -9,6 +9,7 @@ import pytest
 from tests.support.collections_oracle import Pair, Rolled, Script, difference, families, script, smaller
 from tests.support.held_clock import HeldClock
 from tests.support.oracle import Ours, RedisServer
+from tests.support.seeds import seeds
 
 PREFIX = b"{db1}:"
 FAMILIES = families()
@@ -35,7 +36,7 @@ def pair(redis_server: object) -> Iterator[PrefixedPair]:
 @pytest.mark.parametrize("name", FAMILIES)
 @pytest.mark.extended
 def test_random_sequences(pair: PrefixedPair, name: str) -> None:
-    for seed in range(25):
+    for seed in seeds(25):
         wanted = script(FAMILIES[name], Rolled(seed), 50, 50)
         steps = [step for step in wanted.steps if step != [b"RESET"]]  # that takes the prefix away
         wanted = Script(wanted.resp, wanted.settings, steps)

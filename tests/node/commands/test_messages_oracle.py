@@ -13,6 +13,7 @@ from tests.node.commands.watch_cases import CASES, Side, blocks, lines_of
 from tests.support.conversations_oracle import converse
 from tests.support.oracle import Ours, RedisServer, Wire
 from tests.support.protocol import Words, request, split_replies
+from tests.support.seeds import seeds
 
 pytestmark = [pytest.mark.oracle, pytest.mark.slow]
 
@@ -118,7 +119,7 @@ def test_monitor(sides: tuple[Side, Side]) -> None:
     assert heard[0] == heard[1]
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", seeds(12))
 @pytest.mark.extended
 def test_random_conversations(redis_server: RedisServer, seed: int) -> None:
     converse(redis_server, seed, 400)

@@ -17,6 +17,7 @@ from tests.support.engines import Clocked, answers, commands, effects_since
 from tests.support.oracle import Ours, RedisServer, Wire, compare, decoded, fresh
 from tests.support.peers import needs
 from tests.support.protocol import request, split_replies
+from tests.support.seeds import seeds
 
 pytestmark = pytest.mark.oracle
 
@@ -78,7 +79,7 @@ def test_errors_and_limits_equal_the_peers(ours: Ours, peer: Wire) -> None:
 
 @pytest.mark.parametrize("family", newer_oracle.REDIS_8_8, ids=lambda family: family.name)
 def test_replicas_get_the_same_data_from_commands_of_redis_7(family: Family, theirs: Wire) -> None:
-    for seed in range(10):
+    for seed in seeds(10):
         ours = Ours()
         ours.engine.effects.activate()
         ours.pipeline(

@@ -10,6 +10,7 @@ import pytest
 from node.engine.data.digest import digest
 from tests.support.engines import Clocked, answers
 from tests.support.oracle import Ours
+from tests.support.seeds import seeds
 
 FOUR = "XADD s 1 a b|XADD s 2 a b|XADD s 3 a b|XADD s 4 a b"
 READ = "XREADGROUP GROUP g c COUNT 1 STREAMS s >"
@@ -57,7 +58,7 @@ def test_a_consumer_exists_while_it_waits(ours: Ours) -> None:
 @pytest.mark.parametrize("deleting", [False, True])
 @pytest.mark.extended
 def test_the_lag_is_the_number_of_entries_left_to_read(ours: Ours, deleting: bool) -> None:
-    for seed in range(100):
+    for seed in seeds(100):
         rng, history = random.Random(seed), []
         answers(ours, "DEL s|XGROUP CREATE s g 0 MKSTREAM")
         for step in range(1, 40):

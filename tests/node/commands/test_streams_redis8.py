@@ -18,6 +18,7 @@ from tests.support.held_clock import HeldClock
 from tests.support.oracle import NodeServer, Ours, RedisServer, Wire, decoded, fresh
 from tests.support.peers import needs, program
 from tests.support.protocol import request
+from tests.support.seeds import seeds
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.oracle, needs("redis-8")]
@@ -161,7 +162,7 @@ def test_random_sequences_match_redis_and_reach_a_replica(redis8: Wire, clock: H
 @pytest.mark.extended
 def test_redis_applies_our_effects(redis8: Wire, theirs: Wire, clock: HeldClock, peer: str) -> None:
     replica = redis8 if peer == "redis-8" else theirs
-    for seed in range(10):
+    for seed in seeds(10):
         ours = Ours(clock=clock)
         ours.engine.effects.activate()
         history = play(ours, redis8, clock, seed, idempotent=peer == "redis-8")

@@ -18,6 +18,7 @@ from tests.support.memcached import (
     node,
     real_memcached,
 )
+from tests.support.seeds import seeds
 
 pytestmark = [pytest.mark.oracle, pytest.mark.slow, needs_memcached]
 
@@ -109,7 +110,7 @@ def _meta(chance: random.Random, key: bytes) -> bytes:
 
 @pytest.mark.extended
 @pytest.mark.parametrize(
-    ("make", "seed"), [*((Ours, seed) for seed in range(3)), (Routed, 3), (Routed, 4), (Cold, 5)]
+    ("make", "seed"), [*((Ours, seed) for seed in seeds(3)), (Routed, 3), (Routed, 4), (Cold, 5)]
 )
 def test_the_same_answers(make: type[Ours | Routed], seed: int) -> None:
     chance = random.Random(seed)

@@ -8,6 +8,7 @@ from tests.support.engines import Clocked, answers
 from tests.support.feature_pairs import PAIRS, pair_problems
 from tests.support.long_runs import KINDS, run_problems
 from tests.support.namespace_engine import shared, write
+from tests.support.seeds import seeds
 
 
 @pytest.mark.slow
@@ -18,14 +19,14 @@ def test_random_requests(first):
 
 @pytest.mark.long
 def test_more_random_requests():
-    assert [each for seed in range(100, 200) for each in problems(seed)] == []
+    assert [each for seed in seeds(100, first=100) for each in problems(seed)] == []
 
 
 @pytest.mark.extended
 @pytest.mark.parametrize("compression", ["value", "debug"])
 @pytest.mark.parametrize("count", [2, pytest.param(12, marks=pytest.mark.long)])
 def test_random_requests_with_compression(count, compression):
-    assert [each for seed in range(count) for each in problems(seed, compression=compression)] == []
+    assert [each for seed in seeds(count) for each in problems(seed, compression=compression)] == []
 
 
 @pytest.mark.extended
@@ -37,12 +38,12 @@ def test_a_long_run_of_one_kind_of_write(seed, compression):
 @pytest.mark.long
 @pytest.mark.parametrize("compression", ["", "value"])
 def test_long_runs_of_every_kind_of_write(compression):
-    assert [each for seed in range(len(KINDS)) for each in run_problems(seed, compression)] == []
+    assert [each for seed in seeds(len(KINDS)) for each in run_problems(seed, compression)] == []
 
 
 @pytest.mark.long
 def test_every_pair_of_features():
-    assert [each for seed in range(3 * len(PAIRS)) for each in pair_problems(seed)] == []
+    assert [each for seed in seeds(3 * len(PAIRS)) for each in pair_problems(seed)] == []
 
 
 @pytest.mark.extended

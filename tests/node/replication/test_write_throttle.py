@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 import pytest
 
 from node.replication.write_throttle import STALL_MS, WAIT_MS_MAX, Lag, WriteThrottle
+from tests.support.seeds import seeds
 
 LIMIT_BYTES = 256 << 20
 
@@ -53,7 +54,7 @@ class Model:
             throttle.decide({1: lag}, limit_bytes=LIMIT_BYTES, offset=self.offset, now_ms=self.now_ms)
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", seeds(8))
 def test_a_reader_that_makes_progress_catches_up(seed: int) -> None:
     rng = random.Random(seed)
     model = Model(

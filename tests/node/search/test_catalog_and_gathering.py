@@ -18,6 +18,7 @@ from node.search.catalog import (
     restoring,
 )
 from node.search.gathering import Gathering, ShardAnswer, pack, unpack
+from tests.support.seeds import seeds
 
 FIRST, SECOND = Definition(0, b"i", b"schema", b"1"), Definition(0, b"i", b"schema", b"2")
 
@@ -60,7 +61,7 @@ def test_hits_keep_their_order_on_the_wire() -> None:
 
 @pytest.mark.parametrize("key_by_key", [False, True])
 def test_every_key_is_found_once_whenever_its_slot_moves(key_by_key: bool) -> None:
-    for seed in range(300):
+    for seed in seeds(300):
         assert search_during_move(random.Random(seed), key_by_key) == [b"x", b"y"], seed
 
 

@@ -8,6 +8,7 @@ import pytest
 
 from gossip.shape import Shape
 from node.slots.shape_planner import PlannedNode, next_step
+from tests.support.seeds import seeds
 
 
 def any_cluster(rng: Random, zones: int) -> tuple[dict[str, PlannedNode], Shape]:
@@ -69,7 +70,7 @@ def check(seed: int, zones: int) -> None:
 
 @pytest.mark.parametrize("zones", [1, 2, 3])
 def test_any_placement_is_repaired(zones: int) -> None:
-    for seed in range(150):
+    for seed in seeds(150):
         check(seed, zones)
 
 

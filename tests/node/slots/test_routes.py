@@ -15,6 +15,7 @@ from node.engine.compiled_commands import install_compiled
 from node.engine.requests.engine import Engine
 from node.engine.requests.session import Session
 from node.slots.routes import Routes
+from tests.support.seeds import seeds
 
 ME, OTHER = "0" * 40, "a" * 40
 OURS, THEIRS = ShardView("s", ME, (ME,), 1), ShardView("t", OTHER, (OTHER,), 1)
@@ -136,7 +137,7 @@ def test_after_a_failover_clients_are_sent_to_the_successor(engine: Engine) -> N
 NAMES = (b"k", b"a", b"foo", b"b")  # of slots 7629, 15495, 12182 and 3300
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", seeds(30))
 def test_what_was_told_before_makes_no_difference(engine: Engine, seed: int) -> None:
     """Owners, addresses, epochs and moves change at random: clients hear what the last picture says."""
     rng = random.Random(seed)

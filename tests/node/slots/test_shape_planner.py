@@ -10,6 +10,7 @@ import pytest
 from gossip.shape import Shape
 from gossip.slots import SLOT_COUNT
 from node.slots.shape_planner import PlannedNode, ShapeStep, next_step
+from tests.support.seeds import seeds
 
 
 class Model:
@@ -75,7 +76,7 @@ def test_a_departing_primary_hands_over_only_to_a_promotable_replica() -> None:
     assert "replica-priority" in next_step([primary, barred], Shape(1, 0)).waiting_for
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", seeds(6))
 def test_pods_come_and_go(seed: int) -> None:
     rng = random.Random(seed)
     model = Model(3, 1)

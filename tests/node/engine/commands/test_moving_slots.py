@@ -19,6 +19,7 @@ from node.engine.requests.slot_changes import SlotChanges
 from node.engine.requests.slot_import import arriving_session
 from node.memcached.listener import make_memcached
 from node.slot_databases import filled_slots, shift_slots
+from tests.support.seeds import seeds
 
 NOW_MS = 1_700_000_000_000
 SLOTS = range(16384)
@@ -63,7 +64,7 @@ def random_command(rng: random.Random) -> tuple[bytes, ...]:
                         (b"XGROUP", b"CREATE", key, some[0], b"0", b"MKSTREAM")))  # fmt: skip
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", seeds(12))
 def test_a_picture_and_the_changes_make_the_same_data(seed: int) -> None:
     rng = random.Random(seed)
     source, target = engine(b"a" * 16), engine(b"b" * 16)
@@ -97,7 +98,7 @@ def test_a_picture_and_the_changes_make_the_same_data(seed: int) -> None:
 
 
 @pytest.mark.parametrize("databases", [1, 3])
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", seeds(3))
 def test_every_database_reaches_the_target_and_its_replica(seed: int, databases: int) -> None:
     rng = random.Random(seed)
     source, target, replica = (engine(letter * 16, databases) for letter in (b"a", b"b", b"c"))
@@ -187,7 +188,7 @@ def test_memcached_metadata_moves_with_its_key() -> None:
         assert make_memcached(there)(there).feed(b"get plain\r\n") == b"VALUE plain 0 1\r\nx\r\nEND\r\n"
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", seeds(4))
 def test_a_flush_beside_a_whole_database_reaches_the_target_in_small_pieces(seed: int) -> None:
     rng = random.Random(seed)
     source, target = engine(b"a" * 16), engine(b"b" * 16)

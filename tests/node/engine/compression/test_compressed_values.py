@@ -15,6 +15,7 @@ from tests.support.drawn_requests import MEMCACHED
 from tests.support.engines import Clocked, answers, commands
 from tests.support.oracle import COMPRESSED, same
 from tests.support.records import record
+from tests.support.seeds import seeds
 from tests.support.tiering import KEYED_ROWS, building, drawn_commands
 
 FAMILIES = families()
@@ -41,7 +42,7 @@ def decompressions(node):
 def test_random_sequences_get_the_replies_of_redis(redis_server, count):
     with paired(settings=COMPRESSED) as pair:
         for family in FAMILIES.values():
-            for seed in range(count):
+            for seed in seeds(count):
                 wanted = script(family, Rolled(seed), 50, 50)
                 if difference(pair, family, wanted):
                     pytest.fail(f"seed {seed}: " + smaller(pair, family, wanted))

@@ -13,6 +13,7 @@ from node.engine.data.digest import digest
 from tests.support.collections_oracle import Family, Rolled, Step, families, script
 from tests.support.held_clock import HeldClock
 from tests.support.oracle import Ours
+from tests.support.seeds import seeds
 
 FAMILIES = families()
 SEQUENCES = 40
@@ -52,7 +53,7 @@ def _compare(family: Family, settings: int, clock: HeldClock) -> None:
     node.engine.effects.activate()
     offset = node.engine.effects.offset
     link.start_applying(offset)
-    for seed in range(SEQUENCES):
+    for seed in seeds(SEQUENCES):
         steps = script(family, Rolled(seed), 40, 40).steps
         _play(node, clock, steps)
         assert audit(node.engine.keyspace) == [], (seed, steps)

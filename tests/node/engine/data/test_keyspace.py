@@ -18,6 +18,7 @@ from node.engine.structures.effects import Effects
 from tests.node.engine.data.keyspace_model import NO_EXPIRY, Model
 from tests.support.oracle import Ours
 from tests.support.protocol import request
+from tests.support.seeds import seeds
 
 HASH_KEY = b"0123456789abcdef"
 START_MS = 1_000_000
@@ -233,7 +234,7 @@ def make(**options: object) -> Keyspace:
 # --- walking while tables change ---------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", seeds(8))
 def test_scan_sees_all_that_stays_however_tables_grow_and_shrink(seed: int) -> None:
     chance = random.Random(seed)
     keyspace = make(cluster=True)

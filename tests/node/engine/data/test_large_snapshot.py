@@ -11,6 +11,7 @@ from node.engine.data.digest import digest
 from node.engine.data.rdb import SnapshotError, SnapshotWriter
 from tests.node.engine.data.running_snapshot import Running
 from tests.support.oracle import Ours
+from tests.support.seeds import seeds
 from tests.support.tiering import building
 
 KEYS = (b"h1", b"h2", b"s1", b"s2", b"z1", b"l1", b"x1", b"small", b"moved")
@@ -136,7 +137,7 @@ def _fill(ours: Ours, roll: random.Random) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", seeds(12))
 @pytest.mark.long
 def test_every_snapshot_is_the_moment_it_began(seed: int) -> None:
     roll = random.Random(seed)

@@ -27,6 +27,7 @@ from tests.support.halts import Intruders
 from tests.support.oracle import Ours
 from tests.support.processes import ServerProcess, has_loaded
 from tests.support.protocol import request
+from tests.support.seeds import seeds
 
 LIMIT = 64 << 20
 NOW_MS = 1_700_000_000_000
@@ -82,7 +83,7 @@ def test_a_step_ends_with_the_entry_that_makes_it_long_enough() -> None:
     assert 100 * 100_000 <= taken <= 100 * 100_100
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", seeds(6))
 def test_long_strings_leave_in_pieces_and_keep_their_old_value(seed: int) -> None:
     node, roll = Ours(), random.Random(seed)
     keyspace, names = node.engine.keyspace, [b"%d" % number for number in range(5)]

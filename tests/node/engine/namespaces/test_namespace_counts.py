@@ -14,6 +14,7 @@ from tests.support.collections_oracle import Rolled, families, script
 from tests.support.engines import answers
 from tests.support.namespace_engine import assert_exact, owner, shared, statistics, write
 from tests.support.oracle import COLD
+from tests.support.seeds import seeds
 
 TEXT = st.lists(st.sampled_from([b"a", b"b", b"\0", b"\xff", b"longer:text"]), max_size=4).map(b"".join)
 BY_LETTER = [Limits(chr(letter), 0, (bytes([letter]),)) for letter in b"abdhklsz"] + [
@@ -36,7 +37,7 @@ def test_the_longest_prefix_wins(prefixes, names):
 @pytest.mark.parametrize("family", families().values(), ids=families())
 def test_random_commands_keep_the_counts_exact(family, settings):
     ours = shared(*BY_LETTER, settings=settings)
-    for seed in range(4):
+    for seed in seeds(4):
         drawn = script(family, Rolled(seed), 100, 100)
         ours.session = ours.connect()
         for name, value in drawn.settings.items():

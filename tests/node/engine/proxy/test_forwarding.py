@@ -15,6 +15,7 @@ from node.engine.proxy.hot import Hot
 from router.proxy.repeats import commands_of
 from tests.support.protocol import split_replies
 from tests.support.proxy_nodes import OWNERS, Nodes, bulk, keys_of_all
+from tests.support.seeds import seeds
 
 
 @pytest.fixture
@@ -122,7 +123,7 @@ def test_what_a_broken_connection_had_not_sent_can_be_sent_again(nodes: Nodes) -
     assert client.take_output() == b":1\r\n"
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", seeds(20))
 def test_large_arguments_reach_the_node_whole_and_their_memory_comes_back(nodes: Nodes, seed: int) -> None:
     """They are sent from the blocks that received them, also after a refusal or a broken connection."""
     rng, client, key = random.Random(seed), nodes.client(), keys_of_all()[0]
@@ -218,7 +219,7 @@ def test_transactions_are_queued_here(nodes: Nodes) -> None:
     assert client.take_transaction() == (slot_of(keys[0]), [[b"SET", keys[0], b"1"]])
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", seeds(40))
 def test_whatever_happens_each_client_sees_one_server(nodes: Nodes, seed: int) -> None:
     """Random pipelines in random pieces; nodes answer some, refuse some, and some break the connection."""
     chance = random.Random(seed)
@@ -495,7 +496,7 @@ def test_a_first_request_for_a_hot_key_is_refused_while_its_node_is_down() -> No
         assert nodes.client().feed(b"GET k\r\n") == b"-CLUSTERDOWN no node\r\n"
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", seeds(20))
 def test_a_client_keeps_its_order_while_bypasses_come_and_go(nodes: Nodes, seed: int) -> None:
     """The connections are served in any order. Each read must see exactly the client's earlier writes."""
     rng, client, keys = random.Random(seed), nodes.client(), keys_of_all()

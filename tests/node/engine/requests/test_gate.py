@@ -18,6 +18,7 @@ from node.engine.requests.engine import Engine
 from node.engine.requests.session import Session
 from node.write_refusals import WriteRefusals
 from tests.node.replication.parts import Client, PartsNode, clients, running
+from tests.support.seeds import seeds
 from tests.support.waiting import until
 
 WROTE, READ = b"UNKNOWN it may stay", b"TRYAGAIN not confirmed"
@@ -152,7 +153,7 @@ def test_commits_never_fall(engine: Engine) -> None:
     assert engine.gate.committed == 100
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", seeds(8))
 def test_whatever_is_held_and_released_replies_never_shift(engine: Engine, seed: int) -> None:
     """Random commands of several clients, random commits: each client reads what an open gate would give."""
     rng = random.Random(seed)

@@ -10,6 +10,7 @@ from node.engine.requests.rate_limits import serve_limit_queues
 from node.engine.requests.session import Session
 from node.monitoring.user_figures import figures_by_user
 from tests.support.oracle import Ours
+from tests.support.seeds import seeds
 
 OK = b"+OK\r\n"
 SET = b"SET k v\r\n"
@@ -35,7 +36,7 @@ class Limited:
         serve_limit_queues(self.node.engine)
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", seeds(12))
 def test_any_crowd_gets_the_limit_and_nobody_starves(seed):
     rng = Random(seed)
     per_s, count = (30, 170, 2_000)[seed % 3], (1, 3, 20, 50)[seed % 4]

@@ -25,8 +25,9 @@ from tests.node.engine.search.search_model import (
     read_documents,
     search,
 )
+from tests.support.seeds import seeds
 
-SEEDS = range(int(os.environ.get("GRAPEVINE_SEARCH_SEEDS", "4")))
+SEEDS = seeds(int(os.environ.get("GRAPEVINE_SEARCH_SEEDS", "4")))
 HASHES = Schema(
     name=b"hashes",
     prefixes=(b"a:", b"b:"),

@@ -14,6 +14,7 @@ from node.engine.data.rdb import Decoder, SnapshotError, SnapshotWriter
 from tests.support.held_clock import HeldClock
 from tests.support.oracle import Ours
 from tests.support.protocol import request
+from tests.support.seeds import seeds
 
 LIMIT_BYTES = 64 << 20
 CONSUMERS = (b"ann", b"bob", b"eve", b"tom")
@@ -242,7 +243,7 @@ def _change(roll: random.Random, last: int) -> list[bytes]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", seeds(4))
 @pytest.mark.extended
 def test_every_delivery_is_the_moment_it_began(clock: HeldClock, seed: int) -> None:
     """Several at once, some given up, while consumers come and go and groups with them."""

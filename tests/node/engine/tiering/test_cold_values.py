@@ -15,6 +15,7 @@ from tests.support.collections_oracle import Rolled, difference, families, paire
 from tests.support.held_clock import HeldClock
 from tests.support.module_values import words_of
 from tests.support.oracle import COLD, Ours, same
+from tests.support.seeds import seeds
 from tests.support.tiering import KEYED_ROWS, TYPES, building, drawn_commands, type_for
 
 FAMILIES = families()
@@ -47,7 +48,7 @@ def pair(redis_server):
 def test_random_sequences_get_the_replies_of_redis(pair, name, count):
     tier = pair.ours.engine.keyspace.tier
     tier.reset_statistics()
-    for seed in range(count):
+    for seed in seeds(count):
         wanted = script(FAMILIES[name], Rolled(seed), 50, 50)
         if difference(pair, FAMILIES[name], wanted):
             pytest.fail(f"seed {seed}: " + smaller(pair, FAMILIES[name], wanted))

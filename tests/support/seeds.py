@@ -1,0 +1,13 @@
+"""The seeds of tests whose assertions hold for every seed. pytest's `--seed N` gives them new ones."""
+
+offset = 0  # tests/plugins/seed.py sets it before any test file is imported
+
+
+def seeds(count: int, first: int = 0) -> range:
+    """`count` seeds in a row. Without `--seed`, they begin at `first`."""
+    return range(offset + first, offset + first + count)
+
+
+def one_seed(usual: int) -> int:
+    """`usual` without `--seed`, and another seed with it."""
+    return offset + usual
