@@ -1,7 +1,7 @@
 # Every target prepares .venv first (deploy/prepare.sh: quick when nothing changed).
 # Options for a target's command go into ARGS: make test ARGS="-k router -x"
 .DEFAULT_GOAL := help
-.PHONY: help up manage test long jitter quick peers lowest pythons machines frameworks awsclients sequences console sanitize mutants kubernetes partitions lifecycle operator interruptions site image build wheel bench lint clean
+.PHONY: help up manage test long nightly jitter quick peers lowest pythons machines frameworks awsclients sequences console sanitize mutants kubernetes partitions lifecycle operator interruptions site image build wheel bench lint clean
 ARGS ?=
 BIN := .venv/bin
 export PATH := $(PATH):$(CURDIR)/.venv/peers/bin
@@ -36,6 +36,13 @@ test: ## build and run the short tests, in four processes (ARGS="-n 0": in one)
 long: ## run the tests that make test leaves out: the costly ones, and those that depend on time
 	$(PREPARE) test
 	@$(BIN)/python -m pytest -n 4 --dist loadfile --no-loadscope-reorder -m "$(LONG)" $(ARGS)
+
+# It needs root and what .ci/install installs. The first builds take minutes, so they come before the hour begins.
+nightly: ## run for an hour what .ci/run leaves out, with a new seed (ARGS="--seed 7 lifecycle": one step)
+	$(PREPARE) test
+	@sh deploy/sanitize.sh true || echo "grapevine: the steps with sanitizers will fail"
+	@sh tests/build_released.sh >/dev/null || echo "grapevine: the lifecycle step will fail"
+	@exec $(BIN)/python -m tests.nightly $(ARGS)
 
 jitter: ## run the tests while all threads stall at random, to find races (ARGS="tests/cluster": only these)
 	$(PREPARE) test

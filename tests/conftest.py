@@ -12,7 +12,8 @@ from hypothesis.internal.conjecture import providers
 from client.ports import use_port_share
 
 pytest_plugins = [
-    f"tests.plugins.{name}" for name in ("alone", "file_times", "long_share", "skips", "workers")
+    f"tests.plugins.{name}"
+    for name in ("alone", "failures", "file_times", "gate", "seed", "skips", "time_limit", "workers")
 ]
 
 # A failed assert in a shared helper shows its values, as one in a test does.

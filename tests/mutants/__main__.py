@@ -58,6 +58,7 @@ def report(results: Mapping[str, Mapping[str, str]], accepted: Mapping[str, str]
         print(
             row(folder, total, killed, counts["timeout"], counts["accepted"], survived, f"{int(scores[-1])}%")
         )
+    print(f"{survived} of {total} mutants survived")
     return min(scores)
 
 

@@ -9,7 +9,7 @@ from collections import Counter
 
 import pytest
 
-# The reasons that `--strict-skips` accepts, because .ci/run cannot remove them.
+# The reasons that `--strict-skips` accepts, because .ci/install cannot remove them.
 UNAVOIDABLE = re.compile(
     "|".join(
         [
@@ -19,6 +19,7 @@ UNAVOIDABLE = re.compile(
             r"pages are really larger",
             r"needs the interrupted address",
             r"this kernel cannot forbid writable code",
+            r"not reached within --time-limit",  # the run has asked for that
         ]
     )
 )

@@ -7,13 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.plugins.long_share import CHANGED_MAX, DRAWN_ONE_IN, FILE_MAX, choose
+from tests.plugins.gate import GATE_PATHS
 
 ROOT = Path(__file__).resolve().parents[2]
-FOLDERS = ("tests", "tests/cluster", "tests/node", "tests/node/engine", "tests/router")
-TESTS = [
-    f"{folder}/test_{file}.py::test[{case}]" for folder in FOLDERS for file in "ab" for case in range(10)
-]
 
 
 def run(directory: Path, source: dict[str, str], *words: str) -> subprocess.CompletedProcess[str]:
@@ -25,62 +21,6 @@ def run(directory: Path, source: dict[str, str], *words: str) -> subprocess.Comp
         cwd=directory, env={**environment, "PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
         capture_output=True, text=True, check=False,
     )  # fmt: skip
-
-
-def test_a_row_of_commits_runs_every_long_test() -> None:
-    shares = [choose(TESTS, f"commit {number}", []) for number in range(10 * DRAWN_ONE_IN)]
-    assert {len(share) for share in shares} == {10}
-    assert set().union(*shares) == set(TESTS)
-    assert choose(TESTS[::-1], "commit 0", []) == shares[0]
-
-
-def test_a_large_table_gives_other_cases_for_each_commit() -> None:
-    tests = [f"tests/test_a.py::test[{case}]" for case in range(3 * FILE_MAX)]
-    shares = [choose(tests, f"commit {number}", []) for number in range(40)]
-    assert {len(share) for share in shares} == {FILE_MAX}
-    assert set().union(*shares) == set(tests)
-
-
-@pytest.mark.parametrize(
-    ("changed", "folders"),
-    [
-        ("router/server.py", ["tests/router", "tests/cluster"]),
-        ("router/proxy/retries.py", ["tests/router", "tests/cluster"]),
-        ("node/engine/data/entries.pyx", ["tests/node/engine", "tests/cluster"]),
-        ("gossip/lease.py", ["tests/cluster"]),
-        ("tests/node/conftest.py", ["tests/node"]),
-        ("setup.py", ["tests"]),
-        ("docs/use/tags.md", []),
-    ],
-)
-def test_the_long_tests_of_a_changed_folder_run(changed: str, folders: list[str]) -> None:
-    tests = TESTS[::2]
-    near = {test for test in tests if test.rpartition("/")[0] in folders}
-    assert choose(tests, "commit", [changed]) == choose(tests, "commit", []) | near
-
-
-def test_a_wide_change_is_bounded_and_changed_tests_come_first() -> None:
-    chosen = choose(TESTS, "commit", ["router/a.py", "node/a.py", "tests/cluster/test_b.py"])
-    assert CHANGED_MAX <= len(chosen) - 10 < CHANGED_MAX + 10
-    assert chosen >= {test for test in TESTS if test.startswith("tests/cluster/test_b.py")}
-
-
-@pytest.mark.extended
-def test_every_commit_of_a_change_draws_the_same_share(tmp_path: Path) -> None:
-    def git(*words: str) -> None:
-        subprocess.run(["git", "-c", "user.name=t", "-c", "user.email=t", *words], cwd=tmp_path, check=True)
-
-    def share_after_a_commit(since: str) -> list[str]:
-        git("commit", "-q", "--allow-empty", "-m", "step")
-        words = ("-p", "tests.plugins.long_share", "--collect-only", f"--long-share={since}")
-        return [line for line in run(tmp_path, files, *words).stdout.splitlines() if "::" in line]
-
-    source = "import pytest\n@pytest.mark.long\ndef test_it(): pass"
-    files = {f"test_{number}.py": source for number in range(3 * DRAWN_ONE_IN)}
-    git("init", "-q")
-    first = share_after_a_commit("HEAD")
-    assert len(first) == 3
-    assert share_after_a_commit("HEAD~1") == first
 
 
 SKIPPING = {
@@ -145,3 +85,58 @@ def test_notes(kind):
     for began, ended, kind in spans:
         beside = sum(first < ended and began < last for first, last, _ in spans) - 1
         assert kind != "alone" or beside == 0
+
+
+def test_the_paths_of_the_gate_exist() -> None:
+    assert [path for path in GATE_PATHS if not (ROOT / path).exists()] == []
+
+
+DRAWING = {
+    "test_examples.py": """
+from hypothesis import given, strategies
+@given(strategies.integers())
+def test_it(number): print("\\nexample", number)
+def test_without_a_seed(): assert False
+""",
+    **{
+        f"test_{name}.py": f"""
+from tests.support.seeds import seeds
+SEEDS = seeds(2)
+def test_it(): print("\\nfile {name}\\nseeds", *SEEDS)
+"""
+        for name in "abcde"
+    },
+}
+
+
+@pytest.mark.extended
+def test_the_seed_alone_decides_examples_seeds_and_order(tmp_path: Path) -> None:
+    def drawn(*options: str) -> list[list[str]]:
+        plugins = ("-p", "tests.plugins.seed", "-p", "_hypothesis_pytestplugin")
+        done = run(tmp_path, DRAWING, *plugins, "-s", "-m", "seeded", *options)
+        assert "6 passed, 1 deselected" in done.stdout, done.stdout + done.stderr
+        lines = done.stdout.splitlines()
+        return [[line for line in lines if line.startswith(kind)] for kind in ("example", "seeds", "file")]
+
+    first = drawn("--seed=100")
+
+    assert drawn("--seed=100", "--hypothesis-profile=ci") == first
+    assert [one != other for one, other in zip(first, drawn("--seed=200"), strict=True)] == [True] * 3
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("workers", ["0", "1"])
+def test_after_the_time_limit_no_test_begins_and_the_run_says_so(tmp_path: Path, workers: str) -> None:
+    source = """
+import time
+def test_takes_an_hour():
+    real = time.monotonic
+    time.monotonic = lambda: real() + 3600
+def test_too_late(): assert False
+"""
+    plugins = ("-p", "xdist", "-p", "tests.plugins.time_limit", "-p", "tests.plugins.skips")
+
+    done = run(tmp_path, {"test_a.py": source}, *plugins, "-n", workers, "--strict-skips", "--time-limit=900")
+
+    assert done.returncode == 0, done.stdout
+    assert done.stdout.splitlines()[-1] == "Skipped: not reached within --time-limit (1)"
