@@ -1,6 +1,6 @@
 """The manager against a real kube-apiserver and controller manager (pod_namespace.py).
 
-CI runs the tests without the marker `kubernetes`, and `make kubernetes` runs all.
+Only `make kubernetes` runs the tests with the marker `kubernetes`.
 """
 
 from __future__ import annotations
