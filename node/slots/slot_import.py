@@ -446,21 +446,27 @@ class SlotImports:
     async def _drop(self, stage: int, slots: list[int]) -> None:
         node, keyspace = self._node, self._node.engine.keyspace
         for slot, number in product(slots, used_databases(keyspace, stage)):
-            while node.election.leads and node.has_lease and (count := keyspace.slot_size(number, slot)):
+            while node.election.leads and node.has_lease and keyspace.slot_size(number, slot):
                 if any(slot in each.slots for each in self._live.values()):
                     break  # the slot became empty while we paused, and these keys belong to a new import
                 self._drop_some(number, keyspace.keys_in_slot(number, slot, KEYS_PER_SLICE, ended=True))
-                if keyspace.slot_size(number, slot) == count:
-                    return  # a paused node keeps its expired keys, so `tend` tries again
                 await node.background_jobs.pause(0)
 
     def _drop_some(self, number: int, names: list[bytes]) -> None:
+        """Deletes the keys as our replicas will: also the expired ones, which a paused node keeps."""
         engine = self._node.engine
-        for name in names:
-            engine.keyspace.delete(number, name)
-            # Invalidate the key for clients that cached it while the slot was ours.
-            engine.touch_key(number % engine.keyspace.shown_count, name)
-            engine.effects.append(number, [b"DEL", name])
+        keyspace = engine.keyspace
+
+        was_applying = keyspace.applying
+        keyspace.applying = was_applying or not keyspace.is_sealed  # it would also lift the seal
+        try:
+            for name in names:
+                keyspace.delete(number, name)
+                # Invalidate the key for clients that cached it while the slot was ours.
+                engine.touch_key(number % keyspace.shown_count, name)
+                engine.effects.append(number, [b"DEL", name])
+        finally:
+            keyspace.applying = was_applying
 
 
 def parse_ranges(words: list[str]) -> Ranges:

@@ -310,3 +310,27 @@ async def test_a_volatile_policy_needs_no_ttl_while_the_tier_has_room(shards):
     target.engine.evictor.set_limit(8)
     target.engine.evictor.set_policy("volatile-lru")
     assert target.imports.take(session, "move", SET) == OK
+
+
+PRIMARY_STATES = {
+    "serving": lambda node: None,
+    "paused": lambda node: node.engine.pause(1 << 60, False),
+    "in import mode": lambda node: node.engine.set_import_mode(True),
+    "following another cluster": lambda node: setattr(node.engine.keyspace, "replica_mode", True),
+}
+
+
+@pytest.mark.parametrize("state", PRIMARY_STATES)
+async def test_a_cleanup_deletes_an_expired_key_here_as_at_the_replicas(shards, autojump_clock, state):
+    target = shards.target
+    session = begin(target)
+    target.imports.take(session, "move", request([b"SET", b"k", b"sent", b"PXAT", b"1"]))
+    target.imports.on_close(session)
+    PRIMARY_STATES[state](target)
+    assert target.key_counts() == (0, 1, 0)
+
+    await target.tend()
+
+    assert target.key_counts() == (0, 0, 0)
+    assert replicated(target).count(request([b"DEL", b"k"])) == 1
+    assert not target.engine.keyspace.applying
