@@ -47,4 +47,6 @@ def count_distinct(replies: list[bytes]) -> bytes:
     """
     found = (value for value in map(content_of, replies) if value is not None)
     copies = [(b"SET", b"%d" % number, value) for number, value in enumerate(found)]
-    return run_apart([*copies, (b"PFCOUNT", *(name for _, name, _ in copies))]) if copies else b":0\r\n"
+    # With a second key, PFCOUNT reads the registers even of a single value, and not its cached count.
+    names = [b"missing", *(name for _, name, _ in copies)]
+    return run_apart([*copies, (b"PFCOUNT", *names)]) if copies else b":0\r\n"

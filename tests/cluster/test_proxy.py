@@ -8,6 +8,7 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from functools import partial
+from itertools import groupby
 
 import pytest
 import redis
@@ -17,7 +18,7 @@ from node.commands import all_commands
 from tests.cluster.access import PASSWORD, cli_options, open_socket
 from tests.cluster.local import LocalCluster, running_cluster
 from tests.support.collections_oracle import Rolled, families
-from tests.support.oracle import RedisServer, Wire, compare
+from tests.support.oracle import RedisServer, Wire, compare, decoded, same
 from tests.support.protocol import parse_reply
 from tests.support.seeds import seeds
 from tests.support.strategies import Command
@@ -275,6 +276,9 @@ def test_distinct_items_of_several_nodes(client: redis.Redis) -> None:
     client.pfadd("b", *range(5, 15))
     assert client.pfcount("a", "b", "none") == 15
 
+    client.setrange("a", 8, bytes(8))  # a cached count of 0, which only PFCOUNT of one key believes
+    assert (client.pfcount("a"), client.pfcount("a", "none")) == (0, 10)
+
 
 def test_msetex_reaches_all_shards_unless_it_is_conditional(client: redis.Redis) -> None:
     keys = [f"key{number}" for number in range(200)]
@@ -429,6 +433,22 @@ def is_comparable(words: object, database: int) -> bool:
     return len({words[at] for at in spec.key_positions(words) if at < len(words)}) <= 1
 
 
+def compare_with_our_choices(ours: Wire, theirs: Wire, commands: list[Command]) -> None:
+    """Where a server chooses at random, as in SPOP, Redis is told to remove what we have chosen."""
+    instead = {name: swap for each in FAMILIES for name, swap in families()[each].instead.items()}
+    for swap, stretch in groupby(commands, key=lambda words: instead.get(words[0].lower())):
+        if swap is None:
+            compare(ours, theirs, list(stretch))
+            continue
+
+        for words in stretch:
+            own = ours.call(*words)
+            if other := swap(words, decoded(own)):
+                assert decoded(theirs.call(*other[0])) == other[1], (words, own)
+            else:
+                assert same(words, own, theirs.call(*words)), (words, own)
+
+
 @pytest.mark.oracle
 @pytest.mark.parametrize("database", [0, 3])
 def test_random_sequences_are_answered_as_by_one_server(cluster: LocalCluster, database: int) -> None:
@@ -448,7 +468,7 @@ def test_random_sequences_are_answered_as_by_one_server(cluster: LocalCluster, d
             theirs.call(b"RESET")
             for side in (ours, theirs):
                 side.pipeline([[b"FLUSHALL"], [b"HELLO", resp], [b"SELECT", b"%d" % database]])
-            compare(ours, theirs, commands)
+            compare_with_our_choices(ours, theirs, commands)
 
 
 def test_a_plain_benchmark_runs(cluster: LocalCluster) -> None:

@@ -29,6 +29,13 @@ REFUSALS = re.compile(
 )
 
 
+def _without_cached_count(words: list[bytes], setting: Setting) -> list[bytes]:
+    """PFCOUNT of one key stores its count in the value, but not at a replica. That of two never does."""
+    may_reach_a_replica = setting.port == setting.arena.reader_port
+    is_single_count = len(words) == 2 and words[0].lower() == b"pfcount"
+    return [*words, words[1]] if may_reach_a_replica and is_single_count else words
+
+
 def play(family: Family, setting: Setting, ours: Wire, theirs: Wire, *, length: int) -> int:
     """Compares one sequence, and then all databases. Returns how many commands both have run."""
     seed, spread, ran = setting.seed, setting.arena.spread, []
@@ -45,6 +52,7 @@ def play(family: Family, setting: Setting, ours: Wire, theirs: Wire, *, length: 
     def compare(words: list[bytes]) -> bool:
         """False: a script was refused midway, so Redis cannot follow."""
         nonlocal queued
+        words = _without_cached_count(words, setting)
         name, own = words[0].lower(), ours.call(*words)
         if setting.arena.is_proxy and b"-" in own and REFUSALS.search(own):
             if name.startswith((b"eval", b"fcall")) or own.startswith(b"*"):
