@@ -171,7 +171,6 @@ class Confirmations:
         wait = client.node_wait
         assert wait is not None
         wait.backends.append(backend)
-        client.hold_pushes(False)
         replies = await send_and_watch(self._pump, links, backend, ASK_EPOCH + encode_command(*words), 2)
         wait.backends.remove(backend)
         if _is_stopped(client) or replies[-1] in BROKEN or replies[-1].startswith(NOT_PRIMARY):
