@@ -108,4 +108,4 @@ def _delete_spread_zero(engine: Engine) -> None:
 def _delete_in_slot(keyspace: Keyspace, slot: int, *, spared: Callable[[bytes], bool]) -> None:
     for name in with_checkpoints(keyspace.keys_in_slot(0, slot, keyspace.slot_size(0, slot), ended=True)):
         if not spared(name):
-            keyspace.delete(0, name)
+            keyspace.delete(0, name, ended=True)

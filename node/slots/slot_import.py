@@ -453,20 +453,12 @@ class SlotImports:
                 await node.background_jobs.pause(0)
 
     def _drop_some(self, number: int, names: list[bytes]) -> None:
-        """Deletes the keys as our replicas will: also the expired ones, which a paused node keeps."""
         engine = self._node.engine
-        keyspace = engine.keyspace
-
-        was_applying = keyspace.applying
-        keyspace.applying = was_applying or not keyspace.is_sealed  # it would also lift the seal
-        try:
-            for name in names:
-                keyspace.delete(number, name)
-                # Invalidate the key for clients that cached it while the slot was ours.
-                engine.touch_key(number % keyspace.shown_count, name)
-                engine.effects.append(number, [b"DEL", name])
-        finally:
-            keyspace.applying = was_applying
+        for name in names:
+            engine.keyspace.delete(number, name, ended=True)
+            # Invalidate the key for clients that cached it while the slot was ours.
+            engine.touch_key(number % engine.keyspace.shown_count, name)
+            engine.effects.append(number, [b"DEL", name])
 
 
 def parse_ranges(words: list[str]) -> Ranges:

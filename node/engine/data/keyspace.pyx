@@ -11,7 +11,7 @@ from libc.string cimport memset
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 
-from node.engine.data.entries cimport EVERY_WHOLE_DATABASE
+from node.engine.data.entries cimport EVERY_WHOLE_DATABASE, GONE_DELETED
 from node.engine.data.tag_metadata cimport renew_as_swept
 from node.engine.memory.alloc cimport DIRTY_ARENAS_KEPT, heap_trim
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly, require_open
@@ -44,6 +44,7 @@ from node.engine.memory.span cimport span_bytes, span_of
 from node.engine.memory.table cimport (
     GATHER_MAX,
     Table,
+    table_find,
     table_gather,
     table_random,
     word_entry,
@@ -307,11 +308,21 @@ cdef class Keyspace(Collections):
         self.check_database(database)
         self.put_string(database, &key, span_of(PyBytes_AS_STRING(value), PyBytes_GET_SIZE(value)), expire_ms)
 
-    def delete(self, int database, bytes name):
+    def delete(self, int database, bytes name, *, bint ended=False):
         cdef Key key = self._key(name)
+        cdef Database *opened
+        cdef uint64_t *word
         require_open()
         self.check_database(database)
-        return self.remove(database, &key)
+        if self.remove(database, &key):
+            return True
+
+        opened = self.databases[database]
+        if ended and opened != NULL:
+            word = table_find(&opened.table[key.slot], key.hash, key.name)
+            if word != NULL:
+                self.drop(opened, &key, word, GONE_DELETED)
+        return False
 
     def exists(self, int database, bytes name):
         cdef Key key = self._key(name)

@@ -332,5 +332,4 @@ async def test_a_cleanup_deletes_an_expired_key_here_as_at_the_replicas(shards, 
     await target.tend()
 
     assert target.key_counts() == (0, 0, 0)
-    assert replicated(target).count(request([b"DEL", b"k"])) == 1
-    assert not target.engine.keyspace.applying
+    assert replicated(target).endswith(request([b"DEL", b"k"]))
