@@ -12,7 +12,7 @@ ROOT = Path(__file__).resolve().parents[1]
 SECTIONS = (ROOT / "CHANGELOG.md").read_text().split("\n## ")[1:]
 LEAD = re.compile(
     r".+\n\n\*\*Upgrade urgency: (?P<urgency>high|moderate|low)\.\*\* (?:.+\n)+\n"
-    r"\*\*Data at risk before this version:\*\*(?: none that it fixes\.\n|\n\n(?P<risk>- .+))"
+    r"\*\*Fixes for lost or damaged data:\*\*(?: none\.\n|\n\n(?P<risk>- .+))"
 )
 
 
