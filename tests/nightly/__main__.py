@@ -10,14 +10,12 @@ import trio
 from tests.nightly.runner import Runner
 from tests.nightly.steps import ROOT, stages
 
-LOGS = ROOT / "build" / "nightly"
-
 
 def parse_options() -> argparse.Namespace:
     names = [step.name for stage in stages(0) for lane in stage for step in lane]
     parser = argparse.ArgumentParser(prog="python -m tests.nightly", description=__doc__)
     add = parser.add_argument
-    add("steps", nargs="*", default=names, metavar="STEP", help=f"run only these of {', '.join(names)}")
+    add("steps", nargs="*", metavar="STEP", help=f"run only these of {', '.join(names)}")
     add("--seed", type=int, default=secrets.randbits(24), help="of all steps (default: random)")
     add("--minutes", type=int, default=59, help="jitter and long share what the others leave of it (59)")
     options = parser.parse_args()
@@ -32,7 +30,7 @@ def parse_options() -> argparse.Namespace:
 def main() -> int:
     options = parse_options()
     chosen = [
-        [[step for step in lane if step.name in options.steps] for lane in stage]
+        [[step for step in lane if not options.steps or step.name in options.steps] for lane in stage]
         for stage in stages(options.seed)
     ]
 
@@ -40,9 +38,11 @@ def main() -> int:
         ["git", "describe", "--always", "--dirty"], capture_output=True, text=True, check=False
     )
     title = f"nightly run of {git.stdout.strip() or 'this tree'} with seed {options.seed}"
-    print(f"{title}; logs in {LOGS.relative_to(ROOT)}", flush=True)
+    # Repeating a step must not overwrite what the whole run has found.
+    logs = "build/nightly-steps" if options.steps else "build/nightly"
+    print(f"{title}; logs in {logs}", flush=True)
 
-    has_passed = trio.run(Runner(title, LOGS, options.minutes * 60).run, chosen)
+    has_passed = trio.run(Runner(title, ROOT / logs, options.minutes * 60).run, chosen)
     return 0 if has_passed else 1
 
 

@@ -19,7 +19,8 @@ _MAKE_VARIABLES = ("ARGS", "MAKEFLAGS", "MAKELEVEL", "MAKEOVERRIDES", "MFLAGS")
 # The closing lines of pytest, the lifecycle test, the simulator and the mutants.
 _COUNTS = re.compile(
     r"^\d+ (?:failed|passed|skipped|error).*?(?= in \d)|not reached within --time-limit \(\d+\)"
-    r"|^\d+ events|^\d+ seeds, \d+ with a violation|^\d+ of \d+ mutants survived",
+    r"|^\d+ events|^\d+ seeds, \d+ with a violation|^\d+ of \d+ mutants survived"
+    r"|the history lacks the release",
     re.MULTILINE,
 )
 
@@ -93,8 +94,10 @@ class Runner:
     def _record(self, step: Step, status: int | None, took_s: float, log: Path) -> None:
         """`status` is None if the step has hung, or the run was interrupted."""
         verdict = {0: "passed", None: "STOPPED"}.get(status, "FAILED")
-        repeats = [] if status == 0 else step.repeats(log, is_complete=status is not None)
-        counts = "; ".join(_COUNTS.findall(log.read_text(errors="replace")))
+        output = log.read_text(errors="replace")
+        counts = "; ".join(_COUNTS.findall(output))
+        is_complete = status is not None and counts != "" and "INTERNALERROR>" not in output
+        repeats = [] if status == 0 else step.repeats(log, is_complete)
         result = Result(step.name, verdict, took_s, counts, repeats)
 
         self._unfinished.remove(step.name)

@@ -2,6 +2,7 @@
 
 import re
 import shlex
+import subprocess
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -13,6 +14,7 @@ GRAPEVINE = ".venv/bin/grapevine"
 LAST_TEST_S = 150  # what a test that begins just before a time limit usually needs at most
 HUNG_S = 1800  # more than twice the time of any step without a time limit
 
+LAST_RELEASE = (ROOT / "tests/last_release.txt").read_text().split()[0]
 TIMED = "alone or failure_detection"
 _SIMULATOR_REPLAY = re.compile(r"^  again: grapevine (.*)$", re.MULTILINE)
 
@@ -22,6 +24,22 @@ def make(target: str, *arguments: str) -> str:
     value = shlex.join(arguments).replace("$", "$$")
     quoted = shlex.quote(value) if re.search(r'["$`\\!]', value) else f'"{value}"'
     return f"make {target} ARGS={quoted}"
+
+
+def new_test_files(root: Path, release: str) -> list[str]:
+    """The test files that are uncommitted, or have changed within a day and since `release`."""
+
+    def git(*words: str) -> list[str]:
+        # Without the history, git says why, and the seed alone orders the files.
+        command = ["git", *words, "--", "tests/*test_*.py"]
+        return subprocess.run(
+            command, cwd=root, stdout=subprocess.PIPE, text=True, check=False
+        ).stdout.split()
+
+    committed = git("log", "--since=25.hours", "--format=", "--name-only", f"{release}..HEAD")
+    edited = git("diff", "--name-only", "HEAD")
+    untracked = git("ls-files", "--others", "--exclude-standard")
+    return sorted({*committed, *edited, *untracked})
 
 
 @dataclass(frozen=True)
@@ -38,7 +56,7 @@ class Command:
         return HUNG_S
 
     def repeats(self, log: Path, is_complete: bool) -> list[str]:
-        """The commands that repeat its failures. `is_complete`: the step has ended by itself."""
+        """The commands that repeat its failures. `is_complete`: the step has neither crashed nor hung."""
         seeds = [
             f"{GRAPEVINE} {words}" for words in _SIMULATOR_REPLAY.findall(log.read_text(errors="replace"))
         ]
@@ -64,13 +82,14 @@ class Pytest:
         options = ["-q", "--durations=20", f"--failures={log.with_suffix('.failures')}"]
         if self.time_share is not None:
             options.append(f"--time-limit={self._time_limit_s(left_s)}")
+            options.append(f"--first={','.join(new_test_files(ROOT, LAST_RELEASE))}")
         return self._make("-m", self.markers, *options, *self.paths)
 
     def timeout_s(self, left_s: float) -> float:
         return self._time_limit_s(left_s) + HUNG_S
 
     def repeats(self, log: Path, is_complete: bool) -> list[str]:
-        """The commands that repeat its failures. `is_complete`: the step has ended by itself."""
+        """The commands that repeat its failures. `is_complete`: the step has neither crashed nor hung."""
         failed = failed_tests(log.with_suffix(".failures"))
         # The empty -m replaces the target's own choice of markers.
         tests = [self._make("-n0", "-m", "", test) for test in failed]
@@ -117,7 +136,6 @@ def _lifecycle_runs(seed: int) -> Lane:
 
 
 def _searches_on_one_core(seed: int) -> Lane:
-    released = (ROOT / "tests/last_release.txt").read_text().split()[0]
     sequences = (
         f"sh deploy/sanitize.sh python -m tests.support.collections_oracle --sequences 2 --seed {seed}"
     )
@@ -129,6 +147,8 @@ def _searches_on_one_core(seed: int) -> Lane:
         Command("sequences-halts", f"GRAPEVINE_DEBUG_HALTS=1 GRAPEVINE_DEBUG_TIERING=1 {sequences}"),
         Command("sequences-compressed", f"GRAPEVINE_DEBUG_COMPRESSION=1 {sequences}"),
         # These two list their survivors in the log, and fail only if mutmut does.
-        Command("mutants-changed", make("mutants", f"--seed={seed}", f"--since={released}", "--seconds=90")),
+        Command(
+            "mutants-changed", make("mutants", f"--seed={seed}", f"--since={LAST_RELEASE}", "--seconds=90")
+        ),
         Command("mutants-sample", make("mutants", f"--seed={seed}", "--sample=10", "--seconds=90")),
     ]

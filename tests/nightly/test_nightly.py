@@ -12,7 +12,7 @@ from _pytest.mark.expression import Expression
 
 from tests.nightly import runner
 from tests.nightly.runner import Runner
-from tests.nightly.steps import GRAPEVINE, HUNG_S, ROOT, Command, Pytest, stages
+from tests.nightly.steps import GRAPEVINE, HUNG_S, ROOT, Command, Pytest, new_test_files, stages
 from tests.plugins.gate import NIGHTLY_MARKERS
 from tests.support.waiting import until
 
@@ -112,6 +112,47 @@ async def test_a_step_whose_pytest_dies_is_repeated_whole(checkout):
 
     assert not has_passed
     assert summary[-1] == 'make long ARGS="--seed=7 --strict-skips -m long"'
+
+
+@pytest.mark.extended
+async def test_a_step_without_time_for_any_test_fails(checkout):
+    (checkout / "test_a.py").write_text(FAILING_TESTS)
+
+    has_passed, summary = await run_steps(
+        checkout, Pytest("tests", "long", 1, "long", time_share=1), budget_s=1
+    )
+
+    assert not has_passed
+    assert summary[1].endswith(f"not reached within --time-limit ({len(ODD_IDS) + 1})")
+    assert "Unfinished files: test_a.py" in (checkout / "tests.log").read_text()
+
+
+async def test_a_crash_after_a_failure_gets_a_command_too(checkout):
+    line = "echo '  again: grapevine chaos sim'; exit 1"
+
+    _, summary = await run_steps(checkout, Command("swarm", line))
+
+    assert summary[-2:] == [f"{GRAPEVINE} chaos sim", line]
+
+
+def test_new_test_files_are_those_of_today_that_the_release_lacks(tmp_path):
+    def git(*words, **variables):
+        command = ["git", "-c", "user.name=t", "-c", "user.email=t", *words]
+        subprocess.run(command, cwd=tmp_path, env=os.environ | variables, check=True)
+
+    def commit(name, **variables):
+        (tmp_path / "tests" / name).touch()
+        git("add", ".")
+        git("commit", "-qm", name, **variables)
+
+    git("init", "-q")
+    (tmp_path / "tests").mkdir()
+    commit("test_released.py")
+    commit("test_old.py", GIT_COMMITTER_DATE="2020-01-01T00:00:00Z")
+    commit("test_today.py")
+    (tmp_path / "tests/test_untracked.py").touch()
+
+    assert new_test_files(tmp_path, "HEAD~2") == ["tests/test_today.py", "tests/test_untracked.py"]
 
 
 @pytest.mark.extended

@@ -2,7 +2,7 @@
 
 import pytest
 
-# These run under virtual time, or compare replies, so no clock and no load changes their verdict.
+# These run under virtual time, compare replies, or count processor time. None measures wall-clock time.
 GATE_PATHS = (
     "tests/chaos/sim/",
     "tests/deploy/advice/test_advice_comes_true.py",

@@ -13,6 +13,7 @@ from tests.support import seeds
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--seed", type=int, metavar="N", help="draw other examples, seeds and order of files")
+    parser.addoption("--first", default="", metavar="FILE,...", help="with --seed, begin with these files")
 
 
 @pytest.hookimpl(tryfirst=True)  # Hypothesis reads its options in the same hook
@@ -40,7 +41,11 @@ def pytest_itemcollected(item: pytest.Function) -> None:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """The tests of one file keep their order, because they may build on one cluster."""
     seed = config.getoption("seed")
+    first = config.getoption("first").split(",")
+
+    def place(item: pytest.Item) -> tuple[bool, bytes]:
+        file = item.nodeid.partition("::")[0]
+        return file not in first, hashlib.sha256(f"{seed} {file}".encode()).digest()
+
     if seed is not None:
-        items.sort(
-            key=lambda item: hashlib.sha256(f"{seed} {item.nodeid.partition('::')[0]}".encode()).digest()
-        )
+        items.sort(key=place)

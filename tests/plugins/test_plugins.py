@@ -123,6 +123,9 @@ def test_the_seed_alone_decides_examples_seeds_and_order(tmp_path: Path) -> None
     assert drawn("--seed=100", "--hypothesis-profile=ci") == first
     assert [one != other for one, other in zip(first, drawn("--seed=200"), strict=True)] == [True] * 3
 
+    *others, last = first[2]
+    assert drawn("--seed=100", f"--first=test_{last[-1]}.py")[2] == [last, *others]
+
 
 @pytest.mark.extended
 @pytest.mark.parametrize("workers", ["0", "1"])

@@ -1,18 +1,38 @@
-"""`--time-limit SECONDS` skips the tests that have not begun by then. A running test may finish."""
+"""`--time-limit SECONDS` skips the tests that have not begun by then. A running test may finish.
+
+The run lists the files that it has not finished, and fails if the time allowed no test at all.
+"""
 
 import time
 
 import pytest
 
+REASON = "not reached within --time-limit"
+
 
 class TimeLimit:
     def __init__(self, limit_s: float) -> None:
         self._deadline_s = time.monotonic() + limit_s
+        self._unfinished_files: set[str] = set()
+        self._has_run_a_test = False
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_setup(self) -> None:
         if time.monotonic() >= self._deadline_s:
-            pytest.skip("not reached within --time-limit")
+            pytest.skip(REASON)
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        self._has_run_a_test |= report.when == "call"
+        if report.skipped and REASON in report.longreprtext:
+            self._unfinished_files.add(report.nodeid.partition("::")[0])
+
+    def pytest_sessionfinish(self, session: pytest.Session) -> None:
+        if session.exitstatus == pytest.ExitCode.OK and not self._has_run_a_test:
+            session.exitstatus = pytest.ExitCode.NO_TESTS_COLLECTED
+
+    def pytest_terminal_summary(self, terminalreporter) -> None:
+        if self._unfinished_files:
+            terminalreporter.write_line(f"Unfinished files: {' '.join(sorted(self._unfinished_files))}")
 
     @pytest.hookimpl(optionalhook=True)
     def pytest_configure_node(self, node) -> None:

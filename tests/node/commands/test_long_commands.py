@@ -127,6 +127,7 @@ def long_requests(server, client, form):
 
 
 @pytest.mark.parametrize("form", ["command", "script"])
+@pytest.mark.alone
 def test_nobody_starves_beside_long_requests_that_take_turns(server, client, form):
     client.eval("for i = 1, 200000 do redis.call('SET', 'k' .. i, 1) end", 0)
     with long_requests(server, client, form):

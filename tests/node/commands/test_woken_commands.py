@@ -29,7 +29,7 @@ def test_a_pause_holds_a_woken_write_until_its_end(server):
         assert decoded(worker.receive()) == [b"jobs", b"job"]
 
 
-@pytest.mark.extended
+@pytest.mark.alone
 def test_the_wait_for_a_timer_is_not_in_the_slow_log(server):
     with server.connect() as client:
         read = "XREADGROUP GROUP g c {} STREAMS s >"
