@@ -60,9 +60,7 @@ class Rollouts:
     def run(self, routines: Sequence[str] = ()) -> None:
         """Runs these of ROUTINES under clients, or three that the seed chooses."""
         cluster = self.cluster
-        scenario = {"safety_ms": 1, "liveness_ms": 1, "clients": {"count": 3, "rest_ms": [10, 30]}}
-        cluster.start_clients(draw_from("rollouts", scenario, self.events.rng("options")))
-        cluster.write_gaps.allowed_ms = WRITE_GAP_MS
+        self._start_clients()
         for routine in routines or self._rng.choices(ROUTINES, k=3):
             if routine == "rollback":
                 self._roll_out_and_back()
@@ -73,6 +71,30 @@ class Rollouts:
                     self.events.run_until(self.events.now_ms + AWAY_MS)
                     self._wait(f"service after {routine}", cluster.all_lead, AWAY_MS)
                 self._start_all()
+        self._check_clients()
+
+    def stop_primary_and_successor(self, delay_ms: int) -> None:
+        """The first shard's primary stops, and its successor `delay_ms` after the nomination."""
+        self._start_clients()
+        copies = {each.process.id: each.process for each in self._copies[0] if each.process}
+        (primary,) = (each for each in copies.values() if each.leadership)
+        duties = primary.node.cluster.duties
+
+        primary.later(0, partial(self._terminate, primary))
+        self._wait("a nomination", lambda: duties.successor != "", STOP_MS, poll_interval_ms=1)
+        successor = copies[duties.successor]
+        successor.later(delay_ms, partial(self._terminate, successor))
+
+        self.events.run_until(self.events.now_ms + AWAY_MS)
+        self._check_clients()
+
+    def _start_clients(self) -> None:
+        scenario = {"safety_ms": 1, "liveness_ms": 1, "clients": {"count": 3, "rest_ms": [10, 30]}}
+        self.cluster.start_clients(draw_from("rollouts", scenario, self.events.rng("options")))
+        self.cluster.write_gaps.allowed_ms = WRITE_GAP_MS
+
+    def _check_clients(self) -> None:
+        cluster = self.cluster
         cluster.stop_clients()
         self.events.run_until(self.events.now_ms + DRAIN_MS)  # a read may have seen a write that is under way
         cluster.check_histories()
@@ -184,12 +206,18 @@ class Rollouts:
         voters = 5 if len(cluster.machines) >= 5 else 3
         return is_in_sync and cluster.voters_whole() and len(cluster.voters()) == voters
 
-    def _wait(self, what: str, condition: Callable[[], bool], limit_ms: int) -> None:
+    def _wait(
+        self,
+        what: str,
+        condition: Callable[[], bool],
+        limit_ms: int,
+        poll_interval_ms: int = POLL_INTERVAL_MS,
+    ) -> None:
         end_ms = self.events.now_ms + limit_ms
         while not condition():
             if self.events.now_ms >= end_ms:
                 raise Violation(f"liveness: waited {limit_ms} ms for {what}: {self.cluster.trouble()}")
-            self.events.run_until(self.events.now_ms + POLL_INTERVAL_MS)
+            self.events.run_until(self.events.now_ms + poll_interval_ms)
 
 
 def main() -> int:

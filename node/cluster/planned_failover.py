@@ -37,7 +37,7 @@ from node.cluster.shard_register import step_down_change
 from node.halting import recent_halt_ms
 from node.network.member_requests import dial_within
 from node.replication.received_requests import run_received
-from node.slots.slot_register import nomination
+from node.slots.slot_register import withdrawal
 
 if TYPE_CHECKING:
     from node.cluster.primary_parts import PrimaryParts
@@ -305,7 +305,7 @@ class PlannedFailover:
         self._node.serving.serve_or_not()
 
         async def propose() -> None:
-            await self._node.service.propose(shard_register(self._shard.id), nomination("", self._shard))
+            await self._node.service.propose(shard_register(self._shard.id), withdrawal(self._shard))
 
         try:
             if self._node.service.can_propose:

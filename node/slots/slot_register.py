@@ -177,13 +177,23 @@ def in_sync_set(
 
 
 def nomination(successor: str, seen: ShardView) -> Change:
-    """Records a replica's request that the primary hand over to it; '' withdraws the request."""
+    """Records a replica's request that the primary hand over to it."""
 
     def change(data: Plain) -> Plain:
         shard = ShardView.from_data(seen.id, data)
         if shard.epoch != seen.epoch or shard.primary != seen.primary:
             raise ChangeRefused(f"shard {seen.id} is at epoch {shard.epoch} by now, not at {seen.epoch}")
         return replace(shard, successor=successor).to_data()
+
+    return change
+
+
+def withdrawal(seen: ShardView) -> Change:
+    """Withdraws the nomination of `seen.successor`. A later one of another replica stays."""
+
+    def change(data: Plain) -> Plain:
+        successor = ShardView.from_data(seen.id, data).successor
+        return nomination("" if successor == seen.successor else successor, seen)(data)
 
     return change
 

@@ -19,6 +19,11 @@ def test_the_rest_serves_only_if_votes_are_handed_over(routine, shape) -> None:
         Rollouts(1, shape, keeps_votes=True).run([routine])
 
 
+@pytest.mark.parametrize("delay_ms", [0, 4, 16, 24])
+def test_another_replica_takes_over_if_the_successor_stops_before_the_vote(delay_ms) -> None:
+    Rollouts(1, (1, 2, 2)).stop_primary_and_successor(delay_ms)
+
+
 @pytest.mark.extended
 def test_nodes_and_routers_roll_out_and_back_side_by_side() -> None:
     Rollouts(1, (1, 1, 2)).run(["rollback"])

@@ -16,6 +16,7 @@ from node.slots.slot_register import (
     release,
     transfer,
     vacating,
+    withdrawal,
 )
 
 P, Q = "p" * 40, "q" * 40
@@ -60,6 +61,7 @@ def test_conflicting_slot_map_changes_are_refused(change: Change, reason: str) -
         (in_sync_set(P, SHARD, (P,)), SHARD, ShardView("a", P, (P,), 3)),
         (nomination(Q, SHARD), SHARD, ShardView("a", P, (P, Q), 3, Q)),
         (nomination("", SHARD), ShardView("a", P, (P, Q), 3, Q), SHARD),
+        (withdrawal(ShardView("a", P, (P, Q), 3, Q)), ShardView("a", P, (P, Q), 3, Q), SHARD),
         (new_epoch(P, SHARD), SHARD, ShardView("a", P, (P, Q), 4, intact_since=3)),
         (new_epoch(P, SHARD, floor=9), SHARD, ShardView("a", P, (P, Q), 10, intact_since=3)),
     ],
