@@ -183,8 +183,11 @@ def test_temporary_results_and_large_strings_stay_below_the_limit(tmp_path):
         assert status_bytes(server, "VmHWM") < 128 * MB, line
 
     with node(tmp_path, "memory-limit=128mb") as server, Client(server.port) as client:
-        client.ask([encode_command(b"SETRANGE", b"s", b"%d" % (45 * MB), b"x"), encode_command(b"SAVE")])
-        assert len(client.ask([encode_command(b"GET", b"s")])[0]) == 45 * MB + 1
+        # The room depends on the size of the interpreter and of our code.
+        size_bytes = int(client.info("memory")["memory_limit_for_data"]) * 95 // 100
+        assert status_bytes(server, "VmRSS") + 2 * size_bytes > 128 * MB, "a second copy would go unnoticed"
+        client.ask([encode_command(b"SETRANGE", b"s", b"%d" % size_bytes, b"x"), encode_command(b"SAVE")])
+        assert len(client.ask([encode_command(b"GET", b"s")])[0]) == size_bytes + 1
         client.ask([encode_command(b"DEL", b"s")])
         assert status_bytes(server, "VmHWM") < 128 * MB
         for _ in range(50):
