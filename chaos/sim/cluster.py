@@ -381,6 +381,7 @@ class Cluster:
         if not machine.data.ill:
             machine.data.wipe()
             machine.rotten = False
+            self.terms.loses_files(process.life)
         self.events.at(self.events.now_ms + JOIN_RETRY_MS, lambda: self.restart(machine, lose_disk=False))
 
     def restart(self, machine: Machine, *, lose_disk: bool) -> None:

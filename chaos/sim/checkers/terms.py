@@ -73,6 +73,11 @@ class Term:
         return state
 
 
+def _machine_of(life: str) -> str:
+    """`n1` for `n1/3`, the third process on that machine."""
+    return life.partition("/")[0]
+
+
 class Terms:
     """Gets the start of every term, and every executed write.
 
@@ -95,6 +100,7 @@ class Terms:
         self._present: dict[str, Term] = {}  # by shard: the term with the highest epoch
         self._of: dict[tuple[str, str], Term] = {}  # by shard and process run: its latest term
         self._by_history: dict[str, list[Term]] = {}
+        self._intact: dict[str, set[str]] = {}  # by shard: the machines with its last acknowledged write
 
     def begins(
         self,
@@ -183,7 +189,15 @@ class Terms:
         copies = term.copies
         for holder in holders:
             copies[holder] = write.offset
+        self._intact[shard] = set(map(_machine_of, holders))
         self._check_copies(write, life, holders)
+
+    def loses_files(self, life: str) -> None:
+        """This process's files are damaged. That excuses a shard only if it has hit every copy."""
+        for shard, machines in self._intact.items():
+            machines.discard(_machine_of(life))
+            if not machines:
+                self.excused.add(shard)
 
     def _check_copies(self, write: Written, life: str, holders: tuple[str, ...]) -> None:
         if self._durability != "async" and len(holders) < COPIES_MIN:

@@ -238,3 +238,18 @@ def test_a_successor_with_a_longer_but_older_history_loses_writes() -> None:
 def test_a_shard_that_never_acknowledges_a_write_has_a_gap() -> None:
     options = replace(options_of("short-reset", 1), clients=0, faults=(), safety_ms=1500)
     assert run(options, 1).violation.startswith("write-gap")
+
+
+def test_damaged_files_excuse_a_shard_only_when_no_copy_is_left() -> None:
+    terms = Terms("fsync")
+    term = Term("s", 1, "n0/1", "h", {})
+    terms.begins(term, continued="", offset=0, witness="", alive=frozenset(), counted_on=frozenset())
+    terms.acknowledges("s", Written(1, b"k", b"1"), "n0/1", ("n0/1", "n1/1"))
+
+    terms.loses_files("n1/2")
+    terms.acknowledges("s", Written(2, b"k", b"2"), "n0/1", ("n0/1", "n1/3"))
+    terms.loses_files("n0/2")
+    assert terms.excused == set()
+
+    terms.loses_files("n1/4")
+    assert terms.excused == {"s"}
