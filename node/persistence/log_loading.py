@@ -290,6 +290,9 @@ class LogLoader:
             adopt_state(self._engine, decoder, path)
             stream_position = StreamPosition.from_facts(decoder.aux)
             begin = decoder.offset
+        elif base.name.endswith(".base.rdb") and not await self._head(path, 1):
+            # Even a snapshot without keys has a header. The increments alone would pass for a complete copy.
+            raise LoadError(f"cannot load {path}: it is empty, so the keys of the last rewrite are missing")
         if stream_position is not None:
             effects.reset(stream_position.offset)
         if begin < (await self._blocking(self._files.size, path) or 0):

@@ -68,6 +68,17 @@ async def test_a_manifest_without_files_stops_the_start(nursery, tmp_path, text)
         await restarted(nursery, tmp_path, node, "appendonly=yes")
 
 
+@pytest.mark.parametrize("kept_bytes", [0, 3, 5, 9, 60, -1])
+async def test_a_truncated_base_stops_the_start(nursery, tmp_path, kept_bytes):
+    node, _ = await with_log(nursery, tmp_path)
+    manifest = node.persistence.log.manifest_path
+    base = manifest.with_name(LogManifest.parse(manifest.read_text()).base.name)
+    base.write_bytes(base.read_bytes()[:kept_bytes])
+
+    with pytest.RaisesGroup(pytest.RaisesExc(LoadError, match=base.name)):
+        await restarted(nursery, tmp_path, node, "appendonly=yes")
+
+
 @pytest.mark.parametrize("kept_lines", [None, 1])
 async def test_files_that_the_manifest_has_lost_are_not_overwritten(nursery, tmp_path, caplog, kept_lines):
     node, _ = await with_log(nursery, tmp_path)
