@@ -71,7 +71,7 @@ class PrimaryDuties:
                 self._node,
                 replace(shard, successor=self.successor),
                 self._handed_over,
-                partial(self._stop_handing_over, self.successor),
+                self._stop_handing_over,
             )
             if not self._node.background_jobs.start_own(failover.run):
                 return
@@ -168,17 +168,14 @@ class PrimaryDuties:
         self._node.serving.handing_over = False
         self._role.react(self._election.won(decided, self._service.now_ms()))
 
-    def _stop_handing_over(self, successor: str, pause_ms: int) -> None:
+    def _stop_handing_over(self, pause_ms: int = 0) -> None:
         """Ends a handover, successful or not, and takes the role that the register gives us.
 
         Args:
-            successor: of that handover. Another one that was chosen meanwhile is next.
             pause_ms: the time until the next attempt.
         """
         self._node.serving.handing_over = self._hands_over = False
-        if self._chosen[0] == successor:
-            self._chosen = ("", 0)
-        self._joins_until_ms = 0
+        self._chosen, self._joins_until_ms = ("", 0), 0
         self._service.lease_wanted = True
         self._tending_until_ms = self._service.now_ms() + TEND_PAUSE_MS
         self._next_handover_ms = self._service.now_ms() + pause_ms

@@ -22,6 +22,7 @@ from node.slots.slot_register import (
 P, Q = "p" * 40, "q" * 40
 MAP: Plain = ((0, 9, "a"), (20, 29, "b"))
 SHARD = ShardView("a", P, (P, Q), 3)
+SHARD_FOR_R = ShardView("a", P, (P, Q), 3, "r" * 40)
 
 
 @pytest.mark.parametrize(
@@ -61,6 +62,7 @@ def test_conflicting_slot_map_changes_are_refused(change: Change, reason: str) -
         (in_sync_set(P, SHARD, (P,)), SHARD, ShardView("a", P, (P,), 3)),
         (nomination(Q, SHARD), SHARD, ShardView("a", P, (P, Q), 3, Q)),
         (nomination("", SHARD), ShardView("a", P, (P, Q), 3, Q), SHARD),
+        (withdrawal(SHARD_FOR_R), ShardView("a", P, (P, Q), 3, Q), ShardView("a", P, (P, Q), 3, Q)),
         (withdrawal(ShardView("a", P, (P, Q), 3, Q)), ShardView("a", P, (P, Q), 3, Q), SHARD),
         (new_epoch(P, SHARD), SHARD, ShardView("a", P, (P, Q), 4, intact_since=3)),
         (new_epoch(P, SHARD, floor=9), SHARD, ShardView("a", P, (P, Q), 10, intact_since=3)),
