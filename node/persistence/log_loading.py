@@ -290,9 +290,12 @@ class LogLoader:
             adopt_state(self._engine, decoder, path)
             stream_position = StreamPosition.from_facts(decoder.aux)
             begin = decoder.offset
-        elif base.name.endswith(".base.rdb") and not await self._head(path, 1):
+        elif base.name.endswith(".base.rdb") and await self._head(path, 1) not in (b"*", b"#"):
             # Even a snapshot without keys has a header. The increments alone would pass for a complete copy.
-            raise LoadError(f"cannot load {path}: it is empty, so the keys of the last rewrite are missing")
+            raise LoadError(
+                f"cannot load {path}: it is empty or has lost its beginning. If no other copy has its keys,"
+                " remove its line from the manifest to load the later writes alone"
+            )
         if stream_position is not None:
             effects.reset(stream_position.offset)
         if begin < (await self._blocking(self._files.size, path) or 0):

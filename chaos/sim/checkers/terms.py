@@ -193,7 +193,7 @@ class Terms:
         self._check_copies(write, life, holders)
 
     def loses_files(self, life: str) -> None:
-        """This process's files are damaged. That excuses a shard only if it has hit every copy."""
+        """This process's files are damaged. A shard is excused once all holders of its last write are."""
         for shard, machines in self._intact.items():
             machines.discard(_machine_of(life))
             if not machines:

@@ -49,6 +49,11 @@ async def with_log(nursery, tmp_path):
     return node, address
 
 
+def base_of(node):
+    manifest = node.persistence.log.manifest_path
+    return manifest.with_name(LogManifest.parse(manifest.read_text()).base.name)
+
+
 def fail_bases(monkeypatch, node):
     create = node.files.create
 
@@ -71,12 +76,33 @@ async def test_a_manifest_without_files_stops_the_start(nursery, tmp_path, text)
 @pytest.mark.parametrize("kept_bytes", [0, 3, 5, 9, 60, -1])
 async def test_a_truncated_base_stops_the_start(nursery, tmp_path, kept_bytes):
     node, _ = await with_log(nursery, tmp_path)
-    manifest = node.persistence.log.manifest_path
-    base = manifest.with_name(LogManifest.parse(manifest.read_text()).base.name)
+    base = base_of(node)
     base.write_bytes(base.read_bytes()[:kept_bytes])
 
     with pytest.RaisesGroup(pytest.RaisesExc(LoadError, match=base.name)):
         await restarted(nursery, tmp_path, node, "appendonly=yes")
+
+
+async def test_a_base_of_zeros_stops_the_start_even_without_later_writes(nursery, tmp_path):
+    node, address = await start_node(nursery, tmp_path, "appendonly=yes")
+    await pipeline(address, "SET in-base precious", "BGREWRITEAOF")
+    await until(lambda: info(node, "aof_rewrites") and not node.persistence.log.rewriting)
+    base = base_of(node)
+    base.write_bytes(bytes(base.stat().st_size))
+
+    with pytest.RaisesGroup(pytest.RaisesExc(LoadError, match="remove its line from the manifest")):
+        await restarted(nursery, tmp_path, node, "appendonly=yes")
+
+
+async def test_without_the_line_of_a_lost_base_the_later_writes_load(nursery, tmp_path):
+    node, _ = await with_log(nursery, tmp_path)
+    base_of(node).write_bytes(b"")
+    manifest = node.persistence.log.manifest_path
+    manifest.write_text(manifest.read_text().partition("\n")[2])
+
+    again, _ = await restarted(nursery, tmp_path, node, "appendonly=yes")
+
+    assert [again.engine.keyspace.get(0, key) for key in (b"in-base", b"in-increment")] == [None, b"precious"]
 
 
 @pytest.mark.parametrize("kept_lines", [None, 1])
