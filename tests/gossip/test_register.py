@@ -548,7 +548,7 @@ def test_a_member_that_is_refused_for_what_nobody_knew_of_makes_it_known() -> No
     world.check()
 
 
-@pytest.mark.parametrize("seed", seeds(20))
+@pytest.mark.parametrize("seed", range(20))
 def test_two_candidates_with_slow_disks_do_not_undo_each_others_promises(seed: int) -> None:
     """Two of three voters are left, both want to lead, and each vote takes up to 400 ms."""
     world = World(seed, 3)
@@ -563,7 +563,7 @@ def test_two_candidates_with_slow_disks_do_not_undo_each_others_promises(seed: i
     world.check()
 
 
-@pytest.mark.parametrize("seed", seeds(20))
+@pytest.mark.parametrize("seed", range(20))
 def test_two_candidates_that_begin_at_once_do_not_wait_for_each_other(seed: int) -> None:
     world = World(seed, 3)
     world.stop(world.ids[2])

@@ -29,7 +29,7 @@ def _is_refused_otherwise(step: Step) -> bool:
     """Redis 7.0 has one database in cluster mode, and no patterns in SORT.
 
     It also routes a few odd commands by other keys: one with counted keys where a slot has no owner, one with
-    two destinations, and a WATCH that it refuses within MULTI.
+    two destinations, a WATCH that it refuses within MULTI, and a read with more ids than streams.
     """
     if isinstance(step, int) or not step:
         return False
@@ -38,6 +38,9 @@ def _is_refused_otherwise(step: Step) -> bool:
         return True
     if {b"STORE", b"STOREDIST"} <= options:
         return True
+    if name in ("xread", "xreadgroup") and b"STREAMS" in options:
+        streams_at = [word.upper() for word in step].index(b"STREAMS")
+        return len(step[streams_at + 1 :]) % 2 == 1
     if name in ("sort", "sort_ro"):
         return not options.isdisjoint((b"BY", b"GET"))
     counts_keys = name in ("sintercard", "zintercard", "lmpop", "zmpop") or name.startswith(ALGEBRA)

@@ -670,6 +670,8 @@ def same(words: Words, ours: bytes, theirs: bytes) -> bool:
         and ours.partition(b"'")[0] == theirs.partition(b"'")[0]
     ):
         return True
+    if ours.startswith(b"-ERR The + ID is meaningless") and b"+" in words:  # the text of Redis 8 and Valkey
+        return theirs.startswith(b"-ERR Invalid stream ID")
     loose = LOOSE.get(words[0].lower()) if words else None
     return loose is not None and loose(ours, theirs)
 
