@@ -97,7 +97,8 @@ def random_line(rng: random.Random, ids: list[str], *, idempotent: bool) -> str:
     if rng.randrange(12) == 0:
         words = rng.choice(newer).split()
         at = rng.randrange(1, len(words) + 1)
-        words[at : at + rng.randrange(3)] = rng.choices(ODD_WORDS, k=rng.randrange(3))
+        odd = [word for word in ODD_WORDS if idempotent or not word.startswith("IDMP")]
+        words[at : at + rng.randrange(3)] = rng.choices(odd, k=rng.randrange(3))
         return " ".join(words)
     others = [
         *[f"XADD s {message} * {pick('a 1 b 2', 'b 2 a 1', f'a {iid}')}"] * 8,
