@@ -13,7 +13,17 @@ from client.ports import use_port_share
 
 pytest_plugins = [
     f"tests.plugins.{name}"
-    for name in ("alone", "failures", "file_times", "gate", "seed", "skips", "time_limit", "workers")
+    for name in (
+        "alone",
+        "failures",
+        "file_times",
+        "gate",
+        "seed",
+        "skips",
+        "time_limit",
+        "tracebacks",
+        "workers",
+    )
 ]
 
 # A failed assert in a shared helper shows its values, as one in a test does.
