@@ -69,7 +69,7 @@ machines: ## run the recipes of docs/operate word for word, in namespaces; INIT=
 	$(PREPARE) test wheel
 	@$(BIN)/python -m pytest -s -m machines -o faulthandler_timeout=3600 $(or $(ARGS),tests/machines)
 
-frameworks: ## run Celery, BullMQ, Jedis and others against Grapevine; installs them below .frameworks
+frameworks: ## run Celery, BullMQ, Jedis and others against Grapevine, some also in cuts (ARGS=hiccups); installs them below .frameworks
 	$(PREPARE) test
 	@$(BIN)/python -m tests.frameworks $(ARGS)
 

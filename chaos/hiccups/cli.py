@@ -1,7 +1,7 @@
 """Runs Grapevine and a Valkey Cluster on three hosts in private namespaces, takes both through the same
 pauses, cuts and packet loss, and prints what their clients saw.
 
-Exit status: 1 if Grapevine failed requests or lost data where the peer did not, 2 if the comparison could not
+Exit status: 1 if Grapevine did worse than the peer or served again too late, 2 if the comparison could not
 start, 3 if it ended early.
 """
 
@@ -14,32 +14,60 @@ import tempfile
 import time
 from collections.abc import Sequence
 from dataclasses import asdict
+from functools import partial
 from pathlib import Path
 
+from chaos.hiccups.clients import CLIENTS, Client
 from chaos.hiccups.run import Plan, Result
-from chaos.hiccups.troubles import TROUBLES
+from chaos.hiccups.troubles import GROUPS, TROUBLES
 from chaos.lifecycle import machine
 from chaos.lifecycle.cli import program_argument
 from deploy.local.spawn import grapevine_argv
 
 
+def _names(known: Sequence[str], text: str) -> list[str]:
+    names = [each.strip() for each in text.split(",")]
+    for name in names:
+        if name not in known:
+            raise argparse.ArgumentTypeError(f"{name!r} is none of {', '.join(known)}")
+    return names
+
+
 def _kinds(text: str) -> list[str]:
-    kinds = [each.strip() for each in text.split(",")]
-    for kind in kinds:
-        if kind not in TROUBLES:
-            raise argparse.ArgumentTypeError(f"{kind!r} is none of {', '.join(TROUBLES)}")
-    return kinds
+    return [kind for name in _names([*GROUPS, *TROUBLES], text) for kind in GROUPS.get(name, [name])]
 
 
-def build_parser() -> argparse.ArgumentParser:
+def _epilog(clients: Sequence[Client]) -> str:
+    lines = []
+    for group, troubles in GROUPS.items():
+        lines += [f"kinds in the group {group}:"]
+        lines += [f"  {kind:18}{each.title}" for kind, each in troubles.items()]
+    return "\n".join([*lines, "clients:", *(f"  {each.name:18}{each.title}" for each in clients)])
+
+
+def build_parser(clients: Sequence[Client] = CLIENTS) -> argparse.ArgumentParser:
+    names = [client.name for client in clients]
     parser = argparse.ArgumentParser(
         prog="grapevine chaos hiccups",
         description=__doc__,
-        epilog="kinds:\n" + "\n".join(f"  {kind:16}{each.title}" for kind, each in TROUBLES.items()),
+        epilog=_epilog(clients),
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     add = parser.add_argument
-    add("--kinds", type=_kinds, default=list(TROUBLES), metavar="A,B,...", help="run these (default: all)")
+    add(
+        "--kinds",
+        type=_kinds,
+        default=list(TROUBLES),
+        metavar="A,B,...",
+        help="run these kinds or groups (default: all)",
+    )
+    add(
+        "--clients",
+        type=partial(_names, names),
+        default=names,
+        metavar="A,B,...",
+        help="run these clients (default: all)",
+    )
     add("--program", type=program_argument, help="test this grapevine (default: the running one)")
     add(
         "--peer",
@@ -75,7 +103,12 @@ def _run(plan: Plan, directory: Path) -> int:
 def main(argv: Sequence[str]) -> int:
     """Runs the command with the words after `hiccups`; returns the exit status."""
     options = build_parser().parse_args(argv)
-    plan = Plan(options.kinds, options.program or grapevine_argv([]), options.peer[0], options.set)
+    return compare(options, [client for client in CLIENTS if client.name in options.clients])
+
+
+def compare(options: argparse.Namespace, clients: list[Client]) -> int:
+    """Runs one or more clients with the options of `build_parser`; returns the exit status."""
+    plan = Plan(options.kinds, options.program or grapevine_argv([]), options.peer[0], options.set, clients)
     directory, keeps_logs = Path(tempfile.mkdtemp(prefix="grapevine-hiccups-")), False
     try:
         machine.check_available()

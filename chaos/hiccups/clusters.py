@@ -4,7 +4,9 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from itertools import product
 from pathlib import Path
+from random import Random
 from typing import Final
+from uuid import uuid4
 
 import trio
 
@@ -12,6 +14,7 @@ from chaos.hosts import host, inside
 from chaos.launching import COMMAND_S, READY_S, ServerFailed, ServerProcess, run_command
 from chaos.peers import PeerOptions, form_peers, peer_command
 from chaos.scenarios.watch import POLL_INTERVAL_S, Timeouts, Way, wait_whole
+from chaos.workloads.writers import SlotGroup, tags_for
 from client.call import call, call_ok, promote
 from client.connection import NoAnswer
 from client.inspection.cluster_view import ClusterView
@@ -111,6 +114,15 @@ class Cluster:
             for node in self.nodes:
                 await call_ok(node, "CONFIG", "SET", name, value)
         return before
+
+
+def new_prefixes(view: ClusterView) -> list[bytes]:
+    """For each primary, a prefix of keys that lie there and were never used."""
+    groups = [
+        SlotGroup(at, line.address, frozenset(range(line.slots[0][0], line.slots[0][1] + 1)))
+        for at, line in enumerate(view.primaries())
+    ]
+    return [b"{%b}%b:" % (tag, uuid4().hex.encode()) for (tag,) in tags_for(groups, Random(), wanted=1)]
 
 
 async def _answers(address: Address) -> bool:

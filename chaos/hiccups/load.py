@@ -8,14 +8,14 @@ from typing import Final
 import trio
 
 from chaos.checkers.gaps import longest_gap
+from chaos.hiccups.ledger import Course, Failure
+from chaos.hiccups.producers import failure_of, read_lists
 from chaos.hiccups.table import Harm
 from chaos.scenarios.watch import NotWhole, Timeouts, Way, read_back
 from chaos.workloads.history import History
 from chaos.workloads.writer_core import WriterCore
 from chaos.workloads.writers import keep_writing
 from client.connection import TIMEOUT_MS, ClusterClient, WriteOutcome, WriteResult
-from client.inspection.cluster_view import timed_out
-from client.resp import ErrorReply
 
 EVERY_MS: Final = 50
 BLOCK_S: Final = "0.5"
@@ -36,9 +36,10 @@ class Application:
 
     def __init__(self, way: Way, prefixes: Sequence[bytes], timeout_ms: int) -> None:
         self._way, self._prefixes, self._timeout_ms = way, prefixes, timeout_ms
+        self.served: list[list[float]] = [[] for _ in prefixes]
         self._writes = History()
         self._pushed: set[bytes] = set()
-        self._delivered: set[bytes] = set()
+        self._delivered: Counter[bytes] = Counter()
         self._failures: list[WriteResult] = []
         self._began_ms = self._ended_ms = _clock_ms()
         self._is_stopped = False
@@ -57,7 +58,7 @@ class Application:
         self._is_stopped = True
         self._ended_ms = _clock_ms()
 
-    async def harm(self) -> Harm:
+    async def harm(self, course: Course) -> Harm:
         """What the trouble has cost. Raises NotWhole if the data cannot be read back."""
         writes = list(self._writes.since(0))
         losses, _, unread = await read_back(self._way, writes, Timeouts(), TIMEOUT_MS)
@@ -65,18 +66,28 @@ class Application:
             raise NotWhole("the writes cannot be read back", [unread])
         lost_at_ms = [loss.write.ended_ms for loss in losses]
         ended_ms = max(self._ended_ms, *(write.ended_ms for write in writes))
-        errors = sum(isinstance(each.reply, ErrorReply) for each in self._failures)
-        timeouts = sum(each.reply is None and timed_out(each.detail) for each in self._failures)
+        failures = Counter(map(failure_of, self._failures))
         gaps = [longest_gap(writes, shard, self._began_ms, ended_ms) for shard in range(len(self._prefixes))]
+
+        copies = self._delivered.copy()
+        for jobs in await read_lists(self._way, [_queue(prefix) for prefix in self._prefixes]):
+            copies.update(jobs)
+        healthy = tuple(self._prefixes[shard] for shard in course.healthy)
         return Harm(
             acknowledged=sum(write.outcome is WriteOutcome.ACKNOWLEDGED for write in writes),
-            errors=errors,
-            closed=len(self._failures) - errors - timeouts,
-            timeouts=timeouts,
+            errors=failures[Failure.ERROR],
+            closed=failures[Failure.CLOSED],
+            timeouts=failures[Failure.TIMEOUT],
             lost_writes=len(losses),
             lost_span_s=(max(lost_at_ms) - min(lost_at_ms)) / 1000 if losses else 0,
-            lost_jobs=len(self._pushed - self._delivered - await self._queued()),
+            lost_jobs=len(self._pushed - copies.keys()),
+            lost_on_healthy=sum(loss.write.group in course.healthy for loss in losses),
+            lost_without_failover=sum(loss.write.group not in course.replaced_s for loss in losses),
+            doubled=copies.total() - len(copies),
+            doubled_on_healthy=sum(count - 1 for job, count in copies.items() if job.startswith(healthy)),
             wait_s=max(gap.length_ms for gap in gaps) / 1000,
+            after_heal_s=course.after_heal_s(self.served),
+            new_primary_s=course.new_primary_s(self.served),
             reasons=dict(Counter(each.detail for each in self._failures).most_common(3)),
         )
 
@@ -110,24 +121,15 @@ class Application:
         result = await self._send(client, "LPUSH", _queue(prefix), job)
         if result.outcome is WriteOutcome.ACKNOWLEDGED:
             self._pushed.add(job)
+            self.served[self._prefixes.index(prefix)].append(trio.current_time())
         return result
 
     async def _pop(self, client: ClusterClient, prefix: bytes, _number: int) -> WriteResult:
         result = await self._send(client, "BRPOP", _queue(prefix), BLOCK_S)
         match result.reply:
             case [_, bytes(job)]:
-                self._delivered.add(job)
+                self._delivered[job] += 1
         return result
-
-    async def _queued(self) -> set[bytes]:
-        jobs: set[bytes] = set()
-        async with self._way.connect(TIMEOUT_MS) as client:
-            for queue in map(_queue, self._prefixes):
-                result = await client.write("LRANGE", queue, 0, -1, key=queue)
-                if not isinstance(result.reply, list):
-                    raise NotWhole("a queue cannot be read back", [result.detail])
-                jobs.update(job for job in result.reply if isinstance(job, bytes))
-        return jobs
 
 
 def _entry(prefix: bytes, number: int) -> tuple[bytes, bytes]:

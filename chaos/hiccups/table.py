@@ -1,12 +1,13 @@
-"""The figures of one trouble, the verdict on them, and their rows in Markdown. No I/O."""
+"""The figures of one trouble, and their rows in Markdown. No I/O."""
 
+import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
 COLUMNS: Final = (
     *("trouble".ljust(38), "client ", "writes", "errors", "closed", "timeouts", "lost writes ", "lost jobs"),
-    *("longest wait", "failovers    ", "full syncs"),
+    *("longest wait", "failovers    ", "full syncs", "doubled", "on healthy", "after heal", "new primary"),
 )
 
 
@@ -15,11 +16,14 @@ class Harm:
     """What one kind of client saw.
 
     Attributes:
-        acknowledged: writes to the cache.
+        acknowledged: writes to the cache, or the pushes of a producer.
         errors, closed, timeouts: requests that got an error reply, a closed or refused connection, no reply.
         lost_span_s: from the acknowledgement of the first lost write to that of the last.
         lost_jobs: acknowledged, and neither delivered nor in their queue.
+        lost_on_healthy, lost_without_failover: the lost writes on such shards.
+        doubled: the extra copies of jobs.
         wait_s: the longest time in which some shard acknowledged no write.
+        after_heal_s, new_primary_s: see Course. A client that reads no reply has none of the three times.
         reasons: the most frequent failures, with their counts.
     """
 
@@ -30,7 +34,13 @@ class Harm:
     lost_writes: int = 0
     lost_span_s: float = 0
     lost_jobs: int = 0
-    wait_s: float = 0
+    lost_on_healthy: int = 0
+    lost_without_failover: int = 0
+    doubled: int = 0
+    doubled_on_healthy: int = 0
+    wait_s: float | None = None
+    after_heal_s: float | None = None
+    new_primary_s: float | None = None
     reasons: Mapping[str, int] = field(default_factory=dict)
 
     @property
@@ -40,10 +50,6 @@ class Harm:
     @property
     def lost(self) -> int:
         return self.lost_writes + self.lost_jobs
-
-    def is_worse_than(self, peer: "Harm") -> bool:
-        """Whether it has failed requests where the peer has none, or losses where the peer has none."""
-        return bool((self.failed and not peer.failed) or (self.lost and not peer.lost))
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,10 +69,21 @@ class Row:
             harm.timeouts,
             f"{harm.lost_writes} ({harm.lost_span_s:.1f} s)" if harm.lost_writes else 0,
             harm.lost_jobs,
-            f"{harm.wait_s:.1f} s",
+            seconds(harm.wait_s),
             f"{len(failovers_s)}, at {min(failovers_s):.1f} s" if failovers_s else 0,
             self.full_syncs,
+            harm.doubled,
+            harm.doubled_on_healthy,
+            seconds(harm.after_heal_s),
+            seconds(harm.new_primary_s),
         ]
+
+
+def seconds(time_s: float | None) -> str:
+    """A time as the table shows it."""
+    if time_s is None:
+        return "-"
+    return "never" if time_s == math.inf else f"{time_s:.1f} s"
 
 
 def heading() -> str:

@@ -1,8 +1,13 @@
-"""The comparison with Valkey: its verdict, and one light run."""
+"""The comparison with Valkey: its figures, its verdict, and two runs."""
+
+import math
 
 import pytest
 
-from chaos.hiccups.table import Harm
+from chaos.hiccups.cli import build_parser
+from chaos.hiccups.ledger import Course, Failure, Job, Ledger
+from chaos.hiccups.table import Harm, Row
+from chaos.hiccups.verdict import Habit, Severity, faults
 from chaos.lifecycle import machine
 from tests.cluster.local import grapevine
 from tests.support.peers import needs
@@ -21,7 +26,77 @@ from tests.support.peers import needs
     ],
 )
 def test_failures_and_losses_are_compared_separately(ours: Harm, peer: Harm, is_worse: bool) -> None:
-    assert ours.is_worse_than(peer) == is_worse
+    assert bool(faults(Row(ours, [], 0), Row(peer, [], 0), Habit.ONCE, Severity.HICCUP)) == is_worse
+
+
+@pytest.mark.parametrize(
+    ("habit", "severity", "ours", "peer", "is_worse"),
+    [
+        (Habit.ONCE, Severity.LONG, Harm(errors=3, after_heal_s=1), Harm(), False),
+        (Habit.ONCE, Severity.LONG, Harm(after_heal_s=3), Harm(after_heal_s=4), True),
+        (Habit.RETRIES, Severity.LONG, Harm(after_heal_s=3), Harm(after_heal_s=4), False),
+        (Habit.RETRIES, Severity.LONG, Harm(doubled=6), Harm(), True),
+        (Habit.RETRIES, Severity.LONG, Harm(doubled=3), Harm(doubled=3), False),
+        (Habit.SHARES, Severity.OUTAGE, Harm(doubled=1, doubled_on_healthy=1), Harm(doubled=3), True),
+        (Habit.SHARES, Severity.OUTAGE, Harm(new_primary_s=9), Harm(new_primary_s=19), True),
+        (Habit.SHARES, Severity.OUTAGE, Harm(new_primary_s=7), Harm(), False),
+        (Habit.LEAVES, Severity.STALL, Harm(lost_without_failover=1), Harm(), True),
+        (Habit.LEAVES, Severity.LONG, Harm(lost_without_failover=1), Harm(), False),
+        (Habit.LEAVES, Severity.LONG, Harm(lost_on_healthy=1), Harm(), True),
+        (Habit.NOREPLY, Severity.LONG, Harm(lost_without_failover=1), Harm(), True),
+        (Habit.NOREPLY, Severity.OUTAGE, Harm(lost_writes=1), Harm(), False),
+    ],
+)
+def test_the_verdict_depends_on_the_habit_and_the_trouble(habit, severity, ours, peer, is_worse) -> None:
+    assert bool(faults(Row(ours, [], 0), Row(peer, [], 0), habit, severity)) == is_worse
+
+
+@pytest.mark.parametrize(("failovers_s", "span_s", "count"), [([4], 0.9, 0), ([4], 3, 1), ([], 0.9, 2)])
+def test_only_a_failover_may_cost_a_full_sync_and_a_second_of_writes(failovers_s, span_s, count) -> None:
+    ours = Row(Harm(lost_writes=9, lost_span_s=span_s), failovers_s, full_syncs=1)
+    assert len(faults(ours, Row(Harm(), [], 0), Habit.ONCE, Severity.LONG)) == count
+
+
+def test_the_ledger_compares_its_jobs_with_the_lists() -> None:
+    ledger = Ledger(2)
+    for job, at_s in {Job(0, 0): 1, Job(0, 1): 6, Job(0, 2): 9, Job(1, 0): 7, Job(1, 1): 10}.items():
+        ledger.begin(job)
+        ledger.succeed(job, at_s)
+    ledger.begin(Job(1, 2))
+    ledger.fail(Job(1, 2), Failure.ERROR, "ERR")
+    ledger.begin(Job(1, 3))
+
+    stored = [*[Job(0, 1)] * 3, Job(0, 2), Job(1, 0), Job(1, 1), *[Job(1, 2)] * 2]
+    harm = ledger.harm(stored, Course(began_s=2, healed_s=8, healthy={1}, replaced_s={0: 5}), stopped_s=11)
+
+    assert (harm.acknowledged, harm.errors, harm.timeouts) == (5, 1, 1)
+    assert (harm.doubled, harm.doubled_on_healthy) == (3, 1)
+    assert (harm.lost_writes, harm.lost_on_healthy, harm.lost_without_failover) == (1, 0, 0)
+    assert (harm.wait_s, harm.after_heal_s, harm.new_primary_s) == (5, 2, 4)
+
+
+def test_a_client_that_waits_for_the_old_primary_has_never_found_the_new_one() -> None:
+    course = Course(began_s=2, healed_s=8, healthy=set(), replaced_s={0: 5}, is_outage=True)
+    assert course.new_primary_s([[1, 9]]) == math.inf
+
+
+def test_a_group_stands_for_its_kinds() -> None:
+    options = build_parser().parse_args(["--kinds", "cut,outages"])
+    assert options.kinds == ["cut", "kill", "silence", "silence-quorum", "long-cut"]
+
+
+def compare(*options):
+    """The run, and the rows of all its tables."""
+    try:
+        machine.check_available()
+    except machine.Unavailable as error:
+        pytest.skip(str(error))
+    run = grapevine("chaos", "hiccups", *options, timeout_s=300)
+    assert run.returncode in (0, 1), run.stdout + run.stderr
+
+    lines = (line for line in run.stdout.splitlines() if line.startswith("|") and "---" not in line)
+    names, *rows = ([cell.strip() for cell in line.split("|")] for line in lines)
+    return run, [dict(zip(names, row, strict=True)) for row in rows if row != names]
 
 
 @pytest.mark.slow
@@ -29,18 +104,22 @@ def test_failures_and_losses_are_compared_separately(ours: Harm, peer: Harm, is_
 @pytest.mark.failure_detection
 @needs("valkey-9")
 def test_a_short_pause_costs_only_time() -> None:
-    try:
-        machine.check_available()
-    except machine.Unavailable as error:
-        pytest.skip(str(error))
-    run = grapevine("chaos", "hiccups", "--kinds", "pause-primary", timeout_s=300)
+    run, figures = compare("--kinds", "pause-primary")
+
     assert run.returncode == 0, run.stdout + run.stderr
-    names, _, *rows = (
-        [cell.strip() for cell in line.split("|")] for line in run.stdout.splitlines() if line.startswith("|")
-    )
-    figures = [dict(zip(names, row, strict=True)) for row in rows]
-    assert [each["client"] for each in figures] == ["proxy", "cluster", "peer"]
+    assert [each["client"] for each in figures] == ["proxy", "cluster", "peer"] * len(Habit)
     for each in figures:
         assert int(each["writes"]) > 0
+        assert (each["failovers"], each["full syncs"], each["doubled"]) == ("0", "0", "0"), run.stdout
+    for each in figures[:9]:  # the clients that read replies
         assert float(each["longest wait"].removesuffix(" s")) >= 1, "the pause had no effect"
-        assert (each["failovers"], each["full syncs"]) == ("0", "0"), run.stdout
+
+
+@pytest.mark.slow
+@pytest.mark.extended
+@pytest.mark.failure_detection
+@needs("valkey-9")
+def test_a_pause_beyond_the_timeout_doubles_a_write_on_each_shard_of_the_peer() -> None:
+    run, (*_, peer) = compare("--kinds", "pause-all-7", "--clients", "retries")
+
+    assert (peer["doubled"], peer["on healthy"]) == ("3", "0"), run.stdout

@@ -1,6 +1,9 @@
 """Frameworks and clients of other languages, each doing one real job (`make frameworks`).
 
     python -m tests.frameworks [--on MODE]... [NAME]...
+    python -m tests.frameworks hiccups [--kinds A,B,...] [--program GRAPEVINE]
+
+The second form takes three libraries through pauses and cuts. A run without arguments does both.
 
 What they need is installed below .frameworks, so the first run takes minutes. A job is a program of its own:
 it finds the server by REDIS_PORT and REDIS_MODE, and ends with 0 when all that it checked was so. With
@@ -15,104 +18,27 @@ off. Gitea needs micromamba, and the Java clients JDK 17.
 from __future__ import annotations
 
 import argparse
-import hashlib
 import os
-import shutil
 import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Sequence
 from contextlib import nullcontext
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from chaos.lifecycle.machine import private
+from tests.frameworks import hiccups
 from tests.frameworks.applications.__main__ import APPLICATIONS
+from tests.frameworks.languages import INSTALLED, LANGUAGES, prepare
 from tests.frameworks.servers import MODES, empty, serving
 
-HERE: Final = Path(__file__).resolve().parent
-INSTALLED: Final = HERE.parent.parent / ".frameworks"
-INSTALL_LIMIT_S: Final = 1800
 # Search needs a spread database.
 SEARCHING: Final = ("python_search", "python_llama_index", "python_mem0", "node_search")
 JOB_LIMIT_S: Final = 180
 APPLICATION_LIMIT_S: Final = 600
-
-
-@dataclass(frozen=True)
-class Language:
-    """How the programs of one folder get what they need, and how they are run.
-
-    Args:
-        needs: the program without which nothing of it can run.
-        install: run in a copy of the folder when any file of it has changed.
-        run: what stands before a job's name; `{}` is the copy.
-    """
-
-    needs: str
-    install: tuple[tuple[str, ...], ...]
-    run: tuple[str, ...]
-
-
-PYTHON: Final = Language(
-    sys.executable,
-    (
-        (sys.executable, "-m", "venv", "venv"),
-        ("venv/bin/pip", "install", "--quiet", "-r", "requirements.txt"),
-    ),
-    ("{}/venv/bin/python",),
-)
-NODE: Final = Language(
-    "npm", (("npm", "install", "--silent", "--no-audit", "--no-fund", "--no-package-lock"),), ("node",)
-)
-GO: Final = Language("go", (("go", "mod", "tidy"), ("go", "build", "-o", "job")), ())
-LANGUAGES: Final = {
-    "python": PYTHON,
-    "python_old": PYTHON,
-    "python_search": PYTHON,
-    "python_llama_index": PYTHON,
-    "python_mem0": PYTHON,
-    "node": NODE,
-    "node_search": NODE,
-    "java": Language(
-        "mvn",
-        (("mvn", "-q", "-B", "clean", "package", "dependency:copy-dependencies", "-DincludeScope=runtime"),),
-        ("java", "-cp", "target/classes:target/dependency/*"),
-    ),
-    "go": GO,
-    "go_rueidis": GO,
-    "rust": Language("cargo", (("cargo", "build", "--quiet"),), ()),
-    "ruby": Language("ruby", (("ruby", "-e", "gem 'sidekiq'"),), ("ruby",)),
-    "php": Language("php", (("php", "-r", "exit(extension_loaded('memcached') ? 0 : 1);"),), ("php",)),
-    "php_redis": Language("php", (("php", "-r", "exit(extension_loaded('redis') ? 0 : 1);"),), ("php",)),
-    "ruby_rails": Language("ruby", (("ruby", "-e", "gem 'activesupport'; gem 'redis'"),), ("ruby",)),
-    "app_mediawiki": Language(
-        "php",
-        (("test", "-d", "/usr/share/mediawiki"), ("php", "--ri", "redis"), ("php", "--ri", "pdo_sqlite")),
-        (),
-    ),
-    "app_rspamd": Language("rspamd", (), ()),
-    "app_gitea": Language(
-        "micromamba",
-        (
-            (
-                "micromamba",
-                "create",
-                "-qyp",
-                "./env",
-                "--override-channels",
-                "-c",
-                "conda-forge",
-                "gitea=1.25",
-            ),
-        ),
-        (),
-    ),
-    "app_synapse": replace(PYTHON, needs="pg_ctlcluster"),
-    "app_ray": PYTHON,
-}
 
 
 @dataclass(frozen=True)
@@ -195,31 +121,6 @@ JOBS: Final = {
 }
 
 
-def prepare(name: str) -> Path | None:
-    """A copy of the language's folder with everything installed; None: it cannot be had here."""
-    language = LANGUAGES[name]
-    if shutil.which(language.needs) is None:
-        print(f"{name}: no {language.needs} here", flush=True)
-        return None
-    place = INSTALLED / name
-    stamp = place / ".installed"
-    place.mkdir(parents=True, exist_ok=True)
-    shutil.copytree(HERE / name, place, dirs_exist_ok=True)
-    files = sorted(path for path in (HERE / name).rglob("*") if path.is_file() and path.suffix != ".pyc")
-    wanted = hashlib.sha256(b"".join(path.read_bytes() for path in files)).hexdigest()
-    if not stamp.exists() or stamp.read_text() != wanted:
-        print(f"{name}: installing into {place}", flush=True)
-        for words in language.install:
-            done = subprocess.run(
-                words, cwd=place, capture_output=True, text=True, timeout=INSTALL_LIMIT_S, check=False
-            )
-            if done.returncode:
-                print(f"{name}: {' '.join(words)} failed:\n{done.stdout}{done.stderr}", flush=True)
-                return None
-        stamp.write_text(wanted)
-    return place
-
-
 def run(job: Job, place: Path, mode: str, port: int) -> str:
     """How it went, in a word or two; what a job that failed had to say is shown."""
     words = [part.replace("{}", str(place)) for part in LANGUAGES[job.language].run]
@@ -263,7 +164,7 @@ def run(job: Job, place: Path, mode: str, port: int) -> str:
     return "TOO LONG" if status == -1 else "FAILED"
 
 
-def main(arguments: Sequence[str] | None = None) -> int:
+def run_jobs(arguments: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.frameworks", description=__doc__.splitlines()[0])
     parser.add_argument(
         "--on", action="append", choices=MODES, help="where; without it: everywhere but the peers"
@@ -298,5 +199,17 @@ def main(arguments: Sequence[str] | None = None) -> int:
     return any(word in ("FAILED", "TOO LONG") for row in results.values() for word in row.values())
 
 
+def main(arguments: Sequence[str]) -> int:
+    if arguments:
+        return hiccups.main(arguments[1:]) if arguments[0] == "hiccups" else run_jobs(arguments)
+
+    status = run_jobs([])
+    if obstacle := hiccups.obstacle():
+        print(f"\nhiccups: skipped, {obstacle}")
+        return status
+    print(flush=True)
+    return hiccups.main(["--kinds", "long"]) or status
+
+
 if __name__ == "__main__":
-    raise SystemExit(main())
+    raise SystemExit(main(sys.argv[1:]))

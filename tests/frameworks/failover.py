@@ -22,7 +22,7 @@ from typing import Any, Final
 
 from deploy.local.processes import send_signal
 from tests.cluster.group import Group, running_group
-from tests.frameworks.__main__ import LANGUAGES, prepare
+from tests.frameworks.languages import LANGUAGES, prepare
 
 CLIENTS: Final = {
     "redis-py": ("python", "steady.py", "plain"),

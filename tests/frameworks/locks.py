@@ -17,7 +17,7 @@ from pathlib import Path
 
 from tests.cluster.local import LocalCluster, running_cluster
 from tests.cluster.shard_events import copies_of, frozen, hand_over, move_slot
-from tests.frameworks.__main__ import LANGUAGES, prepare
+from tests.frameworks.languages import LANGUAGES, prepare
 from tests.support.waiting import wait_until
 
 

@@ -10,7 +10,7 @@ ELSEWHERE = {
     ("monitoring", "Alarms"): "it needs a Kubernetes with the Prometheus Operator",
     ("one-machine", "systemd and containers"): "it compiles the engine; test_page.py starts the same units",
     ("chaos", "Fault injection"): "it takes over ten minutes; tests/chaos runs short rounds",
-    ("chaos", "Hiccups, beside Valkey"): "it takes five minutes; tests/chaos runs a short round",
+    ("chaos", "Hiccups, beside Valkey"): "it takes ten minutes; tests/chaos runs a short round",
     ("compression", "See whether it pays"): "tests/cluster/test_compression.py runs `advise`",
     ("compression", "Turn it on"): "tests/cluster/test_compression.py runs this command",
     (

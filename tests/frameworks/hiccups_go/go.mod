@@ -1,0 +1,5 @@
+module frameworks
+
+go 1.26
+
+require github.com/redis/go-redis/v9 v9.24.1

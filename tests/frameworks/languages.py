@@ -1,0 +1,115 @@
+"""Installs what the programs of each folder need, below .frameworks."""
+
+import hashlib
+import shutil
+import subprocess
+import sys
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Final
+
+HERE: Final = Path(__file__).resolve().parent
+INSTALLED: Final = HERE.parent.parent / ".frameworks"
+INSTALL_LIMIT_S: Final = 1800
+
+
+@dataclass(frozen=True)
+class Language:
+    """How the programs of one folder get what they need, and how they are run.
+
+    Args:
+        needs: the program without which nothing of it can run.
+        install: run in a copy of the folder when any file of it has changed.
+        run: what stands before a job's name; `{}` is the copy.
+    """
+
+    needs: str
+    install: tuple[tuple[str, ...], ...]
+    run: tuple[str, ...]
+
+
+PYTHON: Final = Language(
+    sys.executable,
+    (
+        (sys.executable, "-m", "venv", "venv"),
+        ("venv/bin/pip", "install", "--quiet", "-r", "requirements.txt"),
+    ),
+    ("{}/venv/bin/python",),
+)
+NODE: Final = Language(
+    "npm", (("npm", "install", "--silent", "--no-audit", "--no-fund", "--no-package-lock"),), ("node",)
+)
+GO: Final = Language("go", (("go", "mod", "tidy"), ("go", "build", "-o", "job")), ())
+LANGUAGES: Final = {
+    "python": PYTHON,
+    "python_old": PYTHON,
+    "python_search": PYTHON,
+    "python_llama_index": PYTHON,
+    "python_mem0": PYTHON,
+    "node": NODE,
+    "node_search": NODE,
+    "java": Language(
+        "mvn",
+        (("mvn", "-q", "-B", "clean", "package", "dependency:copy-dependencies", "-DincludeScope=runtime"),),
+        ("java", "-cp", "target/classes:target/dependency/*"),
+    ),
+    "go": GO,
+    "go_rueidis": GO,
+    "hiccups_python": PYTHON,
+    "hiccups_node": NODE,
+    "hiccups_go": GO,
+    "rust": Language("cargo", (("cargo", "build", "--quiet"),), ()),
+    "ruby": Language("ruby", (("ruby", "-e", "gem 'sidekiq'"),), ("ruby",)),
+    "php": Language("php", (("php", "-r", "exit(extension_loaded('memcached') ? 0 : 1);"),), ("php",)),
+    "php_redis": Language("php", (("php", "-r", "exit(extension_loaded('redis') ? 0 : 1);"),), ("php",)),
+    "ruby_rails": Language("ruby", (("ruby", "-e", "gem 'activesupport'; gem 'redis'"),), ("ruby",)),
+    "app_mediawiki": Language(
+        "php",
+        (("test", "-d", "/usr/share/mediawiki"), ("php", "--ri", "redis"), ("php", "--ri", "pdo_sqlite")),
+        (),
+    ),
+    "app_rspamd": Language("rspamd", (), ()),
+    "app_gitea": Language(
+        "micromamba",
+        (
+            (
+                "micromamba",
+                "create",
+                "-qyp",
+                "./env",
+                "--override-channels",
+                "-c",
+                "conda-forge",
+                "gitea=1.25",
+            ),
+        ),
+        (),
+    ),
+    "app_synapse": replace(PYTHON, needs="pg_ctlcluster"),
+    "app_ray": PYTHON,
+}
+
+
+def prepare(name: str) -> Path | None:
+    """A copy of the language's folder with everything installed; None: it cannot be had here."""
+    language = LANGUAGES[name]
+    if shutil.which(language.needs) is None:
+        print(f"{name}: no {language.needs} here", flush=True)
+        return None
+    place = INSTALLED / name
+    stamp = place / ".installed"
+    place.mkdir(parents=True, exist_ok=True)
+    shutil.copytree(HERE / name, place, dirs_exist_ok=True)
+    files = sorted(path for path in (HERE / name).rglob("*") if path.is_file() and path.suffix != ".pyc")
+    wanted = hashlib.sha256(b"".join(path.read_bytes() for path in files)).hexdigest()
+    if not stamp.exists() or stamp.read_text() != wanted:
+        print(f"{name}: installing into {place}", flush=True)
+        for words in language.install:
+            done = subprocess.run(
+                words, cwd=place, capture_output=True, text=True, timeout=INSTALL_LIMIT_S, check=False
+            )
+            if done.returncode:
+                print(f"{name}: {' '.join(words)} failed:\n{done.stdout}{done.stderr}", flush=True)
+                return None
+        stamp.write_text(wanted)
+    return place
