@@ -144,9 +144,9 @@ class ForkedServer:
 
 
 async def _end(process: Forked | trio.Process) -> None:
-    """A launcher kills its processes on the second SIGTERM."""
-    for send in (process.terminate, process.terminate, process.kill):
-        send()
+    """A launcher kills its processes on the second SIGINT."""
+    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGINT, signal.SIGKILL):
+        process.send_signal(number)
         with trio.CancelScope(deadline=trio.current_time() + SIGNAL_S, shield=True):
             await process.wait()
 

@@ -90,6 +90,7 @@ from router.siblings.clients import SiblingClients
 from router.siblings.limits import SiblingLimits
 from router.siblings.links import SiblingLinks
 from router.siblings.users import SiblingUsers
+from router.whole_server import WholeServer
 
 if TYPE_CHECKING:
     from node.monitoring.http import Page
@@ -135,11 +136,9 @@ class Router:
         self._start_console = start_console
         self.config = config
         self.service = service
-        self.cluster = ClusterMember(
-            service,
-            ClusterHealth(service, config),
-            BackgroundJobs(),
-        )
+        jobs = BackgroundJobs()
+        self.cluster = ClusterMember(service, ClusterHealth(service, config), jobs)
+        self._whole_server = WholeServer(config, jobs, self.stop)
         self._own_host = OwnHost(config, service)
         self.cluster.meeting = self._own_host.meeting
         self.started_ms = boottime_ms()
@@ -147,6 +146,7 @@ class Router:
         self._redirected = RedirectedClients(config.integer(PROXY_PORT))
         self._siblings = SiblingLinks(config, service) if config.integer(OWN_PORT) else None
         commands = router_commands(all_commands(), self._redirected.on_slots_asked)
+        commands = map(self._whole_server.extend, commands)
         if self._siblings is not None:
             commands = map(self._siblings.extend, map(SiblingClients(self._siblings).extend, commands))
         self.engine = assemble_engine(
@@ -352,6 +352,7 @@ class Router:
                 with self._draining:
                     await self.before_drain()
                     await self._depart()
+                    await self._whole_server.outlast_nodes()
                 self.ports.close()
                 memcached.close()
                 self.pump.close_all()

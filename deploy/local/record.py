@@ -2,6 +2,7 @@
 
     DIR/cluster.json        shape of the cluster, the launcher's process, every process it started
     DIR/cluster.wanted      a request from grapevine scale, which the launcher consumes
+    DIR/cluster.opened      clients could write, even if the first start did not complete (first_start.py)
     DIR/cluster.lock        locked while the launcher runs; the kernel releases it when the launcher dies
     DIR/launcher.log        output of a detached launcher
     DIR/processes.conf      parameters and users of every process (optional)

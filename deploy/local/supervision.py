@@ -1,14 +1,11 @@
-"""Decides when to start, restart and stop one supervised process. No I/O.
+"""Decides when to start and restart one supervised process. No I/O.
 
-Events go in, actions come out; the launcher (deploy/local/launcher.py) owns the process, the clock and the
-signals.
+Events go in, actions come out; child.py owns the process and the clock. To stop a process, orderly_stop.py
+first releases it from here.
 
 A process that dies is restarted after a back-off. The back-off doubles while its runs are short, and is reset
 after a long run. The first pause is deliberately not zero: a replica should be able to take over before its
 old primary returns without data and has to be refused.
-
-A process that exits before the cluster is formed is not restarted. At a first start, an early exit means a
-wrong parameter or a taken port, and retrying would only hide the message.
 """
 
 from dataclasses import dataclass
@@ -26,9 +23,7 @@ class ProcessState(Enum):
     STARTING = "starting"
     RUNNING = "running"
     WAITING = "waiting"  # for the back-off to pass
-    STOPPING = "stopping"  # asked to end
-    KILLING = "killing"  # did not end in time
-    ENDED = "ended"
+    ENDED = "ended"  # the supervision; a released process may still run
 
 
 class ProcessEvent(Enum):
@@ -37,54 +32,26 @@ class ProcessEvent(Enum):
     EXIT_AGAIN = "exited, may live again"
     EXIT_FINAL = "exited, may not live again"
     TIMER = "timer"
-    STOP = "stop"
+    RELEASE = "release"
 
 
 class ProcessAction(Enum):
     SPAWN = "spawn"
-    ARM_BACKOFF = "arm the back-off timer"
-    ARM_KILL = "arm the timer after which it is killed"
-    DISARM = "disarm the timer"
-    TERMINATE = "send SIGTERM"
-    KILL = "send SIGKILL"
-    GIVE_UP = "report that it ended for good"
+    ARM_BACKOFF = "arm the back-off timer"  # any event disarms it
 
 
 # Pairs that cannot occur are not in the table, and `handle` raises for them.
-# IDLE, WAITING and ENDED have no process that could exit or become ready.
-# Only WAITING and STOPPING have a timer. KILLING needs none, because SIGKILL cannot fail.
+# IDLE and WAITING have no process that could exit or become ready. Only WAITING has a timer.
 TABLE: Final[dict[tuple[ProcessState, ProcessEvent], tuple[ProcessState, tuple[ProcessAction, ...]]]] = {
     (ProcessState.IDLE, ProcessEvent.START): (ProcessState.STARTING, (ProcessAction.SPAWN,)),
-    (ProcessState.IDLE, ProcessEvent.STOP): (ProcessState.ENDED, ()),
     (ProcessState.STARTING, ProcessEvent.READY): (ProcessState.RUNNING, ()),
     (ProcessState.STARTING, ProcessEvent.EXIT_AGAIN): (ProcessState.WAITING, (ProcessAction.ARM_BACKOFF,)),
-    (ProcessState.STARTING, ProcessEvent.EXIT_FINAL): (ProcessState.ENDED, (ProcessAction.GIVE_UP,)),
-    (ProcessState.STARTING, ProcessEvent.STOP): (
-        ProcessState.STOPPING,
-        (ProcessAction.TERMINATE, ProcessAction.ARM_KILL),
-    ),
+    (ProcessState.STARTING, ProcessEvent.EXIT_FINAL): (ProcessState.ENDED, ()),
     (ProcessState.RUNNING, ProcessEvent.READY): (ProcessState.RUNNING, ()),
     (ProcessState.RUNNING, ProcessEvent.EXIT_AGAIN): (ProcessState.WAITING, (ProcessAction.ARM_BACKOFF,)),
-    (ProcessState.RUNNING, ProcessEvent.EXIT_FINAL): (ProcessState.ENDED, (ProcessAction.GIVE_UP,)),
-    (ProcessState.RUNNING, ProcessEvent.STOP): (
-        ProcessState.STOPPING,
-        (ProcessAction.TERMINATE, ProcessAction.ARM_KILL),
-    ),
+    (ProcessState.RUNNING, ProcessEvent.EXIT_FINAL): (ProcessState.ENDED, ()),
     (ProcessState.WAITING, ProcessEvent.TIMER): (ProcessState.STARTING, (ProcessAction.SPAWN,)),
-    (ProcessState.WAITING, ProcessEvent.STOP): (ProcessState.ENDED, (ProcessAction.DISARM,)),
-    (ProcessState.STOPPING, ProcessEvent.READY): (ProcessState.STOPPING, ()),
-    (ProcessState.STOPPING, ProcessEvent.EXIT_AGAIN): (ProcessState.ENDED, (ProcessAction.DISARM,)),
-    (ProcessState.STOPPING, ProcessEvent.EXIT_FINAL): (ProcessState.ENDED, (ProcessAction.DISARM,)),
-    (ProcessState.STOPPING, ProcessEvent.TIMER): (ProcessState.KILLING, (ProcessAction.KILL,)),
-    (ProcessState.STOPPING, ProcessEvent.STOP): (
-        ProcessState.KILLING,
-        (ProcessAction.DISARM, ProcessAction.KILL),
-    ),  # a second stop request kills
-    (ProcessState.KILLING, ProcessEvent.READY): (ProcessState.KILLING, ()),
-    (ProcessState.KILLING, ProcessEvent.EXIT_AGAIN): (ProcessState.ENDED, ()),
-    (ProcessState.KILLING, ProcessEvent.EXIT_FINAL): (ProcessState.ENDED, ()),
-    (ProcessState.KILLING, ProcessEvent.STOP): (ProcessState.KILLING, ()),
-    (ProcessState.ENDED, ProcessEvent.STOP): (ProcessState.ENDED, ()),
+    **{(state, ProcessEvent.RELEASE): (ProcessState.ENDED, ()) for state in ProcessState},
 }
 
 
@@ -101,30 +68,19 @@ class Order:
 
 
 class Supervision:
-    """The state machine of one supervised process, across its restarts.
+    """The state machine of one supervised process, across its restarts."""
 
-    Args:
-        restart: whether a process that dies is started again (once the cluster was formed).
-    """
-
-    def __init__(self, *, restart: bool) -> None:
+    def __init__(self) -> None:
         self.state = ProcessState.IDLE
         self.lives = 0  # how often it was started
-        self._restart = restart
-        self.is_formed = False
         self._spawned_ms = 0
         self._backoff_ms = BACKOFF_FIRST_MS
 
-    def formed(self) -> None:
-        """From now on, an exit counts as a crash, not as a failed start."""
-        self.is_formed = True
-
-    def exited(self, now_ms: int) -> list[Order]:
+    def exited(self, now_ms: int, *, restarts: bool) -> list[Order]:
         """The process has ended."""
         if now_ms - self._spawned_ms >= LONG_LIFE_MS:
             self._backoff_ms = BACKOFF_FIRST_MS
-        again = self._restart and self.is_formed
-        return self.handle(ProcessEvent.EXIT_AGAIN if again else ProcessEvent.EXIT_FINAL, now_ms)
+        return self.handle(ProcessEvent.EXIT_AGAIN if restarts else ProcessEvent.EXIT_FINAL, now_ms)
 
     def handle(self, event: ProcessEvent, now_ms: int) -> list[Order]:
         """Applies an event, and returns the actions to perform, in order.
@@ -148,6 +104,4 @@ class Supervision:
             wait_ms = self._backoff_ms
             self._backoff_ms = min(2 * self._backoff_ms, BACKOFF_MOST_MS)
             return Order(action, wait_ms)
-        elif action is ProcessAction.ARM_KILL:
-            return Order(action, TERMINATE_MS)
         return Order(action)

@@ -27,9 +27,9 @@ from client.settings import settings_at
 from client.topology import Address
 from deploy.advice.parameter_checks import check_parameters
 from deploy.local.adoption import Adopted
+from deploy.local.child import log_path
 from deploy.local.default_user import WantedPassword, require_password
 from deploy.local.interrupts import until_interrupted
-from deploy.local.launcher import RESIZE, log_path
 from deploy.local.own_login import enter_own
 from deploy.local.password import shared_config
 from deploy.local.plan import MEMCACHED, OWN_TO_EACH, PlanError, ProcessPlan, last_settings
@@ -43,6 +43,7 @@ from deploy.local.record import (
     existing_record,
     write_wanted,
 )
+from deploy.local.resizing import RESIZE
 from deploy.local.shared_settings import for_existing_cluster, settings_of, with_changes
 from deploy.local.spawn import last_line
 from deploy.local.supervision import BACKOFF_MOST_MS

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from client.call import call
+from client.call import connect
 from client.connection import TIMEOUT_MS, ConnectionLost, NoAnswer
 from client.errors import Failed
 from client.inspection.discovery import discover, explain_no_answer
@@ -37,6 +37,7 @@ from deploy.operations.rolling import (
     wait_out_leases,
 )
 from deploy.operations.stopping import Unsaved, find_unsaved, refuse_data_loss
+from node.engine.requests.reply import POLL_NAME
 from node.version import numbers_of
 
 if TYPE_CHECKING:
@@ -104,7 +105,9 @@ async def _roll(
 
 async def _shut_down(address: Address) -> None:
     with contextlib.suppress(ConnectionLost):  # it exits without a reply
-        reply = await call(address, "SHUTDOWN")
+        async with connect(address) as process:
+            await process.request("HELLO", 2, "SETNAME", POLL_NAME)  # or a drop-in would end as a whole
+            reply = await process.request("SHUTDOWN")
         if isinstance(reply, ErrorReply):
             raise Failed(f"{address} refuses to shut down: {reply.text}")
 

@@ -34,7 +34,6 @@ from deploy.backups.hand_over import hand_over_backups
 from deploy.following.way_back import check_outside_replicas
 from deploy.local.formation import Command
 from deploy.local.interrupts import until_interrupted
-from deploy.local.launcher import RESIZE, answering_port
 from deploy.local.own_login import enter_own
 from deploy.local.password import shared_config
 from deploy.local.plan import MEMCACHED, PORT_MAX, ClusterPlan, ProcessPlan, last_settings
@@ -56,6 +55,7 @@ from deploy.local.reshaping import (
     nodes_of,
     shape_of,
 )
+from deploy.local.resizing import RESIZE, answering_port
 from deploy.local.tls_files import ca_file
 from deploy.operations.consent import is_accepted
 from deploy.operations.placement import repair_placement

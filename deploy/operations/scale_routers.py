@@ -20,13 +20,14 @@ from client.inspection.discovery import members_at
 from client.inspection.node_view import NodeView, observe_all
 from client.text import many
 from client.topology import Address, parse_address
-from deploy.local.launcher import RESIZE, answering_port, log_path
+from deploy.local.child import log_path
 from deploy.local.own_login import enter_own
 from deploy.local.own_ports import candidate_ports, own_ports_for, router_count
 from deploy.local.plan import ClusterPlan, PlanError, check_router_count
 from deploy.local.ports import PortTaken
 from deploy.local.processes import command_line, is_alive, send_signal
 from deploy.local.record import ClusterRecord, RecordError, WantedNodes, existing_record, write_wanted
+from deploy.local.resizing import RESIZE, answering_port
 from deploy.local.spawn import last_line
 from deploy.operations.rolling import HEALTHY_S, POLL_S
 from deploy.operations.scale_local import scaling_alone

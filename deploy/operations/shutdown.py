@@ -18,8 +18,11 @@ import trio
 from client.call import call
 from client.connection import NoAnswer
 from deploy.local.adoption import Adopted, find_running, holder
+from deploy.local.child import Spawner
 from deploy.local.last_save import LastSave
+from deploy.local.launched import Launched
 from deploy.local.launcher import Launcher
+from deploy.local.life import Stage
 from deploy.local.own_login import enter_own
 from deploy.local.plan import ProcessPlan
 from deploy.local.processes import is_alive, send_signal
@@ -62,7 +65,7 @@ def down(directory: Path, reporter: Reporter, *, force: bool = False, dry_run: b
     watch = _SaveWatch(last_save, force=force)
     if launcher is not None and is_alive(launcher):
         reporter.progress(f"waiting for the launcher (process {launcher.pid}) to stop the cluster")
-        if not is_stopping(directory):  # a second signal would make it kill the nodes
+        if not is_stopping(directory):  # a second signal would make a launcher before 0.11 kill the nodes
             send_signal(launcher, signal.SIGTERM)
         if not trio.run(watch.during, Adopted(launcher).wait):
             reporter.failed(
@@ -80,7 +83,8 @@ def down(directory: Path, reporter: Reporter, *, force: bool = False, dry_run: b
             reporter.failed(f"the cluster in {directory} is being started or stopped: try again")
             return 1
         reporter.note(f"{len(left)} processes of this cluster have no launcher; stopping them one by one")
-        ended = trio.run(watch.during, Launcher(plan, record, reporter, restart=False).end)
+        cluster = Launched(plan, record, reporter, Stage.STOPPING)
+        ended = trio.run(watch.during, Launcher(cluster, Spawner()).end)
         lock.release()
         if not ended:
             reporter.failed(watch.refusal or f"not all processes have exited: see {directory}/*/node.log")

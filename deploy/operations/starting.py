@@ -22,6 +22,7 @@ from client.errors import Failed
 from client.inspection.finding import Finding
 from client.inspection.node_view import observe_all
 from client.ports import LOCAL_HOST
+from client.text import many
 from client.topology import Address
 from deploy.advice.parameter_checks import RELEVANT, check_after_start, check_data_files, check_values
 from deploy.backups.backup_files import BackupSource
@@ -29,11 +30,16 @@ from deploy.backups.log_source import open_source
 from deploy.backups.restore import fill
 from deploy.local.adoption import find_running
 from deploy.local.bind import with_loopback
+from deploy.local.child import Spawner
+from deploy.local.companion import Companion
 from deploy.local.default_user import Unconfirmed, WantedPassword, password_hint, require_password
 from deploy.local.drop_in import data_of_redis, is_drop_in, port_of_redis, with_preset
 from deploy.local.encryption_key import key_file_in_use, make_encryption_key
+from deploy.local.first_start import forget_members, may_have_restored, origin_of, was_opened
 from deploy.local.fork_server import ForkServer
+from deploy.local.launched import Launched
 from deploy.local.launcher import Launcher, StartFailed
+from deploy.local.life import Stage
 from deploy.local.logs import LOG_BYTES_MAX
 from deploy.local.node_directory import clear_directory, has_data, set_aside
 from deploy.local.own_login import enter_own
@@ -79,7 +85,6 @@ from deploy.local.wanted_cluster import (
     with_free_ports,
 )
 from deploy.operations.rolling import canonical, overridden
-from gossip.state import STATE_FILE
 from node.config.config import Config, ConfigError, StartError
 from node.network.listeners import addresses_to_bind
 from node.slots.shape_planner import some
@@ -146,6 +151,7 @@ def _launch(options: UpOptions, reporter: Reporter, private_fds: Sequence[int] =
         return 1
 
     if lock is not None:
+        signal.signal(signal.SIGTERM, signal.SIG_IGN)  # a repeated one must not spoil the exit status
         lock.release()
     return 0
 
@@ -172,15 +178,15 @@ class _Start:
 
         found = read_record(self._directory)
         self._running = {} if found is None else find_running(found.plan(self._directory), found)
-        exists = found is not None and (found.formed or self._running)
-        self._known = found if exists else None
-        self._failed_start = None if exists else found
+        self._origin = origin_of(self._directory, found)
+        self._known = None if self._origin is Stage.CREATING else found
+        self._failed_start = found if self._origin is Stage.CREATING else None
 
     def run(self, fork_server: ForkServer | None) -> None:
         """Plans and checks the cluster, writes its files, and supervises it until it is stopped."""
-        if self._known is not None:
-            self._refuse_unfilled(self._known)
-        elif self._options.drop_in:
+        if self._known is not None and not self._known.formed:
+            self._resume_first_start(self._known)
+        elif self._known is None and self._options.drop_in:
             self._take_place_of_redis()
         source = self._open_backup() if self._options.restore else None
         self._options = with_preset(self._options, self._known)
@@ -200,10 +206,16 @@ class _Start:
             self._take_back()
             raise
 
-    def _refuse_unfilled(self, known: ClusterRecord) -> None:
+    def _resume_first_start(self, known: ClusterRecord) -> None:
         """A drop-in's router starts once the data is loaded. Nodes without it would be served empty."""
-        has_router = f"router-{known.router_port}" in self._running
-        if is_drop_in(known.settings) and not (known.formed or has_router):
+        options = self._options
+        if was_opened(known.plan(self._directory)):
+            if options.restore and may_have_restored(self._directory, _name_of_backup(options)):
+                self._reporter.note(
+                    f"--restore is not repeated: the cluster in {self._directory} has served clients since"
+                )
+                self._options = replace(options, restore=())
+        elif is_drop_in(known.settings) and f"router-{known.router_port}" not in self._running:
             raise UpError(
                 f"the first start in {self._directory} was interrupted, and its nodes may lack their data:"
                 f" run grapevine down --dir {self._directory}, and repeat that start"
@@ -346,11 +358,11 @@ class _Start:
                 clear_directory(before.process_directory(process))
 
     def _forget_failed_start(self, before: ClusterRecord) -> None:
-        """Drops the shape of a cluster that never became ready, and sets aside what it has loaded."""
+        """Drops the shape of a cluster that has no client's data, and sets aside what it has loaded."""
         plan = before.plan(self._directory)
         needs_empty_nodes = bool(self._options.restore) or is_drop_in(before.settings)
-        for directory in map(plan.process_directory, plan.processes()):
-            (directory / STATE_FILE).unlink(missing_ok=True)
+        forget_members(plan)
+        for directory in map(plan.process_directory, plan.nodes()):
             if needs_empty_nodes and has_data(directory, last_settings(before.settings)):
                 self._reporter.note(f"the data of the unfinished start is in {set_aside(directory)}")
 
@@ -366,24 +378,21 @@ class _Start:
         if not self._running:
             count = plan.router_count
             router = f" and {count} routers" if count > 1 else " and a router" * count
-            self._reporter.progress(f"starting {plan.node_count} nodes{router}")
+            self._reporter.progress(f"starting {many(plan.node_count, 'node')}{router}")
+
+        companions: list[Companion] = []
+        if source is not None:
+            companions.append(_Restore(source, self._backup_files))
 
         launcher = Launcher(
-            plan,
-            record,
-            self._reporter,
-            restart=options.restart,
+            Launched(plan, record, self._reporter, self._origin),
+            Spawner(restarts=options.restart, fork_server=fork_server, forks_later=options.fork),
             log_bytes_max=LOG_BYTES_MAX if options.log_bytes_max is None else options.log_bytes_max,
-            fill=None if source is None else partial(self._fill, plan, source),
+            companions=companions,
+            restored=_name_of_backup(options),
             confirm=partial(self._confirm, password),
-            fork_server=fork_server,
-            fork_later=options.fork,
         )
         trio.run(launcher.run)
-
-    async def _fill(self, plan: ClusterPlan, source: BackupSource) -> None:
-        await fill(plan.address_of(plan.node_ports[0]), source, self._reporter)
-        self._backup_files.close()
 
     async def _confirm(self, password: WantedPassword | None, members: Sequence[Address]) -> list[str]:
         try:
@@ -400,6 +409,24 @@ class _Start:
             write_record(self._directory, replace(self._known, launcher=None, started=()))
             if self._has_made_password:
                 password_file(self._directory).unlink()
+
+
+class _Restore(Companion):
+    """Loads a backup into the new cluster, and then closes its `files`."""
+
+    holds_clients = True
+
+    def __init__(self, source: BackupSource, files: contextlib.ExitStack) -> None:
+        self._source = source
+        self._files = files
+
+    async def before_clients(self, cluster: Launched) -> None:
+        await fill(cluster.plan.address_of(cluster.plan.node_ports[0]), self._source, cluster.reporter)
+        self._files.close()
+
+
+def _name_of_backup(options: UpOptions) -> str:
+    return " ".join(map(str, options.restore))
 
 
 def _wanted_password(
@@ -438,7 +465,7 @@ def _has_launcher(directory: Path) -> bool:
 
 def _describe_start(plan: ClusterPlan, known: ClusterRecord | None, running: Collection[str]) -> str:
     names = some([each.name for each in plan.processes() if each.name not in running]) or "no process"
-    shape = f"a new cluster of {plan.shards} shards with {plan.replicas} replicas each"
+    shape = f"a new cluster of {many(plan.shards, 'shard')} with {many(plan.replicas, 'replica')} each"
     return f"would start {names}: {'the cluster' if known else shape} in {plan.directory}"
 
 

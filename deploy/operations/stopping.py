@@ -8,21 +8,25 @@ A node that cannot be asked is unknown, never harmless.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from enum import Enum
 from typing import Final
+
+import trio
 
 from client.call import call
 from client.connection import NoAnswer
 from client.errors import Failed
 from client.inspection.node_view import NodeView
+from client.resp import ErrorReply
 from client.settings import settings_at
 from client.topology import Address, BadView, parse_info
 from deploy.operations.rolling import parameters
 
 DATA_FILES: Final = ("appendonly", "appenddirname", "appendfilename", "dbfilename")
 AT_SIGTERM: Final = "shutdown-on-sigterm"
+POLL_INTERVAL_S: Final = 0.02
 
 
 class Unsaved(Enum):
@@ -39,9 +43,9 @@ def saves_data(values: Mapping[str, str]) -> bool:
     return values.get("appendonly") == "yes" or bool(values.get("save") and values.get("dbfilename") != "")
 
 
-def saves_at_sigterm(values: Mapping[str, str]) -> bool:
-    """As `saves_data`, for a stop by SIGTERM. Its options override the `save` rules."""
-    options = values.get(AT_SIGTERM, "").split()
+def saves_at_stop(values: Mapping[str, str], shutdown: Sequence[str] | None = None) -> bool:
+    """As `saves_data`. The options of this SHUTDOWN, or else of SIGTERM, override the `save` rules."""
+    options = values.get(AT_SIGTERM, "").split() if shutdown is None else shutdown
     rules = "" if "nosave" in options else "always" if "save" in options else values.get("save", "")
     return saves_data({**values, "save": rules})
 
@@ -52,17 +56,20 @@ def is_last_copy(view: NodeView, views: Collection[NodeView]) -> bool:
     return bool(view.owned) and all(each.info.get("grapevine_promotable") == "0" for each in replicas)
 
 
-async def finds_data_again(address: Address, then: Mapping[str, str] | None = None) -> bool:
+async def finds_data_again(
+    address: Address, then: Mapping[str, str] | None = None, shutdown: Sequence[str] | None = None
+) -> bool:
     """Whether the node saves its data, and its next process loads those files.
 
     Args:
         then: the configuration of the next process, which a launcher starts after SIGTERM. None: the node
             gets SHUTDOWN, and starts with its present parameters. The cluster's settings override both.
+        shutdown: the options, if the launcher sends SHUTDOWN in place of SIGTERM.
     Raises:
         Failed: the node cannot be asked.
     """
     now = await parameters(address, "save", AT_SIGTERM, *DATA_FILES)
-    saves = saves_data(now) if then is None else saves_at_sigterm(now)
+    saves = saves_data(now) if then is None else saves_at_stop(now, shutdown)
     then = {**(now if then is None else then), **await settings_at(address)}
     return saves and all(now.get(name) == then.get(name) for name in DATA_FILES)
 
@@ -98,16 +105,55 @@ async def find_unsaved(address: Address, *, may_save: bool = True, is_orphan: bo
     if "shutdown_in_milliseconds" in info:
         return Unsaved.SAVING
     found = next((each for each in Unsaved if each.value == info.get("grapevine_shutdown")), None)
+    if found is Unsaved.SERVING and may_save and info.get("rdb_bgsave_in_progress") == "1":
+        return Unsaved.SAVING
     return None if found is Unsaved.SERVING and not may_save else found
 
 
-async def stop_again(address: Address) -> None:
+async def stop_again(address: Address, shutdown: Sequence[str] | None = None) -> None:
     """Repeats the stop of a node that has not obeyed SIGTERM, and asks for the same last save.
 
     A second SIGTERM could arrive during that save, and a node of 0.6.0 would then cancel it.
+
+    Args:
+        shutdown: the options, if it has got SHUTDOWN instead.
     """
-    options = ""
-    with suppress(Failed):  # CONFIG may be disabled
-        options = (await parameters(address, AT_SIGTERM)).get(AT_SIGTERM, "")
+    if shutdown is None:
+        options = ""
+        with suppress(Failed):  # CONFIG may be disabled
+            options = (await parameters(address, AT_SIGTERM)).get(AT_SIGTERM, "")
+        shutdown = ["SAVE"] if "save" in options.split() else []
+
     with suppress(NoAnswer):  # it exits without a reply
-        await call(address, "SHUTDOWN", *(["SAVE"] if "save" in options.split() else []))
+        await call(address, "SHUTDOWN", *shutdown)
+
+
+async def save_now(address: Address) -> bool | None:
+    """Has a node write a snapshot, however long that takes. Returns whether it could; None if unknown."""
+    try:
+        await call(address, "BGSAVE", "CANCEL")  # a running one lacks the last writes
+        await _until_saved(address)
+        reply = await call(address, "BGSAVE")
+        if isinstance(reply, ErrorReply) and "in progress" not in reply.text:
+            return None
+        return await _until_saved(address)
+    except (NoAnswer, BadView):
+        return None
+
+
+async def _until_saved(address: Address) -> bool:
+    """Polls, because a node that hangs must not hold up the caller as a long SAVE would."""
+    while True:
+        info = parse_info(await call(address, "INFO", "persistence"), address)
+        if info.get("rdb_bgsave_in_progress") != "1":
+            return info.get("rdb_last_bgsave_status") == "ok"
+        await trio.sleep(POLL_INTERVAL_S)
+
+
+async def busy_error(address: Address) -> str:
+    """The node's error if a script keeps it from saving; else ''."""
+    try:
+        reply = await call(address, "PING")
+    except NoAnswer:
+        return ""
+    return reply.text if isinstance(reply, ErrorReply) and reply.text.startswith("BUSY") else ""

@@ -61,14 +61,13 @@ test_image() {
         grapevine down --dir cluster' "$version"
 
     # The command and the health check of docs/operate/one-machine.md. `docker stop` sends SIGTERM too.
-    # The router serves a moment before the first start is complete, and a stop in between sets the data aside.
     # shellcheck disable=SC2016
     docker run --rm --init --read-only --tmpfs /data:mode=1777 "grapevine:$version" sh -ec '
         start() {
             grapevine up --drop-in --set bind=0.0.0.0 &
             launcher=$!
             for _ in $(seq 120); do
-                redis-cli -e exists health >/dev/null 2>&1 && grep -q "formed.: *true" .cluster/cluster.json && return
+                redis-cli -e exists health >/dev/null 2>&1 && return
                 kill -0 "$launcher" || break
                 sleep 1
             done

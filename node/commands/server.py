@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from node.engine.requests.session import Session
 
 _SLEEP_S_MAX: Final = 300.0
+NO_FAILOVER: Final = "ERR SHUTDOWN FAILOVER is only supported in cluster mode."
 _SHUTDOWN_OPTIONS: Final = frozenset({b"nosave", b"save", b"now", b"force", b"safe", b"failover"})
 _LOCAL: Final = ("127.", "[::1]", "unixsocket", "/")
 _DEBUG_OFF: Final = (
@@ -84,14 +85,12 @@ def shutdown(session: Session, args: list[bytes]) -> Reply:
     process exits even if its data cannot be saved. SAFE refuses to stop a primary that has slots. FAILOVER
     hands the shard over even with NOW.
     """
-    words = [word.lower() for word in args[1:]]
+    words = shutdown_options(args)
     if words == [b"abort"]:
         return session.reply_in_steps(_abort_shutdown(session))
-    if not set(words) <= _SHUTDOWN_OPTIONS or {b"nosave", b"save"} <= set(words):
-        raise CommandError(SYNTAX_ERROR)
     node = process_of(session)
     if b"failover" in words and node.cluster is None:
-        raise CommandError("ERR SHUTDOWN FAILOVER is only supported in cluster mode.")
+        raise CommandError(NO_FAILOVER)
     if b"safe" in words and b"force" not in words and not node.is_replica and node.engine.own_slots():
         raise CommandError(
             "ERR Errors trying to SHUTDOWN. This primary has slots: fail over first, or omit SAFE"
@@ -101,6 +100,14 @@ def shutdown(session: Session, args: list[bytes]) -> Reply:
         node.persistence.end(session, save, force=b"force" in words)
     node.stop(now=b"now" in words and b"failover" not in words)
     return BLOCKED  # later commands in the pipeline must not run
+
+
+def shutdown_options(args: list[bytes]) -> list[bytes]:
+    """The options of a SHUTDOWN in lower case. Raises CommandError if they do not go together."""
+    words = [word.lower() for word in args[1:]]
+    if words != [b"abort"] and (not set(words) <= _SHUTDOWN_OPTIONS or {b"nosave", b"save"} <= set(words)):
+        raise CommandError(SYNTAX_ERROR)
+    return words
 
 
 def _abort_shutdown(session: Session) -> Generator[None, None, Reply]:

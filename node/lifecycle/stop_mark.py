@@ -1,7 +1,6 @@
 """Marks a cluster's directory while its launcher stops it.
 
-`grapevine down` then sends no second signal, which would make the launcher kill. The members keep their
-votes, which would otherwise gather at those that the launcher stops last.
+The members then keep their votes, which would otherwise gather at those that the launcher stops last.
 """
 
 from __future__ import annotations

@@ -14,8 +14,11 @@ import trio
 
 from client.errors import Failed
 from client.inspection.cluster_view import Row
-from deploy.local import launcher as module
+from deploy.local import forming as module
+from deploy.local.child import Spawner
+from deploy.local.launched import Launched
 from deploy.local.launcher import Launcher, StartFailed
+from deploy.local.life import Stage
 from deploy.local.logs import LOG_BYTES_MAX
 from deploy.local.node_directory import set_aside
 from deploy.local.password import own_config, password_file
@@ -57,9 +60,8 @@ def launcher(
         return [sys.executable, "-c", programs[process.name]]
 
     record = ClusterRecord(2, 0, 1, 0)  # nobody answers on ports 1 and 2
-    return Launcher(
-        record.plan(directory), record, notes, restart=True, log_bytes_max=log_bytes_max, argv=argv
-    )
+    cluster = Launched(record.plan(directory), record, notes, Stage.CREATING)
+    return Launcher(cluster, Spawner(argv=argv), log_bytes_max=log_bytes_max)
 
 
 @pytest.mark.slow
@@ -96,15 +98,14 @@ async def test_a_launcher_crash_does_not_stop_a_formed_cluster(tmp_path: Path) -
     running = launcher(tmp_path, {"node-1": IDLE, "node-2": IDLE}, Notes())
     async with trio.open_nursery() as nursery:
         nursery.start_soon(running.run)
-        await until(lambda: len(running.record.started) == 2)
-        for child in running._children:
-            child.core.formed()
+        await until(lambda: len(running.cluster.record.started) == 2)
+        running.cluster.stage = Stage.SERVING
         nursery.cancel_scope.cancel()
-    keys = [each.key for each in running.record.started]
+    keys = [each.key for each in running.cluster.record.started]
     assert all(is_alive(key) for key in keys)
     for key in keys:
         send_signal(key, signal.SIGKILL)
-    for child in running._children:
+    for child in running.cluster.children:
         assert isinstance(child.process, trio.Process)
         with trio.fail_after(10):
             await child.process.wait()
@@ -181,8 +182,7 @@ async def test_a_launcher_without_its_directory_leaves_the_nodes_running(tmp_pat
 
     async def remove() -> None:
         await until(lambda: (record := read_record(directory)) and len(record.started) == 2)
-        for child in running._children:
-            child.core.formed()
+        running.cluster.stage = Stage.SERVING
         directory.rename(tmp_path / "moved")
         if not is_moved:
             shutil.rmtree(tmp_path / "moved")
@@ -191,10 +191,10 @@ async def test_a_launcher_without_its_directory_leaves_the_nodes_running(tmp_pat
     try:
         with pytest.raises(Failed, match="is gone") as caught:
             await running.run()
-        assert [is_alive(each.key) for each in running.record.started] == [True] * 2
-        assert " ".join(str(each.key.pid) for each in running.record.started) in str(caught.value)
+        assert [is_alive(each.key) for each in running.cluster.record.started] == [True] * 2
+        assert " ".join(str(each.key.pid) for each in running.cluster.record.started) in str(caught.value)
     finally:
-        for child in running._children:
+        for child in running.cluster.children:
             child.process.kill()
             await child.process.wait()
 
@@ -202,4 +202,4 @@ async def test_a_launcher_without_its_directory_leaves_the_nodes_running(tmp_pat
 async def test_no_process_starts_without_the_directory_that_held_its_password(tmp_path) -> None:
     running = launcher(tmp_path / "gone", {"node-1": ""}, Notes())
     with pytest.raises(FileNotFoundError):
-        await running._start(next(running.plan.nodes()))
+        await Spawner().spawn(running.cluster, next(running.cluster.plan.nodes()))

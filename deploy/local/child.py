@@ -1,0 +1,226 @@
+"""Starts, watches and restarts one process of a local cluster: the I/O shell around supervision.py."""
+
+from __future__ import annotations
+
+import math
+import subprocess
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from client.call import call
+from client.connection import NoAnswer
+from deploy.local.adoption import Adopted, Running, running_as
+from deploy.local.fork_server import ForkServer, ForkServerDied
+from deploy.local.formation import planned_role
+from deploy.local.kept_ports import KeptPorts
+from deploy.local.launched import Launched
+from deploy.local.life import Stage
+from deploy.local.plan import ClusterPlan, ProcessPlan
+from deploy.local.process_command import process_argv, process_words
+from deploy.local.processes import identify
+from deploy.local.record import Started
+from deploy.local.router_hints import repeat_hints
+from deploy.local.spawn import describe_exit, last_line
+from deploy.local.supervision import Order, ProcessAction, ProcessEvent, ProcessState, Supervision
+
+GREET_MS: Final = 50
+EVENTS_MAX: Final = 64  # a run has only a few, so a full channel would be a bug
+EXIT_S: Final = 2  # for a process that has nothing left to save
+
+
+def log_path(plan: ClusterPlan, process: ProcessPlan) -> Path:
+    return plan.process_directory(process) / "node.log"
+
+
+def now_ms() -> int:
+    return int(trio.current_time() * 1000)
+
+
+@dataclass(slots=True)
+class Spawner:
+    """How the processes are started. Each gets its own session, so Ctrl-C reaches only the launcher.
+
+    Attributes:
+        restarts: start processes again that die.
+        argv: returns the command line of a process.
+        fork_server: forks the processes; else each is started by its command line.
+        forks_later: also fork those that start after the cluster is ready. They would miss an upgrade.
+    """
+
+    restarts: bool = True
+    argv: Callable[[ClusterPlan, ProcessPlan], list[str]] = process_argv
+    fork_server: ForkServer | None = None
+    forks_later: bool = True
+
+    async def spawn(self, cluster: Launched, process: ProcessPlan) -> Running:
+        """Raises OSError."""
+        path = log_path(cluster.plan, process)
+        path.parent.mkdir(exist_ok=True)  # not the cluster's directory: a new one would have no password
+        if self.fork_server is not None and (self.forks_later or cluster.stage is not Stage.SERVING):
+            try:
+                return await self.fork_server.start(process_words(cluster.plan, process), path)
+            except ForkServerDied as error:
+                cluster.reporter.note(f"{error}: new processes start without it")
+                self.fork_server = None
+
+        with path.open("ab") as log:
+            return await trio.lowlevel.open_process(
+                self.argv(cluster.plan, process),
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=subprocess.STDOUT,
+                start_new_session=True,
+            )
+
+
+class Child:
+    """One process of the cluster, across its restarts. `keep` must run."""
+
+    def __init__(self, cluster: Launched, process: ProcessPlan, spawner: Spawner) -> None:
+        self.plan = process
+        self.process: Running | None = None
+        self.answered = trio.Event()
+        self.ports = KeptPorts()  # only a router uses them
+        self.hints = trio.CancelScope()  # the same
+        self._cluster = cluster
+        self._spawner = spawner
+        self._core = Supervision()
+        self._ended = trio.Event()
+        self._events, self._arriving = trio.open_memory_channel[ProcessEvent | None](EVENTS_MAX)  # None: exit
+        self._trouble = ""  # why the process could not be spawned
+
+    def start(self) -> None:
+        if not self._cluster.stage.is_ending:
+            self._events.send_nowait(ProcessEvent.START)
+
+    async def release(self) -> Running | None:
+        """Ends the supervision. Returns the process if it runs, also one that was started by hand."""
+        if not self._ended.is_set():
+            self._events.send_nowait(ProcessEvent.RELEASE)
+        await self._ended.wait()
+
+        key = running_as(self._cluster.plan, self.plan, self._cluster.record)
+        if key is None:
+            return None
+        return self.process if self.process is not None and self.process.pid == key.pid else Adopted(key)
+
+    async def attend_router(self, nursery: trio.Nursery) -> None:
+        """Starts the tasks that hold a router's ports, and repeat its hints."""
+        cluster = self._cluster
+
+        async def repeat() -> None:
+            with self.hints:
+                await repeat_hints(log_path(cluster.plan, self.plan), cluster.reporter)
+
+        nursery.start_soon(repeat)
+        if self._spawner.restarts:
+            await nursery.start(self.ports.run, cluster.plan.directory, self.plan.name, cluster.reporter.note)
+
+    async def keep(self) -> None:
+        """Supervises the process until it is released, or has ended for good."""
+        deadline = math.inf
+        async with trio.open_nursery() as nursery:
+            while self._core.state is not ProcessState.ENDED:
+                orders = await self._next_orders(deadline)
+                deadline = math.inf
+                for order in orders:
+                    if order.action is ProcessAction.ARM_BACKOFF:
+                        deadline = trio.current_time() + order.timer_ms / 1000
+                    else:
+                        await self._spawn(nursery)
+            nursery.cancel_scope.cancel("ended")
+        self._ended.set()
+
+    async def abandon(self) -> None:
+        """Stops the process outside the orderly stop, after a cancellation or a bug."""
+        if self.process is None or self.process.returncode is not None:
+            return
+
+        self.process.terminate()
+        with trio.move_on_after(EXIT_S):
+            await self.process.wait()
+            return
+        if self._cluster.stage is Stage.CREATING:
+            self.process.kill()
+            await self.process.wait()
+
+    async def _next_orders(self, deadline: float) -> list[Order]:
+        with trio.move_on_at(deadline):
+            event = await self._arriving.receive()
+            return self._exited() if event is None else self._core.handle(event, now_ms())
+        return self._core.handle(ProcessEvent.TIMER, now_ms())
+
+    async def _spawn(self, nursery: trio.Nursery) -> None:
+        cluster = self._cluster
+        plan = self.plan
+        key = running_as(cluster.plan, plan, cluster.record)
+        try:
+            self.process = await self._spawner.spawn(cluster, plan) if key is None else Adopted(key)
+        except OSError as error:
+            self.process = None
+            self._trouble = f"{error.strerror}: {error.filename or cluster.plan.directory}"
+            self._events.send_nowait(None)
+            return
+
+        key = key or identify(self.process.pid)
+        if key is not None:  # None: it has already exited, and `_watch` will report that
+            started = Started(plan.name, plan.kind, plan.port, planned_role(plan), key)
+            cluster.set_record(cluster.record.with_started(started))
+        nursery.start_soon(self._watch, self.process)
+
+    async def _watch(self, process: Running) -> None:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._greet, process)
+            await process.wait()
+            nursery.cancel_scope.cancel("it has ended")
+        await self._events.send(None)
+
+    async def _greet(self, process: Running) -> None:
+        """Waits until the process answers. Any reply counts, even LOADING."""
+        address = self._cluster.plan.address_of(self.plan.port)
+        while True:
+            try:
+                await call(address, "PING")
+                break
+            except NoAnswer:
+                await trio.sleep(GREET_MS / 1000)
+
+        self.answered.set()
+        if self._core.lives > 1:
+            self._cluster.reporter.note(f"{self.plan.name} is back (pid {process.pid})")
+        await self._events.send(ProcessEvent.READY)
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether the process could not be spawned, or has exited with an error of its own."""
+        return self.process is None or (self.process.returncode or 0) > 0
+
+    def _exited(self) -> list[Order]:
+        stage = self._cluster.stage
+        if self.has_failed and self._core.state is ProcessState.STARTING:
+            self.ports.release()  # clients would wait in vain, and an older version binds them itself
+
+        orders = self._core.exited(now_ms(), restarts=self._spawner.restarts and stage.keeps_processes)
+        if stage.is_starting:
+            self._cluster.fail(self._account())
+        elif stage.keeps_processes:
+            then = f"restarting it in {orders[0].timer_ms / 1000:g} s" if orders else "it is not restarted"
+            self._cluster.reporter.note(f"{self._account()}: {then}")
+        return orders
+
+    def _account(self) -> str:
+        if self.process is None:
+            return f"{self.plan.name} cannot be started ({self._trouble})"
+        status = self.process.returncode
+        if status is None:
+            return f"{self.plan.name} has exited"
+
+        text = f"{self.plan.name} {describe_exit(status)}"
+        if status > 0:
+            path = log_path(self._cluster.plan, self.plan)
+            text += f": {last_line(path) or 'it logged nothing'} (log: {path})"
+        return text

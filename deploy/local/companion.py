@@ -1,0 +1,34 @@
+"""The places in a launcher's life at which other parts can act."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from deploy.local.last_save import LastSave
+    from deploy.local.launched import Launched
+
+
+class Companion:
+    """Accompanies a cluster from its start to its stop. A subclass overrides the steps that it needs."""
+
+    holds_clients = False
+    """Whether this start needs `before_clients`."""
+
+    async def before_clients(self, cluster: Launched) -> None:
+        """The nodes serve, and the routers have not started. Failed fails the start."""
+
+    async def before_ready(self, cluster: Launched) -> None:
+        """All processes serve, and the launcher is about to say so. Failed fails the start."""
+
+    async def run(self, cluster: Launched) -> None:
+        """Runs from the first stage on, and is cancelled when the processes have ended."""
+
+    async def before_nodes_end(self, cluster: Launched, last_save: LastSave) -> None:
+        """The routers' clients have ended, and the nodes still serve. It is skipped if none could write.
+
+        Failed is reported, and the stop goes on, with the exit status 1. A second Ctrl-C cancels this step.
+        """
+
+    async def after_nodes_end(self, cluster: Launched, last_save: LastSave) -> None:
+        """As `before_nodes_end`, once the nodes' last files are written. A SHUTDOWN's sender still waits."""

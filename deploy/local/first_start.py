@@ -1,0 +1,61 @@
+"""What a directory says about a first start that did not complete: could clients write to it?
+
+The launcher writes DIR/cluster.opened before they can. A launcher before 0.11 wrote no such file. But it
+started the router only after a restore, so there a router that has met the nodes is the sign.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+from deploy.local.adoption import find_running
+from deploy.local.life import Stage, find_origin
+from deploy.local.node_directory import has_data
+from deploy.local.plan import ClusterPlan, last_settings
+from deploy.local.record import ClusterRecord
+from deploy.local.seed import state_shows
+from gossip.state import STATE_FILE
+from node.config.config_file import replace_file
+
+OPENED_FILE: Final = "cluster.opened"
+
+
+def origin_of(directory: Path, record: ClusterRecord | None) -> Stage:
+    """The stage in which a launcher begins in the directory that has this record."""
+    if record is None:
+        return Stage.CREATING
+
+    plan = record.plan(directory)
+    settings = last_settings(record.settings)
+    return find_origin(
+        is_running=bool(find_running(plan, record)),
+        is_formed=record.formed,
+        was_opened=was_opened(plan),
+        has_data=any(has_data(plan.process_directory(each), settings) for each in plan.nodes()),
+    )
+
+
+def was_opened(plan: ClusterPlan) -> bool:
+    """Whether clients may have written to the cluster."""
+    return (plan.directory / OPENED_FILE).exists() or any(
+        state_shows(plan, router, lambda state: bool(state.members)) for router in plan.router_processes()
+    )
+
+
+def mark_opened(directory: Path, restored: str) -> None:
+    """`restored`: the backup that the cluster begins with, or ''. Raises OSError."""
+    replace_file(directory / OPENED_FILE, restored.encode(errors="replace"))
+
+
+def may_have_restored(directory: Path, backup: str) -> bool:
+    """False if the opened cluster is known to have begun without this backup. Raises OSError."""
+    mark = directory / OPENED_FILE
+    return not mark.exists() or mark.read_bytes() == backup.encode(errors="replace")
+
+
+def forget_members(plan: ClusterPlan) -> None:
+    """Makes the next start a first one. No client may have written. Raises OSError."""
+    (plan.directory / OPENED_FILE).unlink(missing_ok=True)
+    for process in (*plan.router_processes(), *plan.nodes()):
+        (plan.process_directory(process) / STATE_FILE).unlink(missing_ok=True)

@@ -1,0 +1,80 @@
+"""The life of a launcher, as one table. No I/O.
+
+    CREATING --> STARTING --> SERVING --> STOPPING --> INTERRUPTED --> KILLING
+                 ADOPTING --> SERVING
+                 ADOPTING --> LEAVING
+
+The stage alone says whether the processes hold clients' data, what the exit of one means, and whether unsaved
+data may be given up. `find_origin` says in which stage a launcher begins.
+"""
+
+from enum import Enum
+from typing import Final
+
+
+class Stage(Enum):
+    CREATING = "creating"  # a new cluster, to which no client can write yet
+    STARTING = "starting"  # clients can write, or could before
+    ADOPTING = "adopting"  # the processes of a dead launcher
+    SERVING = "serving"
+    STOPPING = "stopping"
+    INTERRUPTED = "interrupted"  # stopping, and the next Ctrl-C kills
+    KILLING = "killing"  # the only stage that gives up unsaved data
+    LEAVING = "leaving"  # the launcher exits, and the processes keep running
+
+    @property
+    def is_starting(self) -> bool:
+        """Whether the exit of a process fails the start. A restart would only hide its message."""
+        return self in (Stage.CREATING, Stage.STARTING)
+
+    @property
+    def keeps_processes(self) -> bool:
+        """Whether a process that dies is restarted, and all outlive a failure of the launcher."""
+        return self in (Stage.ADOPTING, Stage.SERVING, Stage.LEAVING)
+
+    @property
+    def is_ending(self) -> bool:
+        return self in (Stage.STOPPING, Stage.INTERRUPTED, Stage.KILLING, Stage.LEAVING)
+
+
+class LifeEvent(Enum):
+    OPEN = "clients are about to be served"
+    READY = "the start is complete"
+    STOP = "SIGTERM, SHUTDOWN, or a failed start"
+    INTERRUPT = "Ctrl-C"
+
+
+# Any other pair changes nothing. So SIGTERM may be repeated, as with Redis.
+TABLE: Final = {
+    (Stage.CREATING, LifeEvent.OPEN): Stage.STARTING,
+    (Stage.CREATING, LifeEvent.STOP): Stage.STOPPING,
+    (Stage.CREATING, LifeEvent.INTERRUPT): Stage.INTERRUPTED,
+    (Stage.STARTING, LifeEvent.READY): Stage.SERVING,
+    (Stage.STARTING, LifeEvent.STOP): Stage.STOPPING,
+    (Stage.STARTING, LifeEvent.INTERRUPT): Stage.INTERRUPTED,
+    (Stage.ADOPTING, LifeEvent.READY): Stage.SERVING,
+    (Stage.ADOPTING, LifeEvent.STOP): Stage.STOPPING,
+    (Stage.ADOPTING, LifeEvent.INTERRUPT): Stage.LEAVING,  # the data may be in memory only
+    (Stage.SERVING, LifeEvent.STOP): Stage.STOPPING,
+    (Stage.SERVING, LifeEvent.INTERRUPT): Stage.INTERRUPTED,
+    (Stage.STOPPING, LifeEvent.INTERRUPT): Stage.INTERRUPTED,
+    (Stage.INTERRUPTED, LifeEvent.INTERRUPT): Stage.KILLING,
+}
+
+
+def next_stage(stage: Stage, event: LifeEvent) -> Stage:
+    return TABLE.get((stage, event), stage)
+
+
+def find_origin(*, is_running: bool, is_formed: bool, was_opened: bool, has_data: bool) -> Stage:
+    """The stage in which a launcher begins. Only with CREATING may it set the directory's data aside.
+
+    Args:
+        is_running: a process of the cluster runs.
+        is_formed: a start has been completed.
+        was_opened: a first start has come so far that clients could write.
+        has_data: a node has a snapshot or a log.
+    """
+    if is_running:
+        return Stage.ADOPTING
+    return Stage.STARTING if is_formed or (was_opened and has_data) else Stage.CREATING

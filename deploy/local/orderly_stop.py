@@ -1,0 +1,164 @@
+"""Stops a local cluster, so that its data is on disk as early as possible.
+
+    1. The routers end their clients.
+    2. The primaries save. Whoever loses patience and kills the rest now loses nothing.
+    3. The replicas end, so that none is left to start an election. They receive writes until then.
+    4. The primaries end. They save again, because clients at their own ports may have written.
+
+`end_process` is the only place that kills a process which may hold data.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from client.call import call
+from client.connection import NoAnswer
+from client.errors import Failed
+from deploy.local.child import EXIT_S, Child
+from deploy.local.last_save import LastSave
+from deploy.local.life import Stage
+from deploy.local.supervision import TERMINATE_MS
+from deploy.operations.stopping import Unsaved, stop_again
+from node.lifecycle.stop_mark import mark_stopping
+
+if TYPE_CHECKING:
+    from deploy.local.adoption import Running
+    from deploy.local.companion import Companion
+    from deploy.local.launched import Launched
+    from deploy.local.owner_requests import Shutdown
+    from deploy.local.plan import ProcessPlan
+
+SAVE_RETRY_S: Final = 2  # between two attempts to stop a primary that cannot save
+
+
+class OrderlyStop:
+    """One stop of all processes.
+
+    Args:
+        shutdown: the client's request, if one has caused the stop.
+    Attributes:
+        troubles: the failures of the companions.
+    """
+
+    def __init__(
+        self, cluster: Launched, companions: Sequence[Companion] = (), shutdown: Shutdown | None = None
+    ) -> None:
+        self.last_save = LastSave(cluster.plan)
+        self.troubles: list[str] = []
+        self._cluster = cluster
+        self._companions = companions
+        self._shutdown = shutdown
+
+    async def run(self) -> None:
+        cluster = self._cluster
+        with mark_stopping(cluster.plan.directory):
+            await self._end_clients()
+
+            self.last_save = await LastSave.ask(cluster.plan, self._shutdown and self._shutdown.options)
+            await cluster.run_until(_is_killing, self._save)
+            await self._take_steps(each.before_nodes_end for each in self._companions)
+
+            nodes = cluster.children_of("node")
+            primaries = self.last_save.primaries or {each.plan.port for each in nodes if each.plan.primary}
+            await self._end("replicas", [each for each in nodes if each.plan.port not in primaries])
+            await self._end("primaries", [each for each in nodes if each.plan.port in primaries])
+            await self._take_steps(each.after_nodes_end for each in self._companions)
+
+            if self._shutdown is not None:
+                self._shutdown.finish()
+                await end_children(cluster, cluster.children_of("router"))
+
+    async def _end_clients(self) -> None:
+        """The router that got SHUTDOWN stays, because the close of that connection says that all is saved."""
+        routers = self._cluster.children_of("router")
+        for child in routers:
+            child.ports.stop()
+
+        async with trio.open_nursery() as nursery:
+            if self._shutdown is not None:
+                routers = [each for each in routers if each.plan.name != self._shutdown.router]
+                nursery.start_soon(self._cluster.run_until, _is_killing, self._shutdown.end_clients)
+            await self._end("router", routers)
+
+    async def _save(self) -> None:
+        for trouble in await self.last_save.save_primaries(only_replicated=True):
+            self._cluster.reporter.note(f"{trouble}; it tries again when it ends")
+
+    async def _take_steps(self, steps: Iterable[Callable[[Launched, LastSave], Awaitable[None]]]) -> None:
+        async def take_all() -> None:
+            for step in steps:
+                try:
+                    await step(self._cluster, self.last_save)
+                except Failed as error:
+                    self.troubles.append(str(error))
+
+        await self._cluster.run_until(_is_killing, take_all)
+
+    async def _end(self, name: str, children: Sequence[Child]) -> None:
+        if children:
+            self._cluster.reporter.progress(f"stopping: {name}")
+        await end_children(self._cluster, children, self.last_save)
+
+
+async def end_children(
+    cluster: Launched, children: Iterable[Child], last_save: LastSave | None = None
+) -> None:
+    """Stops these processes together. Without `last_save`, their data is no longer needed."""
+    async with trio.open_nursery() as nursery:
+        for child in children:
+            nursery.start_soon(end_process, cluster, child, last_save)
+
+
+async def end_process(cluster: Launched, child: Child, last_save: LastSave | None) -> None:
+    """Stops a process. It is killed after a second Ctrl-C, or if it hangs and has nothing to save."""
+    process = await child.release()
+    if process is None:
+        return
+
+    async with trio.open_nursery() as nursery:
+
+        async def insist() -> None:
+            await cluster.run_until(
+                _is_killing, partial(_ask_to_end, cluster, child.plan, process, last_save)
+            )
+            if _is_killing(cluster.stage) and last_save is not None:
+                last_save.give_up(child.plan)
+            cluster.reporter.note(f"{child.plan.name} did not exit in time and was killed")
+            process.kill()
+
+        nursery.start_soon(insist)
+        await process.wait()
+        nursery.cancel_scope.cancel("it has ended")
+
+
+async def _ask_to_end(
+    cluster: Launched, plan: ProcessPlan, process: Running, last_save: LastSave | None
+) -> None:
+    """Returns when the process has had its time, and a kill would lose nothing."""
+    address = cluster.plan.address_of(plan.port)
+    options = last_save.shutdown if last_save is not None else None
+    if options is not None:
+        with suppress(NoAnswer):  # it exits without a reply
+            await call(address, "SHUTDOWN", *options)
+    process.terminate()
+    await trio.sleep(TERMINATE_MS / 1000)
+
+    reported = {Unsaved.SAVING, Unsaved.SERVING}
+    while last_save is not None and (unsaved := await last_save.unsaved(plan)) is not None:
+        if unsaved in (Unsaved.REFUSED, Unsaved.SERVING):
+            await stop_again(address, options)
+        await trio.sleep(SAVE_RETRY_S)
+        if unsaved not in reported:
+            cluster.reporter.note(last_save.describe_wait(plan, unsaved))
+            reported.add(unsaved)
+    await trio.sleep(EXIT_S)  # it may have just saved
+
+
+def _is_killing(stage: Stage) -> bool:
+    return stage is Stage.KILLING

@@ -1,0 +1,103 @@
+"""Serves the commands at a drop-in's port that concern the whole server. The router checks their permissions.
+
+router --- shutdown NAME OPTIONS --> launcher    the primaries save, while clients are still served
+       <-- an error, or nothing ----             after an error all goes on, as with Redis
+       --- nothing ---------------->             its other clients have ended
+       <-- closes ------------------             the nodes have ended
+"""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Sequence
+from contextlib import closing, suppress
+
+import trio
+
+from deploy.local.last_save import LastSave
+from deploy.local.launched import Launched
+from deploy.local.life import LifeEvent
+from deploy.operations.stopping import busy_error
+from node.lifecycle.launcher_link import LauncherLink, launcher_address
+
+
+class Shutdown:
+    """An accepted SHUTDOWN. `router` names the process that got it, and `options` are in lower case."""
+
+    def __init__(self, link: LauncherLink, router: str, options: Sequence[str]) -> None:
+        self.router = router
+        self.options = tuple(options)
+        self._link = link
+
+    async def end_clients(self) -> None:
+        """Returns when that router serves nobody."""
+        with suppress(OSError):  # it has died, and its clients with it
+            await self._link.send()
+            await self._link.receive()
+
+    def finish(self) -> None:
+        """Lets that router exit."""
+        self._link.close()
+
+
+class OwnerRequests:
+    """
+    Attributes:
+        shutdown: the request that stops the cluster, once there is one.
+    """
+
+    def __init__(self, cluster: Launched) -> None:
+        self.shutdown: Shutdown | None = None
+        self._cluster = cluster
+
+    async def run(self) -> None:
+        """Serves one request at a time, until it is cancelled."""
+        with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET | socket.SOCK_NONBLOCK) as door:
+            try:
+                door.bind(launcher_address(self._cluster.plan.directory))
+                door.listen()
+                while True:
+                    await trio.lowlevel.wait_readable(door)
+                    with (
+                        suppress(ConnectionError, PermissionError),  # the router has died, or it is none
+                        door.accept()[0] as sock,
+                        closing(LauncherLink(sock)) as link,
+                    ):
+                        sock.close()
+                        await self._serve(link)
+            except OSError as error:
+                self._cluster.reporter.note(f"the router cannot pass SHUTDOWN on to the launcher: {error}")
+
+    async def _serve(self, link: LauncherLink) -> None:
+        match await link.receive():
+            case ["shutdown", router, *options]:
+                await self._shut_down(link, router, options)
+            case _:
+                await link.send("ERR the launcher is older than the router: stop and start grapevine up")
+
+    async def _shut_down(self, link: LauncherLink, router: str, options: Sequence[str]) -> None:
+        cluster = self._cluster
+        if "nosave" not in options and (error := await self._try_to_save(options)):
+            await link.send(error)
+            return
+
+        if not cluster.stage.is_ending:
+            cluster.reporter.note(f"a client has sent {' '.join(['shutdown', *options]).upper()}")
+            self.shutdown = Shutdown(link, router, options)
+            cluster.handle(LifeEvent.STOP)
+        await trio.sleep_forever()
+
+    async def _try_to_save(self, options: Sequence[str]) -> str:
+        """The client's error if the cluster must go on; else ''."""
+        plan = self._cluster.plan
+        for port in plan.node_ports:
+            if error := await busy_error(plan.address_of(port)):
+                return error
+        if "force" in options:
+            return ""
+
+        last_save = await LastSave.ask(plan, options)
+        if troubles := await last_save.save_primaries(only_replicated=False):
+            self._cluster.reporter.note(f"SHUTDOWN is refused: {'; '.join(troubles)}")
+            return "ERR Errors trying to SHUTDOWN. Check logs."
+        return ""

@@ -1,0 +1,55 @@
+"""What a launcher prints when its cluster is ready."""
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+
+from client.errors import Failed
+from client.inspection.cluster_view import build_rows
+from client.inspection.node_view import NodeView
+from client.ports import LOCAL_HOST
+from client.settings import settings_at
+from client.topology import Address, parse_address
+from deploy.local.hints import hints_of
+from deploy.local.launched import Launched
+from deploy.local.memcached import memcached_row
+from deploy.local.password import shared_config
+from deploy.local.plan import MEMCACHED, describe_data
+from node.cluster.announcement import announced, is_loopback
+from node.config.config import ConfigError, StartError
+
+
+async def report_data(cluster: Launched, member: Address) -> None:
+    """Says whether the data survives a restart."""
+    settings = {}
+    with suppress(Failed):  # the launcher's user may lack the permission
+        settings = await settings_at(member)
+    with suppress(ConfigError):  # the file has changed since the processes read it
+        config = shared_config(cluster.plan.directory, cluster.plan.settings)
+        cluster.reporter.note(describe_data([*config.shared(), *map("=".join, settings.items())]))
+
+
+def report_ready(
+    cluster: Launched, seen: Mapping[Address, NodeView | str], first_hints: Sequence[str] = ()
+) -> None:
+    """Prints the members, and how clients connect."""
+    rows = build_rows(seen)
+    independent = cluster.plan.engine == MEMCACHED
+    if independent:
+        rows = [memcached_row(row) for row in rows]
+
+    ports = tuple(port for port in cluster.plan.node_ports if cluster.plan.address_of(port) in seen)
+    hints = (*first_hints, *hints_of(replace(cluster.plan, ports=ports)))
+    if host := _announced_host(cluster):
+        rows = [replace(row, address=str(parse_address(row.address)._replace(host=host))) for row in rows]
+        hints = (*hints, f"remote   clients on other machines use {host} in place of {LOCAL_HOST}")
+    cluster.reporter.ready(rows, hints, plain=independent or cluster.plan.shards == 1)
+
+
+def _announced_host(cluster: Launched) -> str:
+    """The address for other machines, if `bind` admits them; else ''. The launcher uses the loopback."""
+    try:
+        host = announced(shared_config(cluster.plan.directory, cluster.plan.settings), "node").host
+    except (ConfigError, StartError):  # the file has changed since the processes read it
+        return ""
+    return "" if cluster.plan.host or is_loopback(host) else host

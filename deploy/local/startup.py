@@ -1,0 +1,191 @@
+"""The steps from a launcher's first stage to a ready cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final, TypeAlias
+
+import trio
+
+from client.errors import Failed
+from client.topology import Address
+from deploy.local.crowding import CATCH_UP_S, crowded_settings, usable_cores
+from deploy.local.drop_in import is_drop_in
+from deploy.local.first_start import mark_opened
+from deploy.local.forming import Forming, let_members_catch_up
+from deploy.local.life import LifeEvent, Stage
+from deploy.local.plan import MEMCACHED, ClusterPlan
+from deploy.local.ready_report import report_data, report_ready
+from deploy.local.record import cannot_write
+
+if TYPE_CHECKING:
+    from deploy.local.child import Child, Spawner
+    from deploy.local.companion import Companion
+    from deploy.local.last_save import LastSave
+    from deploy.local.launched import Launched
+
+STARTS_AT_ONCE: Final = 16  # on a crowded machine. The first ones should include the voters
+START_TURN_S: Final = 1  # the longest time that one starting process delays the next
+
+Confirm: TypeAlias = Callable[[Sequence[Address]], Awaitable[Sequence[str]]]
+
+
+class Startup:
+    """One start.
+
+    Args:
+        restored: names the backup that a companion loads into the new cluster; '' for none.
+        confirm: gets the members' addresses before the cluster counts as ready. It returns more hints, or
+            raises Failed.
+    """
+
+    def __init__(
+        self,
+        cluster: Launched,
+        spawner: Spawner,
+        companions: Sequence[Companion],
+        restored: str,
+        confirm: Confirm | None,
+    ) -> None:
+        self._cluster = cluster
+        self._spawner = spawner
+        self._companions = companions
+        self._restored = restored
+        self._confirm = confirm
+        self._origin = cluster.stage
+        self._holders = [each for each in companions if each.holds_clients]
+        self.has_admitted_clients = self._origin is not Stage.CREATING and not self._holders
+
+    async def run(self) -> None:
+        """Returns in the stage SERVING, or after the start has failed."""
+        try:
+            await self._start()
+        except Failed as error:
+            self._cluster.fail(str(error))
+
+    def is_unused(self, last_save: LastSave) -> bool:
+        """After the stop: whether this was an incomplete first start, and no client has left data in it."""
+        if self._origin is not Stage.CREATING or self._cluster.record.formed:
+            return False
+        if not self.has_admitted_clients:
+            return True
+        if not self._holders:
+            return last_save.is_empty
+
+        routers = self._cluster.children_of("router")
+        return bool(routers) and all(each.has_failed and not each.answered.is_set() for each in routers)
+
+    async def _start(self) -> None:
+        cluster = self._cluster
+        if self._holders:  # the routers' clients would miss their keys, and their writes would fail a restore
+            await self._start_processes(cluster.children_of("node"))
+            await self._form(replace(cluster.plan, router_port=0, memcached_port=0, own_ports=()))
+            for companion in self._holders:
+                await companion.before_clients(cluster)
+
+            self._open()
+            for child in cluster.children_of("router"):
+                child.start()
+        else:
+            await self._start_processes(cluster.children)
+
+        forming = await self._form(cluster.plan, before_serving=self._open)
+        if forming.waiting_for and cluster.stage is Stage.ADOPTING:
+            cluster.reporter.note(
+                f"the cluster is supervised again, but is still waiting for {forming.waiting_for}"
+            )
+            cluster.handle(LifeEvent.READY)
+            report_ready(cluster, forming.seen)
+        else:
+            await self._become_ready(forming)
+
+    def _open(self) -> None:
+        """From here on, no later start sets the data aside. Raises Failed."""
+        cluster = self._cluster
+        if cluster.stage is Stage.CREATING:
+            try:
+                mark_opened(cluster.plan.directory, self._restored)
+            except OSError as error:
+                raise Failed(str(cannot_write(cluster.plan.directory, error))) from None
+            cluster.handle(LifeEvent.OPEN)
+        if cluster.stage.is_ending:
+            raise Failed("it was stopped")
+        self.has_admitted_clients = True
+
+    async def _form(self, plan: ClusterPlan, before_serving: Callable[[], None] = lambda: None) -> Forming:
+        """Raises Failed, unless the cluster is ready or is worth keeping as it is."""
+        forming = Forming(self._cluster, plan, before_serving)
+        await forming.run()
+
+        # A replica that gets no copy is no reason to take a Redis, or restored data, from its clients.
+        is_in_use = self._cluster.stage is Stage.STARTING and (self._restored or is_drop_in(plan.settings))
+        may_stay = self._cluster.stage is Stage.ADOPTING or (is_in_use and forming.takes_writes)
+        if forming.waiting_for and not may_stay:
+            raise Failed(forming.describe_failure())
+        return forming
+
+    async def _become_ready(self, forming: Forming) -> None:
+        cluster = self._cluster
+        members = forming.members
+        hints: Sequence[str] = ()
+        if self._confirm is not None and cluster.plan.engine != MEMCACHED:
+            hints = await self._confirm(list(members))
+        for companion in self._companions:
+            await companion.before_ready(cluster)
+
+        cluster.handle(LifeEvent.READY)
+        cluster.set_record(replace(cluster.record, formed=True))
+
+        if cluster.plan.engine != MEMCACHED:
+            await report_data(cluster, next(iter(members)))
+            for text in forming.warnings():
+                cluster.reporter.note(f"warning: {text}")
+        report_ready(cluster, members, hints)
+
+    async def _start_processes(self, children: Sequence[Child]) -> None:
+        cluster = self._cluster
+        if slower := crowded_settings(cluster.plan, usable_cores()):
+            cluster.reporter.note(
+                f"{cluster.plan.node_count} nodes share {usable_cores()} cores, so they start with"
+                f" {', '.join(slower)}; --set one of these to override them"
+            )
+
+        if self._origin is Stage.STARTING:
+            await self._start_by_shard(children, pauses=bool(slower))
+        elif self._origin is Stage.CREATING and self._spawner.fork_server is not None:
+            await _start_in_turns(children)
+        else:
+            for child in children:
+                child.start()
+
+    async def _start_by_shard(self, children: Sequence[Child], *, pauses: bool) -> None:
+        """A replica would replace a primary that starts much later. The usual voters begin."""
+        starting: list[Child] = []
+        for child in sorted(children, key=lambda each: (each.plan.shard, not each.plan.primary)):
+            if pauses and len(starting) >= STARTS_AT_ONCE and child.plan.shard != starting[-1].plan.shard:
+                with trio.move_on_after(CATCH_UP_S):
+                    for each in starting:
+                        await each.answered.wait()
+                    await let_members_catch_up(self._cluster)
+                starting.clear()
+
+            starting.append(child)
+            child.start()
+            await trio.lowlevel.checkpoint()  # trio may run tasks that wake together in reverse order
+
+
+async def _start_in_turns(children: Sequence[Child]) -> None:
+    """A hundred forked processes at once would starve, and suspect each other."""
+    turns = trio.Semaphore(4 * usable_cores())
+
+    async def wait_for(child: Child) -> None:
+        with trio.move_on_after(START_TURN_S):
+            await child.answered.wait()
+        turns.release()
+
+    async with trio.open_nursery() as nursery:
+        for child in children:
+            await turns.acquire()
+            nursery.start_soon(wait_for, child)
+            child.start()

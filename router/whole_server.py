@@ -1,0 +1,83 @@
+"""SHUTDOWN at a drop-in's port. It means the whole server, so the launcher carries it out.
+
+deploy/local/owner_requests.py has the conversation. For our own tools, SHUTDOWN ends only this router.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import closing, suppress
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING
+
+import trio
+
+from node.commands.server import NO_FAILOVER, shutdown, shutdown_options
+from node.config.siblings import Siblings
+from node.engine.requests.reply import CommandError, Failure, Reply
+from node.lifecycle.launcher_link import LauncherLink
+from router.proxy.hidden_cluster import hides_cluster
+
+if TYPE_CHECKING:
+    from node.command_table import CommandSpec
+    from node.config.config import Config
+    from node.engine.requests.session import Session
+    from node.network.background_jobs import BackgroundJobs
+
+
+class WholeServer:
+    """
+    Args:
+        stop: makes the router end its clients, and then call `outlast_nodes`.
+    """
+
+    def __init__(self, config: Config, jobs: BackgroundJobs, stop: Callable[[], None]) -> None:
+        self._siblings = Siblings.of(config)
+        self._jobs = jobs
+        self._stop = stop
+        self._link: LauncherLink | None = None  # of the SHUTDOWN that the launcher has accepted
+
+    def extend(self, spec: CommandSpec) -> CommandSpec:
+        """A router's row for this command."""
+        return replace(spec, handler=self._shutdown) if spec.name == "shutdown" else spec
+
+    async def outlast_nodes(self) -> None:
+        """After a SHUTDOWN, waits until all is saved. Its sender goes on when its connection closes."""
+        if self._link is not None:
+            with suppress(OSError):  # the launcher closes the link when it is done
+                await self._link.send()
+                await self._link.receive()
+
+    def _shutdown(self, session: Session, args: list[bytes]) -> Reply:
+        words = shutdown_options(args)
+        if words == [b"abort"] or not hides_cluster(session):
+            return shutdown(session, args)
+
+        if self._siblings is None:
+            if b"save" in words:
+                raise CommandError(
+                    "ERR Errors trying to SHUTDOWN. It would end only this router, which holds no data: send"
+                    " SAVE, and stop the cluster's services"
+                )
+            return shutdown(session, args)
+
+        if b"failover" in words:
+            raise CommandError(NO_FAILOVER)
+        options = sorted({word.decode() for word in words} - {"safe"})
+        return self._jobs.start(session, partial(self._ask_launcher, self._siblings, options))
+
+    async def _ask_launcher(self, siblings: Siblings, options: list[str]) -> Reply:
+        """Returns only with an error."""
+        try:
+            with closing(LauncherLink.connect(siblings.directory)) as link:
+                await link.send("shutdown", siblings.own_name, *options)
+                if refusal := await link.receive():
+                    return Failure(refusal[0].encode())
+
+                self._link = link
+                self._stop()
+                await trio.sleep_forever()
+        except OSError:
+            remedy = f"grapevine down --dir {siblings.directory}"
+            return Failure(f"ERR Errors trying to SHUTDOWN. No launcher answers: run {remedy}".encode())
