@@ -99,6 +99,7 @@ ProxyRule: TypeAlias = Literal[
     "select",  # moves the client to the node connections of that database
     "connection",  # reads or changes what node connections remember: router/proxy/connection_commands.py
     "subscription",  # router/proxy/pubsub.py
+    "snapshot",  # for redis-cli --rdb: router/dump/sync.py
     "as_one_server",  # the router answers at once, but not as it answers cluster clients
     "memcached",  # wraps a memcached client's request; refused from any other client
     # Other facts of a row imply these.

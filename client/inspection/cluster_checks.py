@@ -20,6 +20,7 @@ from client.inspection.crossslot import (
     recent_refusal,
 )
 from client.inspection.databases import crowded_databases, databases_of, held_by, layout_of
+from client.inspection.dump import dump_warnings
 from client.inspection.finding import Finding
 from client.inspection.member_health import (
     CERTIFICATE_FIELDS,
@@ -77,6 +78,7 @@ def check_cluster(members: Views) -> list[Finding]:
         *_throttled_writes(views),
         *_waiting_users(views),
         *(each for view in views for each in (*_backups(view), *_certificates(view), *_crossslot(view))),
+        *dump_warnings(views),
     ]
 
 

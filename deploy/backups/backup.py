@@ -1,4 +1,4 @@
-"""Saves a cluster at one point in time into a directory or an S3-compatible store.
+"""Saves a cluster at one point in time into a directory, one file or an S3-compatible store.
 
 Each step runs on all primaries:
 
@@ -10,8 +10,10 @@ Each step runs on all primaries:
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import TYPE_CHECKING, Final
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
 
 import trio
 
@@ -21,25 +23,22 @@ from client.inspection.discovery import explain_no_answer, first_answering, shar
 from client.inspection.node_view import client_map, observe
 from client.topology import Address, BadView
 from deploy.backups.backup_directory import check_place, describe_backup, open_target
+from deploy.backups.backup_files import files_with
 from deploy.backups.nodes_key import find_key_file
+from deploy.backups.single_file import claimed, names_a_file, receive_file
 from deploy.backups.survivors import begin_salvage
+from node.backups.attempts import Result, with_snapshots
 from node.backups.manifest import Manifest
-from node.backups.primaries import Primary, close_all, open_all, take_moment
-from node.backups.receiver import BackupTarget, receive_all
+from node.backups.primaries import Primary, open_all
+from node.backups.receiver import receive_all
 from node.config.s3_url import Location
 
 if TYPE_CHECKING:
     from deploy.local.report import Reporter
 
-HOLD_MS: Final = 250  # the first pause of writes; it doubles with each retry
-HOLD_MS_MAX: Final = 2_000
-TRY_FOR_S: Final = 120.0  # how long to retry until all shards can begin
-RETRY_INTERVAL_S: Final = 0.5
-RESTARTS_MAX: Final = 3  # of a download that has outlasted TRY_FOR_S
-
 
 def backup(address: Address, directory: Location, reporter: Reporter, key_file: str | None = None) -> int:
-    """Returns 0 when the directory holds a whole backup.
+    """Returns 0 when the directory, or the file *.rdb, holds a whole backup.
 
     Args:
         key_file: see `save`; None for the nodes' own key file.
@@ -47,7 +46,11 @@ def backup(address: Address, directory: Location, reporter: Reporter, key_file: 
     try:
         if key_file is None:
             key_file = find_key_file(address)
-        manifest = trio.run(lambda: save(address, directory, reporter, key_file, salvages=True))
+        if isinstance(directory, Path) and names_a_file(directory):
+            summary = trio.run(_save_file, address, directory, reporter, key_file)
+        else:
+            manifest = trio.run(lambda: save(address, directory, reporter, key_file, salvages=True))
+            summary = describe_backup(manifest, directory, key_file)
     except Failed as error:
         reporter.failed(str(error))
         return 1
@@ -56,7 +59,7 @@ def backup(address: Address, directory: Location, reporter: Reporter, key_file: 
             f"cannot write {error.filename or directory}: {error.strerror}; the partial backup was removed"
         )
         return 1
-    reporter.note(describe_backup(manifest, directory, key_file))
+    reporter.note(summary)
     return 0
 
 
@@ -88,34 +91,33 @@ async def save(
         OSError: it could not be written.
     """
     async with open_target(directory, key_file) as target:
-        manifest = await _save(address, target, reporter, salvages=salvages)
+        receive = partial(receive_all, target=target, progress=reporter.progress)
+        manifest = await _receive(address, receive, reporter, salvages=salvages)
         await trio.to_thread.run_sync(target.commit, manifest)
     return manifest
 
 
-async def _save(address: Address, target: BackupTarget, reporter: Reporter, *, salvages: bool) -> Manifest:
-    """Takes the backup. If a shard changes its primary meanwhile, it starts again with new snapshots."""
-    began = trio.current_time()
-    hold_ms, members, restarts = HOLD_MS, Members(address), 0
-    while True:
-        primaries: list[Primary] = []
-        has_begun = False
-        try:
-            if not salvages or not (primaries := await begin_salvage(await members.answering(), reporter)):
-                primaries = await find_primaries(members)
-                await take_moment(primaries, hold_ms)
-            has_begun = True
-            return await receive_all(primaries, target, reporter.progress)
-        except NotYet as error:
-            if has_begun and restarts < RESTARTS_MAX:  # the time that the download took is no waiting
-                began, restarts = trio.current_time(), restarts + 1
-            if trio.current_time() - began > TRY_FOR_S:
-                raise Failed(f"{error}; gave up after {TRY_FOR_S:.0f} s") from None
-            reporter.progress(f"retrying: {error}")
-        finally:
-            close_all(primaries)
-        hold_ms = min(2 * hold_ms, HOLD_MS_MAX)
-        await trio.sleep(RETRY_INTERVAL_S)
+async def _save_file(address: Address, path: Path, reporter: Reporter, key_file: str) -> str:
+    """Like `save`, into one file for Redis. Returns a summary."""
+    files = files_with(key_file)
+    with claimed(path, files):
+        return await _receive(address, partial(receive_file, path, files, reporter), reporter, salvages=True)
+
+
+async def _receive(
+    address: Address,
+    receive: Callable[[Sequence[Primary]], Awaitable[Result]],
+    reporter: Reporter,
+    *,
+    salvages: bool,
+) -> Result:
+    members = Members(address)
+
+    async def connect() -> list[Primary]:
+        survivors = await begin_salvage(await members.answering(), reporter) if salvages else []
+        return survivors or await find_primaries(members)
+
+    return await with_snapshots(connect, receive, lambda reason: reporter.progress(f"retrying: {reason}"))
 
 
 class Members:

@@ -1,4 +1,4 @@
-"""`grapevine backup`: saves a cluster at one point in time into a directory or an S3-compatible store."""
+"""`grapevine backup`: saves a cluster at one point in time into a directory, one file or a store."""
 
 from __future__ import annotations
 
@@ -20,22 +20,25 @@ if TYPE_CHECKING:
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Saves the data of all shards at one point in time, while clients keep working. The directory gets"
-        " manifest.json and one snapshot file per shard (RDB, which Redis can read too)."
+        " manifest.json and one snapshot file per shard (RDB). A name that ends in .rdb gets one file"
+        " for Redis, with the names and databases that clients use."
     )
     add_access(parser)
-    parser.add_argument(
+    place = parser.add_mutually_exclusive_group(required=True)
+    place.add_argument("place", type=location, nargs="?", metavar="DIR", help="the same as --to DIR")
+    place.add_argument(
         "--to",
         type=location,
-        required=True,
         metavar="DIR",
         dest="directory",
-        help="a new directory for the backup, or s3://BUCKET/PREFIX (AWS_ENDPOINT_URL_S3 names the store)",
+        help="a new directory or FILE.rdb, or s3://BUCKET/PREFIX (AWS_ENDPOINT_URL_S3 names the store)",
     )
     add_encryption(parser, "the backup")
 
 
 def run(options: argparse.Namespace, screen: Screen) -> int:
     address = any_member(options)
+    place = options.directory or options.place
     if options.dry_run:
-        return describe_save(address, options.directory, screen)
-    return backup(address, options.directory, screen, chosen_key_file(options))
+        return describe_save(address, place, screen)
+    return backup(address, place, screen, chosen_key_file(options))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
+from pathlib import Path
 from typing import Final, Protocol, TypeAlias
 
 import trio
@@ -13,6 +14,7 @@ from client.errors import Failed, NotYet
 from node.backups.manifest import Manifest, ShardFile
 from node.backups.primaries import Primary, first_failure, manifest_of
 from node.engine.memory.crc64 import crc64
+from node.snapshots.disk import Files, FreshFile
 
 READ_MS: Final = 60_000  # timeout for one chunk
 
@@ -61,9 +63,27 @@ async def writing(make: Callable[[], BackupTarget]) -> AsyncIterator[BackupTarge
         await _clean_up(target.discard)
 
 
+@asynccontextmanager
+async def fresh_file(files: Files, path: Path) -> AsyncIterator[FreshFile]:
+    """A new file. Nothing of it is kept unless the block finishes it."""
+    file = await trio.to_thread.run_sync(FreshFile, files, path)
+    try:
+        yield file
+    finally:
+        await _clean_up(file.discard)
+
+
 async def _clean_up(discard: Callable[[], None]) -> None:
     with trio.CancelScope(shield=True):
         await trio.to_thread.run_sync(discard)
+
+
+async def read_piece(primary: Primary) -> bytes:
+    """The next piece of the primary's snapshot; empty at its end. Raises as `Primary.ask`."""
+    piece = await primary.ask("BACKUP", "READ", timeout_ms=READ_MS)
+    if not isinstance(piece, bytes):
+        raise Failed(f"{primary.address} answers BACKUP READ with {piece!r:.80}")
+    return piece
 
 
 async def receive_all(primaries: Sequence[Primary], target: BackupTarget, progress: Progress) -> Manifest:
@@ -131,9 +151,7 @@ class Receiver:
         return size_bytes, digest.hexdigest()
 
     async def _next(self, primary: Primary) -> bytes:
-        piece = await primary.ask("BACKUP", "READ", timeout_ms=READ_MS)
-        if not isinstance(piece, bytes):
-            raise Failed(f"{primary.address} answers BACKUP READ with {piece!r:.80}")
+        piece = await read_piece(primary)
         self._done_bytes += len(piece)
         part = min(1.0, self._done_bytes / self._total_bytes)
         self._progress(f"saving: {self._done_bytes / 1e6:.0f} MB", part)

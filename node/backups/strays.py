@@ -58,6 +58,15 @@ def judge_strays(parts: Sequence[ShardFile], replies: Sequence[Facts]) -> tuple[
     return tuple(map(judge, parts))
 
 
+def divided_slots(replies: Sequence[Facts]) -> set[int]:
+    """The slots with strays that clients can reach. `replies`: those to BACKUP BEGIN."""
+    moves = {move for facts in replies for move in _read_pairs(facts.get("migrating", "")).items()}
+    imports = {
+        (slot, facts["shard"]) for facts in replies for slot in _read_pairs(facts.get("importing", ""))
+    }
+    return {slot for slot, _ in moves & imports}
+
+
 def _write_pairs(values: Mapping[int, object]) -> bytes:
     return "\n".join(f"{slot} {value}" for slot, value in values.items()).encode()
 

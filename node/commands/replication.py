@@ -371,13 +371,13 @@ COMMANDS = (
     ),
     _server(
         "sync", 1, "admin noscript no_async_loading no_multi",
-        handler=sync, since="1.0.0", complexity="",
+        handler=sync, since="1.0.0", complexity="", proxy="snapshot",
         console="terminal",
         summary="Starts replication with a full sync.",
     ),
     _server(
         "replconf", -1, "admin noscript loading stale allow_busy",
-        handler=replconf, since="3.0.0",
+        handler=replconf, since="3.0.0", proxy="snapshot",
         console="terminal",
         internal_flags="changes_connection",
         summary="Exchanges settings and offsets between primary and replica.",

@@ -51,6 +51,8 @@ class Monitoring:
         start: starts a task that may run as long as the router.
         data_commands: the names of the commands that use a database.
         siblings: None if this router shares no ports.
+    Attributes:
+        dump_fields: returns the fields of INFO persistence that describe a drop-in's dump.
     """
 
     def __init__(
@@ -67,6 +69,7 @@ class Monitoring:
         self._forecasts = info.PrimaryReports(start, info.FORECAST_REQUEST)
         self._users = ClusterUserFigures(router, start)
         self._router = router
+        self.dump_fields: Callable[[], dict[str, object]] = dict
         self._sibling_logs = None if siblings is None else SiblingLogs(siblings)
         self._siblings: SiblingFigures | None = None
         if siblings is not None:
@@ -114,6 +117,8 @@ class Monitoring:
                 layout=layout,
                 forwarded=self._data_commands | RUN_AT_NODES,
             )
+            if "persistence" in sections:
+                sections["persistence"] = list((dict(sections["persistence"]) | self.dump_fields()).items())
         elif "replication" in sections:
             sections["replication"] = list((dict(sections["replication"]) | {"role": "master"}).items())
         if "cluster" in sections and hides_cluster(client):

@@ -30,6 +30,8 @@ from node.engine.requests.engine import Engine
 from node.engine.requests.reply import BLOCKED, CommandError, Failure
 from node.network.boundary import boundary
 from node.network.endpoints import member_address
+from router.dump import sync
+from router.dump.commands import DumpCommands
 from router.failures import failed_shards
 from router.proxy import (
     client_tracking,
@@ -148,11 +150,14 @@ class Proxy:
             on_statistics_reset=self._monitoring.reset_statistics,
             siblings=siblings,
         )
+        self._dump = DumpCommands.of(process_with(engine), self._primaries.reply, self._begin_task)
+        if self._dump is not None:
+            self._monitoring.dump_fields = self._dump.persistence_fields
         self._memcached = WholeCluster(config, self._primaries.ask_all)
         connection = ConnectionCommands(self.states, self._retries)
         # Each way returns the encoded reply.
         self._ways: dict[ProxyRule | None, Callable[[Request], Awaitable[bytes]]] = {
-            "all_primaries": self._primaries.reply,
+            "all_primaries": (self._dump or self._primaries).reply,
             "blocking": self._dedicated.wait,
             "connection": connection.reply,
             "cursor": partial(slot_commands.scan, self._retries),
@@ -162,6 +167,7 @@ class Proxy:
             "named_slot": partial(slot_commands.ask_named_slot, self._retries),
             "search": self._search,
             "select": connection.select,
+            "snapshot": sync.reply,
             "split_in_python": partial(slot_commands.split_by_slot, self._retries),
             "watch": self._transactions.watch,
             "written_shards": self._confirmations.count_copies,
@@ -207,6 +213,8 @@ class Proxy:
         yield "grapevine_router_database", self._config.integer("router-database")
         yield "grapevine_split_batches", self._batches.count
         yield from self._crossslot.info_fields(self._engine.database_layout)
+        if self._dump is not None:
+            yield from self._dump.warning_fields()
 
     # --- clients connect and disconnect ---------------------------------------------------------------
 
@@ -277,6 +285,8 @@ class Proxy:
         """Runs the proxy's tasks and timeouts until cancelled."""
         async with trio.open_nursery() as nursery:
             self._start = nursery.start_soon
+            if self._dump is not None:
+                self._begin_task(self._dump.saver.follow_nodes)
             task_status.started()
             ticks = 0
             while True:

@@ -33,6 +33,7 @@ from deploy.local.spawn import grapevine_argv
 from deploy.operations import recovery, scale_local, shutdown
 from manage.local_platform import LocalPlatform
 from manage.steps import StepOutcome
+from node.backups import attempts
 from node.persistence.manifest import LogManifest
 from node.snapshots.disk import Files
 from tests.cluster.access import logged_in
@@ -102,7 +103,7 @@ def interrupted(cluster, monkeypatch, fault, step, operation):
 
         with monkeypatch.context() as patch, trio.CancelScope() as scope:
             patch.setattr(Connection, "pipeline", pipeline)
-            for module in (backup, restore):
+            for module in (attempts, restore):
                 patch.setattr(module, "RETRY_INTERVAL_S", 0)
             try:
                 await operation()

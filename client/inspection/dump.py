@@ -1,0 +1,32 @@
+"""Warnings about a drop-in's dump, which its owner's backup job may copy."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from client.inspection.finding import Finding
+
+if TYPE_CHECKING:
+    from client.inspection.node_view import NodeView
+
+
+def abandoned_dump(redis_path: str, path: str) -> Finding:
+    """The warning that Redis's dump is at `redis_path`, and the drop-in's at `path`."""
+    return Finding(
+        f"{redis_path} no longer changes, so a backup job that copies it gets old data",
+        f"Start with --keep-dump-path, or let the job copy {path} and move the old file away.",
+    )
+
+
+def dump_warnings(views: Sequence[NodeView]) -> list[Finding]:
+    """What the routers report, each once."""
+    findings = []
+    for info in (view.info for view in views):
+        if failure := info.get("grapevine_dump_failure"):
+            findings.append(
+                Finding(f"the dump for Redis is outdated: {failure}", "Mend that, and send SAVE.")
+            )
+        if redis_path := info.get("grapevine_abandoned_dump"):
+            findings.append(abandoned_dump(redis_path, info["grapevine_dump_path"]))
+    return list(dict.fromkeys(findings))

@@ -1,0 +1,11 @@
+"""The cluster's data as one file in Redis's form: for `redis-cli --rdb`, and as the dump of a drop-in.
+
+commands    SAVE, BGSAVE, LASTSAVE and the parts of INFO and CONFIG GET that speak of the dump.
+locks       How the routers of one machine take turns.
+node_files  The snapshots in the nodes' directories.
+record      Where the dump is, and whether we wrote the file that is there.
+saver       Writes the dump while the cluster runs.
+sync        SYNC and REPLCONF.
+
+deploy/backups/dump_at_start.py and dump_at_stop.py are the launcher's part.
+"""

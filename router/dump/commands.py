@@ -1,0 +1,151 @@
+"""SAVE, BGSAVE, LASTSAVE and the parts of INFO and CONFIG GET that speak of a drop-in's dump."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, Self
+
+import trio
+
+from client.errors import Failed
+from client.resp import encode_bulk
+from node.commands.arguments import SYNTAX_ERROR
+from node.config.siblings import Siblings
+from node.context import ProcessContext
+from node.engine.requests.reply import CommandError
+from node.persistence.file_keys import watch_file_keys
+from node.persistence.manager import FLUSHALL_MS, IN_PROGRESS
+from node.persistence.sealed_files import SealedFiles
+from router.dump.saver import Saver
+
+if TYPE_CHECKING:
+    from router.proxy.request import Request
+
+_BULK_HEAD: Final = re.compile(rb"\$(\d+)\r\n")
+
+
+class DumpCommands:
+    """
+    Args:
+        forward: answers a command with the rule `all_primaries` as a proxy without a dump does.
+    """
+
+    def __init__(self, saver: Saver, forward: Callable[[Request], Awaitable[bytes]]) -> None:
+        self.saver = saver
+        self._forward = forward
+
+    @classmethod
+    def of(
+        cls,
+        router: ProcessContext,
+        forward: Callable[[Request], Awaitable[bytes]],
+        start: Callable[..., None],
+    ) -> Self | None:
+        """None unless `grapevine up` has started the router for a drop-in. `start`: see Saver."""
+        local = Siblings.of(router.config)
+        if local is None or not router.config.flag("router-hide-cluster"):
+            return None
+        return cls(
+            Saver(router, local.directory, SealedFiles(watch_file_keys(router.config)), start), forward
+        )
+
+    async def reply(self, request: Request) -> bytes:
+        """The encoded reply to any command with the rule `all_primaries`. Raises as `forward`."""
+        if request.name == "flushall":
+            return await self._flush(request)
+        if request.name not in ("save", "bgsave", "lastsave", "config|get"):
+            return await self._forward(request)
+
+        try:
+            if (record := self.saver.record()) is None:
+                return await self._forward(request)
+            if request.name == "lastsave":
+                return b":%d\r\n" % record.saved_s
+            if request.name == "config|get":
+                return _with_path(await self._forward(request), record.path(self.saver.directory))
+            return await self._save(request)
+        except (Failed, OSError) as error:
+            raise CommandError(f"ERR {error}") from None
+
+    async def _save(self, request: Request) -> bytes:
+        options = [word.lower() for word in request.words[1:]]
+        if options == [b"cancel"]:
+            was_running = await self.saver.cancel()
+            reply = await self._forward(request)
+            return b"+Background saving cancelled\r\n" if was_running else reply
+        if options not in ([], [b"schedule"]):
+            raise CommandError(SYNTAX_ERROR)
+
+        if (save := await self.saver.request()) is None:
+            raise CommandError(IN_PROGRESS)
+        if request.name == "bgsave":
+            await save.begun.wait()
+            return b"+Background saving started\r\n"
+
+        await save.ended.wait()
+        if save.trouble:
+            raise Failed(save.trouble)
+        return b"+OK\r\n"
+
+    async def _flush(self, request: Request) -> bytes:
+        """With `save` rules, Redis has emptied its dump when FLUSHALL answers."""
+        reply = await self._forward(request)
+        with trio.move_on_after(FLUSHALL_MS / 1000), suppress(Failed, OSError):  # INFO reports that
+            await self.saver.catch_up()
+        return reply
+
+    def persistence_fields(self) -> dict[str, object]:
+        """The fields of INFO persistence that replace the primaries'."""
+        try:
+            is_saving = self.saver.is_saving()
+            record = self.saver.record()
+        except (Failed, OSError):  # `warning_fields` has the reason
+            return {"rdb_last_bgsave_status": "err"}
+        if record is None:
+            return {}
+
+        fields: dict[str, object] = {
+            "rdb_bgsave_in_progress": int(is_saving),
+            "rdb_current_bgsave_time_sec": self.saver.running_s if is_saving else -1,
+            "rdb_last_bgsave_time_sec": record.took_s,
+            "rdb_last_save_time": record.saved_s,
+            "rdb_saves": record.saves,
+        }
+        if record.trouble:
+            fields |= {"rdb_last_bgsave_status": "err", "rdb_saves_consecutive_failures": record.failures}
+        return fields
+
+    def warning_fields(self) -> Iterator[tuple[str, object]]:
+        """What `grapevine status` warns of, for the section `cluster` of INFO."""
+        try:
+            record = self.saver.record()
+        except Failed as error:
+            yield "grapevine_dump_failure", str(error)
+            return
+        if record is None:
+            return
+
+        yield "grapevine_dump_path", str(record.path(self.saver.directory))
+        if record.trouble:
+            yield "grapevine_dump_failure", record.trouble
+        if record.abandoned_path:
+            yield "grapevine_abandoned_dump", record.abandoned_path
+
+
+def _with_path(reply: bytes, path: Path) -> bytes:
+    """An encoded reply to CONFIG GET, in either protocol, with the dump's `dir` and `dbfilename`."""
+    head, line_end, _ = reply.partition(b"\r\n")
+    start = len(head + line_end)
+    texts = []
+    while bulk := _BULK_HEAD.match(reply, start):
+        end = bulk.end() + int(bulk[1])
+        texts.append(reply[bulk.end() : end])
+        start = end + len(line_end)
+
+    own = {b"dir": os.fsencode(path.parent), b"dbfilename": os.fsencode(path.name)}
+    texts[1::2] = [own.get(name.lower(), value) for name, value in zip(texts[::2], texts[1::2], strict=True)]
+    return head + line_end + b"".join(map(encode_bulk, texts))

@@ -1,0 +1,114 @@
+"""Finds and reads the snapshots in the directories of a local cluster's nodes, and asks for new ones."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from client.errors import Failed
+from client.topology import parse_fields
+from gossip.slots import SLOT_COUNT
+from node.backups.primaries import Primary
+from node.backups.redis_file import ShardReader
+from node.backups.saved_layout import Aux
+from node.persistence.manager import IN_PROGRESS
+from node.replication.history import StreamPosition
+from node.snapshots.disk import Files
+from router.dump.record import Stamp, stamp_of
+
+READ_BYTES: Final = 1 << 20
+POLL_INTERVAL_S: Final = 0.02
+
+
+@dataclass(frozen=True, slots=True)
+class NodeFile:
+    """A snapshot in a node's directory. `aux`: the fields before its first key; None if it is unreadable."""
+
+    path: Path
+    stamp: Stamp
+    aux: Aux | None
+
+    @property
+    def node(self) -> str:
+        return self.path.parent.name
+
+    @property
+    def shard(self) -> str:
+        """The id of the shard whose data it holds; '' if it names none."""
+        found = StreamPosition.from_facts(self.aux or {})
+        return found.shard_id if found else ""
+
+    @property
+    def position(self) -> tuple[int, int]:
+        """Its epoch and offset. Of a shard's files, the one with the highest has the latest data."""
+        found = StreamPosition.from_facts(self.aux or {})
+        return (found.epoch, found.offset) if found else (-1, -1)
+
+
+def snapshot_paths(directory: Path, name: str) -> list[Path]:
+    """Where the nodes of the cluster in `directory` save. `name`: their `dbfilename`."""
+    return [each / name for each in sorted(directory.glob("node-*")) if each.is_dir()]
+
+
+async def find_node_files(directory: Path, name: str, files: Files) -> list[NodeFile]:
+    """The snapshots that exist. Raises OSError."""
+    found = []
+    for path in snapshot_paths(directory, name):
+        if (stamp := await trio.to_thread.run_sync(stamp_of, path)) is None:
+            continue
+        aux = None
+        with suppress(Failed, OSError), reading(path, files) as reader:  # its node explains what is wrong
+            await reader.read_head()
+            aux = reader.copier.aux
+        found.append(NodeFile(path, stamp, aux))
+    return found
+
+
+def stamps_of(found: list[NodeFile]) -> dict[str, Stamp]:
+    return {each.node: each.stamp for each in found}
+
+
+@contextmanager
+def reading(path: Path, files: Files) -> Iterator[ShardReader]:
+    """A reader of all keys in the file. Raises OSError."""
+    descriptor = files.open(path)
+    try:
+        read = partial(trio.to_thread.run_sync, files.read, descriptor, READ_BYTES)
+        yield ShardReader(str(path), read, range(SLOT_COUNT))
+    finally:
+        files.close(descriptor)
+
+
+async def begin_save(node: Primary) -> None:
+    """Makes the node begin a snapshot file, after the one that it may be writing. Raises as `Primary.ask`."""
+    while True:
+        try:
+            await node.ask("BGSAVE")
+        except Failed as error:
+            if not str(error).endswith(IN_PROGRESS.removeprefix("ERR ")):
+                raise
+            await _until_idle(node)
+        else:
+            return
+
+
+async def wait_saved(node: Primary) -> None:
+    """Waits for the end of `begin_save`. Raises Failed if the node could not save."""
+    if (await _until_idle(node))["rdb_last_bgsave_status"] != "ok":
+        raise Failed(f"{node.address} cannot write its own snapshot: see its log")
+
+
+async def _until_idle(node: Primary) -> dict[str, str]:
+    while True:
+        reply = await node.ask("INFO", "persistence")
+        assert isinstance(reply, bytes)
+        fields = parse_fields(reply)
+        if fields["rdb_bgsave_in_progress"] == "0":
+            return fields
+        await trio.sleep(POLL_INTERVAL_S)

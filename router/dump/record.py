@@ -1,0 +1,188 @@
+"""Records where a drop-in's dump is, and whether we wrote the file that is there. All of it blocks.
+
+The launcher creates DIR/redis-dump.json. Whoever changes it later holds the lock WRITING (locks.py).
+"""
+
+from __future__ import annotations
+
+import hashlib
+import itertools
+import json
+import os
+import stat
+from contextlib import suppress
+from dataclasses import asdict, dataclass, field, replace
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from client.errors import Failed
+from gossip.state import replace_file
+from node.snapshots.disk import Files, FreshFile
+
+RECORD_FILE: Final = "redis-dump.json"
+FORMAT: Final = 1
+OWN_FOLDER: Final = "for-redis"
+ORIGINAL_SUFFIX: Final = "before-grapevine"
+COPIED_SUFFIX: Final = "copied-in"
+SAMPLE_BYTES: Final = 4096
+
+
+class Stamp(NamedTuple):
+    """Identifies a snapshot. `digest` covers its size and both ends, which hold its time and checksum."""
+
+    digest: str
+    mtime_ns: int
+
+
+def stamp_of(path: Path) -> Stamp | None:
+    """None if there is no such file. Raises OSError."""
+    try:
+        with path.open("rb") as file:
+            status = os.fstat(file.fileno())
+            head = file.read(SAMPLE_BYTES)
+            tail = os.pread(file.fileno(), SAMPLE_BYTES, max(0, status.st_size - SAMPLE_BYTES))
+    except FileNotFoundError:
+        return None
+    return Stamp(hashlib.sha256(b"%d %b%b" % (status.st_size, head, tail)).hexdigest(), status.st_mtime_ns)
+
+
+@dataclass(frozen=True, slots=True)
+class DumpRecord:
+    """
+    Attributes:
+        name: the `dbfilename`.
+        redis_path: where the replaced Redis kept its dump; '' if that is unknown.
+        keeps_path: our dump is at `redis_path`.
+        original: Redis's own file, while it is at `redis_path`.
+        own: our dump. While that is being replaced, the old and the new one.
+        node_files: the nodes' snapshots when the dump was written, by the name of their directory.
+        is_outdated: the dump must be written even if those have not changed.
+        stopped_files: the nodes' snapshots after a stop; None while they run, and after a kill.
+        is_disputed: the nodes saved at a stop, when a foreign file was in the dump's place already.
+        loading: the file that a start has begun to load; '' afterwards.
+        saved_s: LASTSAVE.
+        saves, took_s: for INFO.
+        trouble: why the last save has failed. `failures` counts such saves in a row.
+    """
+
+    name: str
+    redis_path: str = ""
+    keeps_path: bool = False
+    original: Stamp | None = None
+    own: tuple[Stamp, ...] = ()
+    node_files: dict[str, Stamp] = field(default_factory=dict)
+    is_outdated: bool = False
+    stopped_files: dict[str, Stamp] | None = None
+    is_disputed: bool = False
+    loading: str = ""
+    saved_s: int = 0
+    saves: int = 0
+    took_s: int = -1
+    trouble: str = ""
+    failures: int = 0
+
+    def path(self, directory: Path) -> Path:
+        """The dump of the cluster in `directory`."""
+        return Path(self.redis_path) if self.keeps_path else directory.absolute() / OWN_FOLDER / self.name
+
+    def is_own(self, found: Stamp) -> bool:
+        """Whether this file has the content of our dump."""
+        return any(found.digest == each.digest for each in self.own)
+
+    def is_original(self, found: Stamp) -> bool:
+        """Whether this file in the dump's place is still Redis's own."""
+        return self.keeps_path and self.original is not None and found.digest == self.original.digest
+
+    def has_foreign_file(self, directory: Path) -> bool:
+        """Whether somebody has put a file in the dump's place. Raises OSError."""
+        found = stamp_of(self.path(directory))
+        return found is not None and not self.is_own(found) and not self.is_original(found)
+
+    @property
+    def abandoned_path(self) -> str:
+        """Redis's dump, if it exists and no longer changes; else ''."""
+        return self.redis_path if not self.keeps_path and os.path.exists(self.redis_path) else ""
+
+
+def read_dump_record(directory: Path) -> DumpRecord | None:
+    """None if the cluster in `directory` keeps no dump. Raises Failed if the record cannot be read."""
+    path = directory / RECORD_FILE
+    try:
+        fields = json.loads(path.read_bytes())
+        if fields.pop("format") != FORMAT:
+            raise ValueError("another version of Grapevine wrote it")
+        record = DumpRecord(**fields)
+        return replace(
+            record,
+            original=record.original and Stamp(*record.original),
+            own=tuple(Stamp(*each) for each in record.own),
+            node_files=_stamps(record.node_files),
+            stopped_files=record.stopped_files and _stamps(record.stopped_files),
+        )
+    except FileNotFoundError:
+        return None
+    except OSError as error:
+        raise Failed(f"cannot read {path}: {error.strerror}") from None
+    except (ValueError, KeyError, TypeError, AttributeError) as error:
+        raise Failed(f"cannot use {path} ({error}): remove it, and start the drop-in again") from None
+
+
+def _stamps(pairs: dict[str, Stamp]) -> dict[str, Stamp]:
+    return {name: Stamp(*pair) for name, pair in pairs.items()}
+
+
+def write_dump_record(directory: Path, record: DumpRecord) -> None:
+    """Raises OSError; the old record then stays."""
+    replace_file(directory / RECORD_FILE, json.dumps({"format": FORMAT, **asdict(record)}, indent=1).encode())
+
+
+def install(directory: Path, file: FreshFile, before: DumpRecord, after: DumpRecord) -> str:
+    """Makes the complete `file` the dump. A kill at any step leaves a dump that the record knows.
+
+    Returns:
+        A message if another's file was in its place, and is kept under a new name; else ''.
+    Raises:
+        OSError: the disk fails.
+    """
+    new = stamp_of(file.beside)
+    if new is None:
+        raise Failed(f"{file.beside} was removed while it was being written")
+    Files().keep(file.beside)
+    write_dump_record(directory, replace(before, own=(*before.own, new)))
+
+    message = ""
+    if (found := stamp_of(file.path)) is not None:
+        _inherit_access(file.path, file.beside)
+        if not before.is_own(found):
+            message = _keep_foreign(file.path, is_original=before.is_original(found))
+    file.finish()
+
+    original = None if after.keeps_path else after.original
+    write_dump_record(directory, replace(after, own=(new,), original=original, trouble="", failures=0))
+    return message
+
+
+def _inherit_access(old: Path, new: Path) -> None:
+    """Redis and the backup job may run as other users."""
+    status = old.stat()
+    with suppress(PermissionError):  # only root may give a file away, and some file systems have no modes
+        os.chown(new, -1, status.st_gid)
+        new.chmod(stat.S_IMODE(status.st_mode) | stat.S_IRUSR | stat.S_IWUSR)
+        os.chown(new, status.st_uid, -1)
+
+
+def _keep_foreign(path: Path, *, is_original: bool) -> str:
+    kept = unused_name(path, ORIGINAL_SUFFIX if is_original else COPIED_SUFFIX)
+    Files().link(path, kept)
+    if is_original:
+        return f"Redis's own {path.name} is kept as {kept}"
+    return (
+        f"{path} was copied in, and has not been loaded. It is kept as {kept}: to load it, run"
+        f" grapevine restore --replace --from {kept}"
+    )
+
+
+def unused_name(path: Path, suffix: str) -> Path:
+    """PATH.SUFFIX, with a number if that exists."""
+    names = (f"{path}.{suffix}{f'-{number}' * (number > 1)}" for number in itertools.count(1))
+    return Path(next(name for name in names if not os.path.lexists(name)))
