@@ -160,6 +160,15 @@ async def fill(address: Address, source: BackupSource, reporter: Reporter) -> No
     name_left_out(left_out, source, reporter)
 
 
+async def replace_all(address: Address, source: BackupSource, reporter: Reporter) -> None:
+    """Like `fill`, over the cluster's keys and functions. It changes nothing if the data does not fit."""
+    members = Members(address)
+    order = RestoreOrder(replaces=True)
+    primaries = await _ask_primaries(members, order, reporter)
+    await trio.to_thread.run_sync(rehearse, source, order, primaries, reporter)
+    await _until_whole(members, await _fill(members, source, reporter, order), source, reporter)
+
+
 # -- before anything changes
 
 

@@ -27,6 +27,11 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         help="replace one Redis: any client works at port 6379, with Redis's defaults for snapshots and"
         " eviction. Starts with one shard, and with the data that redis-server would load",
     )  # fmt: skip
+    parser.add_argument(
+        "--keep-dump-path", action=argparse.BooleanOptionalAction,
+        help="a drop-in saves its dump where Redis did, so that backup jobs go on working. Redis's file is"
+        " kept as NAME.before-grapevine (default: as at the last start, at first no)",
+    )  # fmt: skip
     parser.add_argument("--dr", action="store_true", dest="dry_run", help=argparse.SUPPRESS)  # abbreviated
     parser.add_argument(
         "--engine", choices=("redis", "memcached"),
@@ -177,6 +182,7 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
         host=options.host,
         fork=options.fork,
         drop_in=options.drop_in,
+        keeps_dump_path=options.keep_dump_path,
         config_file=options.config,
         dry_run=options.dry_run,
     )  # fmt: skip

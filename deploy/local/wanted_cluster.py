@@ -65,6 +65,7 @@ class UpOptions:
     host: str | None = None  # the first address, if each process gets its own
     fork: bool = False  # fork the processes from a preloaded one
     drop_in: bool = False  # a new cluster gets the preset of drop_in.py
+    keeps_dump_path: bool | None = None  # a drop-in's dump is at Redis's path; None: as before
     config_file: Path | None = None  # `settings` has its shared parameters
     dry_run: bool = False  # only check the options, and describe the cluster
 

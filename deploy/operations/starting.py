@@ -26,6 +26,8 @@ from client.text import many
 from client.topology import Address
 from deploy.advice.parameter_checks import RELEVANT, check_after_start, check_data_files, check_values
 from deploy.backups.backup_files import BackupSource
+from deploy.backups.dump_at_start import DumpAtStart
+from deploy.backups.dump_at_stop import DumpAtStop
 from deploy.backups.log_source import open_source
 from deploy.backups.restore import fill
 from deploy.local.adoption import find_running
@@ -86,6 +88,7 @@ from deploy.local.wanted_cluster import (
 )
 from deploy.operations.rolling import canonical, overridden
 from node.config.config import Config, ConfigError, StartError
+from node.config.s3_url import Location
 from node.network.listeners import addresses_to_bind
 from node.slots.shape_planner import some
 
@@ -184,24 +187,27 @@ class _Start:
 
     def run(self, fork_server: ForkServer | None) -> None:
         """Plans and checks the cluster, writes its files, and supervises it until it is stopped."""
+        named_backup = self._options.restore
         if self._known is not None and not self._known.formed:
             self._resume_first_start(self._known)
         elif self._known is None and self._options.drop_in:
             self._take_place_of_redis()
-        source = self._open_backup() if self._options.restore else None
+        source = self._open_backup() if self._options.restore and self._known is None else None
         self._options = with_preset(self._options, self._known)
         record = self._wanted_record()
         plan = record.plan(self._directory)
         config = self._check(plan)
+        dump = self._examine_dump(plan, config, named_backup)
         if self._options.dry_run:
             self._reporter.note(_describe_start(plan, self._known, self._running))
             return
 
         password = self._write_secrets(plan, config)
+        dump.prepare(self._reporter)
         self._write_record(record)
 
         try:
-            self._supervise(record, source, password, fork_server)
+            self._supervise(record, source, dump, password, fork_server)
         except StartFailed:
             self._take_back()
             raise
@@ -236,13 +242,6 @@ class _Start:
     def _open_backup(self) -> BackupSource:
         """Also completes the options with the backup's shape."""
         options = self._options
-        if self._known is not None:
-            raise UpError(
-                f"there is a cluster in {self._directory} already, and its data stays: choose another"
-                " --dir for a new one, or empty this one (FLUSHALL at each primary) and use grapevine"
-                " restore"
-            )
-
         if options.encrypts and not options.dry_run:  # open_source needs the new cluster's key
             make_encryption_key(self._directory)
         key_file = key_file_in_use(self._directory, options.settings)
@@ -303,6 +302,20 @@ class _Start:
         enter_own(self._directory, plan.settings)  # to ask who has a taken port
         trio.run(check_ports, plan, self._running)
         return config
+
+    def _examine_dump(
+        self, plan: ClusterPlan, config: Config, named_backup: Sequence[Location]
+    ) -> DumpAtStart:
+        """An existing cluster takes --restore only for a dump that was copied into it."""
+        dump = DumpAtStart(self._options, plan, config, self._origin)
+        dump.examine(named_backup)
+        if self._known is not None and self._options.restore and not dump.takes_restore:
+            raise UpError(
+                f"there is a cluster in {self._directory} already, and its data stays: choose another"
+                " --dir for a new one, or empty this one (FLUSHALL at each primary) and use grapevine"
+                " restore"
+            )
+        return dump
 
     def _note_unusual_ports(self, plan: ClusterPlan) -> None:
         known = self._known
@@ -370,6 +383,7 @@ class _Start:
         self,
         record: ClusterRecord,
         source: BackupSource | None,
+        dump: DumpAtStart,
         password: WantedPassword | None,
         fork_server: ForkServer | None,
     ) -> None:
@@ -383,6 +397,7 @@ class _Start:
         companions: list[Companion] = []
         if source is not None:
             companions.append(_Restore(source, self._backup_files))
+        companions += [dump, DumpAtStop()]
 
         launcher = Launcher(
             Launched(plan, record, self._reporter, self._origin),

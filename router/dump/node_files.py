@@ -70,6 +70,12 @@ async def find_node_files(directory: Path, name: str, files: Files) -> list[Node
     return found
 
 
+def latest_of_shards(found: list[NodeFile]) -> list[NodeFile]:
+    """Of each shard, the file with its latest data."""
+    in_order = sorted(found, key=lambda each: (each.position, each.stamp.mtime_ns))
+    return list({each.shard: each for each in in_order if each.shard}.values())
+
+
 def stamps_of(found: list[NodeFile]) -> dict[str, Stamp]:
     return {each.node: each.stamp for each in found}
 

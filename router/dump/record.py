@@ -58,7 +58,7 @@ class DumpRecord:
         node_files: the nodes' snapshots when the dump was written, by the name of their directory.
         is_outdated: the dump must be written even if those have not changed.
         stopped_files: the nodes' snapshots after a stop; None while they run, and after a kill.
-        is_disputed: the nodes saved at a stop, when a foreign file was in the dump's place already.
+        is_disputed: the nodes have saved when a foreign file was in the dump's place already.
         loading: the file that a start has begun to load; '' afterwards.
         saved_s: LASTSAVE.
         saves, took_s: for INFO.
@@ -136,6 +136,10 @@ def write_dump_record(directory: Path, record: DumpRecord) -> None:
     replace_file(directory / RECORD_FILE, json.dumps({"format": FORMAT, **asdict(record)}, indent=1).encode())
 
 
+def cannot_write_dump(path: Path, error: Exception) -> str:
+    return f"cannot write {path}: {error.strerror if isinstance(error, OSError) else error}"
+
+
 def install(directory: Path, file: FreshFile, before: DumpRecord, after: DumpRecord) -> str:
     """Makes the complete `file` the dump. A kill at any step leaves a dump that the record knows.
 
@@ -158,7 +162,8 @@ def install(directory: Path, file: FreshFile, before: DumpRecord, after: DumpRec
     file.finish()
 
     original = None if after.keeps_path else after.original
-    write_dump_record(directory, replace(after, own=(new,), original=original, trouble="", failures=0))
+    after = replace(after, own=(new,), original=original, is_disputed=False, trouble="", failures=0)
+    write_dump_record(directory, after)
     return message
 
 

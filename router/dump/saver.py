@@ -27,11 +27,12 @@ from node.backups.primaries import Primary, close_all
 from node.backups.receiver import fresh_file
 from node.backups.redis_file import describe_left_out, merge, readers_of
 from node.engine.sockets.pump import boottime_ms
+from node.lifecycle.stop_mark import is_stopping
 from node.snapshots.disk import Files
 from node.snapshots.saving import SaveCancelled
 from router.dump.locks import DumpLocks, Lock
 from router.dump.node_files import begin_save, find_node_files, snapshot_paths, stamps_of, wait_saved
-from router.dump.record import DumpRecord, install, read_dump_record, write_dump_record
+from router.dump.record import DumpRecord, cannot_write_dump, install, read_dump_record, write_dump_record
 from router.dump.sync import connect_primaries, primary_addresses
 
 if TYPE_CHECKING:
@@ -133,7 +134,7 @@ class Saver:
             now_ms = boottime_ms()
             await trio.sleep((next_beat_ms(now_ms, TICK_MS) - now_ms) / 1000)
             try:
-                if self._is_due():
+                if self._is_due() and not is_stopping(self.directory):  # then the launcher writes it
                     await self.catch_up()
             except (Failed, OSError) as error:
                 log.error("cannot tell whether the dump is current: %s", error)
@@ -176,15 +177,26 @@ class Saver:
         """Returns why the save has failed, or ''."""
         path = record.path(self.directory)
         try:
+            await self._spare_foreign_file(save, record)
             connect = partial(self._connect, save, record)
             await with_snapshots(connect, partial(self._write, save, record), lambda _: save.begun.set())
         except SaveCancelled:
             return f"{path} is not written: it was cancelled"
         except (Failed, OSError) as error:
-            trouble = f"cannot write {path}: {getattr(error, 'strerror', None) or error}"
+            trouble = cannot_write_dump(path, error)
             await self._note_failure(trouble)
             return trouble
         return ""
+
+    async def _spare_foreign_file(self, save: Save, record: DumpRecord) -> None:
+        """Only a client's save takes the place of a file that was copied in, perhaps for the next start."""
+        if not save.is_requested and await trio.to_thread.run_sync(record.has_foreign_file, self.directory):
+            await trio.to_thread.run_sync(
+                write_dump_record, self.directory, replace(record, is_disputed=True)
+            )
+            raise Failed(
+                "another file was copied there. Load it with grapevine restore --replace, or move it away"
+            )
 
     def _check_wanted(self, save: Save) -> None:
         gives_way = not save.is_requested and self._locks.is_held(Lock.REQUESTED)
@@ -224,6 +236,7 @@ class Saver:
             close_all(primaries)
             after = await self._after(save, record, primaries)
 
+            await self._spare_foreign_file(save, record)
             await self._locks.take(Lock.FINISHING, save.locks)
             self._check_wanted(save)
             message = await trio.to_thread.run_sync(install, self.directory, file, record, after)

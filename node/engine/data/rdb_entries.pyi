@@ -12,12 +12,12 @@ class EntryCopier(Decoder):
         only_prefixed: the databases whose clients reach only the keys that have its prefix.
         has_head: the aux fields and functions before the first key have been read.
         is_inside_entry: the last `take` has ended in the middle of an entry, so the next one must follow it.
-        met_moving_slots: entries of hidden databases were left out.
+        moving_slots: those with entries in hidden databases, which are left out.
     """
 
     only_prefixed: frozenset[int]
     has_head: bool
     is_inside_entry: bool
-    met_moving_slots: bool
+    moving_slots: set[int]
     def take(self) -> bytes:
         """The complete entries since the last call. If there are none, a part of one."""

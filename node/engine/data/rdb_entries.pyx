@@ -11,6 +11,7 @@ from node.engine.data.keyspace cimport EXPIRY_NONE
 from node.engine.data.rdb cimport EXPECT_AUX_VALUE, EXPECT_KEY, EXPECT_OPCODE, EXPECT_VALUE, Decoder, Expecting
 from node.engine.data.rdb_values cimport PIECE_NONE, PIECE_STREAM_NODE, PIECE_STREAM_TAIL, PIECE_STRING
 from node.engine.memory.buf cimport Buf, buf_append, buf_append_span, buf_drop_front, buf_free
+from node.engine.memory.hashing cimport slot_of_span
 from node.engine.memory.rdb_length cimport write_length
 from node.engine.memory.span cimport Span, span_bytes, span_is, span_of
 from node.engine.structures.stream cimport Stream
@@ -41,7 +42,7 @@ cdef class EntryCopier(Decoder):
     cdef public frozenset only_prefixed
     cdef readonly bint is_inside_entry
     cdef readonly bint has_head
-    cdef readonly bint met_moving_slots
+    cdef readonly set moving_slots
     cdef Buf _out  # owned
     cdef Py_ssize_t _whole_bytes  # of `_out`, up to the end of the last complete entry
     cdef int _selected  # the database at the end of `_out`
@@ -53,6 +54,7 @@ cdef class EntryCopier(Decoder):
 
     def __cinit__(self):
         self.only_prefixed = frozenset()
+        self.moving_slots = set()
         self._selected = NO_DATABASE
         self._resume = b""
 
@@ -117,7 +119,7 @@ cdef class EntryCopier(Decoder):
     # A key that no client can reach might have the name of another one, and Redis refuses a file that has a key twice.
     cdef bint _is_reachable(self, Span name) except -1:
         if self._in_hidden:
-            self.met_moving_slots = True
+            self.moving_slots.add(slot_of_span(name))
             return False
         if self._chooses(span_of(self._key.data, self._key.used_bytes)) and (
             name.len_bytes != self._key.used_bytes or self.database not in self.only_prefixed

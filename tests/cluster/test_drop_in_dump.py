@@ -1,0 +1,309 @@
+"""A drop-in's dump: a real Redis finds the present data in it, and one that is copied in is never lost."""
+
+import random
+import shlex
+import shutil
+import signal
+import subprocess
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+from redis import Redis
+
+from client.ports import free_ports
+from deploy.local.adoption import find_running
+from deploy.local.processes import is_alive, send_signal
+from deploy.local.record import existing_record
+from router.dump.locks import DumpLocks, Lock
+from router.dump.record import RECORD_FILE
+from tests.cluster.asking import ask, last
+from tests.cluster.local import grapevine, kill_leftovers
+from tests.support.oracle import RedisServer
+from tests.support.peers import needs
+from tests.support.redis_files import redis_on
+from tests.support.seeds import seeds
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.slow, needs("redis-7.0")]
+
+READ = "GET day|SELECT 5|GET day"
+
+
+def write_day(port, day):
+    assert ask(port, f"SET day {day}|SELECT 5|SET day {day}") == ["OK"] * 3
+
+
+def day_at(port):
+    first, _, second = ask(port, READ)
+    assert first == second
+    return first
+
+
+def day_in(path):
+    with redis_on(path) as port:
+        return day_at(port)
+
+
+def dump_of_redis(path, day):
+    with RedisServer() as server:
+        write_day(server.port, day)
+        shutil.copyfile(Path(last(server.port, "SAVE|CONFIG GET dir")[1], "dump.rdb"), path)
+    return path.read_bytes()
+
+
+class DropIn:
+    """It replaces a Redis that has saved the day `move`."""
+
+    def __init__(self, home):
+        self.port, self.node_port, *_ = free_ports(8)
+        self.home = home
+        self.directory = home / "cluster"
+        self.old_dump = home / "dump.rdb"
+        self.own_dump = self.directory / "for-redis/dump.rdb"
+        self.original = dump_of_redis(self.old_dump, "move")
+        self.configure()
+
+    def configure(self, *lines):
+        (self.home / "redis.conf").write_text(
+            "\n".join([f"port {self.port}", f"dir {self.home}", *lines, ""])
+        )
+
+    def run(self, *words):
+        return grapevine(*words, "--dir", str(self.directory))
+
+    def up(self, *options):
+        config = ("--config", str(self.home / "redis.conf"), "--port", str(self.node_port))
+        return self.run("up", "--detach", "--fork", "--drop-in", *config, *options)
+
+    def start(self, *options):
+        done = self.up(*options)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    def stop(self):
+        done = self.run("down")
+        assert done.returncode == 0, done.stderr
+
+    def signal_all(self, number):
+        record = existing_record(self.directory)
+        keys = [record.launcher, *find_running(record.plan(self.directory), record).values()]
+        for key in keys:
+            send_signal(key, number)
+        wait_until(lambda: not any(map(is_alive, keys)))
+
+    def info(self):
+        with Redis(port=self.port) as client:
+            return client.info("persistence")
+
+    def obey_refusal(self, path):
+        """The start must leave this file alone, and name a command that works."""
+        content = path.read_bytes()
+        refused = self.up()
+        assert "run: grapevine" in refused.stderr, refused.stdout + refused.stderr
+        assert path.read_bytes() == content
+        done = grapevine(*shlex.split(refused.stderr.partition("run: grapevine")[2]), "--detach", "--fork")
+        assert done.returncode == 0, done.stderr
+
+
+@pytest.fixture
+def drop_in(tmp_path):
+    made = DropIn(tmp_path)
+    yield made
+    kill_leftovers(made.directory)
+
+
+@pytest.mark.extended
+def test_the_jobs_of_an_owner_copy_the_present_data_from_the_old_path(drop_in):
+    port, path = drop_in.port, drop_in.old_dump
+    path.chmod(0o640)
+    assert "no longer changes" not in drop_in.start("--keep-dump-path")
+    for protocol in (2, 3):
+        with Redis(port=port, protocol=protocol) as client:
+            assert {"dir": str(path.parent), "dbfilename": path.name}.items() <= client.config_get().items()
+
+    write_day(port, "save")
+    assert last(port, "SAVE") == "OK"
+    assert day_in(path) == "save"
+
+    before = last(port, "LASTSAVE")
+    wait_until(lambda: time.time() > before + 1)
+    write_day(port, "bgsave")
+    assert last(port, "BGSAVE") == "Background saving started"
+    write_day(port, "rule")
+    wait_until(lambda: last(port, "LASTSAVE") > before)
+    assert day_in(path) == "bgsave"
+
+    with Redis(port=port) as client:
+        saves = drop_in.info()["rdb_saves"]
+        client.config_set("save", "1 1")
+        wait_until(lambda: drop_in.info()["rdb_saves"] > saves)
+    assert day_in(path) == "rule"
+
+    last(port, "FLUSHALL")
+    wait_until(lambda: day_in(path) is None)
+    write_day(port, "stop")
+    drop_in.stop()
+    assert day_in(path) == "stop"
+    assert path.stat().st_mode & 0o777 == 0o640
+    assert [each.read_bytes() for each in drop_in.home.glob("dump.rdb.*")] == [drop_in.original]
+
+    shutil.copy(f"{path}.before-grapevine", path)
+    drop_in.start()
+    assert day_at(port) == "move"
+    write_day(port, "signals")
+    drop_in.signal_all(signal.SIGTERM)
+    assert day_in(path) == "signals"
+
+
+@pytest.mark.extended
+def test_without_the_option_the_old_dump_stays_and_failures_are_reported(drop_in):
+    port, path = drop_in.port, drop_in.own_dump
+    assert "no longer changes" in drop_in.start()
+    assert "--keep-dump-path" in drop_in.run("status").stdout
+    assert last(port, "CONFIG GET dir") == ["dir", str(path.parent)]
+
+    write_day(port, "later")
+    before = last(port, "LASTSAVE")
+    obstacle = Path(f"{path}.new")
+    obstacle.mkdir()
+    assert ask(port, "SAVE|LASTSAVE") == [f"ERR cannot write {path}: Is a directory", before]
+    assert drop_in.info()["rdb_last_bgsave_status"] == "err"
+    assert "Is a directory" in drop_in.run("status").stdout
+    assert "Is a directory" in drop_in.run("down").stderr
+    assert day_in(path) == "move"
+
+    obstacle.rmdir()
+    drop_in.start()
+    wait_until(lambda: not drop_in.info()["rdb_bgsave_in_progress"])
+    assert day_in(path) == "later"
+    assert drop_in.old_dump.read_bytes() == drop_in.original
+
+    copied = dump_of_redis(path, "copied")
+    assert last(port, "SAVE") == "OK"
+    assert Path(f"{path}.copied-in").read_bytes() == copied
+
+
+@pytest.mark.long
+def test_shards_and_routers_share_one_dump_beside_a_log(drop_in):
+    port, path = drop_in.port, drop_in.own_dump
+    drop_in.configure("appendonly yes", 'save ""', "spread-databases 5")
+    drop_in.start("--routers", "2", "--replicas", "0")
+    assert drop_in.run("scale", "--shards", "3").returncode == 0
+    ask(port, "SELECT 5|MSET " + " ".join(f"{number} x" for number in range(99)))
+
+    with ExitStack() as stack:  # as another router does
+        assert DumpLocks(drop_in.directory).try_take(Lock.REQUESTED, stack)
+        assert ask(port, "SAVE|BGSAVE") == ["ERR Background save already in progress"] * 2
+        assert drop_in.info()["rdb_bgsave_in_progress"]
+    for _ in range(8):  # each connection meets any router
+        assert last(port, "SAVE") == "OK"
+    assert len({(last(port, "LASTSAVE"), drop_in.info()["rdb_saves"]) for _ in range(8)}) == 1
+
+    write_day(port, "shutdown")
+    with pytest.raises(ConnectionError):
+        last(port, "SHUTDOWN")
+    with redis_on(path) as redis:
+        assert ask(redis, f"{READ}|DBSIZE") == ["shutdown", "OK", "shutdown", 100]
+
+    drop_in.stop()
+    dump_of_redis(path, "copied")
+    drop_in.obey_refusal(path)
+    assert ask(port, f"{READ}|DBSIZE") == ["copied", "OK", "copied", 1]
+
+
+@pytest.mark.long
+def test_it_is_encrypted_and_works_with_a_password_and_tls(drop_in):
+    def cli(*words):
+        login = ("--tls", "--insecure", "-p", str(drop_in.port), "-a", "secret")
+        return subprocess.run(["redis-cli", *login, *words], capture_output=True, check=True).stdout.strip()
+
+    drop_in.configure("requirepass secret")
+    assert "Redis cannot read it" in drop_in.start("--at-rest-encryption", "--tls")
+    assert cli("SAVE") == b"OK"
+    saved = drop_in.own_dump.read_bytes()
+    cli("DEL", "day")
+    drop_in.stop()
+    assert {saved[:8], drop_in.own_dump.read_bytes()[:8]} == {b"GVSEALED"}
+
+    drop_in.own_dump.write_bytes(saved)
+    drop_in.start()
+    cli("--rdb", drop_in.home / "plain.rdb")
+    assert day_in(drop_in.home / "plain.rdb") == "move"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("replicas", ["0", "1"])
+def test_a_dump_in_any_other_place_stops_the_start_until_it_is_loaded(drop_in, replicas):
+    drop_in.start("--replicas", replicas)
+    for path in (drop_in.old_dump, drop_in.directory / f"node-{drop_in.node_port}/dump.rdb"):
+        drop_in.stop()
+        dump_of_redis(path, path.parent.name)
+        drop_in.obey_refusal(path)
+        assert day_at(drop_in.port) == day_in(drop_in.own_dump) == path.parent.name
+
+    dump_of_redis(drop_in.own_dump, "early")
+    drop_in.stop()
+    drop_in.obey_refusal(drop_in.own_dump)
+    assert day_at(drop_in.port) == "early"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("has_record", [True, False], ids=["this version", "as 0.10 left it"])
+def test_an_earlier_file_of_a_node_does_not_lose_to_the_replica(drop_in, has_record):
+    path = drop_in.directory / f"node-{drop_in.node_port}/dump.rdb"
+    drop_in.start()
+    earlier = path.read_bytes()
+    write_day(drop_in.port, "accident")
+    drop_in.stop()
+    if not has_record:
+        (drop_in.directory / RECORD_FILE).unlink()
+        shutil.rmtree(drop_in.own_dump.parent)
+
+    path.write_bytes(earlier)
+    drop_in.obey_refusal(path)
+    assert day_at(drop_in.port) == "move"
+
+
+@pytest.mark.long
+def test_a_damaged_dump_and_a_moved_directory_cost_no_data(drop_in):
+    drop_in.start()
+    write_day(drop_in.port, "later")
+    drop_in.stop()
+    drop_in.directory = shutil.copytree(drop_in.directory, drop_in.home / "moved", copy_function=shutil.copy)
+    drop_in.old_dump.touch()
+
+    path = drop_in.directory / "for-redis/dump.rdb"
+    path.write_bytes(drop_in.original[:-12])
+    assert "move that file away" in drop_in.up().stderr
+    path.unlink()
+    assert "the nodes still have the data" in drop_in.start("--keep-dump-path")
+    assert day_at(drop_in.port) == "later"
+    wait_until(lambda: day_in(drop_in.old_dump) == "later")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", seeds(2))
+def test_a_kill_during_a_load_or_a_save_loses_neither(drop_in, seed):
+    rng = random.Random(seed)
+    drop_in.configure(*['save ""'] * (seed % 2))
+    drop_in.start("--keep-dump-path")
+    drop_in.stop()
+
+    dump_of_redis(drop_in.old_dump, "copied")
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(drop_in.up)
+        wait_until(lambda: len(existing_record(drop_in.directory).started) >= 2)
+        time.sleep(rng.uniform(0, 2))  # the moment of the kill
+        drop_in.signal_all(signal.SIGKILL)
+    drop_in.start()
+    assert day_at(drop_in.port) == "copied"
+
+    write_day(drop_in.port, "saved")
+    ask(drop_in.port, "SAVE|BGSAVE")
+    time.sleep(rng.uniform(0, 0.03))
+    drop_in.signal_all(signal.SIGKILL)
+    assert "copied in" not in drop_in.start()
+    assert day_at(drop_in.port) == day_in(drop_in.old_dump) == "saved"
