@@ -32,7 +32,7 @@ from deploy.backups.users_and_settings import apply_state, missing_state, name_l
 from deploy.backups.verify import read_source
 from node.backups.cluster_state import ClusterState
 from node.backups.manifest import Ranges, slot_set, write_slots
-from node.backups.primaries import Primary, all_learn, check_slots, close_all, first_failure
+from node.backups.primaries import ANOTHER_BACKUP, Primary, all_learn, check_slots, close_all, first_failure
 from node.backups.restore_order import INTO_EMPTY, RestoreOrder
 from node.config.config_file import split_words
 from node.config.s3_url import Location
@@ -335,7 +335,9 @@ async def _open(members: Members, reporter: Reporter, options: Sequence[str]) ->
             check_slots(primaries)
         except NotYet as error:
             close_all(primaries)
-            if trio.current_time() - began > TRY_FOR_S:
+            if ANOTHER_BACKUP in str(error):  # a large drop-in writes its dump for minutes
+                began = trio.current_time()
+            elif trio.current_time() - began > TRY_FOR_S:
                 raise Failed(f"{error}; gave up after {TRY_FOR_S:.0f} s") from None
             reporter.progress(f"waiting: {error}")
             await trio.sleep(RETRY_INTERVAL_S)

@@ -8,7 +8,7 @@ from typing import Final, TypeVar
 import trio
 
 from client.errors import Failed, NotYet
-from node.backups.primaries import Primary, close_all, take_moment
+from node.backups.primaries import ANOTHER_BACKUP, Primary, close_all, take_moment
 
 HOLD_MS: Final = 250  # the first pause of writes; it doubles with each retry
 HOLD_MS_MAX: Final = 2_000
@@ -46,7 +46,9 @@ async def with_snapshots(
             if _have_begun(primaries) and restarts < RESTARTS_MAX:  # the time of the download is no waiting
                 began_s = trio.current_time()
                 restarts += 1
-            if trio.current_time() - began_s > TRY_FOR_S:
+            if ANOTHER_BACKUP in str(error):  # a large drop-in writes its dump for minutes
+                began_s = trio.current_time()
+            elif trio.current_time() - began_s > TRY_FOR_S:
                 raise Failed(f"{error}; gave up after {TRY_FOR_S:.0f} s") from None
             on_retry(str(error))
         finally:

@@ -21,6 +21,7 @@ from node.backups.cluster_state import ClusterState
 from node.backups.dump import DumpStage, ShardDump
 from node.backups.manifest import Ranges, slot_set, write_slots
 from node.backups.present_keys import check_present, delete_databases, room_bytes, room_bytes_max
+from node.backups.primaries import ANOTHER_BACKUP
 from node.backups.restore import BadBackup, ShardRestore
 from node.backups.restore_order import INTO_EMPTY, RestoreOrder
 from node.backups.strays import stray_facts
@@ -509,7 +510,7 @@ class Backups:
         other = self._session
         aborted = self._outgoing is not None and self._outgoing.stage is DumpStage.FAILED
         if other is not None and other is not session and not other.closing and not aborted:
-            raise CommandError(f"TRYAGAIN another backup is under way here, for {other.address}")
+            raise CommandError(f"TRYAGAIN {ANOTHER_BACKUP}, for {other.address}")
 
     def _of(self, session: Session) -> ShardDump:
         outgoing = self._outgoing

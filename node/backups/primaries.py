@@ -22,6 +22,7 @@ from node.backups.manifest import Manifest, Ranges, ShardFile, joined, parse_slo
 from node.backups.strays import judge_strays
 
 TRY_AGAIN: Final = frozenset({"TRYAGAIN", "LOADING", "BUSY", "CLUSTERDOWN", "MASTERDOWN"})
+ANOTHER_BACKUP: Final = "another backup is under way here"  # a node ends one that makes no progress
 
 
 @dataclass(slots=True)

@@ -203,15 +203,34 @@ def test_shards_and_routers_share_one_dump_beside_a_log(drop_in):
     assert len({(last(port, "LASTSAVE"), drop_in.info()["rdb_saves"]) for _ in range(8)}) == 1
 
     write_day(port, "shutdown")
+    launcher = existing_record(drop_in.directory).launcher
     with pytest.raises(ConnectionError):
         last(port, "SHUTDOWN")
     with redis_on(path) as redis:
         assert ask(redis, f"{READ}|DBSIZE") == ["shutdown", "OK", "shutdown", 100]
 
-    drop_in.stop()
+    wait_until(lambda: not is_alive(launcher))
     dump_of_redis(path, "copied")
     drop_in.obey_refusal(path)
     assert ask(port, f"{READ}|DBSIZE") == ["copied", "OK", "copied", 1]
+
+
+@pytest.mark.long
+def test_the_way_back_of_a_redis_with_a_log(drop_in):
+    logging = ("--dir", str(drop_in.home), "--appendonly", "yes", "--appendfsync", "always")
+    with RedisServer(*logging) as redis:
+        write_day(redis.port, "move")
+        assert "a Redis still saves" in drop_in.up("--keep-dump-path").stderr
+    drop_in.configure("appendonly yes")
+    assert "only with appendonly no" in drop_in.start("--keep-dump-path")
+    write_day(drop_in.port, "back")
+    drop_in.stop()
+
+    with RedisServer(*logging, "--appendonly", "no") as redis:
+        assert last(redis.port, "CONFIG SET appendonly yes") == "OK"
+        wait_until(lambda: "aof_rewrite_in_progress:0" in last(redis.port, "INFO persistence"))
+    with RedisServer(*logging) as redis:
+        assert day_at(redis.port) == "back"
 
 
 @pytest.mark.long

@@ -6,12 +6,14 @@ import random
 import zlib
 from collections.abc import Sequence
 
+from gossip.slots import SLOT_COUNT
 from node.command_table import command
 from node.engine.data.active_expiry import expire_keys
 from node.engine.data.audit import audit
 from node.engine.data.digest import digest
 from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb import Decoder, SnapshotError, SnapshotWriter
+from node.engine.data.rdb_entries import EntryCopier
 from node.engine.data.rdb_rewriter import Rewriter
 from node.engine.data.translation import Translation
 from node.engine.memory.crc64 import crc64
@@ -267,6 +269,7 @@ class Rdb(Target):
         )
         if seed % 5 == 0:
             _check_rewriting(data, seed)
+            _check_copying(data, seed)
         try:
             for piece in cut(data, seed >> 1):
                 with fed(piece) as block:
@@ -291,6 +294,20 @@ class Rdb(Target):
 
 def _translation(_aux: object) -> Translation:
     return Translation(source_whole=[1, 2], target_whole=[2, 15])
+
+
+def _check_copying(data: bytes, seed: int) -> None:
+    """The copier for Redis's file refuses the snapshot, or ends with a whole entry."""
+    keyspace = Keyspace(hash_key=HASH_KEY, clock_ms=NOW_MS)
+    copier = EntryCopier(keyspace, keep_expired=True, slots=range(SLOT_COUNT), translate=_translation)
+    try:
+        for piece in cut(data, seed):
+            with fed(piece) as block:
+                copier.feed(block)
+            copier.take()
+    except SnapshotError:
+        return
+    must(not (copier.done and (copier.is_inside_entry or copier.take())), "a part of an entry is left")
 
 
 def _check_rewriting(data: bytes, seed: int) -> None:
