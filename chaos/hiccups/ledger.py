@@ -71,20 +71,20 @@ class Ledger:
 
     def __init__(self, shards: int) -> None:
         self.served: list[list[float]] = [[] for _ in range(shards)]
-        self._open: set[Job] = set()
-        self._done_s: dict[Job, float] = {}
+        # Both hold when a job began: on a shared connection, its reply may come long after it has run.
+        self._open: dict[Job, float] = {}
+        self._done: dict[Job, float] = {}
         self._failures: list[tuple[Failure, str]] = []
 
-    def begin(self, job: Job) -> None:
-        self._open.add(job)
+    def begin(self, job: Job, now_s: float) -> None:
+        self._open[job] = now_s
 
     def succeed(self, job: Job, now_s: float) -> None:
-        self._open.remove(job)
-        self._done_s[job] = now_s
+        self._done[job] = self._open.pop(job)
         self.served[job.shard].append(now_s)
 
     def fail(self, job: Job, failure: Failure, text: str) -> None:
-        self._open.remove(job)
+        del self._open[job]
         self._failures.append((failure, text))
 
     def harm(self, stored: Sequence[Job], course: Course, stopped_s: float) -> Harm:
@@ -93,14 +93,14 @@ class Ledger:
         kinds = Counter(kind for kind, _ in failures)
 
         copies = Counter(stored)
-        lost = {job: at_s for job, at_s in self._done_s.items() if job not in copies}
+        lost = {job: at_s for job, at_s in self._done.items() if job not in copies}
         waits_s = (
             later_s - earlier_s
             for times_s in self.served
             for earlier_s, later_s in pairwise([*(times_s or [course.began_s]), stopped_s])
         )
         return Harm(
-            acknowledged=len(self._done_s),
+            acknowledged=len(self._done),
             errors=kinds[Failure.ERROR],
             closed=kinds[Failure.CLOSED],
             timeouts=kinds[Failure.TIMEOUT],

@@ -62,7 +62,7 @@ class Library(Producer):
     def _note(self, event: str, shard: str, number: str, text: str = "") -> None:
         job = Job(int(shard), int(number))
         if event == "begin":
-            self._ledger.begin(job)
+            self._ledger.begin(job, trio.current_time())
         elif event == "ok":
             self._ledger.succeed(job, trio.current_time())
         else:

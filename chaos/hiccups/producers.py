@@ -86,7 +86,7 @@ class Producer(ABC):
             if self._stopped.is_set():
                 return
             job = Job(shard, number)
-            self._ledger.begin(job)
+            self._ledger.begin(job, trio.current_time())
             yield job
             await trio.sleep(every_s)
 

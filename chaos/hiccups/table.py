@@ -18,7 +18,7 @@ class Harm:
     Attributes:
         acknowledged: writes to the cache, or the pushes of a producer.
         errors, closed, timeouts: requests that got an error reply, a closed or refused connection, no reply.
-        lost_span_s: from the acknowledgement of the first lost write to that of the last.
+        lost_span_s: from the first lost write to the last.
         lost_jobs: acknowledged, and neither delivered nor in their queue.
         lost_on_healthy, lost_without_failover: the lost writes on such shards.
         doubled: the extra copies of jobs.

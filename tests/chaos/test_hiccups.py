@@ -60,11 +60,11 @@ def test_only_a_failover_may_cost_a_full_sync_and_a_second_of_writes(failovers_s
 def test_the_ledger_compares_its_jobs_with_the_lists() -> None:
     ledger = Ledger(2)
     for job, at_s in {Job(0, 0): 1, Job(0, 1): 6, Job(0, 2): 9, Job(1, 0): 7, Job(1, 1): 10}.items():
-        ledger.begin(job)
+        ledger.begin(job, at_s)
         ledger.succeed(job, at_s)
-    ledger.begin(Job(1, 2))
+    ledger.begin(Job(1, 2), 10)
     ledger.fail(Job(1, 2), Failure.ERROR, "ERR")
-    ledger.begin(Job(1, 3))
+    ledger.begin(Job(1, 3), 10)
 
     stored = [*[Job(0, 1)] * 3, Job(0, 2), Job(1, 0), Job(1, 1), *[Job(1, 2)] * 2]
     harm = ledger.harm(stored, Course(began_s=2, healed_s=8, healthy={1}, replaced_s={0: 5}), stopped_s=11)
@@ -73,6 +73,15 @@ def test_the_ledger_compares_its_jobs_with_the_lists() -> None:
     assert (harm.doubled, harm.doubled_on_healthy) == (3, 1)
     assert (harm.lost_writes, harm.lost_on_healthy, harm.lost_without_failover) == (1, 0, 0)
     assert (harm.wait_s, harm.after_heal_s, harm.new_primary_s) == (5, 2, 4)
+
+
+def test_a_late_reply_does_not_stretch_the_span_of_lost_writes() -> None:
+    ledger = Ledger(1)
+    for job, began_s, ended_s in ((Job(0, 0), 2, 2), (Job(0, 1), 3, 12)):
+        ledger.begin(job, began_s)
+        ledger.succeed(job, ended_s)
+
+    assert ledger.harm([], Course(2, 11, set(), {0: 6}), stopped_s=13).lost_span_s == 1
 
 
 def test_a_client_that_waits_for_the_old_primary_has_never_found_the_new_one() -> None:
