@@ -155,6 +155,7 @@ def _zones(text: str) -> tuple[str, ...]:
 def run(options: argparse.Namespace, screen: Screen) -> int:
     # The launcher takes much longer to import than all that --help needs.
     from client.topology import EndpointPorts
+    from deploy.local.owner.edits import by_key, key_of
     from deploy.local.wanted_cluster import UpOptions
     from deploy.operations.starting import up
 
@@ -165,6 +166,7 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
     said = _settings_in_file(options) if options.config else ()
     directory: Path = options.directory.absolute()
     mode = (f"router-mode={options.router_mode}",) if options.router_mode else ()
+    typed = by_key([*options.settings, *mode])
     requested = UpOptions(
         directory, options.shards, options.replicas, options.port, options.router_port,
         settings=(*said, *options.settings, *mode), zones=options.zones, restart=not options.no_restart,
@@ -184,6 +186,7 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
         drop_in=options.drop_in,
         keeps_dump_path=options.keep_dump_path,
         config_file=options.config,
+        file_settings=tuple(each for each in said if key_of(each) not in typed),
         dry_run=options.dry_run,
     )  # fmt: skip
     return up(requested, screen, detach=options.detach)
@@ -204,6 +207,10 @@ def _settings_in_file(options: argparse.Namespace) -> Sequence[str]:
 
     for line in differing_defaults(config, PRESET if options.drop_in else ()):
         print(f"grapevine up: {line}", file=sys.stderr)
+    for line in config.ignored():
+        print(f"grapevine up: warning: {line}", file=sys.stderr)
+    if config.flag("daemonize") and not options.detach:
+        print("grapevine up: daemonize is ignored: --detach runs in the background", file=sys.stderr)
     if not options.drop_in and (own := sorted(config.given & {"port", "dir"})):
         print(
             f"grapevine up: {' and '.join(own)} in {options.config}: ignored, because each process has"

@@ -92,7 +92,7 @@ class LastSave:
 
         kept = {view.primary_id or view.id for view in views if keeps[view.address]}
         found._in_memory = [nodes[each.address].name for each in views if each.owned and each.id not in kept]
-        due = [each for each in views if dumps and each.owned and keeps[each.address] and not each.loading]
+        due = [each for each in views if dumps and each.owned and keeps[each.address] and _will_save(each)]
         found._due = {nodes[each.address]: each for each in due}
         found._snapshots = {dumps[each.address]: written[dumps[each.address]] for each in due}
         found.is_empty = len(views) == len(nodes) and not any(map(_has_content, views))
@@ -180,6 +180,12 @@ class LastSave:
             f"{process.name} keeps running, and cannot be asked whether it has saved its data (log: {log})."
             f" Send it SHUTDOWN with its present password, or discard unsaved data with {down} --force"
         )
+
+
+def _will_save(view: NodeView) -> bool:
+    """A node that got its own signal, as from systemd, may have its last snapshot already."""
+    is_ending = view.info.get("grapevine_shutdown") == Unsaved.SAVING.value
+    return not view.loading and not (is_ending and not view.number("rdb_bgsave_in_progress"))
 
 
 def _has_content(view: NodeView) -> bool:

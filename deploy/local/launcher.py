@@ -2,7 +2,7 @@
 
     run                   startup.py, and at the end orderly_stop.py
     +- signals            SIGINT, SIGTERM: stop; a second SIGINT: kill. SIGHUP: keep running
-    +- requests           SHUTDOWN at a drop-in's port (owner_requests.py)
+    +- requests           SHUTDOWN and CONFIG REWRITE at a drop-in's port (owner_requests.py)
     +- record             keeps DIR/cluster.json current (launched.py)
     +- resize             starts and stops nodes and routers for grapevine scale (resizing.py)
     +- logs, disk         rotate the logs, report a full disk, notice that the directory is gone (upkeep.py)

@@ -13,6 +13,7 @@ import shutil
 from pathlib import Path
 from typing import Final
 
+READ_BYTES_MAX: Final = 1 << 20
 LOG_BYTES_MAX: Final = 64 << 20  # a quiet node writes some kilobytes a day
 
 
@@ -46,3 +47,24 @@ def shorten(log: Path, bytes_max: int) -> bool:
         old_log(log).unlink(missing_ok=True)  # the log is intact, so a partial copy would only waste space
         raise
     return True
+
+
+class LogTail:
+    """Reads what is added to a log, which need not exist yet, and may be rotated."""
+
+    def __init__(self, log: Path) -> None:
+        self._log = log
+        self._offset = log.stat().st_size if log.exists() else 0
+
+    def read(self) -> str:
+        """The text since the last call."""
+        try:
+            with self._log.open("rb") as file:
+                if file.seek(0, os.SEEK_END) < self._offset:
+                    self._offset = 0
+                file.seek(self._offset)
+                added = file.read(READ_BYTES_MAX)
+        except OSError:  # the launcher reports a lost directory
+            return ""
+        self._offset += len(added)
+        return added.decode(errors="replace")

@@ -1,5 +1,8 @@
 """Serves the commands at a drop-in's port that concern the whole server. The router checks their permissions.
 
+    router --- rewrite ----------------> launcher    CONFIG REWRITE
+           <-- an error, or nothing ----
+
 router --- shutdown NAME OPTIONS --> launcher    the primaries save, while clients are still served
        <-- an error, or nothing ----             after an error all goes on, as with Redis
        --- nothing ---------------->             its other clients have ended
@@ -14,9 +17,11 @@ from contextlib import closing, suppress
 
 import trio
 
+from client.errors import Failed
 from deploy.local.last_save import LastSave
 from deploy.local.launched import Launched
 from deploy.local.life import LifeEvent
+from deploy.local.owner.rewrite import rewrite_conf
 from deploy.operations.stopping import busy_error
 from node.lifecycle.launcher_link import LauncherLink, launcher_address
 
@@ -66,14 +71,24 @@ class OwnerRequests:
                         sock.close()
                         await self._serve(link)
             except OSError as error:
-                self._cluster.reporter.note(f"the router cannot pass SHUTDOWN on to the launcher: {error}")
+                self._cluster.reporter.note(f"a drop-in's SHUTDOWN and CONFIG REWRITE will fail: {error}")
 
     async def _serve(self, link: LauncherLink) -> None:
         match await link.receive():
             case ["shutdown", router, *options]:
                 await self._shut_down(link, router, options)
+            case ["rewrite"]:
+                await self._rewrite(link)
             case _:
                 await link.send("ERR the launcher is older than the router: stop and start grapevine up")
+
+    async def _rewrite(self, link: LauncherLink) -> None:
+        try:
+            await rewrite_conf(self._cluster.plan)
+        except Failed as error:
+            await link.send(" ".join(["ERR", *str(error).split()]))
+        else:
+            await link.send()
 
     async def _shut_down(self, link: LauncherLink, router: str, options: Sequence[str]) -> None:
         cluster = self._cluster

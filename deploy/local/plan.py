@@ -35,6 +35,7 @@ from client.ports import BUS_OFFSET, LOCAL_HOST
 from client.topology import Address, EndpointPorts
 from deploy.local.client_options import ClientOptions
 from gossip.slots import SLOT_COUNT
+from node.config.security_parameters import SENT_BY_PROXIES, Renames, rename_pairs
 from node.config.service_parameters import OWN_PORT, UNIX_SOCKETS
 
 if TYPE_CHECKING:
@@ -495,6 +496,9 @@ def _own_form(plan: ClusterPlan, process: ProcessPlan, setting: str) -> str:
     name, value = _parted(setting)
     if name == "http-port" and value.isdecimal() and int(value):
         return f"http-port={int(value) + plan.http_offset(process)}"
+    if name == "rename-command" and process.kind == "node" and plan.router_port and plan.carries:
+        pairs = [pair for pair in rename_pairs(value) if pair[0].lower() not in SENT_BY_PROXIES]
+        return f"rename-command={' '.join(map(Renames().join, pairs))}"
     if name == "tiering-dir" and is_outside_dir(value):
         return f"tiering-dir={Path(value, process.name)}"
     return setting

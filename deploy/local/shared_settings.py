@@ -88,7 +88,9 @@ def with_member_login(settings: Sequence[str], *, own: bool = False) -> tuple[st
             f"masteruser={MEMBER_USER}",
             f"masterauth={password}",
         )
-    if own and _LOGIN.isdisjoint(last):
+    # Only a user of their own keeps the commands that a proxy's clients lose.
+    disables = last.get("rename-command") and last.get("router-mode") == "proxy"
+    if (own and _LOGIN.isdisjoint(last)) or (disables and last.get("masteruser", "") in ("", "default")):
         return (*settings, f"masteruser={MEMBER_USER}", f"masterauth={secrets.token_hex(32)}")
     if last.get("requirepass") and not (last.get("masterauth") or last.get("primaryauth")):
         return (*settings, f"masterauth={last['requirepass']}")

@@ -127,12 +127,13 @@ class Startup:
 
     async def _become_ready(self, forming: Forming) -> None:
         cluster = self._cluster
+        for companion in self._companions:
+            await companion.before_ready(cluster)
+
         members = forming.members
         hints: Sequence[str] = ()
         if self._confirm is not None and cluster.plan.engine != MEMCACHED:
             hints = await self._confirm(list(members))
-        for companion in self._companions:
-            await companion.before_ready(cluster)
 
         cluster.handle(LifeEvent.READY)
         cluster.set_record(replace(cluster.record, formed=True))

@@ -67,6 +67,7 @@ class UpOptions:
     drop_in: bool = False  # a new cluster gets the preset of drop_in.py
     keeps_dump_path: bool | None = None  # a drop-in's dump is at Redis's path; None: as before
     config_file: Path | None = None  # `settings` has its shared parameters
+    file_settings: tuple[str, ...] = ()  # those of `settings` that only the file gives
     dry_run: bool = False  # only check the options, and describe the cluster
 
 

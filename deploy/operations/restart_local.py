@@ -31,6 +31,7 @@ from deploy.local.child import log_path
 from deploy.local.default_user import WantedPassword, require_password
 from deploy.local.interrupts import until_interrupted
 from deploy.local.own_login import enter_own
+from deploy.local.owner.rolling_edits import RollingEdits
 from deploy.local.password import shared_config
 from deploy.local.plan import MEMCACHED, OWN_TO_EACH, PlanError, ProcessPlan, last_settings
 from deploy.local.ports import SHARED_PARAMETERS, PortTaken, check_shared_ports
@@ -44,7 +45,7 @@ from deploy.local.record import (
     write_wanted,
 )
 from deploy.local.resizing import RESIZE
-from deploy.local.shared_settings import for_existing_cluster, settings_of, with_changes
+from deploy.local.shared_settings import for_existing_cluster, with_changes
 from deploy.local.spawn import last_line
 from deploy.local.supervision import BACKOFF_MOST_MS
 from deploy.operations.rolling import (
@@ -62,7 +63,7 @@ from deploy.operations.rolling import (
 )
 from deploy.operations.scale_local import scaling_alone
 from deploy.operations.stopping import Unsaved, find_unsaved, refuse_data_loss
-from node.config.config import Config, ConfigError
+from node.config.config import ConfigError
 from node.slots.shape_planner import some
 from node.version import GRAPEVINE_VERSION, numbers_of
 
@@ -95,7 +96,9 @@ def restart(
     try:
         rolling = RollingRestart(directory, reporter, settings)
         with scaling_alone(directory):
-            wanted = _merged(rolling.record.settings, file, settings, reporter)
+            edits = RollingEdits(directory, file, settings)
+            kept = edits.without_deleted(rolling.record.settings, reporter.note)
+            wanted = _merged(kept, (*edits.lines, *settings), reporter)
             shared_config(directory, wanted)  # a wrong value is refused before all waiting
             trio.run(rolling.refuse_taken_ports, wanted)
             if not accepts(trio.run(rolling.check, wanted)):
@@ -103,17 +106,15 @@ def restart(
             if dry_run:
                 trio.run(partial(rolling.describe, wanted, force=force))
                 return 0
+            edits.remember()
             return trio.run(until_interrupted, partial(rolling.run, wanted, force=force))
     except (Failed, PortTaken, RecordError, ConfigError, OSError) as error:
         reporter.failed(str(error))
         return 1
 
 
-def _merged(
-    before: Sequence[str], file: Path | None, settings: Sequence[str], reporter: Reporter
-) -> tuple[str, ...]:
+def _merged(before: Sequence[str], changes: Sequence[str], reporter: Reporter) -> tuple[str, ...]:
     """The cluster's settings with these changes. Raises ConfigError."""
-    changes = (*(settings_of(Config.load(file, settings)) if file else ()), *settings)
     for setting in changes:
         if setting.partition("=")[0].strip().lower() in OWN_TO_EACH:
             raise ConfigError(f"{setting}: each process has its own, so it cannot be set for all")

@@ -46,6 +46,8 @@ from deploy.local.logs import LOG_BYTES_MAX
 from deploy.local.node_directory import clear_directory, has_data, set_aside
 from deploy.local.own_login import enter_own
 from deploy.local.own_ports import with_free_own_ports, with_routers
+from deploy.local.owner.followed_conf import FollowedConf
+from deploy.local.owner.service_files import service_files
 from deploy.local.password import (
     empty_password_notice,
     make_password,
@@ -173,7 +175,6 @@ class _Start:
 
     def __init__(self, options: UpOptions, reporter: Reporter, backup_files: contextlib.ExitStack) -> None:
         """`backup_files` is closed as soon as the backup is restored."""
-        self._options = options
         self._directory = options.directory
         self._reporter = reporter
         self._backup_files = backup_files
@@ -184,6 +185,9 @@ class _Start:
         self._origin = origin_of(self._directory, found)
         self._known = None if self._origin is Stage.CREATING else found
         self._failed_start = found if self._origin is Stage.CREATING else None
+        self._conf = FollowedConf(options, self._known, is_running=bool(self._running))
+        self._options = self._conf.options
+        self._companions: list[Companion] = [self._conf]
 
     def run(self, fork_server: ForkServer | None) -> None:
         """Plans and checks the cluster, writes its files, and supervises it until it is stopped."""
@@ -199,6 +203,7 @@ class _Start:
         config = self._check(plan)
         dump = self._examine_dump(plan, config, named_backup)
         if self._options.dry_run:
+            self._note_edits()
             self._reporter.note(_describe_start(plan, self._known, self._running))
             return
 
@@ -207,10 +212,19 @@ class _Start:
         self._write_record(record)
 
         try:
-            self._supervise(record, source, dump, password, fork_server)
+            with service_files(self._conf.record, plan, self._reporter) as log:
+                if log is not None:
+                    self._reporter = log
+                    self._companions.append(log)
+                self._note_edits()
+                self._supervise(record, source, dump, password, fork_server)
         except StartFailed:
             self._take_back()
             raise
+
+    def _note_edits(self) -> None:
+        for text in self._conf.notes:
+            self._reporter.note(text)
 
     def _resume_first_start(self, known: ClusterRecord) -> None:
         """A drop-in's router starts once the data is loaded. Nodes without it would be served empty."""
@@ -252,7 +266,7 @@ class _Start:
         return source
 
     def _wanted_record(self) -> ClusterRecord:
-        known, running = self._known, self._running
+        known, running = self._conf.known, self._running
         any_port = self._options.port == ANY_PORT
         if known is not None:
             self._options = self._options_for(known)
@@ -352,12 +366,14 @@ class _Start:
         if self._failed_start is not None:
             self._forget_failed_start(self._failed_start)
         if self._known is not None:
+            self._conf.move_files(self._known.plan(self._directory), record.plan(self._directory))
             self._clear_former_routers(self._known.plan(self._directory), record.plan(self._directory))
         if self._running:
             self._reporter.note(_taken_over(self._options, self._running))
 
         try:
             write_record(self._directory, record)
+            self._conf.save()
         except OSError as error:
             if not self._running:
                 raise cannot_write(self._directory, error) from None
@@ -394,7 +410,7 @@ class _Start:
             router = f" and {count} routers" if count > 1 else " and a router" * count
             self._reporter.progress(f"starting {many(plan.node_count, 'node')}{router}")
 
-        companions: list[Companion] = []
+        companions = self._companions
         if source is not None:
             companions.append(_Restore(source, self._backup_files))
         companions += [dump, DumpAtStop()]
@@ -422,6 +438,7 @@ class _Start:
             return
         with contextlib.suppress(OSError):
             write_record(self._directory, replace(self._known, launcher=None, started=()))
+            self._conf.take_back()
             if self._has_made_password:
                 password_file(self._directory).unlink()
 

@@ -38,12 +38,12 @@ from node.config.parameter_kinds import (
     Value,
 )
 from node.config.redis_conf import (
-    BUILT_IN_MODULE,
     BY_ANY_NAME,
     DIRECTIVES,
     EVERY_PARAMETER,
     IGNORED,
     OUTDATED,
+    instead_of_module,
 )
 from node.config.redis_defaults import DEFAULTS
 from node.config.size_advice import size_advice
@@ -51,7 +51,7 @@ from node.config.size_advice import size_advice
 Apply: TypeAlias = Callable[[Value], None]
 _Rendered = TypeVar("_Rendered")
 
-_REWRITE_MARK: Final = "# Set while running"
+REWRITE_MARK: Final = "# Set while running"
 _INCLUDES_DEEP: Final = 8  # the depth limit, which also stops circular includes
 _PROBLEMS_SHOWN: Final = 20
 _NOT_TEXT: Final = re.compile("[\udc80-\udcff]")
@@ -274,7 +274,7 @@ class Config:
             ),
             *(["save is ignored, because dbfilename is empty."] if saves_nowhere else []),
             *(
-                f"loadmodule {path} is ignored, with its arguments. The built-in commands take its place"
+                f"loadmodule {path} is ignored, with its arguments. {instead_of_module(path)}"
                 " (docs/reference/compatibility.md)."
                 for path in self._modules
             ),
@@ -519,7 +519,7 @@ class Config:
             # Each `user` line of the file goes, unless the user still exists.
             users = {name: "" for line in file.lines if (name := _user_of(line))}
             users |= {line.split()[0]: line for line in self.user_lines}
-        file.write(self.updated(file.lines, self._changed, users, mark=_REWRITE_MARK))
+        file.write(self.updated(file.lines, self._changed, users, mark=REWRITE_MARK))
         for name in self._changed:
             self._in_file.pop(name, None)
         self._changed.clear()
@@ -606,7 +606,7 @@ class Config:
         name, values = words[0].lower(), words[1:]
         if name in OUTDATED:
             return
-        if name == "loadmodule" and values and BUILT_IN_MODULE.fullmatch(values[0]):
+        if name == "loadmodule" and values and instead_of_module(values[0]):
             self._modules.append(values[0])
         elif name in DIRECTIVES:
             problems[where] = f"{where}: {describe_unknown(words[0])}"

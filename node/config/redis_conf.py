@@ -323,9 +323,11 @@ DIRECTIVES: Final[Mapping[str, str]] = {
     "sentinel": "a cluster replaces dead primaries by itself (docs/operate/failover.md)",
 }
 # Matches the files of the built-in modules, as Redis and Valkey name them.
-BUILT_IN_MODULE: Final = re.compile(
+_BUILT_IN_MODULE: Final = re.compile(
     r"(.*/)?(lib)?(re|redis|redi|valkey[_-]?)?(json|bloom|search)\.(so|dylib)", re.IGNORECASE
 )
+# The packages of Redis 8 load it for everybody. Its keys in a snapshot are still refused.
+_TIME_SERIES_MODULE: Final = re.compile(r"(.*/)?(lib)?redistimeseries\.(so|dylib)", re.IGNORECASE)
 # Redis 7 ignores these too.
 OUTDATED: Final = frozenset({"list-max-ziplist-entries", "list-max-ziplist-value", "lua-replicate-commands"})
 
@@ -371,3 +373,10 @@ BY_ANY_NAME: Final[Mapping[str, Parameter]] = {
 
 # The valid first words of a configuration line or a command-line option.
 FIRST_WORDS: Final = frozenset({*BY_ANY_NAME, *DIRECTIVES, *OUTDATED, "include", "user"})
+
+
+def instead_of_module(path: str) -> str:
+    """What clients get in place of the module in this file; '' if its `loadmodule` is refused."""
+    if _TIME_SERIES_MODULE.fullmatch(path):
+        return "There are no time series, so the TS commands fail"
+    return "The built-in commands take its place" if _BUILT_IN_MODULE.fullmatch(path) else ""

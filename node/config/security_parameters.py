@@ -83,6 +83,14 @@ def rename_pairs(text: str) -> list[tuple[str, str]]:
     return list(zip(words[::2], words[1::2], strict=True))
 
 
+SENT_BY_PROXIES: Final = frozenset(
+    {
+        "asking", "client", "dbsize", "exists", "hello", "info", "ping", "readonly", "scan", "script",
+        "select", "unlink", "unwatch",
+    }
+)  # fmt: skip
+"""A proxy sends these to the nodes with a client's login, also if that client has sent another command."""
+
 _NETWORKS: Final = Networks()
 
 SECURITY_PARAMETERS: Final = (
@@ -169,7 +177,7 @@ SECURITY_PARAMETERS: Final = (
     Parameter(
         "rename-command", Renames(), "", runtime=False, secret=True, hidden=True,
         doc='Like `rename-commands`, in the form of redis.conf: one line per command, with a new name of any'
-        ' length, or `""` to disable it. CONFIG GET does not show these names.',
+        ' length, or `""` to disable it. CONFIG GET does not show these names. A proxy takes only `""`.',
     ),
     Parameter(
         "enable-debug-command", Choice(("no", "local", "yes")), "no", runtime=False,

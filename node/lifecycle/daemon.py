@@ -5,8 +5,8 @@ from __future__ import annotations
 import logging
 import os
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -44,26 +44,40 @@ def settled(config: Config) -> Iterator[None]:
     if background:
         _go_to_background()
     report_crashes(config)
-    path = Path(config.text("pidfile")).absolute() if config.text("pidfile") else None
+    name = config.text("pidfile")
+    with pid_file(Path(name).absolute(), log.warning) if name else nullcontext():
+        try:
+            yield
+        except Exception as error:
+            # From trio; `run_to_end` unwraps the errors that a user can fix.
+            if isinstance(error, ExceptionGroup):
+                report_exception(error)
+            if background or config.text("logfile"):
+                log.error("%s", error)  # the error would otherwise go only to stderr
+            raise
+
+
+@contextmanager
+def pid_file(path: Path, warn: Callable[[str], None]) -> Iterator[None]:
+    """Keeps our pid in this file. Redis starts without it too, and its systemd units rely on that."""
+    own = b"%d\n" % os.getpid()
     earlier = b""
+    with suppress(OSError):  # usually there is none
+        earlier = path.read_bytes()
+    with _warning_of(path, warn):
+        path.write_bytes(own)
+
     try:
-        if path is not None:
-            with suppress(OSError):  # usually there is none
-                earlier = path.read_bytes()
-            _write_number(path, b"%d\n" % os.getpid())
         yield
     except Exception as error:
-        # From trio; `run_to_end` unwraps the errors that a user can fix.
-        if isinstance(error, ExceptionGroup):
-            report_exception(error)
-        elif path is not None and earlier:  # that process may still run, and have our port
-            _write_number(path, earlier)
-        if background or config.text("logfile"):
-            log.error("%s", error)  # the error would otherwise go only to stderr
+        if earlier and not isinstance(error, ExceptionGroup):  # that process may still run, and have our port
+            with _warning_of(path, warn):
+                path.write_bytes(earlier)
         raise
     finally:
-        if path is not None:
-            _remove_number(path)
+        with _warning_of(path, warn), suppress(FileNotFoundError):
+            if path.read_bytes() == own:
+                path.unlink()
 
 
 def _enter_directory(config: Config) -> None:
@@ -118,19 +132,12 @@ def _go_to_background() -> None:
     os.close(nowhere)
 
 
-def _write_number(path: Path, line: bytes) -> None:
+@contextmanager
+def _warning_of(path: Path, warn: Callable[[str], None]) -> Iterator[None]:
     try:
-        path.write_bytes(line)
-    except OSError as error:  # Redis starts without the file too, and its systemd units rely on that
-        log.warning("pidfile %s: %s", path, error.strerror)
-
-
-def _remove_number(path: Path) -> None:
-    try:
-        if path.read_bytes() == b"%d\n" % os.getpid():
-            path.unlink()
+        yield
     except OSError as error:
-        log.warning("pidfile %s: %s", path, error.strerror)
+        warn(f"pidfile {path}: {error.strerror}")
 
 
 def log_to_stderr(level: str = "info") -> None:

@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-import os
-import re
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Self
+from typing import TYPE_CHECKING, Self
 
 import trio
 
 from client.errors import Failed
-from client.resp import encode_bulk
 from node.commands.arguments import SYNTAX_ERROR
 from node.config.siblings import Siblings
 from node.context import ProcessContext
@@ -21,11 +18,10 @@ from node.persistence.file_keys import watch_file_keys
 from node.persistence.manager import FLUSHALL_MS, IN_PROGRESS
 from node.persistence.sealed_files import SealedFiles
 from router.dump.saver import Saver
+from router.proxy.server_config import with_values
 
 if TYPE_CHECKING:
     from router.proxy.request import Request
-
-_BULK_HEAD: Final = re.compile(rb"\$(\d+)\r\n")
 
 
 class DumpCommands:
@@ -138,14 +134,4 @@ class DumpCommands:
 
 def _with_path(reply: bytes, path: Path) -> bytes:
     """An encoded reply to CONFIG GET, in either protocol, with the dump's `dir` and `dbfilename`."""
-    head, line_end, _ = reply.partition(b"\r\n")
-    start = len(head + line_end)
-    texts = []
-    while bulk := _BULK_HEAD.match(reply, start):
-        end = bulk.end() + int(bulk[1])
-        texts.append(reply[bulk.end() : end])
-        start = end + len(line_end)
-
-    own = {b"dir": os.fsencode(path.parent), b"dbfilename": os.fsencode(path.name)}
-    texts[1::2] = [own.get(name.lower(), value) for name, value in zip(texts[::2], texts[1::2], strict=True)]
-    return head + line_end + b"".join(map(encode_bulk, texts))
+    return with_values(reply, {"dir": str(path.parent), "dbfilename": path.name})

@@ -34,6 +34,7 @@ scratch                Runs a command on copies of keys that are on several node
 script_search          Asks the nodes for the text of a digest that the router does not know.
 scripts                The router's copies of Lua scripts, for the nodes that lack them.
 search                 Forwards FT commands to one primary, which answers for all shards.
+server_config          CONFIG GET and CONFIG REWRITE at a drop-in.
 silent_primaries       The primaries that MONITOR or CLIENT TRACKING has waited for in vain.
 slot_commands          The commands whose slots Python must find.
 spare_connections      The pool of node connections that serve one client at a time.

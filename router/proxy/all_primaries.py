@@ -21,7 +21,7 @@ from router.proxy.attempts import timed_out
 from router.proxy.client_state import ClientStates
 from router.proxy.databases import WITHIN, check_flush, flush_first, flush_whole
 from router.proxy.dedicated_connections import DedicatedConnections
-from router.proxy.hidden_cluster import hides_cluster, stand_alone_config
+from router.proxy.hidden_cluster import hides_cluster
 from router.proxy.node_connections import (
     DIAL_S,
     Identity,
@@ -32,6 +32,7 @@ from router.proxy.node_connections import (
 from router.proxy.request import Request, run_here
 from router.proxy.retries import Retries, gather
 from router.proxy.scripts import Script, Scripts
+from router.proxy.server_config import followed_conf, rewrite_conf, stand_alone_config
 from router.siblings.clients import tell_siblings
 from router.siblings.links import SiblingLinks, raise_if_silent
 
@@ -131,7 +132,9 @@ class AllPrimaries:
                 raise_if_silent(outcomes)
                 return reply
             case "config|get" if hides_cluster(client):
-                return stand_alone_config(await self._ask_everybody(links, words))
+                return stand_alone_config(await self._ask_everybody(links, words), process_of(client).config)
+            case "config|rewrite" if hides_cluster(client) and followed_conf(process_of(client).config):
+                return await rewrite_conf(process_of(client).config)
             case "config|set":
                 return await self._configure(client, links, words)
         reply = await self._ask_everybody(links, words)

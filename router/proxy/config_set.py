@@ -23,6 +23,8 @@ from node.commands.configuration import pairs_of, set_error
 from node.config.cluster_parameters import VALUE_BYTES_MAX, shared_values
 from node.config.config import SetError
 from node.config.redis_conf import BY_ANY_NAME
+from node.config.security_parameters import SENT_BY_PROXIES, rename_pairs
+from node.config.siblings import Siblings
 from node.databases import SETTING
 from node.engine.proxy.transactions import GUARDS
 from node.engine.requests.reply import CommandError
@@ -104,13 +106,27 @@ async def set_databases(router: ProcessContext, words: Sequence[bytes]) -> None:
 
 def conflict_of(config: Config, proxy: str) -> str:
     """Why a proxy cannot serve with this configuration; '' if it can. `proxy` names it for the user."""
-    for name in filter(config.text, ("rename-command", "rename-commands")):
-        return f"{name} does not work with {proxy}: use ACL rules instead"
+    if config.text("rename-commands"):
+        return f"rename-commands does not work with {proxy}: use ACL rules instead"
+    if problem := config.rendered(_rename_problem):
+        return f"rename-command does not work with {proxy} {problem}"
     if config.text("tls-auth-clients-user") != "off":
         return (
             f"tls-auth-clients-user does not work with {proxy}, which logs in at the nodes with each client's"
             " password"
         )
+    return ""
+
+
+def _rename_problem(config: Config) -> str:
+    """The launcher leaves the nodes the commands that its proxy needs. Other nodes may have lost them."""
+    is_launched = config.text("router-mode") == "proxy" and Siblings.of(config) is not None
+    needed = {"auth", "grapevine", *(() if is_launched else SENT_BY_PROXIES)}
+    for old, new in rename_pairs(config.text("rename-command")):
+        if old.lower() in needed:
+            return f"for {old.upper()}, which the proxy needs: use ACL rules instead"
+        if new:
+            return f'for a new name: disable {old.upper()} with "", or use ACL rules instead'
     return ""
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from client.connection import NO_CLUSTER
 from node.context import process_of
@@ -18,8 +18,6 @@ from router.proxy.slot_map import is_application
 if TYPE_CHECKING:
     from node.command_table import CommandSpec
     from node.engine.requests.session import Session
-
-_CLUSTER_ENABLED: Final = b"$15\r\ncluster-enabled\r\n"
 
 
 def hides_cluster(session: Session) -> bool:
@@ -50,8 +48,3 @@ def stand_alone_info(fields: Iterable[tuple[str, object]]) -> list[tuple[str, ob
     """The section `cluster` of INFO. Our own fields stay, unless they have a colon, at which Ray aborts."""
     own = [(name, value) for name, value in fields if name.startswith("grapevine_") and ":" not in str(value)]
     return [("cluster_enabled", 0), *own]
-
-
-def stand_alone_config(reply: bytes) -> bytes:
-    """A primary's encoded reply to CONFIG GET, with `cluster-enabled no`."""
-    return reply.replace(_CLUSTER_ENABLED + b"$3\r\nyes\r\n", _CLUSTER_ENABLED + b"$2\r\nno\r\n")

@@ -29,6 +29,7 @@ from router.proxy.node_connections import (
 from router.proxy.refusals import CONNECTING
 from router.proxy.request import Request, run_here
 from router.proxy.retries import Broken, Retries, gather
+from router.proxy.server_config import followed_conf
 from router.proxy.slot_map import show_members_to
 from router.proxy.user_figures import ClusterUserFigures
 from router.siblings.figures import SiblingFigures
@@ -121,6 +122,8 @@ class Monitoring:
                 sections["persistence"] = list((dict(sections["persistence"]) | self.dump_fields()).items())
         elif "replication" in sections:
             sections["replication"] = list((dict(sections["replication"]) | {"role": "master"}).items())
+        if "server" in sections and hides_cluster(client) and (conf := followed_conf(self._router.config)):
+            sections["server"] = list((dict(sections["server"]) | {"config_file": conf.path}).items())
         if "cluster" in sections and hides_cluster(client):
             sections["cluster"] = stand_alone_info(sections["cluster"])
         if "hitratio" in names and LOCAL not in names:

@@ -90,7 +90,7 @@ cdef int _report_subscription(Client client, Span waiting) except -1:
 # The row of the request in argv; None if the request is malformed, or needs a login first.
 cdef inline Command _find_command(Client client):
     cdef Command command
-    cdef void *found = client.engine.registry.find(client.argv[0])
+    cdef void *found = client.engine.registry.find(client.argv[0]) if client.engine.renamed is None else client.find_renamed()
     if found == NULL:
         return None
     command = <Command> <PyObject *> found

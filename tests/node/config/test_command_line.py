@@ -109,7 +109,7 @@ def test_lines_that_are_no_parameters_are_options_too(tmp_path: Path) -> None:
         ("--maxmemroy 1gb", "did you mean --maxmemory?"),
         ("--rename-command secret", "write a command and its new name"),
         ("--sentinel", "'sentinel' is not possible here"),
-        ("--loadmodule redistimeseries.so", "'loadmodule' is not possible here"),
+        ("--loadmodule redisgears.so", "'loadmodule' is not possible here"),
         ("a.conf --config b.conf", "name one file"),
         ("absent.conf", "absent.conf: No such file"),
     ],

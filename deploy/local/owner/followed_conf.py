@@ -1,0 +1,247 @@
+"""Makes one start of a drop-in follow its redis.conf, and says what has changed. edits.py decides."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from client.call import call_ok
+from client.errors import Failed
+from client.settings import DECIDE_MS, settings_at
+from deploy.local.companion import Companion
+from deploy.local.drop_in import is_drop_in, port_of_redis
+from deploy.local.owner.edits import (
+    DEFAULT_USER,
+    USER,
+    by_key,
+    default_of,
+    describe_changes,
+    follow_edits,
+    key_of,
+    unexplained,
+)
+from deploy.local.owner.users import config_of_members, users_at, users_in
+from deploy.local.proxy_port import refuse_other_layout
+from deploy.local.resizing import answering_port
+from deploy.local.shared_settings import with_changes
+from deploy.local.tls_files import ca_file
+from deploy.local.wanted_cluster import ANY_PORT, UpOptions
+from node.config.config import Config, ConfigError
+from node.config.security_parameters import SENT_BY_PROXIES, rename_pairs
+from router.conf_record import OF_THE_LAUNCHER, ConfRecord, read_conf_record, write_conf_record
+
+if TYPE_CHECKING:
+    from client.topology import Address
+    from deploy.local.launched import Launched
+    from deploy.local.plan import ClusterPlan
+    from deploy.local.record import ClusterRecord
+
+_PORTS: Final = ("port", "tls-port")
+
+
+class FollowedConf(Companion):
+    """Without --config, or for another cluster than a drop-in, it changes nothing.
+
+    Attributes:
+        options: those of `up`, with the file's new port, and without the edits that take no effect.
+        known: the existing cluster, with the edits in its settings.
+        record: the file as it is now, or else as an earlier start has read it.
+        notes: for the owner.
+    """
+
+    def __init__(self, options: UpOptions, known: ClusterRecord | None, *, is_running: bool) -> None:
+        """Raises ConfigError, PlanError or Failed."""
+        self.options = options
+        self.known = known
+        self.record = self._recorded = None if known is None else read_conf_record(options.directory)
+        self.notes: list[str] = []
+        self._is_restart = False  # a stopped drop-in starts with the file
+        self._moves: list[tuple[Path, Path]] = []
+        if options.config_file is None or not (
+            options.drop_in if known is None else is_drop_in(known.settings)
+        ):
+            return
+
+        config = Config.load(options.config_file, options.settings)
+        own = {name: config.show(name) or "" for name in (*_PORTS, *OF_THE_LAUNCHER)}
+        own["dir"] = str(Path(config.text("dir")).absolute())
+        now = self.record = ConfRecord(str(options.config_file.absolute()), list(options.file_settings), own)
+        last = self._recorded if self._recorded is not None and self._recorded.path == now.path else None
+
+        self.notes += _renames_at_nodes(config)
+        if known is not None and is_running:
+            self._postpone(known, now, last)
+        elif known is not None:
+            self._is_restart = True
+            self._follow_settings(known, now, last)
+            self._follow_port(known, config, now, last)
+
+    # ---- before the processes start ----------------------------------------------------------------------
+
+    def _postpone(self, known: ClusterRecord, now: ConfRecord, last: ConfRecord | None) -> None:
+        """A process that restarts alone must still fit those that run, so the edits wait."""
+        if last is None:
+            return
+        self.record = last
+        self._leave_out([each for each in now.settings if each not in known.settings])
+        if (by_key(now.settings), now.own) != (by_key(last.settings), last.own):
+            self.notes.append(f"warning: the edits of {now.path} take effect after a stop and a start")
+
+    def _follow_settings(self, known: ClusterRecord, now: ConfRecord, last: ConfRecord | None) -> None:
+        refuse_other_layout(known.settings, self.options.settings)
+        earlier = [] if last is None else last.settings
+        typed = [each for each in self.options.settings if each not in now.settings]
+        edited = follow_edits(known.settings, earlier=earlier, lines=now.settings, typed=typed)
+
+        before = by_key(known.settings)
+        self.notes += (f"{now.path}: {each}" for each in describe_changes(before, by_key(edited.settings)))
+        self.notes += edited.warnings(now.path)
+        if last is None and (others := unexplained(known.settings, self.options.settings)):
+            self.notes.append(
+                f"warning: kept from an earlier start, and not in {now.path}: {', '.join(others)}."
+                " Add a line to change one; deleting that line later removes it"
+            )
+
+        default_user = [each for each in typed if key_of(each) == DEFAULT_USER]
+        self.known = replace(known, settings=with_changes(edited.settings, default_user))
+        self._leave_out([each for each in now.settings if key_of(each) in edited.held])
+
+        lines = [each for each in now.settings if key_of(each) not in edited.held]
+        lines += [each for each in earlier if key_of(each) in edited.held]
+        self.record = replace(now, settings=lines)
+        if last is not None:
+            keys = {*last.edited, *(key for key, _ in by_key(earlier).items() ^ by_key(lines).items())}
+            self.record = replace(self.record, rewritten=last.rewritten, edited=sorted(keys))
+            self.holds_clients = any(key in last.rewritten or key.startswith(USER) for key in keys)
+
+    def _follow_port(
+        self, known: ClusterRecord, config: Config, now: ConfRecord, last: ConfRecord | None
+    ) -> None:
+        options = self.options
+        if last is not None:
+            self.notes += (f"{now.path}: {each}" for each in describe_changes(last.own, now.own))
+            if last.own["dir"] != now.own["dir"]:
+                self.notes.append(f"warning: the drop-in goes on with its data in {options.directory}")
+
+        is_edited = last is not None and any(last.own[name] != now.own[name] for name in _PORTS)
+        if is_edited and options.router_port is None and options.port != ANY_PORT:
+            has_tls = options.tls or ca_file(options.directory).exists()
+            self.options = replace(options, router_port=port_of_redis(config, tls=has_tls))
+            return
+
+        port = options.router_port or known.router_port
+        named = config.integer("tls-port") or config.integer("port")
+        if (is_edited or (last is None and not config.given.isdisjoint(_PORTS))) and named != port:
+            self.notes.append(
+                f"warning: the port is {port}, not {named} of {now.path}: --router-port moves it"
+            )
+
+    def _leave_out(self, settings: Sequence[str]) -> None:
+        others = tuple(each for each in self.options.settings if each not in settings)
+        self.options = replace(self.options, settings=others)
+
+    def move_files(self, before: ClusterPlan, plan: ClusterPlan) -> None:
+        """The router keeps its vote at a new port, and the nodes their data by a new name. Raises OSError."""
+        if not self._is_restart:
+            return
+        for old, new in _renamed_files(before, plan):
+            if old.exists() and not new.exists():
+                old.rename(new)
+                self._moves.append((old, new))
+
+    def save(self) -> None:
+        """Call it after cluster.json is written. Raises OSError."""
+        if self.known is None or self.record != self._recorded:
+            write_conf_record(self.options.directory, self.record)
+
+    def take_back(self) -> None:
+        """After a failed start. Raises OSError."""
+        for old, new in self._moves:
+            new.rename(old)
+        write_conf_record(self.options.directory, self._recorded)
+
+    # ---- against what the cluster has decided ------------------------------------------------------------
+
+    async def before_clients(self, cluster: Launched) -> None:
+        await self._compare(cluster)
+
+    async def before_ready(self, cluster: Launched) -> None:
+        if not self.holds_clients:
+            await self._compare(cluster)
+
+    async def _compare(self, cluster: Launched) -> None:
+        if not self._is_restart or self.record is None:
+            return
+
+        directory = cluster.plan.directory
+        node = cluster.plan.address_of(await answering_port(cluster.plan))
+        try:
+            if read_conf_record(directory) == self.record:  # else a client has just sent CONFIG REWRITE
+                await _hand_back_settings(cluster, node, self.record)
+                await _correct_users(cluster, node, self.record)
+            if (self.record.rewritten or self.record.edited) and read_conf_record(directory) == self.record:
+                write_conf_record(directory, replace(self.record, rewritten={}, edited=[]))
+        except (Failed, ConfigError, OSError) as error:
+            cluster.reporter.note(f"warning: the cluster may override lines of {self.record.path}: {error}")
+
+
+async def _hand_back_settings(cluster: Launched, node: Address, record: ConfRecord) -> None:
+    """What CONFIG REWRITE has written belongs to the file. `up` names the settings that hide a line."""
+    decided = await settings_at(node)
+    written = [name for name, _ in decided.items() & record.rewritten.items()]
+    if written:
+        await call_ok(node, "GRAPEVINE", "CONFIG", "RESET", *written, timeout_ms=DECIDE_MS)
+
+    for name in sorted(set(record.edited).intersection(decided).difference(written, by_key(record.settings))):
+        cluster.reporter.note(
+            f"warning: the cluster's setting of {name} outlasts its deleted line, until you run grapevine"
+            f" config reset {name}"
+        )
+
+
+async def _correct_users(cluster: Launched, node: Address, record: ConfRecord) -> None:
+    """After ACL SETUSER the processes ignore a user's line, but a former colleague must lose the login."""
+    keys = sorted(key for key in {*record.edited, *by_key(record.settings)} if key.startswith(USER))
+    config = config_of_members(cluster.plan)
+    if not keys or config.text("aclfile"):
+        return
+
+    wanted = users_in(config)
+    present = await users_at(node)
+    for key in keys:
+        name = key.removeprefix(USER)
+        if wanted.get(name) == present.get(name):
+            continue
+
+        rules = wanted.get(name, "").split()[1:]
+        drops_password = key == DEFAULT_USER and "nopass" in rules
+        if key not in record.edited or drops_password:
+            cluster.reporter.note(
+                f"warning: an ACL command has changed the {key}, and overrides {record.path}. CONFIG REWRITE"
+                " updates the file"
+            )
+        elif rules:
+            await call_ok(node, "ACL", "SETUSER", name, "reset", *rules, timeout_ms=DECIDE_MS)
+        else:
+            await call_ok(node, "ACL", "DELUSER", name, timeout_ms=DECIDE_MS)
+
+
+def _renamed_files(before: ClusterPlan, plan: ClusterPlan) -> Iterator[tuple[Path, Path]]:
+    if (old_router := before.router()) and (router := plan.router()):
+        yield before.process_directory(old_router), plan.process_directory(router)
+
+    for key in ("dbfilename", "appenddirname"):
+        old, new = (by_key(each.settings).get(key, default_of(key)) for each in (before, plan))
+        if old and new:
+            yield from ((each / old, each / new) for each in map(plan.process_directory, plan.nodes()))
+
+
+def _renames_at_nodes(config: Config) -> Iterator[str]:
+    names = {old.lower() for old, _ in rename_pairs(config.text("rename-command"))}
+    if needed := sorted(names & SENT_BY_PROXIES):
+        yield (
+            f"warning: rename-command: the router needs {', '.join(needed).upper()}, so only its own port"
+            " refuses that. ACL rules also cover scripts and the nodes' ports"
+        )

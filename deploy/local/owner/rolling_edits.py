@@ -1,0 +1,49 @@
+"""`grapevine restart --config` with the file that a drop-in follows. Its ports wait for the next `up`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from deploy.local.owner.edits import by_key, follow_edits, key_of
+from deploy.local.shared_settings import settings_of, with_changes
+from node.config.config import Config
+from router.conf_record import read_conf_record, write_conf_record
+
+
+class RollingEdits:
+    """For any other file or cluster, the lines only add to the settings.
+
+    Attributes:
+        lines: the file's settings that apply.
+    """
+
+    def __init__(self, directory: Path, file: Path | None, typed: Sequence[str]) -> None:
+        """`typed`: the settings of --set. Raises ConfigError or Failed."""
+        self._directory = directory
+        self._typed = typed
+        self.lines = settings_of(Config.load(file, typed)) if file else ()
+
+        record = read_conf_record(directory)
+        self._record = record if record and file and record.path == str(file.absolute()) else None
+
+    def without_deleted(self, settings: Sequence[str], note: Callable[[str], None]) -> Sequence[str]:
+        """The cluster's settings without those of deleted lines. `lines` loses the edits that are held."""
+        if self._record is None:
+            return settings
+
+        earlier = self._record.settings
+        lines = [each for each in self.lines if key_of(each) not in by_key(self._typed)]
+        edited = follow_edits(settings, earlier=earlier, lines=lines, typed=self._typed)
+        for text in edited.warnings(self._record.path):
+            note(text)
+
+        self.lines = tuple(each for each in lines if key_of(each) not in edited.held)
+        return follow_edits(settings, earlier=earlier, lines=(), typed=[*self.lines, *self._typed]).settings
+
+    def remember(self) -> None:
+        """The old lines stay the newest, so the next `up` still sees the edits. Raises OSError or Failed."""
+        if self._record is not None and (record := read_conf_record(self._directory)) is not None:
+            settings = list(with_changes(self.lines, record.settings))
+            write_conf_record(self._directory, replace(record, settings=settings))

@@ -1,0 +1,69 @@
+"""CONFIG GET and CONFIG REWRITE at a drop-in, whose clients see one server with one redis.conf."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from contextlib import closing, suppress
+from typing import TYPE_CHECKING, Final
+
+from client.errors import Failed
+from client.resp import as_bytes, encode_bulk
+from node.config.service_parameters import UNIX_SOCKETS
+from node.config.siblings import Siblings
+from node.engine.requests.reply import CommandError
+from node.lifecycle.launcher_link import LauncherLink
+from router.conf_record import OF_THE_LAUNCHER, ConfRecord, read_conf_record
+
+if TYPE_CHECKING:
+    from node.config.config import Config
+
+_OF_THE_ROUTER: Final = ("port", "tls-port", "bind", *UNIX_SOCKETS)
+_BULK_HEAD: Final = re.compile(rb"\$(\d+)\r\n")
+
+
+def followed_conf(config: Config) -> ConfRecord | None:
+    """The redis.conf that this router's launcher follows, if any."""
+    siblings = Siblings.of(config)
+    with suppress(Failed):  # monitoring must go on; the next start reports a damaged record
+        return None if siblings is None else read_conf_record(siblings.directory)
+    return None
+
+
+def stand_alone_config(reply: bytes, config: Config) -> bytes:
+    """A primary's encoded reply to CONFIG GET, with the values of the server that the client has dialled."""
+    values = {name: config.show(name) or "" for name in _OF_THE_ROUTER}
+    if (record := followed_conf(config)) is not None:
+        values |= {name: record.own[name] for name in OF_THE_LAUNCHER}
+    return with_values(reply, values | {"cluster-enabled": "no"})
+
+
+def with_values(reply: bytes, values: Mapping[str, str]) -> bytes:
+    """An encoded reply to CONFIG GET, in either protocol, with other values for these parameters."""
+    head, line_end, _ = reply.partition(b"\r\n")
+    start = len(head + line_end)
+    texts = []
+    while bulk := _BULK_HEAD.match(reply, start):
+        end = bulk.end() + int(bulk[1])
+        texts.append(reply[bulk.end() : end])
+        start = end + len(line_end)
+
+    own = {name.encode(): as_bytes(value) for name, value in values.items()}
+    texts[1::2] = [own.get(name.lower(), value) for name, value in zip(texts[::2], texts[1::2], strict=True)]
+    return head + line_end + b"".join(map(encode_bulk, texts))
+
+
+async def rewrite_conf(config: Config) -> bytes:
+    """Has the launcher rewrite the `followed_conf`. Returns the encoded reply, or raises CommandError."""
+    siblings = Siblings.of(config)
+    assert siblings is not None
+    try:
+        with closing(LauncherLink.connect(siblings.directory)) as link:
+            await link.send("rewrite")
+            refusal = await link.receive()
+    except OSError:
+        raise CommandError("ERR Rewriting config file: no launcher answers. Run grapevine up again") from None
+
+    if refusal:
+        raise CommandError(refusal[0])
+    return b"+OK\r\n"

@@ -1,0 +1,161 @@
+"""A drop-in's stops and its redis.conf, where `chaos lifecycle --owner` has no Redis to compare with."""
+
+import re
+import signal
+from dataclasses import replace
+
+import pytest
+import trio
+
+from client.ports import free_ports
+from client.topology import Address
+from deploy.local.adoption import find_running
+from deploy.local.first_start import OPENED_FILE
+from deploy.local.processes import is_alive, send_signal
+from deploy.local.record import existing_record, write_record
+from deploy.operations import restart_remote
+from router.conf_record import RECORD_FILE
+from tests.cluster.asking import last
+from tests.cluster.local import grapevine
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
+
+
+class DropIn:
+    def __init__(self, folder):
+        self.ports = free_ports(4)
+        self.port = self.ports[2]
+        self.conf = folder / "redis.conf"
+        self.home = folder / "cluster"
+
+    def run(self, *words):
+        done = grapevine(*words, "--dir", str(self.home))
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout + done.stderr
+
+    def up(self, *lines, options=()):
+        self.conf.write_text("\n".join([f"port {self.port}", f"dir {self.conf.parent}", *lines, ""]))
+        words = ("--detach", "--fork", "--config", str(self.conf), "--port", str(self.ports[0]))
+        return self.run("up", "--drop-in", *words, *options)
+
+    def restart(self, *lines, options=()):
+        self.run("down")
+        return self.up(*lines, options=options)
+
+    def ask(self, commands):
+        return str(last(self.port, commands))
+
+    def processes(self):
+        record = existing_record(self.home)
+        return {"launcher": record.launcher, **find_running(record.plan(self.home), record)}
+
+
+@pytest.fixture
+def server(tmp_path):
+    made = DropIn(tmp_path)
+    yield made
+    grapevine("down", "--force", "--dir", str(made.home))
+
+
+def test_a_refused_shutdown_leaves_it_serving(server):
+    server.up("user app on >a ~* +@all -@admin")
+    assert "NOPERM" in server.ask("AUTH app a|SET a 1|SHUTDOWN")
+    assert "NOPERM" in server.ask("AUTH app a|CONFIG REWRITE")
+
+    obstacle = server.home / f"node-{server.ports[0]}" / "dump.rdb"
+    obstacle.unlink(missing_ok=True)
+    obstacle.mkdir()
+    assert "Errors trying to SHUTDOWN" in server.ask("SHUTDOWN")
+    obstacle.rmdir()
+
+    send_signal(launcher := server.processes()["launcher"], signal.SIGKILL)
+    wait_until(lambda: not is_alive(launcher))
+    assert "grapevine down" in server.ask("SHUTDOWN")
+    assert server.ask("GET a") == "1"
+
+
+def test_the_primary_has_saved_while_a_replica_holds_up_the_stop(server):
+    server.up()
+    processes = server.processes()
+    server.ask("SET a precious")
+    send_signal(processes[f"node-{server.ports[1]}"], signal.SIGSTOP)
+    send_signal(processes["launcher"], signal.SIGINT)
+
+    snapshot = server.home / f"node-{server.ports[0]}" / "dump.rdb"
+    wait_until(lambda: snapshot.exists() and b"precious" in snapshot.read_bytes())
+    assert is_alive(processes[f"node-{server.ports[1]}"])
+
+    send_signal(processes["launcher"], signal.SIGINT)
+    wait_until(lambda: not any(map(is_alive, processes.values())))
+    assert "killing all processes" in (server.home / "launcher.log").read_text()
+
+
+def test_data_that_0_10_has_left_without_formed_stays(server):
+    server.up("timeout 9")
+    server.ask("SET a 1")
+    server.run("down")
+    write_record(server.home, replace(existing_record(server.home), formed=False))
+    (server.home / OPENED_FILE).unlink()
+    (server.home / RECORD_FILE).unlink()
+
+    assert re.search("kept from an earlier start.* timeout[,.]", server.up())
+    assert server.ask("GET a") == "1"
+
+
+def test_edits_lose_neither_data_nor_the_password(server):
+    server.up("requirepass p", "hz 20", "timeout 9", "user bob on >b +@all")
+    server.ask("AUTH p|SET a 1|CONFIG SET hz 30 timeout 8|ACL SETUSER bob ~*")
+
+    server.port = server.ports[3]
+    said = server.restart("hz 25", "dbfilename other.rdb")
+    for words in ("requirepass stays", "config reset hz", "config reset timeout", "user bob is removed"):
+        assert words in said
+    assert "NOAUTH" in server.ask("GET a")
+    assert "WRONGPASS" in server.ask("AUTH bob b")
+    assert server.ask("AUTH p|GET a") == "1"
+    assert server.run("status", "--json").count('"role": "router"') == 1
+
+    server.restart(options=("--set", "requirepass="))
+    assert server.ask("GET a") == "1"
+
+
+def test_a_hardened_file_of_redis_8(server):
+    names = "FLUSHALL KEYS CONFIG SHUTDOWN SAVE BGSAVE DEBUG INFO CLIENT SCRIPT CLUSTER PSYNC SYNC HELLO"
+    disabled = names.split()
+    lines = [f'rename-command {name} ""' for name in disabled]
+    lines += [
+        "loadmodule /usr/lib/redis/modules/redistimeseries.so",
+        "logfile redis.log",
+        "pidfile redis.pid",
+    ]
+
+    said = server.up(*lines)
+    assert "no time series" in said
+    assert not any(word in said for word in ("slot", "vote", "sync", "16383"))
+    for name in disabled:
+        assert "unknown command" in server.ask(name)
+    assert "EXECABORT" in server.ask("SELECT 3|SET a 1|MULTI|FLUSHALL|EXEC")
+    assert "Unknown Redis command" in server.ask("EVAL redis.call('flushall') 0")
+    server.run("status")
+
+    server.run("down")
+    assert not server.conf.with_name("redis.pid").exists()
+    log = server.conf.with_name("redis.log").read_text()
+    assert all(words in log for words in ("Ready to accept", f"node-{server.ports[1]} ", "the data stays"))
+    server.up(*lines)
+    assert server.ask("SELECT 3|GET a") == "1"
+
+
+def test_a_tools_shutdown_ends_only_the_router(server):
+    server.up()
+    trio.run(restart_remote._shut_down, Address("127.0.0.1", server.port))
+    wait_until(lambda: f"router-{server.port} is back" in (server.home / "launcher.log").read_text())
+
+
+@pytest.mark.long
+def test_a_rolling_restart_follows_deleted_lines(server):
+    server.up("timeout 9")
+    server.conf.write_text(server.conf.read_text().replace("timeout 9", "hz 33"))
+    assert "timeout '9' -> '0'" in server.run("restart", "--config", str(server.conf))
+    assert "hz changes from '33'" in server.restart()

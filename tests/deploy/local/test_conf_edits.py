@@ -1,0 +1,53 @@
+"""What the edits of a redis.conf make of a drop-in's settings."""
+
+from random import Random
+
+import pytest
+
+from deploy.local.drop_in import PRESET, preset_beside
+from deploy.local.owner.edits import by_key, describe_changes, follow_edits, unexplained
+from tests.support.seeds import seeds
+
+LINES = (("save=", "save=1 1"), ("hz=5", "hz=7"), ("user=bob on", "user=bob off"), ("user=eve on",))
+GUARDS = ("requirepass=old", "aclfile=/users", "user=default on #00 +@all", "user=default off nopass")
+
+
+@pytest.mark.parametrize("seed", seeds(5))
+def test_any_edits_end_where_a_first_start_would_begin(seed):
+    rng, settings, earlier = Random(seed), (*preset_beside(()), "timeout=9"), []
+    for _ in range(20):
+        lines = [rng.choice(each) for each in LINES if rng.random() < 0.5]
+        settings = follow_edits(settings, earlier=earlier, lines=lines, typed=()).settings
+        assert by_key(settings) == PRESET | {"timeout": "9"} | by_key(lines)
+        earlier = lines
+
+
+def test_a_later_set_outlasts_the_deleted_line():
+    assert by_key(follow_edits(["hz=5", "hz=7"], earlier=["hz=5"], lines=[], typed=()).settings) == {
+        "hz": "7"
+    }
+
+
+@pytest.mark.parametrize("guard", GUARDS)
+@pytest.mark.parametrize("lines", [[], ["requirepass="], ["user=default on nopass +@read"]])
+def test_an_edit_never_drops_a_password(guard, lines):
+    edited = follow_edits([guard], earlier=[guard], lines=lines, typed=())
+    assert by_key([guard]).items() <= by_key(edited.settings).items()
+    assert edited.held.keys() == by_key([guard]).keys()
+
+
+@pytest.mark.parametrize("guard", GUARDS)
+def test_another_password_may_replace_it_and_is_not_shown(guard):
+    edited = follow_edits([guard], earlier=[guard], lines=["requirepass=hush"], typed=())
+    assert edited.settings == ("requirepass=hush",)
+    assert "hush" not in str(list(describe_changes(by_key([guard]), by_key(edited.settings))))
+
+
+@pytest.mark.parametrize("line", ["appendfilename=a.aof", "encryption-key-file=/key", "spread-databases=1"])
+def test_what_finds_the_data_stays(line):
+    assert follow_edits([line], earlier=[line], lines=[], typed=()).settings == (line,)
+
+
+def test_settings_of_unknown_origin_are_named():
+    settings = (*preset_beside(()), "masterauth=x", "hz=5", "timeout=9", "user=bob on")
+    assert unexplained(settings, ["hz=5"]) == ["timeout", "user bob"]
