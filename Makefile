@@ -1,7 +1,7 @@
 # Every target prepares .venv first (deploy/prepare.sh: quick when nothing changed).
 # Options for a target's command go into ARGS: make test ARGS="-k router -x"
 .DEFAULT_GOAL := help
-.PHONY: help up manage test long nightly jitter quick peers lowest pythons machines frameworks awsclients sequences console sanitize mutants kubernetes partitions lifecycle operator interruptions site image build wheel bench lint clean
+.PHONY: help up manage test long nightly jitter quick peers lowest pythons machines frameworks awsclients sequences console sanitize mutants kubernetes partitions lifecycle operator owner interruptions site image build wheel bench lint clean
 ARGS ?=
 BIN := .venv/bin
 export PATH := $(PATH):$(CURDIR)/.venv/peers/bin
@@ -111,6 +111,10 @@ lifecycle: ## take every kind of data through every event, from an upgrade of th
 	@released="$$(sh tests/build_released.sh)" && $(BIN)/grapevine chaos lifecycle $${released:+--released "$$released"} $(ARGS)
 
 # It needs what lifecycle needs. ARGS goes to grapevine chaos lifecycle.
+owner: ## run an owner's scripts on a drop-in and on redis-server for ten minutes, and compare them
+	$(PREPARE) run
+	@$(BIN)/grapevine chaos lifecycle --owner --minutes 10 --shrink-minutes 2 $(ARGS)
+
 operator: ## run random sequences of an operator's commands for ten minutes, and check what each promises
 	$(PREPARE) run
 	@$(BIN)/grapevine chaos lifecycle --operator --minutes 10 --shrink-minutes 2 $(ARGS)

@@ -15,23 +15,27 @@ import tempfile
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import asdict, replace
+from functools import partial
 from pathlib import Path
 
 from chaos.lifecycle import machine
 from chaos.lifecycle.events import EVENTS, WALKS, Upgrade
 from chaos.lifecycle.hosting import has_redis_py
+from chaos.lifecycle.operator.owner import OWNER_HABITS, drawn_owner_events
+from chaos.lifecycle.operator.owner_steps import OWNER_STEPS
 from chaos.lifecycle.operator.run import HABITS, drawn_events
 from chaos.lifecycle.operator.steps import DRAWS
 from chaos.lifecycle.run import Plan, Result
 from deploy.local.spawn import grapevine_argv
 
 QUICK_RESTARTS = 8
+EVENTS_OF = {"": {*EVENTS, *WALKS}, "operator": {*DRAWS, *HABITS}, "owner": {*OWNER_STEPS, *OWNER_HABITS}}
 
 
 def _events(text: str) -> list[str]:
     events = [each.strip() for each in text.split(",")]
     for event in events:
-        if event.partition(":")[0] not in {*EVENTS, *WALKS, *DRAWS, *HABITS}:
+        if not any(event.partition(":")[0] in names for names in EVENTS_OF.values()):
             raise argparse.ArgumentTypeError(f"{event!r} is none of {', '.join(EVENTS | WALKS)}")
     return events
 
@@ -85,9 +89,17 @@ def build_parser() -> argparse.ArgumentParser:
         metavar="PROGRAM",
         help="test this grapevine (default: the running one)",
     )
-    add(
+    person = partial(
+        parser.add_mutually_exclusive_group().add_argument, dest="person", action="store_const", default=""
+    )
+    person(
+        "--owner",
+        const="owner",
+        help="like --operator, but run an owner's scripts on a drop-in and on redis-server, and compare them",
+    )
+    person(
         "--operator",
-        action="store_true",
+        const="operator",
         help="run random sequences of an operator's commands instead, and check what each promises; with"
         " --minutes, it goes on after a failure",
     )
@@ -170,7 +182,7 @@ def _report_failure(plan: Plan, begun: int, options: argparse.Namespace) -> None
     deadline_s = time.monotonic() + options.shrink_minutes * 60
     events = shrink(plan.events[: max(1, begun)], fails, lambda: time.monotonic() < deadline_s)
     words = ["--seed", str(plan.seed), "--events", ",".join(events), *["--full"] * plan.is_full]
-    words += ["--operator"] if plan.is_operator else ["--restarts", str(options.restarts)]
+    words += [f"--{plan.person}"] if plan.person else ["--restarts", str(options.restarts)]
     for option, values in (
         ("--program", options.program),
         ("--released", plan.released),
@@ -183,9 +195,10 @@ def _report_failure(plan: Plan, begun: int, options: argparse.Namespace) -> None
 def _operate(plan: Plan, options: argparse.Namespace) -> int:
     """Runs one sequence, or one after the other for --minutes. Returns the exit status."""
     failed, steps, first_seed = [], 0, plan.seed
+    draw = drawn_owner_events if plan.person == "owner" else drawn_events
     while True:
         _say(f"seed {plan.seed}")
-        plan = replace(plan, events=options.events or drawn_events(plan.seed))
+        plan = replace(plan, events=options.events or draw(plan.seed))
         result = _run(plan)
         steps += result.begun
         if result.failure:
@@ -208,17 +221,22 @@ def main(argv: Sequence[str]) -> int:
     began_s, program = time.time(), options.program or grapevine_argv([])
     until_s = began_s + 60 * (options.minutes or float("inf"))
     total = Result()
-    if options.operator and (options.full or options.released or options.set):
-        parser.error("--operator chooses its own clusters: leave --full, --released and --set out")
-    known = {*DRAWS, *HABITS} if options.operator else {*EVENTS, *WALKS}
-    if strange := [each for each in options.events or () if each.partition(":")[0] not in known]:
-        parser.error(f"{strange[0]} {'is no step of' if options.operator else 'needs'} --operator")
+    if options.person and (options.full or options.released or options.set):
+        parser.error(f"--{options.person} chooses its own clusters: leave --full, --released and --set out")
+    for event in options.events or ():
+        if (name := event.partition(":")[0]) not in EVENTS_OF[options.person]:
+            needed = next(person for person, names in EVENTS_OF.items() if name in names)
+            parser.error(
+                f"{event} is no step of --{options.person}" if options.person else f"{event} needs --{needed}"
+            )
+    if options.person == "owner" and not all(map(shutil.which, ("redis-server", "redis-cli"))):
+        parser.error("--owner needs redis-server and redis-cli, version 7 or later")
     if options.restarts is None:
         options.restarts = 100 if options.minutes or options.events or options.released else QUICK_RESTARTS
     try:
         machine.check_available()
-        if options.operator:
-            return _operate(Plan(seed, [], program, [], [], until_s, is_operator=True), options)
+        if options.person:
+            return _operate(Plan(seed, [], program, [], [], until_s, person=options.person), options)
         if not has_redis_py():
             _say("the application is left out, because it needs redis-py: pip install redis")
         while True:

@@ -19,6 +19,7 @@ from chaos.lifecycle.clock import CLOCK
 from chaos.lifecycle.events import EVENTS, WALKS, RestartFromLog, Upgrade
 from chaos.lifecycle.kinds import items_of
 from chaos.lifecycle.model import STALE_CLOCK_MS, Failure, Model
+from chaos.lifecycle.operator.owner import Owner
 from chaos.lifecycle.operator.run import Operator
 from chaos.lifecycle.region import Region
 from chaos.lifecycle.world import COMPRESSING, FULL, MAXMEMORY, TIERING, World
@@ -35,7 +36,7 @@ class Plan:
     released: the program that runs until the first upgrade, if the events have one.
     until_s: Unix time after which no event starts.
     is_full: every event begins with all shards at maxmemory.
-    is_operator: the events are an operator's steps (operator/).
+    person: `operator` or `owner` if the events are that person's steps (operator/); else ''.
     restart_share: of the events are followed by a restart of every node from its files, and a second check.
     """
 
@@ -47,7 +48,7 @@ class Plan:
     until_s: float = float("inf")
     is_full: bool = False
     restart_share: float = 1.0
-    is_operator: bool = False
+    person: str = ""
 
 
 @dataclass(slots=True)
@@ -108,7 +109,11 @@ async def _live(world: World, plan: Plan, result: Result) -> None:
 
 
 async def _operate(disk: Path, plan: Plan, result: Result) -> None:
-    operator = Operator(plan.program, disk, plan.seed)
+    operator = (
+        Owner(plan.program, disk, plan.seed, plan.events)
+        if plan.person == "owner"
+        else Operator(plan.program, disk, plan.seed)
+    )
     await operator.start()
     for event in plan.events:
         if time.time() > plan.until_s:
@@ -125,7 +130,7 @@ def main(directory: Path) -> None:
     machine.prepare(world.disk)
     take_detour(machine.connect_as_client)
     try:
-        if plan.is_operator:
+        if plan.person:
             trio.run(_operate, world.disk, plan, result)
         else:
             trio.run(_live, world, plan, result)

@@ -16,6 +16,7 @@ from deploy.commands.main import build_parser
 from deploy.local.spawn import child_environment, grapevine_argv
 from node.config.argument_parser import command_parsers
 from node.config.redis_conf import EFFECTIVE_PARAMETERS
+from tests.support.oracle import RedisServer
 from tests.support.views import node_views
 
 # The runner adds these to any command, but for --tls and the password's file (test_access_options.py).
@@ -81,13 +82,13 @@ def test_the_steps_use_every_command_and_option_unless_there_is_a_reason() -> No
     )
 
 
-def operate(*words: object) -> str:
+def operate(*words: object, person: str = "operator") -> str:
     """Returns the output, which has a line for each command."""
     try:
         machine.check_available()
     except machine.Unavailable as error:
         pytest.skip(str(error))
-    command = ["chaos", "lifecycle", "--operator", "--shrink-minutes", "0", *map(str, words)]
+    command = ["chaos", "lifecycle", f"--{person}", "--shrink-minutes", "0", *map(str, words)]
     done = subprocess.run(
         grapevine_argv(command), env=child_environment(), capture_output=True, text=True, check=False
     )
@@ -114,3 +115,10 @@ def test_a_cluster_whose_setting_refuses_all_writes_starts_and_is_corrected() ->
 def test_a_cluster_that_demands_client_certificates_starts_and_is_corrected() -> None:
     assert "reset tls-auth-clients --dir" in operate("--seed", 10, "--events", "other-ways:0,config_set:1")
     assert "reset" not in operate("--seed", 10, "--events", "config_set:343")
+
+
+@pytest.mark.slow
+@pytest.mark.extended
+@pytest.mark.skipif(not RedisServer.is_installed(), reason="no redis-server")
+def test_an_owners_scripts_see_what_they_see_with_redis() -> None:
+    operate("--seed", 1, "--events", "lines:0,signals:1,rewrite:3,edit:4,shutdown:5", person="owner")

@@ -1,1 +1,1 @@
-"""Random sequences of an operator's commands on a small real cluster: `chaos lifecycle --operator`."""
+"""Random sequences on a small real cluster: `chaos lifecycle --operator`, and `--owner` for a drop-in."""

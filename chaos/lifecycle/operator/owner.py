@@ -1,0 +1,113 @@
+"""Runs an owner's steps on redis-server and on a drop-in, and compares all that the owner and a client see.
+
+Both begin as a redis-server with the same data. On the day of the move, one gets another command.
+"""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Sequence
+from pathlib import Path
+from random import Random
+from typing import Final
+
+import trio
+
+from chaos.lifecycle.model import Failure
+from chaos.lifecycle.operator.owned import Owned
+from chaos.lifecycle.operator.owner_steps import OWNER_STEPS, edit_lines, interrupt_start, look, write
+
+STEPS: Final = 10
+OPTIONS: Final = {
+    "kept-path": ("--keep-dump-path",),
+    "shards": ("--shards", "2"),
+    "no-replica": ("--replicas", "0"),
+    "routers": ("--routers", "2"),
+}
+OWNER_HABITS: Final = (*OPTIONS, "log", "lines", "no-data", "short-move")
+"""They come before the steps, and say how the move goes."""
+
+
+def drawn_owner_events(seed: int) -> list[str]:
+    """A few kinds of steps, each of them often, so that rare pairs meet."""
+    rng = Random(seed)
+    kinds = ["edit", *rng.sample(list(OWNER_STEPS), rng.randint(3, 6))]
+    habits = [each for each in OWNER_HABITS if rng.random() < 0.3]
+    return [f"{name}:{number}" for number, name in enumerate([*habits, *rng.choices(kinds, k=STEPS)])]
+
+
+class Owner:
+    """
+    Args:
+        program: the words that start `grapevine`.
+        directory: an empty one for both servers.
+        events: all that will be taken. The habits among them apply from the start.
+    """
+
+    def __init__(self, program: Sequence[str], directory: Path, seed: int, events: Sequence[str]) -> None:
+        self._program = program
+        self._seed = seed
+        self._habits = {each.partition(":")[0] for each in events}.intersection(OWNER_HABITS)
+        self._redis = Owned("Redis", directory / "redis", 6479)
+        self._drop_in = Owned("the drop-in", directory / "drop-in", 6379)
+
+    async def start(self) -> None:
+        for server in (self._redis, self._drop_in):
+            await self._before_the_move(server, Random(self._seed))
+
+        options = [word for name, words in OPTIONS.items() if name in self._habits for word in words]
+        self._drop_in.command = [*self._program, "up", "--drop-in", "--fork", *options, "--config"]
+        self._drop_in.keeps_path = "kept-path" in self._habits
+
+        await self._redis.start()
+        if "short-move" in self._habits:
+            await interrupt_start(self._drop_in, Random(self._seed))
+        await self._drop_in.start()
+
+    async def _before_the_move(self, server: Owned, rng: Random) -> None:
+        if "log" in self._habits:
+            server.edit("appendonly", "yes")
+        if "lines" in self._habits:
+            edit_lines(server, rng)
+        if "no-data" not in self._habits:
+            await server.start()
+            await write(server, rng)
+            await server.cli(["shutdown", "save"])
+            await server.ended()
+
+    async def take(self, event: str) -> None:
+        """Writes a little, and takes one step, such as `edit:3`. Raises Failure if the servers differ."""
+        name, _, number = event.partition(":")
+        if name in OWNER_HABITS:
+            return
+        began_s = time.monotonic()
+        seen: dict[Owned, dict[str, object]] = {}
+
+        async def take_at(server: Owned) -> None:
+            rng = Random(f"{self._seed} {number}")
+            noticed = {
+                "the writes": await write(server, rng),
+                "the step": await OWNER_STEPS[name](server, rng),
+            }
+            seen[server] = noticed | await look(server)
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(take_at, self._redis)
+            nursery.start_soon(take_at, self._drop_in)
+        sys.stdout.write(f"  {time.monotonic() - began_s:5.1f} s  {event}\n")
+        sys.stdout.flush()
+
+        wanted = seen[self._redis]
+        found = seen[self._drop_in]
+        if differing := [key for key in wanted | found if wanted.get(key) != found.get(key)]:
+            raise Failure(
+                "; ".join(f"{key}: {found.get(key)}, Redis: {wanted.get(key)}" for key in differing)
+            )
+
+    async def finish(self) -> None:
+        """Whatever has happened, a last restart must change nothing, and no process may have crashed."""
+        await self.take("signals:-1")
+        for log in self._drop_in.home.rglob("*.log"):
+            if "Traceback" in (text := log.read_text(errors="replace")):
+                raise Failure(f"{log.name}: {text[text.index('Traceback') :][:2000]}")

@@ -1,0 +1,253 @@
+"""The scripts of a server's owner. Each runs with the same random choices on redis-server and on a drop-in.
+
+A step begins and ends with a running server, and returns what the owner has noticed.
+"""
+
+from __future__ import annotations
+
+import shutil
+import signal
+import time
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from pathlib import Path
+from random import Random
+from tempfile import TemporaryDirectory
+from typing import Final
+
+import trio
+
+from chaos.lifecycle.operator.owned import DATABASES, Owned
+from client.connection import NoAnswer
+from client.login import Login
+from client.resp import ErrorReply, Reply
+
+READER_PORT_OFFSET: Final = 200
+START_S: Final = 3  # about the length of a drop-in's start
+# What the lines of redis.conf may say. None: there is no such line.
+LINES: Final[Mapping[str, tuple[str | None, ...]]] = {
+    "save": (None, '""', "900 1"),
+    "maxmemory": (None, "50mb", "1gb"),
+    "maxmemory-policy": (None, "allkeys-lfu"),
+    "timeout": (None, "300"),
+    "user bob": (None, "on >first ~* &* +@all", "on >second ~* &* +@read +@connection"),
+    "rename-command SPOP": (None, '""'),
+    "rename-command DBSIZE": (None, '""'),
+    "pidfile": (None, "redis.pid"),
+    "logfile": (None, "redis.log"),
+}
+CHANGES: Final = (
+    "CONFIG SET maxmemory 70mb",
+    "CONFIG SET timeout 500",
+    "CONFIG SET maxmemory-policy volatile-ttl",
+    "ACL SETUSER bob reset on >second ~* &* +@all",
+    "ACL DELUSER bob",
+)
+
+
+def shown(reply: Reply) -> object:
+    """An error's wording differs between versions of Redis."""
+    return reply.code if isinstance(reply, ErrorReply) else reply
+
+
+async def write(server: Owned, rng: Random) -> list[object]:
+    replies = []
+    for _ in range(rng.randint(2, 5)):
+        key = f"key:{rng.randrange(6)}"
+        words = ("DEL", key) if rng.random() < 0.2 else ("APPEND", key, str(rng.randrange(100)))
+        replies.append(shown(await server.ask(*words, database=rng.choice(DATABASES))))
+    return replies
+
+
+# ---- stops and starts ------------------------------------------------------------------------------------
+
+
+async def signals(server: Owned, rng: Random) -> object:
+    """Ctrl-C or SIGTERM, and perhaps more SIGTERMs from somebody impatient."""
+    server.process.send_signal(rng.choice((signal.SIGTERM, signal.SIGINT)))
+    for _ in range(rng.randrange(4)):
+        await trio.sleep(rng.uniform(0, 0.05))
+        server.process.terminate()
+    status = await server.ended()
+    await server.start()
+    return status
+
+
+async def stop_service(server: Owned, _rng: Random) -> object:
+    """By default, systemd signals all processes of a unit."""
+    server.signal_all(signal.SIGTERM)
+    status = await server.ended()
+    await server.start()
+    return status
+
+
+async def shutdown(server: Owned, rng: Random) -> object:
+    """Once redis-cli has returned, a script may kill what is left."""
+    options = [*rng.choice(([], ["save"], ["nosave"])), *rng.sample(["now", "force"], rng.randrange(3))]
+    statuses = [await server.cli(["shutdown", *options])]
+    if rng.random() < 0.5:
+        await server.kill()
+    else:
+        statuses.append(await server.ended())
+    await server.start()
+    return statuses
+
+
+async def wrong_shutdown(server: Owned, rng: Random) -> object:
+    return shown(await server.ask("SHUTDOWN", *rng.choice((["save", "nosave"], ["abort"], ["soon"]))))
+
+
+async def power_failure(server: Owned, _rng: Random) -> None:
+    await server.kill()
+    await server.start()
+
+
+async def interrupt_start(server: Owned, rng: Random) -> None:
+    """Starts a stopped server, and ends it at any moment."""
+    server.spawn()
+    await trio.sleep(rng.uniform(0, START_S))
+    if rng.random() < 0.5:
+        await server.kill()
+    else:
+        await server.stop()
+
+
+async def short_start(server: Owned, rng: Random) -> None:
+    await server.stop()
+    await interrupt_start(server, rng)
+    await server.start()
+
+
+# ---- files -----------------------------------------------------------------------------------------------
+
+
+async def save(server: Owned, rng: Random) -> object:
+    if rng.random() < 0.5:
+        return shown(await server.ask("SAVE"))
+
+    before = await server.ask("LASTSAVE")
+    await trio.sleep(1.1 - time.time() % 1)  # LASTSAVE counts whole seconds
+    reply = await server.ask("BGSAVE")
+
+    async def has_saved() -> bool:
+        return await server.ask("LASTSAVE") != before
+
+    await server.until(has_saved, "move LASTSAVE")
+    return shown(reply)
+
+
+async def nightly_copy(server: Owned, rng: Random) -> object:
+    return await save(server, rng), await _content(await _dump_of(server), server)
+
+
+async def remote_copy(server: Owned, _rng: Random) -> object:
+    copy = server.home / "remote.rdb"
+    return await server.cli(["--rdb", str(copy)]) or await _content(copy, server)
+
+
+async def way_back(server: Owned, _rng: Random) -> object:
+    """What Redis finds in the dump after a stop. Without `save` rules, the owner asks for one."""
+    dump = await _dump_of(server)
+    if await server.parameter("save"):
+        await server.stop()
+    else:
+        await server.cli(["shutdown", "save"])
+        await server.ended()
+    content = await _content(dump, server)
+    await server.start()
+    return content
+
+
+async def copy_back(server: Owned, rng: Random) -> None:
+    """Undoes an accident. With a log, Redis would ignore the dump."""
+    if server.line("appendonly") == "yes":
+        return
+    dump = await _dump_of(server)
+    await save(server, rng)
+    copy = shutil.copy2(dump, server.home / "copy.rdb")
+
+    await (server.ask("FLUSHALL") if rng.random() < 0.5 else write(server, rng))
+    await (server.kill() if rng.random() < 0.3 else server.stop())
+    rng.choice((shutil.copy, shutil.copy2))(copy, dump)
+    if rng.random() < 0.3:
+        await interrupt_start(server, rng)
+    await server.start()
+
+
+async def _dump_of(server: Owned) -> Path:
+    if server.keeps_path:
+        return server.data / "dump.rdb"
+    return Path(await server.parameter("dir"), await server.parameter("dbfilename"))
+
+
+async def _content(dump: Path, server: Owned) -> object:
+    """What a redis-server reads from this file."""
+    if not await trio.Path(dump).exists():
+        return "no file"
+    with TemporaryDirectory(dir=server.home.parent) as home:
+        reader = Owned(
+            f"Redis with the dump of {server.name}", Path(home), server.first_port + READER_PORT_OFFSET
+        )
+        shutil.copy(dump, reader.data / "dump.rdb")
+        await reader.start()
+        content = await reader.read()
+        await reader.kill()
+    return content
+
+
+# ---- redis.conf ------------------------------------------------------------------------------------------
+
+
+def edit_lines(server: Owned, rng: Random) -> None:
+    for start in rng.sample(list(LINES), rng.randint(2, 6)):
+        server.edit(start, rng.choice(LINES[start]))
+    if rng.random() < 0.3:
+        server.edit("port", str(server.first_port + rng.randrange(3)))
+    if rng.random() < 0.3:
+        server.edit("requirepass", f"secret-{rng.randrange(3)}")
+        server.edit("user default", None)  # Redis's CONFIG REWRITE adds it
+
+
+async def edit(server: Owned, rng: Random) -> None:
+    edit_lines(server, rng)
+    await server.stop()
+    if rng.random() < 0.2:
+        await interrupt_start(server, rng)
+    await server.start()
+
+
+async def rewrite(server: Owned, rng: Random) -> object:
+    """Without CONFIG REWRITE the two would differ, because a cluster keeps such changes."""
+    commands = [*rng.sample(CHANGES, rng.randint(1, 3)), "CONFIG REWRITE"]
+    return [shown(await server.ask(*each.split())) for each in commands]
+
+
+async def look(server: Owned) -> dict[str, object]:
+    """The data, and the effects of LINES."""
+    found = await server.read()
+    for name in ("save", "maxmemory", "maxmemory-policy", "timeout", "appendonly", "pidfile", "logfile"):
+        found[name] = await server.parameter(name)
+    found["port"] = int(await server.parameter("port")) - server.first_port
+    for command in ("SPOP none", "DBSIZE"):
+        found[command] = shown(await server.ask(*command.split()))
+
+    for login in (Login(), Login("bob", "first"), Login("bob", "second")):
+        with suppress(NoAnswer):
+            reply = await server.ask("DEL", "none", login=login)
+            found[f"login {login.user} {login.password}"] = shown(reply)
+
+    if name := server.line("pidfile"):
+        path = server.data / name
+        found["the pid"] = path.exists() and int(path.read_text()) == server.process.pid
+    if name := server.line("logfile"):
+        found["the log"] = (server.data / name).exists()
+    return found
+
+
+OWNER_STEPS: Final[Mapping[str, Callable[[Owned, Random], Awaitable[object]]]] = {
+    step.__name__: step
+    for step in (
+        signals, stop_service, shutdown, wrong_shutdown, power_failure, short_start, save, nightly_copy,
+        remote_copy, way_back, copy_back, edit, rewrite,
+    )
+}  # fmt: skip
