@@ -234,6 +234,11 @@ class DumpAtStart(Companion):
         reporter.note(f"dump     {path}, {form}")
         if record.abandoned_path:
             reporter.note(f"warning: {abandoned_dump(record.redis_path, str(path))}")
+        if self._origin is Stage.ADOPTING and not record.loading and record.has_foreign_file(self._directory):
+            reporter.note(
+                f"warning: {path} was copied in, but the nodes still run with their own data. To load it, run"
+                f" grapevine restore --replace --from {path} --dir {self._directory}"
+            )
         if self._has_log:
             reporter.note(
                 "warning: Redis's own log no longer changes. Back up the dump, and go back to Redis only with"

@@ -37,7 +37,7 @@ def claimed(path: Path, files: Files) -> Iterator[None]:
     """Keeps other backups from writing this file. Raises Failed if it is taken, or OSError."""
     check_new(path)
     files.make_directory(path.parent)
-    lock_path = path.with_name(f"{path.name}.lock")
+    lock_path = path.with_name(f"{path.name}.grapevine-lock")
     with lock_path.open("ab") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)

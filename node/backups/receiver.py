@@ -65,8 +65,8 @@ async def writing(make: Callable[[], BackupTarget]) -> AsyncIterator[BackupTarge
 
 @asynccontextmanager
 async def fresh_file(files: Files, path: Path) -> AsyncIterator[FreshFile]:
-    """A new file. Nothing of it is kept unless the block finishes it."""
-    file = await trio.to_thread.run_sync(FreshFile, files, path)
+    """A new file among the user's, who may have a NAME.new. It is kept only if the block finishes it."""
+    file = await trio.to_thread.run_sync(lambda: FreshFile(files, path, suffix="grapevine-partial"))
     try:
         yield file
     finally:

@@ -194,14 +194,15 @@ class FreshFile:
 
     Args:
         sync_often: flushes while writing, not only at the end [rdb-save-incremental-fsync].
+        suffix: of its name until then.
 
     Raises (as all methods):
         OSError: the disk is full or broken, or the directory does not exist.
     """
 
-    def __init__(self, files: Files, path: Path, *, sync_often: bool = True) -> None:
+    def __init__(self, files: Files, path: Path, *, sync_often: bool = True, suffix: str = "new") -> None:
         self.path = path
-        self.beside = path.with_name(f"{path.name}.new")
+        self.beside = path.with_name(f"{path.name}.{suffix}")
         self.written_bytes = 0
         self._files = files
         self._sync_often = sync_often

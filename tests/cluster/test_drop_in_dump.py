@@ -167,7 +167,7 @@ def test_without_the_option_the_old_dump_stays_and_failures_are_reported(drop_in
 
     write_day(port, "later")
     before = last(port, "LASTSAVE")
-    obstacle = Path(f"{path}.new")
+    obstacle = Path(f"{path}.grapevine-partial")
     obstacle.mkdir()
     assert ask(port, "SAVE|LASTSAVE") == [f"ERR cannot write {path}: Is a directory", before]
     assert drop_in.info()["rdb_last_bgsave_status"] == "err"
@@ -182,6 +182,15 @@ def test_without_the_option_the_old_dump_stays_and_failures_are_reported(drop_in
     assert drop_in.old_dump.read_bytes() == drop_in.original
 
     copied = dump_of_redis(path, "copied")
+    for node in (drop_in.node_port, drop_in.node_port + 1):  # as for a rule
+        last(node, "BGSAVE")
+    wait_until(lambda: drop_in.info()["rdb_last_bgsave_status"] == "err")
+    assert path.read_bytes() == copied
+
+    launcher = existing_record(drop_in.directory).launcher
+    send_signal(launcher, signal.SIGKILL)
+    wait_until(lambda: not is_alive(launcher))
+    assert f"restore --replace --from {path}" in drop_in.start()
     assert last(port, "SAVE") == "OK"
     assert Path(f"{path}.copied-in").read_bytes() == copied
 
