@@ -43,8 +43,14 @@ class StoppedDropIn:
     has_log: bool
     unrecorded_stop_ns: int | None = None
 
-    def copied_dumps(self) -> list[CopiedDump]:
-        return [*self._in_own_place(), *self._in_place_of_redis(), *self._among_nodes()]
+    def copied_dumps(self, redis_path: str) -> list[CopiedDump]:
+        """`redis_path`: the file that Redis would load with the configuration of this start."""
+        return [
+            *self._in_own_place(),
+            *self._in_place_of_redis(),
+            *self._in_new_place(redis_path),
+            *self._among_nodes(),
+        ]
 
     @property
     def _has_true_times(self) -> bool:
@@ -84,6 +90,15 @@ class StoppedDropIn:
         is_same = original is not None and found.digest == original.digest
         if (self._has_true_times or not is_same) and not runs_redis_in(path.parent):
             yield CopiedDump(path, "has been replaced since the drop-in took Redis's data")
+
+    def _in_new_place(self, redis_path: str) -> Iterator[CopiedDump]:
+        """The owner may have pointed `dir` or `dbfilename` at a backup, or only have moved the files."""
+        record = self.record
+        if record.redis_path in ("", redis_path) or (found := original_stamp(redis_path)) is None:
+            return
+        is_known = any(each and each.digest == found.digest for each in (record.original, *record.own))
+        if not (is_known and self.node_files):
+            yield CopiedDump(Path(redis_path), "is named by a new dir or dbfilename, and has not been loaded")
 
     def _among_nodes(self) -> Iterator[CopiedDump]:
         """A node's own earlier file is served as it is, unless a log or another node's file would win."""

@@ -126,7 +126,7 @@ class DumpAtStart(Companion):
         stop_ns = stopped_at_ns(self._directory) if self._stored is None else None
         self._copied = StoppedDropIn(
             self._plan, record, self._node_files, self._has_log, stop_ns
-        ).copied_dumps()
+        ).copied_dumps(self._redis_path())
         is_resumed = bool(record.loading) and os.path.exists(record.loading)
 
         candidates = [*(each.path for each in self._copied), *[Path(record.loading)] * is_resumed]
@@ -148,10 +148,12 @@ class DumpAtStart(Companion):
         return str(chosen.absolute())
 
     def _refusal(self, dump: CopiedDump) -> str:
-        command = shlex.join(["grapevine", "up", "--dir", str(self._directory), "--restore", str(dump.path)])
+        words = ["grapevine", "up", "--dir", str(self._directory), "--restore", str(dump.path)]
+        if self._options.config_file is not None:
+            words += ["--drop-in", "--config", str(self._options.config_file)]
         return (
             f"{dump.path} {dump.doubt}. To keep the drop-in's data, move that file away. To replace all data"
-            f" with the file's, run: {command}"
+            f" with the file's, run: {shlex.join(words)}"
         )
 
     def _source(self, path: Path) -> BackupSource:

@@ -37,6 +37,7 @@ LEFT_OUT = {
     "tests/cluster/test_database_kind.py": "database",
     "tests/cluster/test_scale.py": "scale--ending",
     "tests/cluster/test_drop_in.py": "up--drop-in",
+    "tests/cluster/test_drop_in_dump.py": "up--no-keep-dump-path",
     "tests/cluster/test_routers.py": "up--routers scale--routers",
     "it abbreviates another option": "up--dr scale--r",
     "it needs keys, a store or a log": "backup--encryption-key-file backups--encryption-key-file"

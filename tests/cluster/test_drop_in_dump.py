@@ -248,7 +248,7 @@ def test_it_is_encrypted_and_works_with_a_password_and_tls(drop_in):
         login = ("--tls", "--insecure", "-p", str(drop_in.port), "-a", "secret")
         return subprocess.run(["redis-cli", *login, *words], capture_output=True, check=True).stdout.strip()
 
-    drop_in.configure("requirepass secret")
+    drop_in.configure("requirepass secret", 'rename-command BGSAVE ""', 'rename-command CONFIG ""')
     assert "Redis cannot read it" in drop_in.start("--at-rest-encryption", "--tls")
     assert cli("SAVE") == b"OK"
     saved = drop_in.own_dump.read_bytes()
@@ -310,6 +310,24 @@ def test_a_damaged_dump_and_a_moved_directory_cost_no_data(drop_in):
     assert "the nodes still have the data" in drop_in.start("--keep-dump-path")
     assert day_at(drop_in.port) == "later"
     wait_until(lambda: day_in(drop_in.old_dump) == "later")
+
+
+@pytest.mark.long
+def test_the_dump_follows_the_configuration_and_the_option(drop_in):
+    drop_in.start("--keep-dump-path")
+    drop_in.stop()
+    path = drop_in.home / "monday.rdb"
+    dump_of_redis(path, "monday")
+    drop_in.configure("dbfilename monday.rdb")
+    drop_in.obey_refusal(path)
+    assert day_at(drop_in.port) == "monday"
+    write_day(drop_in.port, "tuesday")
+    drop_in.stop()
+
+    assert f"{path} no longer changes" in drop_in.start("--no-keep-dump-path")
+    write_day(drop_in.port, "wednesday")
+    drop_in.stop()
+    assert (day_in(path), day_in(drop_in.own_dump.with_name(path.name))) == ("tuesday", "wednesday")
 
 
 @pytest.mark.long
