@@ -62,7 +62,7 @@ class Screen:
         self.farewell = ""  # the line after the table of a cluster that has become ready
         self.directory: Path | None = None  # that cluster's
         self._console = _Console(highlight=False, soft_wrap=True, emoji=False)  # a key may contain :smile:
-        self._errors = _Console(stderr=True, highlight=False, soft_wrap=True)
+        self._errors = _Console(stderr=True, highlight=False, soft_wrap=True, emoji=False)
         self._status: Status | None = None
         self._bar: Progress | None = None
         self._plain_at = -PLAIN_PROGRESS_S
@@ -170,8 +170,8 @@ class Screen:
         for each in reports:
             table.add_row(
                 time.strftime("%H:%M:%S", time.localtime(each.unix_ms / 1000)),
-                str(each.node),
-                names.get(each.text("old-primary"), each.text("old-primary")[:8]),
+                escape(str(each.node)),
+                escape(names.get(each.text("old-primary"), each.text("old-primary")[:8])),
                 each.text("new-epoch") if each.ms("new-epoch") else "",
                 each.ms("took-ms"),
                 escape(each.text("outcome")),
@@ -225,17 +225,17 @@ class Screen:
             place = [] if plain else [str(row.shard or ""), row.slots]
             cells = [row.node, row.role, *place, *([row.address] if named else []), str(row.pid or "")]
             if in_column:
-                cells.append(escape(states.get(row, "ok")))
-            table.add_row(*cells, style="red" if row in states else None)
+                cells.append(states.get(row, "ok"))
+            table.add_row(*map(escape, cells), style="red" if row in states else None)
         self._whole(table)
         for row, state in () if in_column else states.items():
-            self._console.say(f"[red]{row.node}[/red]: {escape(state)}")
+            self._console.say(f"[red]{escape(row.node)}[/red]: {escape(state)}")
 
     def _whole(self, table: Table) -> None:
         """Prints a table without truncation. It wraps in a narrow terminal, and has any width in a pipe."""
         needed = Measurement.get(self._console, self._console.options.update(max_width=WIDTH_MAX), table)
         width = max(needed.minimum, self._console.width) if self._console.is_terminal else needed.maximum
-        _Console(highlight=False, soft_wrap=True, width=width).say(table)
+        _Console(highlight=False, soft_wrap=True, emoji=False, width=width).say(table)
 
     def json(
         self,
