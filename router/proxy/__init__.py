@@ -16,6 +16,7 @@ fan_out                Merges the replies to commands that go to every primary.
 info                   INFO with the primaries' data added up.
 info_rules             Where each field of INFO and CLIENT LIST comes from.
 key_events             Which subscriptions get keyspace events, and under which names.
+loading                Whether the data is still being loaded, for PING and INFO.
 memcached              The proxy's memcached port and its cluster-wide commands.
 monitoring             INFO and the other reports.
 monitor                Relays the MONITOR output of all primaries to a client.

@@ -40,8 +40,12 @@ REQUEST: Final = encode_command("INFO", "server", "prefixes", *sorted(SUMMED_SEC
 # A request of its own, because few clients want this section and it is long with many namespaces.
 FORECAST_REQUEST: Final = encode_command("INFO", "server", "stats", "hitratio")
 
-# The beginnings of the names in the sections OF_PRIMARIES.
-PREFIXES: Final = {section: (f"{section}_",) for section in OF_PRIMARIES} | {"persistence": ("rdb_", "aof_")}
+# The beginnings of the names that only the primaries report, by section.
+PREFIXES: Final = {section: (f"{section}_",) for section in OF_PRIMARIES} | {
+    "persistence": ("async_loading", "rdb_", "aof_"),
+    "replication": ("master_failover_state", "master_replid", "second_repl_offset", "repl_backlog_"),
+    "stats": ("sync_",),
+}
 
 
 class PrimaryReports:
@@ -131,7 +135,7 @@ class PrimaryReports:
             sizes = (_total(present, f"compression_{name}_bytes") for name in ("plain", "saved"))
             known["compression_ratio"] = ratio_text(*sizes)
         known |= dict(clients()) if sections.keys() & {"clients", "stats"} else {}
-        for section in sections.keys() & OF_PRIMARIES:
+        for section in sections.keys() & PREFIXES.keys():
             names = (name for each in present for name in each if name.startswith(PREFIXES[section]))
             sections[section] += [(name, "") for name in dict.fromkeys(names)]
         for section in sections.keys() & {
@@ -146,6 +150,9 @@ class PrimaryReports:
                 (name, known[name] if name in known else _joined(name, own, present, ever))
                 for name, own in sections[section]
             ]
+        # Lettuce and Predis ask for this section alone, and would read from the replicas that it names.
+        if "replication" in sections and len(sections) > 1:
+            sections["replication"] += _replicas(present)
         if "stats" in sections:
             sections["stats"].append(("grapevine_silent_primaries", len(self._silent)))
         if "commandstats" in sections:
@@ -172,6 +179,19 @@ def _joined(name: str, own: object, present: Sequence[Report], ever: Sequence[Re
     if rule == "worst" or not all(value.removeprefix("-").isdecimal() for value in values):
         return next((value for value in values if value not in ("", "ok")), values[0])
     return JOINS[rule](map(int, values))
+
+
+def _replicas(reports: Sequence[Report]) -> list[tuple[str, object]]:
+    """The replicas of all shards. Monitors subtract an offset from master_repl_offset, which is a sum."""
+    total_offset = _total(reports, "master_repl_offset")
+    lines = []
+    for report in reports:
+        for number in range(int(report.get("connected_slaves", 0))):
+            fields = dict(each.split("=", 1) for each in report[f"slave{number}"].split(",") if "=" in each)
+            behind_bytes = int(report["master_repl_offset"]) - int(fields["offset"])
+            fields["offset"] = str(total_offset - behind_bytes)
+            lines.append(",".join(map("=".join, fields.items())))
+    return [(f"slave{number}", line) for number, line in enumerate(lines)]
 
 
 def _pairs(value: str) -> dict[str, float]:

@@ -24,7 +24,8 @@ Rule: TypeAlias = Literal[
 JOINS: Final[dict[Rule, Callable[[Iterable[int]], int]]] = {
     "sum": sum, "counter": sum, "smallest": min, "largest": max, "worst": max,
 }  # fmt: skip
-ONE_SERVER: Final = {"redis_mode": "standalone", "role": "master"}  # cluster clients go by cluster_enabled
+# Cluster clients go by cluster_enabled.
+ONE_SERVER: Final = {"redis_mode": "standalone", "role": "master", "master_failover_state": "no-failover"}
 
 # A name wins over a pattern, and an earlier pattern over a later one.
 INFO: Final[dict[Rule, str]] = {
@@ -37,7 +38,7 @@ INFO: Final[dict[Rule, str]] = {
         used_memory*_human maxmemory maxmemory_human used_memory_peak_perc used_memory_dataset_perc
         allocator_frag_ratio rss_overhead_ratio mem_fragmentation_ratio grapevine_silent_primaries cmdstat_*
         db[0-9]* namespace_* hit_ratio_* hitratio_* sampled_reads misses_* never_read_* eviction_age_seconds
-        compression_ratio user_*
+        compression_ratio user_* loading slave[0-9]*
     """,
     "smallest": "rdb_last_save_time tiering_direct_io connected_slaves",
     "largest": """
@@ -46,13 +47,15 @@ INFO: Final[dict[Rule, str]] = {
         tracking_total_prefixes rdb_bgsave_in_progress rdb_*_sec aof_*_sec *_consecutive_failures aof_enabled
         aof_rewrite_in_progress aof_rewrite_scheduled tiering_enabled tiering_file_system_full
         tiering_dir_in_memory search_number_of_indexes search_number_of_attributes compression_enabled
+        repl_backlog_active second_repl_offset async_loading
     """,
-    "worst": "maxmemory_policy rdb_*_status aof_*_status tiering_state tiering_problem",
+    "worst": "maxmemory_policy rdb_*_status aof_*_status tiering_state tiering_problem master_replid*",
     "counter": """
         keyspace_hits keyspace_misses expired_keys expired_keys_active expired_subkeys expired_subkeys_active
         expired_time_cap_reached_count expire_cycle_cpu_milliseconds evicted_keys evicted_scripts
         total_eviction_exceeded_time lazyfreed_objects active_defrag_hits active_defrag_misses
         active_defrag_key_hits active_defrag_key_misses total_active_defrag_time dump_payload_sanitizations
+        sync_full sync_partial_ok sync_partial_err
     """,
     "sum": """
         used_memory used_memory_rss used_memory_peak used_memory_overhead used_memory_startup
@@ -62,11 +65,12 @@ INFO: Final[dict[Rule, str]] = {
         mem_fragmentation_bytes mem_not_counted_for_evict mem_replication_backlog mem_aof_buffer
         mem_total_replication_buffers mem_clients_slaves lazyfree_pending_objects tracking_total_keys
         tracking_total_items rdb_* aof_* tiering_* search_* compression_*
+        master_repl_offset repl_backlog_size repl_backlog_first_byte_offset repl_backlog_histlen
     """,
     "router": """
         *_version os arch_bits monotonic_clock multiplexing_api process_id process_supervised run_id tcp_port
         server_time_usec uptime_in_* hz configured_hz lru_clock executable io_thread* config_file listener*
-        zone availability_zone machine shutdown_in_milliseconds tls_* module loading
+        zone availability_zone machine shutdown_in_milliseconds tls_* module
         connected_priority_clients rejected_priority_connections
         maxclients client_recent_max_* clients_in_timeout_table total_blocking_keys_on_nokey
         total_system_memory* allocator_rss_ratio mem_clients_normal mem_allocator maxmemory_clients
@@ -75,7 +79,7 @@ INFO: Final[dict[Rule, str]] = {
         expired_stale_perc evicted_clients latest_fork_usec total_forks migrate_cached_sockets
         slave_expires_tracked_keys unexpected_error_replies total_error_replies total_reads_processed
         total_writes_processed acl_access_denied_* client_*_limit_disconnections eventloop_*
-        master_repl_offset used_cpu_* errorstat_* latency_percentiles_usec_*
+        used_cpu_* errorstat_* latency_percentiles_usec_*
         cluster_* grapevine_*
     """,
 }

@@ -10,7 +10,7 @@ from typing import Final
 
 import trio
 
-from client.resp import ErrorReply, ReplyParser, encode_command
+from client.resp import ErrorReply, ReplyParser, encode_bulk, encode_command
 from client.user_figures import user_fields
 from node.commands import commands_by_name
 from node.commands.arguments import shown
@@ -23,6 +23,7 @@ from router.proxy import info, reports
 from router.proxy.attempts import timed_out
 from router.proxy.client_state import ClientStates
 from router.proxy.hidden_cluster import hides_cluster, stand_alone_info
+from router.proxy.loading import LOADING, LoadingWatch
 from router.proxy.node_connections import (
     NodeConnections,
 )
@@ -70,6 +71,7 @@ class Monitoring:
         self._forecasts = info.PrimaryReports(start, info.FORECAST_REQUEST)
         self._users = ClusterUserFigures(router, start)
         self._router = router
+        self.loading = LoadingWatch(router)
         self.dump_fields: Callable[[], dict[str, object]] = dict
         self._sibling_logs = None if siblings is None else SiblingLogs(siblings)
         self._siblings: SiblingFigures | None = None
@@ -82,6 +84,16 @@ class Monitoring:
         if name == "info":
             return await self._info(client, links, words)
         return await self._report(client, links, name, words)
+
+    async def ping(self, request: Request) -> bytes:
+        """The encoded reply to a PING that the compiled path has passed on. Raises CommandError."""
+        if await self.loading.is_loading():
+            raise CommandError(LOADING)
+
+        _, *message = request.words
+        if len(message) > 1:
+            raise CommandError("ERR wrong number of arguments for 'ping' command")
+        return encode_bulk(message[0]) if message else b"+PONG\r\n"
 
     async def reset_statistics(self) -> None:
         """The routers' part of CONFIG RESETSTAT."""
@@ -100,6 +112,7 @@ class Monitoring:
         names = section_names([shown(word) for word in words[1 : 1 + INFO_SECTIONS_MAX]])
         if LOCAL in names:
             show_members_to(client)
+        is_loading = "persistence" in names and LOCAL not in names and await self.loading.is_loading()
         layout = self._states.layout_of(links.identity)
         summed = LOCAL not in names and not names.isdisjoint(info.SUMMED_SECTIONS)
         if summed:
@@ -119,7 +132,8 @@ class Monitoring:
                 forwarded=self._data_commands | RUN_AT_NODES,
             )
             if "persistence" in sections:
-                sections["persistence"] = list((dict(sections["persistence"]) | self.dump_fields()).items())
+                fields = dict(sections["persistence"]) | self.dump_fields() | {"loading": int(is_loading)}
+                sections["persistence"] = list(fields.items())
         elif "replication" in sections:
             sections["replication"] = list((dict(sections["replication"]) | {"role": "master"}).items())
         if "server" in sections and hides_cluster(client) and (conf := followed_conf(self._router.config)):

@@ -157,6 +157,7 @@ class Proxy:
         connection = ConnectionCommands(self.states, self._retries)
         # Each way returns the encoded reply.
         self._ways: dict[ProxyRule | None, Callable[[Request], Awaitable[bytes]]] = {
+            None: self._monitoring.ping,  # the router's own table answers all other commands without a rule
             "all_primaries": (self._dump or self._primaries).reply,
             "blocking": self._dedicated.wait,
             "connection": connection.reply,
@@ -184,9 +185,12 @@ class Proxy:
         config.on_change("router-hot-key-ms", lambda _: self._keep_hot(config.integer("router-hot-key-ms")))
         config.on_change("hot-key-replica-ms", partial(setattr, self.hot, "replica_ms"))
 
+    def _has_port(self) -> bool:
+        return self._config.text("router-mode") == "proxy" or self._config.integer("router-proxy-port") > 0
+
     def _checked_first_database(self) -> int:
-        config, number = self._config, self._config.integer("router-database")
-        if number and config.text("router-mode") != "proxy" and not config.integer("router-proxy-port"):
+        number = self._config.integer("router-database")
+        if number and not self._has_port():
             raise StartError("router-database needs router-mode proxy or router-proxy-port")
         if number >= self._unset_layout.count:
             raise StartError(
@@ -251,6 +255,7 @@ class Proxy:
     def apply_topology(self, topology: Topology) -> None:
         """Updates the routes. Call it together with the engine's update, without awaiting in between."""
         self._confirmations.apply_topology(topology)
+        self._monitoring.loading.apply_topology(topology)
         before, self._topology = self._topology or topology, topology
         failed = failed_shards(before, topology)
         if failed:
@@ -287,6 +292,8 @@ class Proxy:
             self._start = nursery.start_soon
             if self._dump is not None:
                 self._begin_task(self._dump.saver.follow_nodes)
+            if self._has_port():
+                nursery.start_soon(self._monitoring.loading.run)
             task_status.started()
             ticks = 0
             while True:
@@ -350,8 +357,10 @@ class Proxy:
             client.unblock(Failure(ONLY_LISTENS % name.encode()))
         elif name == "role":  # to its clients the proxy is one primary without replicas
             client.unblock([b"master", 0, []])
-        elif name == "ping":
+        elif name == "ping" and client.subscribed:
             client.finish(ping(words))
+        elif name == "ping":
+            self._begin_task(self._answer, client, name, words)
         elif RULES[name] in (None, "as_one_server") or (
             name in TRACKING_INFO and not self.states.of(client).identity.tracking
         ):

@@ -1,0 +1,158 @@
+"""Whether the data is still being loaded, for PING and INFO. Health checks take PONG for "it works".
+
+The router asks each new process that leads a shard, until it has its data. So a stable cluster is asked
+nothing. A failover is no loading, because the proxy hides it. Nor is a shard that is down: the clients of the
+other shards must still pass their health checks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from enum import Enum
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from client.call import call
+from client.connection import NoAnswer
+from client.login import acting_as
+from client.topology import parse_fields
+from node.engine.proxy.forwarding import pass_pings_to_python
+from node.network.endpoints import member_address
+from router.proxy.retries import gather
+
+if TYPE_CHECKING:
+    from gossip.topology import MemberView, Topology
+    from node.context import ProcessContext
+
+LOADING: Final = "LOADING Redis is loading the dataset in memory"
+ANSWER_MS: Final = 2_000
+POLL_S: Final = 0.5
+PAUSE_S: Final = 0.02  # between two rounds, however many clients ask
+WAIT_S: Final = 0.5  # of a client, for a new round
+
+
+class Copy(Enum):
+    """What a node says about its data."""
+
+    SERVED = "it leads, and has its data"
+    CURRENT = "it has followed a primary, and can take over"
+    PENDING = "it loads, or waits for its first role"
+    SILENT = "it does not answer"
+
+
+def copy_of(info: Mapping[str, str]) -> Copy:
+    """Reads the sections `persistence` and `replication` of a node's INFO."""
+    if info.get("loading") == "1" or info.get("master_link_down_since_seconds") == "-1":
+        return Copy.PENDING
+    return Copy.CURRENT if info.get("role") == "slave" else Copy.SERVED
+
+
+def is_shard_loading(copies: Collection[Copy], *, was_loading: bool) -> bool:
+    """Judges a shard by the answers of its nodes."""
+    if Copy.SERVED in copies or Copy.CURRENT in copies:
+        return False
+    return Copy.PENDING in copies or was_loading
+
+
+class LoadingWatch:
+    """One router's knowledge. `run` keeps it current."""
+
+    def __init__(self, router: ProcessContext) -> None:
+        self._router = router
+        self._topology: Topology | None = None
+        self._primaries: dict[str, MemberView] = {}  # of the shards with slots, by shard id
+        self._served_by: dict[str, tuple[str, int]] = {}  # the process that has had a shard's data last
+        self._loading: set[str] = set()
+        self._due = trio.Event()
+        self._next_round = trio.Event()  # set at the end of a round that has not begun yet
+
+    def apply_topology(self, topology: Topology) -> None:
+        """The first shards that a router learns of count as loading until they have answered."""
+        is_first = not self._primaries
+        self._topology = topology
+        self._primaries = {
+            shard: primary
+            for shard in filter(topology.ranges_of, topology.shards)
+            if (primary := topology.primary_of(shard)) is not None
+        }
+        self._served_by = {shard: run for shard, run in self._served_by.items() if shard in self._primaries}
+        self._loading = set(self._doubted()) if is_first else self._loading & self._primaries.keys()
+
+        pass_pings_to_python(self._seems_loading())
+        if self._doubted():
+            self._due.set()
+
+    async def is_loading(self) -> bool:
+        """Asks the nodes again before it says yes: the client may know that they are ready."""
+        if self._seems_loading():
+            self._due.set()
+            with trio.move_on_after(WAIT_S):
+                await self._next_round.wait()
+        return self._seems_loading()
+
+    async def run(self) -> None:
+        """Runs until it is cancelled."""
+        while True:
+            with trio.move_on_after(POLL_S) if self._doubted() else trio.CancelScope():
+                await self._due.wait()
+            this_round = self._next_round
+            self._due = trio.Event()
+            self._next_round = trio.Event()
+
+            await gather([partial(self._examine, shard) for shard in self._doubted()])
+            pass_pings_to_python(self._seems_loading())
+            this_round.set()
+            await trio.sleep(PAUSE_S)
+
+    def _seems_loading(self) -> bool:
+        if not self._primaries:  # scripts wait for an ordinary router's PONG, and then assign the slots
+            return self._router.config.flag("router-hide-cluster")
+        if len(self._loading) == len(self._primaries):
+            return True
+        return any(_is_running(self._primaries[shard]) for shard in self._loading)
+
+    def _doubted(self) -> list[str]:
+        return [
+            shard
+            for shard, primary in self._primaries.items()
+            if shard in self._loading or self._served_by.get(shard) != _run_of(primary)
+        ]
+
+    async def _examine(self, shard: str) -> None:
+        if (primary := self._primaries.get(shard)) is None or self._topology is None:
+            return
+
+        copies = [await self._ask(primary)]
+        if copies == [Copy.SERVED]:
+            self._served_by[shard] = _run_of(primary)
+        else:
+            copies += await gather([partial(self._ask, each) for each in self._topology.replicas_of(shard)])
+
+        if shard in self._primaries and is_shard_loading(copies, was_loading=shard in self._loading):
+            self._loading.add(shard)
+        else:
+            self._loading.discard(shard)
+
+    async def _ask(self, node: MemberView) -> Copy:
+        """A node that refuses the members' login may well serve clients, who have their own."""
+        if not _is_running(node):
+            return Copy.SILENT
+
+        try:
+            with acting_as(self._router.users.member_login):
+                reply = await call(
+                    member_address(node), "INFO", "persistence", "replication", timeout_ms=ANSWER_MS
+                )
+        except NoAnswer as error:
+            return Copy.SERVED if "WRONGPASS" in str(error) else Copy.SILENT
+        return copy_of(parse_fields(reply)) if isinstance(reply, bytes) else Copy.SERVED
+
+
+def _is_running(member: MemberView) -> bool:
+    return member.status in ("alive", "suspect")
+
+
+def _run_of(member: MemberView) -> tuple[str, int]:
+    return member.id, member.started_ms

@@ -1,0 +1,19 @@
+"""When a shard counts as loading."""
+
+import pytest
+
+from router.proxy.loading import Copy, copy_of, is_shard_loading
+
+LOADS = copy_of({"role": "master", "loading": "1"})
+LEADS = copy_of({"role": "master", "loading": "0"})
+NEW_REPLICA = copy_of({"role": "slave", "loading": "0", "master_link_down_since_seconds": "-1"})
+ORPHAN = copy_of({"role": "slave", "loading": "0", "master_link_down_since_seconds": "0"})
+
+
+@pytest.mark.parametrize("was_loading", [False, True])
+def test_a_shard_loads_until_a_node_has_its_data(was_loading):
+    for copies in ([LOADS], [LOADS, NEW_REPLICA], [Copy.SILENT, LOADS]):
+        assert is_shard_loading(copies, was_loading=was_loading)
+    for copies in ([LEADS, LOADS], [LOADS, ORPHAN], [Copy.SILENT, ORPHAN]):
+        assert not is_shard_loading(copies, was_loading=was_loading)
+    assert is_shard_loading([Copy.SILENT], was_loading=was_loading) == was_loading
