@@ -9,7 +9,7 @@ services:
     ports: ["127.0.0.1:${GRAPEVINE_PORT:-6379}:6379"]  # there is no password
     volumes: ["data:/data"]
     healthcheck:
-      test: [CMD, redis-cli, -e, exists, health]  # the router would answer a PING without its nodes
+      test: [CMD, redis-cli, -e, exists, health]  # unlike PING, it needs an answer from a node
       interval: 2s
       timeout: 10s
       start_period: 10m  # for loading the data

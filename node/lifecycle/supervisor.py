@@ -16,6 +16,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("grapevine.node")
 
+READY: Final = "STATUS=Ready to accept connections\nREADY=1\n"
+STOPPING: Final = "STOPPING=1\n"
 _VARIABLES: Final = {"upstart": "UPSTART_JOB", "systemd": "NOTIFY_SOCKET"}
 _SEND_TIMEOUT_S: Final = 0.1  # well within a lease
 
@@ -31,7 +33,7 @@ def report_ready(config: Config) -> None:
     """Reports that clients are served. Under upstart the process stops until upstart continues it."""
     supervisor, wanted = supervisor_of(config), config.text("supervised")
     if supervisor == "systemd":
-        _notify("STATUS=Ready to accept connections\nREADY=1\n")
+        notify(os.environ["NOTIFY_SOCKET"], READY)
     elif supervisor == "upstart":
         signal.raise_signal(signal.SIGSTOP)
     elif wanted in _VARIABLES:
@@ -41,11 +43,11 @@ def report_ready(config: Config) -> None:
 def report_stopping(config: Config) -> None:
     """Reports that the process will exit. That must be certain, because systemd kills it if it does not."""
     if supervisor_of(config) == "systemd":
-        _notify("STOPPING=1\n")
+        notify(os.environ["NOTIFY_SOCKET"], STOPPING)
 
 
-def _notify(state: str) -> None:
-    path = os.environ["NOTIFY_SOCKET"]
+def notify(path: str, state: str) -> None:
+    """Sends a state to systemd's socket. A failure is logged."""
     try:
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
             sender.settimeout(_SEND_TIMEOUT_S)

@@ -16,6 +16,9 @@ from tests.support.peers import peers, program
 from tests.support.waiting import wait_until
 
 ENTRYPOINT = Path(__file__).parents[3] / "deploy/entrypoint.sh"
+FLAGS = "--requirepass * --save 60 1"
+WITH_FLAGS = f"env 'VALKEY_EXTRA_FLAGS={FLAGS}' entrypoint.sh"
+IMAGE_COMMAND = "node --port 6379 --bind 0.0.0.0 --dir /data"
 COMPARED = (
     *("maxmemory", "maxmemory-policy", "save", "appendonly", "requirepass", "masterauth", "timeout", "bind"),
     *("protected-mode", "notify-keyspace-events", "client-output-buffer-limit", "loglevel"),
@@ -130,6 +133,10 @@ def test_a_mistake_is_named_and_no_secret_is_shown(line: str, said: str, capsys)
         ("entrypoint.sh --maxmemory 1gb", "node --defaults=redis-image --maxmemory 1gb"),
         ("entrypoint.sh /etc/a.conf", "node --defaults=redis-image /etc/a.conf"),
         ("entrypoint.sh grapevine router --port 1", "router --port 1"),
+        (f"{WITH_FLAGS} valkey-server a.conf", f"node --defaults=redis-image a.conf {FLAGS}"),
+        (f"{WITH_FLAGS} grapevine {IMAGE_COMMAND}", f"{IMAGE_COMMAND} --defaults=redis-image {FLAGS}"),
+        (f"{WITH_FLAGS} grapevine up --drop-in", "up --drop-in --set requirepass=* --set 'save=60 1'"),
+        (f"{WITH_FLAGS} grapevine status", "status"),
     ],
 )
 def test_the_image_takes_the_commands_of_redis_images(line: str, run: str, tmp_path: Path) -> None:

@@ -1,0 +1,30 @@
+"""Tells systemd when the whole cluster is ready, and when it stops (`Type=notify`)."""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING
+
+from deploy.local.companion import Companion
+from deploy.local.life import Stage
+from node.lifecycle.supervisor import READY, STOPPING, notify
+
+if TYPE_CHECKING:
+    from deploy.local.launched import Launched
+
+
+class ServiceManager(Companion):
+    """Create it before any process: one that inherited the socket would report only its own readiness."""
+
+    def __init__(self) -> None:
+        self._socket_path = os.environ.pop("NOTIFY_SOCKET", "")
+
+    async def run(self, cluster: Launched) -> None:
+        if not self._socket_path:
+            return
+
+        await cluster.wait_for(lambda stage: stage is Stage.SERVING or stage.is_ending)
+        if cluster.stage is Stage.SERVING:
+            notify(self._socket_path, READY)
+            await cluster.wait_for(lambda stage: stage.is_ending)
+            notify(self._socket_path, STOPPING)
