@@ -74,6 +74,7 @@ from deploy.local.record import (
 )
 from deploy.local.report import PipeReporter, Reporter, relay
 from deploy.local.secret_settings import hide_typed_secrets
+from deploy.local.service_manager import ServiceManager
 from deploy.local.shared_settings import (
     for_existing_cluster,
 )
@@ -131,12 +132,13 @@ def _check_before_start(options: UpOptions) -> list[Finding]:
 
 def _launch(options: UpOptions, reporter: Reporter, private_fds: Sequence[int] = ()) -> int:
     """Runs a launcher in this process until it is stopped. `private_fds`: see ForkServer.fork."""
+    service_manager = ServiceManager()
     forks = (options.fork or _is_large(options)) and not options.dry_run
     fork_server = ForkServer.fork(private_fds) if forks else None  # before there are threads
     try:
         lock = _take_directory(options)
         with contextlib.closing(contextlib.ExitStack()) as backup_files:  # they must not see our errors
-            _Start(options, reporter, backup_files).run(fork_server)
+            _Start(options, reporter, backup_files).run(fork_server, service_manager)
     except (
         StartFailed,
         UpError,
@@ -189,8 +191,9 @@ class _Start:
         self._options = self._conf.options
         self._companions: list[Companion] = [self._conf]
 
-    def run(self, fork_server: ForkServer | None) -> None:
+    def run(self, fork_server: ForkServer | None, service_manager: ServiceManager) -> None:
         """Plans and checks the cluster, writes its files, and supervises it until it is stopped."""
+        self._companions.append(service_manager)
         named_backup = self._options.restore
         if self._known is not None and not self._known.formed:
             self._resume_first_start(self._known)
