@@ -91,7 +91,8 @@ class DumpAtStart(Companion):
             return
 
         if self._origin is not Stage.CREATING:
-            self._node_files = trio.run(find_node_files, self._directory, self._name, files_of(self._plan))
+            name = self._record.name  # the launcher renames the files later, for a new dbfilename
+            self._node_files = trio.run(find_node_files, self._directory, name, files_of(self._plan))
         if self._stored is None:
             self._record = self._first_record()
         loading = self._choose_copied_dump(named_backup) if self._origin is Stage.STARTING else ""
@@ -230,7 +231,7 @@ class DumpAtStart(Companion):
             former.unlink(missing_ok=True)
 
     def _describe(self, reporter: Reporter) -> None:
-        record, stored = self._record, self._stored
+        record = self._record
         path = record.path(self._directory)
         form = "encrypted, so Redis cannot read it" if files_of(self._plan).key_name else "in Redis's form"
         reporter.note(f"dump     {path}, {form}")
@@ -246,10 +247,18 @@ class DumpAtStart(Companion):
                 "warning: Redis's own log no longer changes. Back up the dump, and go back to Redis only with"
                 " appendonly no (docs/reference/drop-in.md)"
             )
-        if self._node_files and stored and stored.own and not stored.path(self._directory).exists():
+        if self._node_files and self._is_dump_removed():
             reporter.note(
                 "warning: the dump was removed, but the nodes still have the data: FLUSHALL deletes it"
             )
+
+    def _is_dump_removed(self) -> bool:
+        """Redis would start empty then. A dump that has moved with `dir` or `dbfilename` is still there."""
+        stored = self._stored
+        if stored is None or not stored.own or stored.path(self._directory).exists():
+            return False
+        found = original_stamp(self._record.redis_path)
+        return found is None or not stored.is_own(found)
 
     async def before_clients(self, cluster: Launched) -> None:
         record = self._record

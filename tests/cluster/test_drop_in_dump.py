@@ -324,7 +324,10 @@ def test_the_dump_follows_the_configuration_and_the_option(drop_in):
     write_day(drop_in.port, "tuesday")
     drop_in.stop()
 
+    path = path.rename(drop_in.home / "renamed.rdb")
+    drop_in.configure("dbfilename renamed.rdb")
     assert f"{path} no longer changes" in drop_in.start("--no-keep-dump-path")
+    assert day_at(drop_in.port) == "tuesday"
     write_day(drop_in.port, "wednesday")
     drop_in.stop()
     assert (day_in(path), day_in(drop_in.own_dump.with_name(path.name))) == ("tuesday", "wednesday")
