@@ -622,6 +622,8 @@ class Detector:
             self._probes.start(listed, self._now_ms)
             if not self._small and source != listed.meta.bus_address:  # it has moved, and gets no probe
                 self._out.append(ExchangeWith(source))
+        elif listed.status is MemberStatus.DEAD and self._small and not isinstance(envelope.message, Ack):
+            self._probes.start(listed, self._now_ms)  # it refutes now, and not at its turn in `_reconnect`
         if vitals.registers_sum > self.registers_sum and self._now_ms >= self._fetch_due_ms:
             wait_ms = self._flood_pause_ms() if self._flooded else pause_ms(len(self.members))
             self._fetch_due_ms = self._now_ms + FETCH_PAUSE_MS + wait_ms

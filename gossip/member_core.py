@@ -465,6 +465,11 @@ class MemberCore:
         self._see(now_ms)
         self.detector.probe(member_id, now_ms)
 
+    def check_port(self, member_id: str, now_ms: int) -> None:
+        """Asks the member's machine whether its process has ended."""
+        self._see(now_ms)
+        self.detector.check_port(member_id, now_ms)
+
     def leave(self, now_ms: int) -> None:
         """Announces that this member leaves permanently."""
         self._see(now_ms)

@@ -230,6 +230,10 @@ class Membership(ABC):
         """The current accusers of `member_id`; empty unless it is suspect."""
         return self.core.detector.failure_reports(member_id)
 
+    def has_ended(self, member_id: str) -> bool:
+        """Whether we have our own proof that its process has ended. A silent member gives none."""
+        return self.core.detector.has_refused_evidence(member_id)
+
     def accepted_by(self, register: str) -> tuple[str, ...]:
         """The voters that accepted our last change of this register; empty if there was none."""
         return self.core.voting.registers.accepted_by.get(register, ())
@@ -340,6 +344,11 @@ class Membership(ABC):
     def probe(self, member_id: str) -> None:
         """Sends `member_id` a probe. Its reply updates its offsets in `topology`."""
         self.core.probe(member_id, self.now_ms())
+        self.carry_out()
+
+    def check_port(self, member_id: str) -> None:
+        """Asks the member's machine whether its process has ended. `has_ended` soon has the answer."""
+        self.core.check_port(member_id, self.now_ms())
         self.carry_out()
 
     def forget(self, member_id: str) -> bool:

@@ -63,7 +63,7 @@ class CutOff:
     def _close_clients(self) -> None:
         for client in [each for each in self._pump.sessions.values() if isinstance(each, Client)]:
             if client.name != POLL_NAME:  # as `top` and the console call themselves
-                self._pump.close(client, REASON)
+                self._pump.dismiss(client, REASON)
 
     def _refusal(self, session: Session, command: Command, words: list[bytes]) -> bytes | None:
         if not self._is_cut_off:

@@ -6,7 +6,7 @@
 New connections wait until the primary confirms that it serves and holds a lease. So a client sees a failover
 as one closed connection and one slow reconnect. If no node is reachable in time, the client's first command
 gets an error with the reason. A client that closes meanwhile is still relayed in its turn, unless the primary
-has failed: it may have written again through another router.
+has failed or was out of reach: it may have written again (node/engine/sockets/leaving.pyx).
 
 Relayed bytes cannot be sent again. So before a planned failover pauses the primary, new connections wait, and
 the primary answers and closes the relayed ones. Both begin together: a relayed client that went on could
@@ -38,12 +38,13 @@ from node.cluster.relaying_routers import ANSWER_MS
 from node.engine.proxy.pump import has_closed, unread_bytes
 from node.engine.requests.reply import OK, ROUTER_NAME, Reply
 from node.engine.sockets.connections import DENIED, NOT_ALLOWED
+from node.engine.sockets.leaving import asks_for_no_reply
 from node.network.client_networks import ClientNetworks
 from node.network.listeners import listening
 from node.network.overflow import SHARED_NAME
 from router.failures import failed_shards
 from router.node_identity import is_stranger
-from router.relay_sockets import accept_clients, dial, keep_alive, serve_client
+from router.relay_sockets import accept_clients, dial, dial_eagerly, keep_alive, serve_client
 from router.single_shard import (
     PrimaryAddress,
     address_of,
@@ -123,6 +124,7 @@ class PrimaryWatch:
         serves: it has confirmed that it serves, and no connection to it has failed since.
         in_handover: a planned failover has begun, and no primary has confirmed since that it serves.
         change_count: grows with each new primary and each handover.
+        outage_count: grows while the primary or the voters are out of reach.
         changed: set, and then replaced, when these attributes or the topology change.
     """
 
@@ -131,6 +133,7 @@ class PrimaryWatch:
         self.primary: PrimaryAddress | None = None
         self.serves = self.in_handover = False
         self.change_count = 0
+        self.outage_count = 0
         self.changed = trio.Event()
 
     def decide(self, primary: PrimaryAddress | None) -> None:
@@ -163,6 +166,7 @@ class PrimaryWatch:
         """Polls the primary until it serves, and again after a failover or a failed connection."""
         while True:
             primary, change_count = self.primary, self.change_count
+            began_s = trio.current_time()
             if primary is None or self.serves:
                 await self.changed.wait()
             elif await _serves(primary, self._cluster.topology):
@@ -170,7 +174,22 @@ class PrimaryWatch:
                     self.in_handover = False
                     self._set(serves=True)
             elif primary == self.primary:
+                if trio.current_time() - began_s >= PROBE_TIMEOUT_MS / 1000:
+                    await self._await_machine(primary)
                 await trio.sleep(RETRY_INTERVAL_MS / 1000)
+
+    async def _await_machine(self, primary: PrimaryAddress) -> None:
+        """Returns when a connection to it is made or refused, or it is replaced."""
+        while primary == self.primary:
+            outage_count = self.outage_count
+            sock = await dial_eagerly(primary.host, primary.port, PROBE_TIMEOUT_MS / 1000, self._note_outage)
+            if sock is not None:
+                sock.close()
+            if sock is not None or outage_count == self.outage_count:
+                return
+
+    def _note_outage(self) -> None:
+        self.outage_count += 1
 
     async def serving(self) -> PrimaryAddress:
         """Waits until the primary serves, and returns it.
@@ -190,9 +209,12 @@ class PrimaryWatch:
                 return self.primary
             if self._cluster.health.is_cut_off and has_waited:
                 raise NoUpstream(NO_MAJORITY)
+            was_alone = not self._cluster.health.reaches_majority
             with trio.move_on_after(PROBE_TIMEOUT_MS / 1000) as pause:  # no event tells of the voters
                 await self.changed.wait()
             has_waited |= pause.cancelled_caught
+            if pause.cancelled_caught and was_alone and not self._cluster.health.reaches_majority:
+                self._note_outage()
 
 
 def _is_dead(node: PrimaryAddress, topology: Topology) -> bool:
@@ -465,6 +487,7 @@ class Endpoints:
 
     async def _relay(self, lead: Lead, client: socket.socket, secure: bool) -> None:
         failure_count, ahead, place = self._failure_count, None, _Place()
+        outage_count = self.watch.outage_count
         # Trio wakes tasks in any order, but a client's retry must not overtake its closed connection.
         if lead == self._to_primary:
             await self._until_it_sends(client)
@@ -480,7 +503,9 @@ class Endpoints:
                         await ahead.done.wait()
                     # A node that leads again has closed the connections of its earlier term.
                     if led.reads or (change_count == self.watch.change_count and not self.watch.in_handover):
-                        if failure_count == self._failure_count or not _may_have_closed(client):
+                        is_lost = failure_count != self._failure_count and _may_have_closed(client)
+                        has_given_up = outage_count != self.watch.outage_count and _may_repeat(client)
+                        if not (is_lost or has_given_up):
                             self.carrier.carry(client, server, led)
                         return
         finally:
@@ -576,6 +601,15 @@ def _is_upstream(primary: PrimaryAddress, readers: frozenset[str], node: Primary
 
 def _may_have_closed(client: socket.socket) -> bool:
     return has_closed(client.fileno()) or unread_bytes(client.fileno()) >= FULL_SOCKET_BYTES
+
+
+def _may_repeat(client: socket.socket) -> bool:
+    """Whether it has closed without the replies that it asked for."""
+    if not has_closed(client.fileno()):
+        return False
+    return not (
+        unread_bytes(client.fileno()) and asks_for_no_reply(client.recv(FULL_SOCKET_BYTES, socket.MSG_PEEK))
+    )
 
 
 def _address_of(client: socket.socket) -> str:

@@ -5,6 +5,7 @@ that is most of the cost of such a connection. So these functions enter the loop
 """
 
 import errno
+import itertools
 import logging
 import socket
 from collections.abc import Awaitable, Callable
@@ -15,12 +16,14 @@ import trio
 
 from client.host_names import resolving
 from node.network.boundary import boundary
+from node.network.tcp_health import LOST_RETRANSMISSIONS, retransmit_every_second
 
 log = logging.getLogger("grapevine.router")
 
 NO_ROOM: Final = (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS)
 NO_ROOM_PAUSE_S: Final = 0.1
 UNSENT_BYTES_MAX: Final = 16 * 1024  # in the kernel; the rest waits in the router, where it is counted
+REDIAL_S: Final = 0.2
 KEEPALIVE_PROBES: Final = 3
 KEEPALIVE_S_MAX: Final = 32_767  # the kernel refuses more
 # A subscriber or a waiting worker cannot notice that its node connection is dead, so the router checks often.
@@ -66,6 +69,39 @@ async def dial(host: str, port: int, timeout_s: float) -> socket.socket | None:
         return await _dial_address(family, (host, port), timeout_s)
     await trio.lowlevel.checkpoint()  # a caller that tries again must not hold the thread
     return None
+
+
+async def dial_eagerly(
+    host: str, port: int, timeout_s: float, on_silence: Callable[[], None]
+) -> socket.socket | None:
+    """Like `dial`, but it notices the end of a cut at once. The kernel would try only once a second.
+
+    Args:
+        on_silence: called again and again while the machine does not answer. That of a stalled process does.
+    """
+    connected: list[socket.socket] = []
+
+    async def redial(scope: trio.CancelScope) -> None:
+        await trio.sleep(REDIAL_S)
+        for count in itertools.count(1):
+            with trio.move_on_after(REDIAL_S):
+                if (sock := await dial(host, port, timeout_s)) is not None:
+                    connected.append(sock)
+                    scope.cancel()
+                await trio.sleep_forever()
+            if count >= LOST_RETRANSMISSIONS:
+                on_silence()
+
+    try:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(redial, nursery.cancel_scope)
+            if (first := await dial(host, port, timeout_s)) is not None:
+                connected.append(first)
+            nursery.cancel_scope.cancel()
+        return connected.pop() if connected else None
+    finally:
+        for spare in connected:
+            spare.close()
 
 
 def _family_of(host: str) -> socket.AddressFamily | None:
@@ -121,6 +157,7 @@ def _set_node_options(sock: socket.socket) -> None:
     _set_options(sock)
     keep_alive(sock, NODE_KEEPALIVE_S)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, NODE_DEADLINE_MS)
+    retransmit_every_second(sock.fileno())
 
 
 def _set_options(sock: socket.socket) -> None:

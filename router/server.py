@@ -435,6 +435,7 @@ class Router:
         topology = self.service.client_topology
         redirections_of(topology, self.cluster.preferred_endpoint).install(self.engine)
         self.proxy.apply_topology(topology)
+        self.cluster.health.note_dead_primaries()
         return self.service.topology.version
 
     async def _watch_topology(self) -> None:
@@ -462,6 +463,7 @@ class Router:
             now_ms = boottime_ms()
             await trio.sleep((next_beat_ms(now_ms, IDLE_BEAT_MS) - now_ms) / 1000)
             self.pump.tick()
+            self.cluster.health.prolong_patience()
             self._redirected.review(self.pump.sessions.values())
             self.meter.sample(self.engine.monotonic_now_ms)
             self.meter.add_turns(*self.pump.take_turns())

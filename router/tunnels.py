@@ -24,7 +24,7 @@ from node.network.boundary import boundary
 from node.network.client_ports import TUNNEL_VERSION
 from node.network.member_connection import MemberConnection
 from node.network.member_tls import present_context
-from node.replication.tcp_health import socket_retransmissions
+from node.network.tcp_health import socket_retransmissions
 from router.relay_sockets import dial
 
 if TYPE_CHECKING:

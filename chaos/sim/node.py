@@ -521,6 +521,9 @@ class Node:
         while self._withheld:
             self.close(self._withheld.popitem()[0], "the lease ended before the reply could leave")
 
+    def drop_closed_clients(self, reason: str) -> None:
+        """Does nothing, because a simulated client's requests end with its connection."""
+
     def backlog(self, earlier: dict[Session, int] | None = None) -> dict[Session, int]:
         """Always empty, because a simulated request runs when it arrives."""
         del earlier

@@ -267,10 +267,11 @@ def _disagreements(cluster: ClusterView) -> Iterator[HealthFinding]:
     if len(maps) > 1:
         yield HealthFinding(f"the members have {len(maps)} different slot maps", kind=ProblemKind.MAPS_DIFFER)
     for address, view in cluster.nodes.items():
-        if failed := [str(line.address) for line in view.lines if line.failed]:
-            yield HealthFinding(
-                f"{address} marks {', '.join(failed)} as failed", kind=ProblemKind.MARKED_FAILED
-            )
+        for flag, word in (("fail", "failed"), ("fail?", "silent")):
+            if marked := [str(line.address) for line in view.lines if flag in line.flags]:
+                yield HealthFinding(
+                    f"{address} marks {', '.join(marked)} as {word}", kind=ProblemKind.MARKED_FAILED
+                )
         for line in view.lines:
             other = cluster.nodes.get(line.address)
             if other is not None and bool(line.primary_id) != (other.role == "replica"):

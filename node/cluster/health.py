@@ -6,11 +6,13 @@ client/inspection/health.py reads these values through CLUSTER INFO, and /readyz
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Final
 
 from gossip.membership import Membership
 from gossip.removal import was_removed
-from gossip.topology import SLOT_COUNT, Topology
+from gossip.topology import SLOT_COUNT, ShardView, Topology
+from node.cluster.patience import patience_ms
 from node.config.config import Config
 
 # A member has lost contact with the majority after this many lease periods without news of it. In a quiet
@@ -19,7 +21,7 @@ MAJORITY_LEASES: Final = 3
 
 
 class ClusterHealth:
-    """Reads the membership and changes nothing. No I/O.
+    """What this member tells others about the cluster. No I/O.
 
     Args:
         full_coverage: whether an unassigned slot takes the whole cluster down
@@ -30,6 +32,7 @@ class ClusterHealth:
         self.service = service
         self.full_coverage = full_coverage
         self._config = config
+        self._patient_until_ms: dict[str, int] = {}  # for each primary that gossip holds dead
 
     @property
     def id(self) -> str:
@@ -75,6 +78,47 @@ class ClusterHealth:
         is_alone = len(self.topology.members) == 1 and not self.topology.ranges()
         return self.only_redirects or (is_alone and was_removed(self.service.core.saved_state()))
 
+    def note_dead_primaries(self) -> None:
+        """Begins the patience with primaries that have fallen silent. Call it with each new topology."""
+        topology = self.topology
+        before = self._patient_until_ms
+        self._patient_until_ms = {}
+        for shard in topology.shards.values():
+            primary = topology.members.get(shard.primary)
+            if primary is None or primary.status != "dead":
+                continue
+
+            self._patient_until_ms[primary.id] = before.get(primary.id) or self._end_of_patience_ms(shard)
+            if primary.id not in before and not self.service.has_ended(primary.id):
+                self.service.check_port(primary.id)
+
+    def prolong_patience(self) -> None:
+        """No patience is used up while we await the majority. Call it a few times a second."""
+        if not self._patient_until_ms or self.reaches_majority or self.is_cut_off:
+            return
+        for member_id in filter(self._is_patient_with, self._patient_until_ms):
+            if (shard := self.topology.shard_led_by(member_id)) is not None:
+                self._patient_until_ms[member_id] = self._end_of_patience_ms(shard)
+
+    def _end_of_patience_ms(self, shard: ShardView) -> int:
+        """A candidate's patience begins when the lease has ended."""
+        return self.service.now_ms() + self.service.config.lease_ms + patience_ms(self._config, shard)
+
+    def _is_patient_with(self, member_id: str) -> bool:
+        is_early = self.service.now_ms() < self._patient_until_ms.get(member_id, 0)
+        return is_early and not self.service.has_ended(member_id)
+
+    def as_shown(self, topology: Topology) -> Topology:
+        """The topology for clients and operators: while it has patience, a silent primary is only suspect.
+
+        Clients drop the connections to a failed node, and would send their unanswered writes again.
+        """
+        members = (
+            topology.members.get(each) for each in self._patient_until_ms if self._is_patient_with(each)
+        )
+        spared = [replace(each, status="suspect") for each in members if each and each.status == "dead"]
+        return topology.with_members(spared) if spared else topology
+
     @property
     def served(self) -> bool:
         """Whether every slot has a live primary. Always True if full coverage is not required.
@@ -83,7 +127,7 @@ class ClusterHealth:
         """
         if not self.full_coverage:
             return True
-        topology = self.topology
+        topology = self.as_shown(self.topology)
         primaries = (topology.primary_of(shard_id) for _, _, shard_id in topology.ranges())
         return all(primary is not None and primary.usable for primary in primaries)
 

@@ -4,6 +4,10 @@ A primary serves only under its lease. When the lease lapses, the primary cannot
 so it holds requests, blocked clients and unsent replies, and leaves its data as it is. A new lease in the
 same epoch proves that no other node has led, and releases them all. A higher epoch or `cluster-node-timeout`
 ends the wait: requests are redirected or refused, and clients with an unsent reply are closed.
+
+If the voters do not answer, the primary counts as out of reach. A client that closes then has probably timed
+out and will repeat, so its held requests are dropped. A primary that has only stood still gets its next lease
+at once, and drops nothing.
 """
 
 from __future__ import annotations
@@ -15,6 +19,8 @@ from typing import Final
 
 from node.cluster.election import Election
 from node.cluster.health import ClusterHealth
+from node.cluster.patience import STEP_MS_MAX
+from node.cluster.proxy_connections import ProxyConnections
 from node.engine.data.tag_metadata import has_tag_metadata
 from node.engine.memory.checkpoints import stop_halted
 from node.engine.requests.engine import Engine
@@ -101,6 +107,9 @@ class Serving:
         self._held = Held.NONE
         self._epoch = 0  # of the replies that the pump may withhold
         self._leaseless_since_ms = 0  # when we noticed that we lead without a lease; 0 otherwise
+        self._unanswered_ms = 0  # for how long we have run and waited for a lease since then
+        self._judged_ms = 0  # the time of `state`
+        self.proxies = ProxyConnections(replication.pump.sessions)
         self.learn_missed: Callable[[], Awaitable[bool]] | None = None
         self._learns = self._holds_tags = False
         self._served_until_ms = 0  # the end of our last lease
@@ -143,6 +152,7 @@ class Serving:
         if begins:
             self._begin_to_learn()
 
+        self._mind_closed_clients(now_ms)
         self.state = self._state_at(lease_ms, now_ms)
         held, replies = TABLE[self.state]
         self._give_lease(lease_ms, now_ms)
@@ -153,6 +163,20 @@ class Serving:
         self._mind_stream()
         self._settle(replies)
         self._hold(held)
+
+    def _mind_closed_clients(self, now_ms: int) -> None:
+        """It goes by the state until now, so that it runs a last time before the clients are released."""
+        step_ms = now_ms - self._judged_ms
+        self._judged_ms = now_ms
+        if self.state is not State.LAPSED:
+            self._unanswered_ms = 0
+            return
+
+        if step_ms <= STEP_MS_MAX:
+            self._unanswered_ms += step_ms
+        if self._unanswered_ms >= self._service.config.lease_ms // 2:
+            self._replication.pump.drop_closed_clients("it has left while this primary had no lease")
+            self.proxies.fence_all()
 
     def _mind_stream(self) -> None:
         """What we add to the stream after a successor's promotion forks it, and costs full syncs."""

@@ -54,10 +54,13 @@ from node.cluster.primary_duties import PrimaryDuties
 from node.cluster.primary_parts import PrimaryParts
 from node.cluster.replica_migration import ReplicaMigration
 from node.cluster.serving import Serving
+from node.cluster.silent_failovers import Maps, SilentFailovers
 from node.cluster.unused_epoch import UnusedEpoch
 from node.config.config import Config
 from node.engine.memory.checkpoints import when_open
 from node.engine.requests.engine import Engine
+from node.engine.requests.map_refresh import mark_stale, unmark
+from node.engine.requests.pubsub import announce_takeover
 from node.network.endpoints import client_port
 from node.persistence.data_files import DataFiles
 from node.replication.actions import Cause, Report, Target
@@ -134,6 +137,9 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self._was_primary = False
         self._failover_log = FailoverLog(self.election, service)
         self._patience = Patience(service.config.lease_ms)
+        self._silent_failovers = SilentFailovers(service.id, service.has_ended)
+        self._unheard_primary = ""  # our primary, while gossip holds it dead
+        self._announced_slots: tuple[int, tuple[tuple[int, int], ...]] | None = None  # with their epoch
         self._migration = ReplicaMigration()
         self._copy_search = CopySearch(self.election, service)
         self._unused_epoch = UnusedEpoch(self.election, service)
@@ -269,6 +275,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self.duties.tick(now_ms)
         self.serving.mind_replicas(refuses_writes=self.durability.write_refusal is not None)
         self.serving.mind_lease(now_ms, patience_ms(self._config, self.election.shard))
+        self._mind_silent_members(now_ms)
         self._consider_moving(now_ms)
         if self.engine.cluster and self.election.leads and self.has_lease:
             self.migrations.imports.tend(now_ms)
@@ -279,6 +286,16 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         if (tick_ms := self.durability.tick_ms) is not None:
             due_ms = min(due_ms, now_ms + tick_ms)
         return due_ms
+
+    def _mind_silent_members(self, now_ms: int) -> None:
+        self.prolong_patience()
+        self.serving.proxies.fence_unheard(self.topology)
+
+        maps = self._silent_failovers.tick(self.topology, now_ms)
+        if maps is Maps.STALE and self.engine.cluster and self.election.leads:
+            mark_stale(self.replication.pump.sessions.values())
+        elif maps is Maps.HARMLESS:
+            unmark(self.replication.pump.sessions.values())
 
     def _pre_vote(self, now_ms: int) -> Verdict:
         """Runs the pre-vote while we are a candidate. Its yes counts once our patience has ended."""
@@ -304,9 +321,23 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self.react(self.election.observe(self.service.topology, self.service.now_ms()))
         self.route()
         self._apply_primary_address()
+        self._hurry_link()
         self._publish()
+        self.note_dead_primaries()
+        self._silent_failovers.observe(self.topology, self.service.now_ms())
         if self.topology.wish is not None:
             self.wake()
+
+    def _hurry_link(self) -> None:
+        """When the bus hears our primary again, the link to it need not wait for a retransmission."""
+        primary = self.topology.members.get(self.election.shard.primary)
+        if primary is None:
+            return
+
+        is_back = primary.usable and primary.id == self._unheard_primary
+        self._unheard_primary = "" if primary.usable else primary.id
+        if is_back:
+            self.replication.replicator.hurry(self.replication.feeder.retransmissions)
 
     def link_broken(self, target: Target, report: Report) -> None:
         if not target.member_id:
@@ -536,8 +567,23 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             self.manual_moves.inherited_marks.check()
         self.manual_moves.pass_on()
         self._tell_slots()
+        self._announce_takeover()
         self.on_route()
         self.serving.serve_or_not()
+
+    def _announce_takeover(self) -> None:
+        """A successor begins at its nomination, because a router may hear of the decision before it does."""
+        topology = self.topology
+        shard = topology.shards.get(self.election.shard.id)
+        if shard is None or self.id not in (shard.primary, shard.successor):
+            self._announced_slots = None
+            return
+
+        slots = shard.epoch, topology.ranges_of(shard.id)
+        if slots != self._announced_slots:
+            self._announced_slots = slots
+            rank = 2 * (topology.epoch + topology.slots_version) + (self.id == shard.successor)
+            announce_takeover(self.replication.pump.sessions.values(), rank)
 
     def _tell_slots(self) -> None:
         if self.engine.cluster and self.election.leads and not self.replication.is_replica:

@@ -269,7 +269,7 @@ def kill(session: Session, args: list[bytes]) -> Reply:
         if other is session:
             session.close_after_reply("killed by itself")
         else:
-            pump.close(other, f"killed by client {session.id}")
+            pump.dismiss(other, f"killed by client {session.id}")
     if by_address:
         if not victims:
             raise CommandError("ERR No such client")

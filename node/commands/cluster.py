@@ -235,14 +235,14 @@ def slots(session: Session, _args: list[bytes]) -> Reply:
 
 def shards(session: Session, _args: list[bytes]) -> Reply:
     member = _member(session)
-    topology = topology_for(session, member.service.client_topology)
+    topology = topology_for(session, member.health.as_shown(member.service.client_topology))
     return shards_reply(topology, member.id, member.preferred_endpoint)
 
 
 def nodes(session: Session, _args: list[bytes]) -> Reply:
     member = _member(session)
     text = nodes_text(
-        topology_for(session, member.service.client_topology),
+        topology_for(session, member.health.as_shown(member.service.client_topology)),
         member.id,
         member.pongs_ms(),
         moving=member.health.moving(),
@@ -255,7 +255,7 @@ def info(session: Session, _args: list[bytes]) -> Reply:
     member = _member(session)
     statistics = member.service.statistics()
     fields = info_fields(
-        member.topology,
+        member.health.as_shown(member.topology),
         member.id,
         ok=member.health.ok,
         messages_sent=statistics.datagrams_out,

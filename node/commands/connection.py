@@ -18,12 +18,14 @@ from node.commands.secret_arguments import after_keywords, all_from
 from node.context import process_of
 from node.engine.commands.keys import count_whole_keys
 from node.engine.data.database_layout import DatabaseLayout
+from node.engine.memory.checkpoints import is_halted
 from node.engine.memory.resident import is_above_limit
 from node.engine.requests.databases import layout_for
 from node.engine.requests.reply import OK, POLL_NAME, ROUTER_NAME, CommandError, Reply, Status
 from node.engine.requests.routers import resume
 from node.engine.scripts import shard_scripts
 from node.engine.scripts.scripts import Compiling, scripts_in
+from node.network.tcp_health import retransmit_every_second
 from node.version import REDIS_VERSION
 
 if TYPE_CHECKING:
@@ -57,6 +59,7 @@ def hello(session: Session, args: list[bytes]) -> Reply:
         return OK if member.on_handover is None else member.background_jobs.start(session, member.on_handover)
     if args[1:] == [b"ROUTER"] and isinstance(process_of(session).cluster, ClusterNode):
         session.is_metered = False
+        retransmit_every_second(session.fd)
         if not session.engine.cluster:
             session.redirect = _send_proxy_away
         return OK
@@ -100,6 +103,10 @@ def _from_router(session: Session, words: list[bytes]) -> Reply:
         the kind and the text of a cached script (engine/scripts/shard_scripts.pyx), or null.
     OFFER flush-mark kind text
         a script that the node may lack. It replies with its own flush mark.
+    SHARED router-id token, RECALL token
+        see node/cluster/proxy_connections.py.
+    BUSY
+        whether a long request keeps all others waiting (router/proxy/busy_nodes.py).
     """
     match words:
         case [b"SUBSCRIBERS", _, _, *_]:  # by far the most frequent
@@ -136,8 +143,21 @@ def _from_router(session: Session, words: list[bytes]) -> Reply:
             shares = count_whole_keys(session, spared.prefixed, 1)
             return session.engine.keyspace.size(0) if shares else 0
         case _:
-            raise CommandError(SYNTAX_ERROR)
+            return _about_trouble(session, words)
     return OK
+
+
+def _about_trouble(session: Session, words: list[bytes]) -> Reply:
+    cluster = process_of(session).cluster
+    match words:
+        case [b"BUSY"]:
+            return int(is_halted())
+        case [b"SHARED", router_id, token] if isinstance(cluster, ClusterNode):
+            cluster.shard_role.serving.proxies.add(session, router_id, token)
+            return OK
+        case [b"RECALL", token] if isinstance(cluster, ClusterNode):
+            return cluster.shard_role.serving.proxies.recall(token)
+    raise CommandError(SYNTAX_ERROR)
 
 
 def _show_script(session: Session, digest: bytes) -> Reply:
@@ -222,6 +242,7 @@ def greet(session: Session, args: list[bytes], *, unauthenticated: bool) -> dict
         greeting[b"availability_zone"] = zone.encode()
     if name == ROUTER_NAME:
         greeting[b"fences"] = 1  # it knows HELLO ROUTER
+        greeting[b"recalls"] = 1  # and its SHARED, RECALL and BUSY
         greeting[b"flush_mark"] = scripts_in(node.engine).cache.flush_mark
         if node.cluster is not None:  # see router/node_identity.py
             greeting[b"cluster_id"] = node.cluster.service.cluster_id.encode()

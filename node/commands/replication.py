@@ -16,6 +16,7 @@ from node.engine.requests.dialled_host import DIALLED
 from node.engine.requests.reply import NO_REPLY, NOTED, OK, CommandError, Failure, Reply, Status
 from node.engine.scripts import shard_scripts
 from node.namespaces.manager import resend_namespaces
+from node.network.tcp_health import retransmit_every_second
 from node.replication import way_back
 from node.replication.feeder import Feeder
 from node.replication.history import Full, StreamPosition
@@ -305,6 +306,7 @@ def _grapevine(manager: ReplicationManager, session: Session, args: list[bytes])
     replica.member_id = shown(args[2])
     replica.shard_id = shown(args[3])
     replica.epoch = epoch
+    retransmit_every_second(session.fd)
     if epoch > manager.epoch and epoch >= 0:
         return Failure(
             b"STALE this node is at epoch %d, the replica follows epoch %d: it must not take data from here"

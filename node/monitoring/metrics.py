@@ -131,7 +131,8 @@ def _add_cluster(out: Exposition, process: ProcessContext) -> None:
     member = process.cluster
     if member is None:
         return
-    topology, health = member.topology, member.health
+    health = member.health
+    topology = health.as_shown(member.topology)
     ranges = topology.ranges()
     served = sum(
         last - first + 1

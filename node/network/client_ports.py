@@ -16,6 +16,7 @@ from node.config.tls_parameters import TLS_PARAMETERS
 from node.engine.sockets.channels import is_channel_fd
 from node.engine.sockets.tls import TlsContext, TlsStream
 from node.network.listeners import listening
+from node.network.tcp_health import retransmit_every_second
 from node.network.unix_socket import listening_at_path
 
 if TYPE_CHECKING:
@@ -129,6 +130,7 @@ class ClientPorts:
             raise ValueError("a tunnel needs a connection of its own, directly to the node")
         if self._pump.tunnels.count >= TUNNELS_MAX:
             raise ValueError(f"this node has {TUNNELS_MAX} tunnels already")
+        retransmit_every_second(session.fd)
         session.on_drained = self._take_over
 
     def _take_over(self, session: Session) -> None:

@@ -14,7 +14,8 @@ disconnected before it would receive the first use, and gets the reason whenever
 The backlog is a ring. While a replica is in a full sync or reads slowly, the ring grows up to the window (256
 MiB), so that no needed byte is overwritten. This module shrinks it again. A replica that falls behind by more
 than the window is dropped, so replicas cannot exhaust a primary's memory. If the shard needs it, writers
-are slowed down before that happens (write_throttle.py).
+are slowed down before that happens (write_throttle.py). A member that loses its link in a cut keeps its part
+of the ring for repl-timeout, within the same window.
 """
 
 from __future__ import annotations
@@ -45,6 +46,7 @@ from node.engine.requests.reply import (
 from node.engine.requests.session import Session
 from node.engine.scripts.functions import functions_snapshot
 from node.engine.scripts.shard_scripts import script_facts
+from node.network.tcp_health import tcp_retransmissions
 from node.replication.capabilities import FIELD_EXPIRY, IDEMPOTENCY, Capabilities, Feature, capabilities_of
 from node.replication.data_set import keep_backlog
 from node.replication.events import ReplicationListener
@@ -56,7 +58,6 @@ from node.replication.replicator import STREAM_DATABASE
 from node.replication.sessions import Sessions
 from node.replication.settings import ReplicationSettings
 from node.replication.source import Replica, ReplicaAction, ReplicaEvent, Source, SyncStage
-from node.replication.tcp_health import tcp_retransmissions
 from node.replication.write_throttle import Lag
 from node.snapshots.paced_snapshot import PacedSnapshot
 
@@ -166,6 +167,7 @@ class Feeder:
         self.listener = ReplicationListener()
         self.is_replica: Callable[[], bool] = lambda: False  # the manager sets it
         self.kept_for: dict[object, int] = {}
+        self._absent: dict[str, Replica] = {}  # the members that a cut has disconnected, by id
         self._round: _Round | None = None
         self._waiters: list[Waiter] = []
         self._pinged_ms: int | None = None
@@ -315,6 +317,7 @@ class Feeder:
             session = self._pump.sessions.get(replica.session_id)
             if session is not None:
                 self._pump.close(session, reason)
+        self._absent.clear()
 
     def send_away(self, why: str) -> None:
         """Notifies Grapevine replicas that we cannot serve, so that one of them may take over. Their partial
@@ -336,11 +339,27 @@ class Feeder:
             # The engine itself closes an online replica at the limit.
             behind_bytes = self._engine.effects.offset - max(replica.offset, replica.ack_offset)
             is_overrun = stage is SyncStage.ONLINE and behind_bytes >= self._settings().window_bytes
+            if not is_overrun:
+                self._await_return(replica)
             self.source.happened(session.id, ReplicaEvent.OVERRUN if is_overrun else ReplicaEvent.CLOSED)
             self.check_ring()
             self._wake()
             if stage is not SyncStage.GREETING:
                 log.info("replica %s disconnected: %s", session.address, session.close_reason)
+
+    def _await_return(self, replica: Replica) -> None:
+        """Keeps the backlog of a member that is cut off. One whose process ends is heard until then."""
+        is_silent = self._clock_ms() - replica.heard_ms > self._settings().ack_period_ms + IDLE_BEAT_MS
+        if replica.epoch >= 0 and replica.stage is SyncStage.ONLINE and (is_silent or self.no_lease):
+            # It has got more than it has acknowledged, and the pump has kept what it lacks.
+            replica.offset = max(replica.ack_offset, self._engine.effects.start)
+            self._absent[replica.member_id] = replica
+
+    def _is_awaited(self, absent: Replica) -> bool:
+        links = (each for each in self.source.attached() if each.member_id == absent.member_id)
+        is_back = any(each.session_id > absent.session_id for each in links)
+        is_overdue = self._clock_ms() - absent.heard_ms > self._settings().timeout_ms
+        return not (is_back or is_overdue) and self._engine.effects.can_continue_from(absent.offset)
 
     # --- timers -------------------------------------------------------------------------------------------
     def advance(self) -> int | None:
@@ -405,7 +424,9 @@ class Feeder:
             return cut_ms
         session = self._pump.sessions.get(replica.session_id)
         if session is not None and self.retransmissions(session):
+            self._await_return(replica)
             self._drop(session.id, ReplicaEvent.SILENT, "it is silent, and packets to it stay unconfirmed")
+            self.check_ring()
         return next_beat_ms(now_ms, IDLE_BEAT_MS)
 
     def lags(self) -> dict[object, Lag]:
@@ -573,7 +594,11 @@ class Feeder:
         for replica in self.source.syncing():
             if not effects.can_continue_from(replica.offset):
                 self._drop_overrun(replica)
-        needed = [*(replica.offset for replica in self.source.syncing()), *self.kept_for.values()]
+        if self._absent:
+            self._absent = {name: each for name, each in self._absent.items() if self._is_awaited(each)}
+
+        needed = [replica.offset for replica in (*self.source.syncing(), *self._absent.values())]
+        needed += self.kept_for.values()
         effects.keep_for_syncs(min(needed, default=None))
         backlog_bytes = self._settings().backlog_bytes
         if effects.capacity_bytes != backlog_bytes and effects.offset - effects.oldest_needed < backlog_bytes:

@@ -95,6 +95,7 @@ class LinkEvent(enum.Enum):
     TICK = "time passed"
 
 
+_OUT_OF_REACH = (Cause.UNREACHABLE, Cause.SILENT, Cause.RESET, Cause.LEASELESS)
 _RETRY_CODES = ("LOADING", "NOMASTERLINK", "MASTERDOWN", "TRYAGAIN", "CLUSTERDOWN")
 
 
@@ -154,6 +155,14 @@ class Link:
         self._failures = 0
         self._unreadable = 0
         return self._happened(LinkEvent.FOLLOW, now_ms, target=target)
+
+    def hurry(self, now_ms: int) -> list[Action]:
+        """The primary can be reached again. Dials anew, if the last attempt found it out of reach."""
+        is_waiting = self.state in (LinkState.RESTING, LinkState.DIALING)
+        if not is_waiting or self.refused is None or self.refused.cause not in _OUT_OF_REACH:
+            return []
+        self._failures = 0
+        return self._happened(LinkEvent.FOLLOW, now_ms, target=self.target)
 
     def stop(self, now_ms: int) -> list[Action]:
         """Disconnects. The position is kept, for a promotion or a later partial resync."""

@@ -17,6 +17,7 @@ from node import shard_state
 from node.engine.data.rdb import Decoder, SnapshotError
 from node.engine.requests.engine import Engine
 from node.engine.requests.session import Session
+from node.network.tcp_health import LOST_RETRANSMISSIONS
 from node.replication.actions import (
     Action,
     Cause,
@@ -143,6 +144,13 @@ class Replicator:
         """Disconnects. Nothing more of the old stream is applied after this returns."""
         self._note_progress()
         self._carry_out(self.link.stop(self._clock_ms()))
+
+    def hurry(self, retransmissions: Callable[[Session], int]) -> None:
+        """The primary can be reached again. A new connection is faster than the next retransmission."""
+        if self.session is None:
+            self._carry_out(self.link.hurry(self._clock_ms()))
+        elif retransmissions(self.session) >= LOST_RETRANSMISSIONS:
+            self._wire.close(self.session, "its packets were lost in a cut that has ended")
 
     def on_close(self, session: Session) -> bool:
         """Handles the end of a pump session. Returns True if it was the link to our primary."""

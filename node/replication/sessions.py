@@ -38,6 +38,10 @@ class Sessions(Protocol):
         """Closes the clients of those replies instead."""
         ...
 
+    def drop_closed_clients(self, reason: str) -> None:
+        """Discards the held requests of the clients that have closed, unless they want no reply."""
+        ...
+
     def backlog(self, earlier: dict[Session, int] | None = None) -> dict[Session, int]:
         """The clients whose input waits for its turn, and where it ends; or what is left of `earlier`."""
         ...

@@ -17,8 +17,8 @@ from node.engine.requests.session import Session
 from node.engine.sockets.pump import Pump
 from node.engine.sockets.tls import TlsContext, TlsStream
 from node.network.member_connection import MemberConnection
+from node.network.tcp_health import link_timeout_options, retransmit_every_second
 from node.replication.actions import Cause
-from node.replication.tcp_health import link_timeout_options
 
 
 class WireEvents(Protocol):
@@ -145,6 +145,7 @@ async def _connect(host: str, port: int, connect_timeout_ms: int, timeout_ms: in
             _set_timeout(connection, connect_timeout_ms)
             await connection.connect(address)
             _set_timeout(connection, timeout_ms)
+            retransmit_every_second(connection.fileno())
             connection.setsockopt(trio.socket.IPPROTO_TCP, trio.socket.TCP_NODELAY, 1)
         except OSError as error:
             connection.close()

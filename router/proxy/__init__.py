@@ -4,6 +4,7 @@ all_primaries          The commands that go to every primary.
 attempts               The rule for pauses and timeouts when the proxy tries again.
 audit                  The audit lines of the commands that the proxy passes on.
 batches                Splits a transaction of only reads, or only plain writes, by slot.
+busy_nodes             Tells a node that runs a long request from one that has failed.
 client_state           Owns what a connection remembers: login, subscriptions, tracking and watches.
 client_tracking        Client-side caching (CLIENT TRACKING) through the proxy.
 command_routing        Builds the proxy's routing table from the command table.
@@ -18,6 +19,7 @@ info_rules             Where each field of INFO and CLIENT LIST comes from.
 key_events             Which subscriptions get keyspace events, and under which names.
 loading                Whether the data is still being loaded, for PING and INFO.
 memcached              The proxy's memcached port and its cluster-wide commands.
+message_order          Keeps a publisher's messages in order when another node takes over.
 monitoring             INFO and the other reports.
 monitor                Relays the MONITOR output of all primaries to a client.
 namespaces             Adds up the primaries' figures of each namespace.

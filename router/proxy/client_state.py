@@ -113,6 +113,7 @@ class ClientStates:
                 identity, pool, self._pump, self._start, self.refusals, on_push
             )
             pool.on_lanes_busy, pool.on_throttle_notice = links.on_lanes_busy, links.on_throttle_notice
+            pool.on_no_lease = links.on_no_lease
             links.on_login_refused = partial(self._close_refused, links)
             self._joinable[identity] = self._of[pool] = links
             links.apply_routes(self._routes)
@@ -183,9 +184,13 @@ class ClientStates:
                 self._end(self.of(session))
 
     def _end(self, links: NodeConnections) -> None:
+        del self._of[links.pool]
+        self._disconnect(links)
+
+    def _disconnect(self, links: NodeConnections) -> None:
+        """Closes the connections, and opens no more. Closing clients may still refer to them."""
         if self._joinable.get(links.identity) is links:
             del self._joinable[links.identity]
-        del self._of[links.pool]
         if links in self._shared:
             self._shared.pop(links).end()
         links.end()
@@ -266,16 +271,21 @@ class ClientStates:
         if not (has_changed or tokens):
             return
         doubtful = (each for each in self._of.values() if has_changed or each.identity.name)
-        outdated = [each for each in doubtful if self._is_outdated(each.identity)]
+        outdated = [each for each in doubtful if not each.has_ended and self._is_outdated(each.identity)]
         users = self._users_of_pools() if outdated else {}
         if outdated:
             self.forget_steps()
         for links in outdated:
             before, clients = links.identity, users.get(links.pool, [])
             known = [each for each in clients if each.authenticated]
+            if self._is_deleted(before):  # its clients are closed with it
+                self._disconnect(links)
+                continue
             if not (known and links.was_accepted):
                 for client in known:
                     self._pump.close(client, LOGIN_LOST)
+                if before.name:  # each new connection would try the old password
+                    self._disconnect(links)
                 continue
             del self._joinable[before]
             links.identity = replace(before, name=before.user, password=None)
@@ -287,9 +297,12 @@ class ClientStates:
                 elif client.pool is links.pool:
                     self.move(client, before)
 
+    def _is_deleted(self, identity: Identity) -> bool:
+        return process_with(self._engine).users.engine_user(shown(identity.user)) is None
+
     def _is_outdated(self, identity: Identity) -> bool:
         if identity.password is None:
-            return False
+            return self._is_deleted(identity)
         if not identity.name:  # memcached clients have no layout, and are asked for a login at once
             return identity.layout is not None and not self._engine.default_user.open
         return not process_with(self._engine).users.accepts(shown(identity.name), identity.password)
@@ -301,7 +314,7 @@ class ClientStates:
         """
         for client in self._users_of_pools().get(links.pool, []):
             if client_id in (0, client.id) and OUTLIVED_NOTE in (client.notes or ()):
-                self._pump.close(client, LOGIN_LOST)
+                self._pump.dismiss(client, LOGIN_LOST)
 
     # --- subscriptions and MONITOR --------------------------------------------------------------------
 

@@ -77,7 +77,7 @@ class Monitor:
             self._close_client()
 
     def _close_client(self) -> None:
-        self._pump.close(self._client, "a monitored node disconnected: lines may be lost")
+        self._pump.dismiss(self._client, "a monitored node disconnected: lines may be lost")
 
     def _pass_on(self, line: bytes) -> None:
         if 0 < self._pump.pubsub_hard_limit_bytes < self._client.output_pending_bytes:

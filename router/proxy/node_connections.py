@@ -4,6 +4,10 @@ SlotOwners        the slot map, with the same owner indexes as the engine
 NodeConnections   one shared connection to each node in the slot map, reopened when it breaks. A node
                   with data tiering gets several (tiering_connections.py), and one that throttles writes
                   gets a bypass for reads (node/engine/proxy/backends.pyx)
+
+A shared connection is *stuck* if it loses its packets, or the bus does not hear its silent node. Requests
+then wait in the router. One that loses packets is replaced as soon as the node takes a new one, and the node
+tells which of its requests have not arrived (node/cluster/proxy_connections.py).
 """
 
 from __future__ import annotations
@@ -11,10 +15,12 @@ from __future__ import annotations
 import logging
 import math
 import re
+import secrets
 import socket
 from collections.abc import Callable, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import TYPE_CHECKING, Final, Literal, TypeAlias
 
 import trio
@@ -35,6 +41,7 @@ from node.engine.sockets.tls import TlsStream
 from node.network.endpoints import member_address
 from node.network.member_tls import present_context, shake_hands
 from node.network.overflow import SHARED_NAME
+from node.network.tcp_health import LOST_RETRANSMISSIONS, tcp_retransmissions
 from node.version import is_at_least
 from router.node_identity import cluster_named_in, is_stranger
 from router.proxy.attempts import Attempts
@@ -43,7 +50,7 @@ from router.proxy.refusals import AT_ACCEPT, NO_DESCRIPTOR, NO_HANDSHAKE, Refusa
 from router.proxy.spare_connections import REPLACED, SpareConnections
 from router.proxy.tiering_connections import HELLO_FIELD, UNUSED, UNUSED_MS, Lanes
 from router.proxy.wait_clock import WaitClock
-from router.relay_sockets import dial
+from router.relay_sockets import dial, dial_eagerly
 from router.routes import owners_of
 from router.single_shard import nearest_first, readable
 
@@ -68,6 +75,9 @@ RETIRED_MS: Final = 250  # how long a failed primary may take to answer pending 
 THROTTLED_MS: Final = 10_000  # how long a node counts as throttling after its last notice
 SHARES_SINCE: Final = (0, 9)
 FENCES_FIELD: Final = b"$6\r\nfences\r\n:1\r\n"  # in a node's reply to HELLO
+RECALLS_FIELD: Final = b"$7\r\nrecalls\r\n:1\r\n"
+STUCK_MS: Final = 200  # no connection is stuck after a shorter silence
+TOKEN_NOTE: Final = "token"  # in Session.notes: the secret with which a connection is recalled
 
 # A shared connection's node and use: any request, READONLY at a replica, or reads beside throttled writes.
 Place: TypeAlias = tuple[Address, Literal["any", "replica", "bypass"]]
@@ -207,6 +217,7 @@ class SlotOwners:
         shares_subscriptions: they all know HELLO ROUTER SUBSCRIBERS.
         cluster_id: '' before the first topology.
         slotless: the live nodes whose shard has no slots, or that have no shard.
+        unheard: the primaries that gossip suspects, or holds dead.
     """
 
     owners: tuple[Address, ...] = ()
@@ -221,6 +232,11 @@ class SlotOwners:
     cluster_id: str = ""
     slotless: frozenset[Address] = frozenset()
     relieved: frozenset[Address] = frozenset()
+    unheard: frozenset[Address] = frozenset()
+
+    def ranges_of(self, address: Address) -> list[tuple[int, int]]:
+        """The first and last slot of each range that this node owns."""
+        return [(first, last) for first, last, owner in self.ranges if self.owners[owner] == address]
 
     def has_stranger_at(self, address: Address, hello: bytes) -> bool:
         """Whether the server that gave this reply to HELLO is not of our cluster."""
@@ -268,6 +284,7 @@ def routes_of(topology: Topology, zone: str, *, helped: bool = False) -> SlotOwn
         cluster_id=topology.cluster_id,
         nodes=frozenset(map(member_address, nodes)),
         slotless=frozenset(member_address(each) for each in nodes if each.shard_id not in owners),
+        unheard=frozenset(member_address(each) for each in owners.values() if each.status != "alive"),
         shares_subscriptions=all(
             is_at_least(each.version, SHARES_SINCE) for each in (*nodes, *owners.values())
         ),
@@ -331,6 +348,7 @@ class NodeConnections:
         was_accepted: a node has accepted the login.
         on_login_refused: called if a node does not let the router act as the user. The argument is the id of
             the client that needed the connection; 0 if all did.
+        has_ended: `end` was called.
         invalidates: somebody receives the invalidations of their tracking client.
         is_untracked: their tracking client may cache the reply under way, but no node tracks its keys.
     """
@@ -371,7 +389,7 @@ class NodeConnections:
         self._tied: dict[
             Backend, Backend
         ] = {}  # a tracked connection <-> its invalidation connection; they close together
-        self._ended = False
+        self.has_ended = False
         self._is_beginning = False  # CLIENT TRACKING waits for the connections
 
     # --- the shared connections -----------------------------------------------------------------------
@@ -437,7 +455,7 @@ class NodeConnections:
             }
         elif self.identity.may_read_stale:
             wanted |= {(helper, "any") for helpers in self._routes.helpers for helper in helpers}
-        return set() if self._ended else wanted
+        return set() if self.has_ended else wanted
 
     def _connect(self, *, new_routes: bool = False) -> None:
         owners = [self._shared.get((address, "any")) for address in self._routes.owners]
@@ -506,7 +524,7 @@ class NodeConnections:
         """Retries a shared connection until it is open or no longer needed."""
         attempts = Attempts(self, math.inf, pauses_ms=RECONNECT_PAUSES_MS)
         try:
-            while place in self._wanted():
+            while self._needs(place):
                 reading, needed = place[1] == "replica", place[1] != "bypass"
                 try:
                     backend = await self.open(place[0], reading=reading, shared=True, needed=needed)
@@ -524,14 +542,8 @@ class NodeConnections:
                     backend = None
                 if backend is not None:
                     self.refusal = b""
-                    if place in self._wanted():
-                        self._shared[place] = backend
-                        self._given_up.discard(place[0])
-                        if backend.lanes is not None or place in self._lanes:
-                            self._lanes.setdefault(place, Lanes(self._pump)).lead_with(backend)
-                        self._connect()
-                        if self.identity.broadcasts and not self._is_beginning:
-                            self.forget_copies()
+                    if self._needs(place):
+                        self._share(place, backend)
                     else:
                         self._pump.close(backend, UNUSED)
                     return
@@ -540,6 +552,33 @@ class NodeConnections:
             del self._dialing[place]
             self._refusing.pop(place[0], None)
 
+    def _needs(self, place: Place) -> bool:
+        return place in self._wanted() and (place not in self._shared or self._shared[place].is_stuck)
+
+    def _share(self, place: Place, backend: Backend) -> None:
+        stuck = self._shared.get(place)
+        if stuck is not None:
+            self._retired[stuck] = self.pool.engine.monotonic_now_ms
+            _recall(stuck, backend)
+
+        self._shared[place] = backend
+        self._given_up.discard(place[0])
+        if backend.lanes is not None or place in self._lanes:
+            self._lanes.setdefault(place, Lanes(self._pump)).lead_with(backend)
+
+        self._connect(new_routes=stuck is not None)
+        if self.identity.broadcasts and not self._is_beginning:
+            self.forget_copies()
+
+    def note_out_of_reach(self, address: Address) -> None:
+        """Drops the unsent writes of closed clients to this primary (node/engine/proxy/departures.pyx)."""
+        if ranges := self._routes.ranges_of(address):
+            self._pump.note_out_of_reach(ranges)
+
+    def on_no_lease(self, backend: Backend) -> None:
+        """A primary without a lease counts as out of reach."""
+        self.note_out_of_reach(parse_address(backend.address))
+
     def on_throttle_notice(self, backend: Backend) -> None:
         """Opens a bypass to the node of `backend`, or keeps it open."""
         address = parse_address(backend.address)
@@ -547,10 +586,6 @@ class NodeConnections:
         self._throttling[address] = self.pool.engine.monotonic_now_ms
         if is_new:
             self.apply_routes(self._routes)
-
-    def is_throttled(self, slot: int) -> bool:
-        """Whether the slot's node lives, but may take writes slowly."""
-        return self.owner(slot) in self._throttling
 
     def on_lanes_busy(self, first: Backend) -> None:
         """Opens another lane to the node of `first`, if it may have one more."""
@@ -565,7 +600,7 @@ class NodeConnections:
             except LoginRefused as error:  # the open lanes stay logged in after a change of password
                 log.debug("no further connection to %s: %s", place[0], error)
                 return None
-            if backend is not None and (self._ended or self._lanes.get(place) is not lanes):
+            if backend is not None and (self.has_ended or self._lanes.get(place) is not lanes):
                 self._pump.close(backend, UNUSED)
                 return None
             return backend
@@ -611,7 +646,7 @@ class NodeConnections:
                         self.on_login_refused(0 if shared else serving.get())
                     raise
                 # Once the router has the new password too, it acts for these clients (client_state.py).
-                if not (is_wrong and self.was_accepted and await attempts.again()):
+                if not (is_wrong and self.was_accepted and await attempts.again()) or self.has_ended:
                     raise
 
     async def accepts(self, address: Address, identity: Identity) -> bool:
@@ -706,10 +741,18 @@ class NodeConnections:
         if FENCES_FIELD in replies[-3] and not listens:
             backend.resume()
         if shared:
-            self._others.discard(backend)
-            if HELLO_FIELD in replies[-3] and not self.identity.owner:
-                backend.lanes = []
+            self._prepare_shared(backend, replies[-3])
         return backend
+
+    def _prepare_shared(self, backend: Backend, hello: bytes) -> None:
+        self._others.discard(backend)
+        if HELLO_FIELD in hello and not self.identity.owner:
+            backend.lanes = []
+
+        if RECALLS_FIELD in hello and (member := process_with(self.pool.engine).cluster) is not None:
+            token = secrets.token_hex(16)
+            backend.notes = {TOKEN_NOTE: token}
+            backend.ask(encode_command("HELLO", "ROUTER", "SHARED", member.id, token), lambda _: None)
 
     async def _dial_within_budget(self, address: Address, *, uses_reserve: bool) -> Dialed | None:
         """`_dial`, if that leaves the descriptors that gossip and votes need. Raises NotAccepted."""
@@ -718,7 +761,7 @@ class NodeConnections:
             return None
         self._pump.descriptors_max -= 1  # the pump does not count the socket yet
         try:
-            return await _dial(address)
+            return await _dial(address, partial(self.note_out_of_reach, address) if uses_reserve else None)
         except OSError as error:
             self._note_refusal(address, NO_HANDSHAKE.format(error))
             return None
@@ -791,6 +834,8 @@ class NodeConnections:
         place = next((place for place, each in self._shared.items() if each is session), None)
         if place is not None:
             del self._shared[place]
+            if place in self._dialing:  # for a replacement; the wait for a connection begins only now
+                self._dialing[place] = self.pool.engine.monotonic_now_ms
             if place[1] == "any":  # the node may have died
                 self._throttling.pop(place[0], None)
             self.forget_copies()
@@ -806,9 +851,13 @@ class NodeConnections:
         self._given_up = {
             address
             for (address, use), since_ms in self._dialing.items()
-            if use == "any" and self.clock.waited_ms(since_ms) > timeout_ms
+            if use == "any"
+            and (address, use) not in self._shared
+            and self.clock.waited_ms(since_ms, str(address)) > timeout_ms
         }
         self._unavailable_reason()
+        self._find_stuck(now_ms)
+        self._refuse_overdue(timeout_ms)
         self.spares.tick(now_ms)
         for address, noticed_ms in list(self._throttling.items()):
             if now_ms - noticed_ms > THROTTLED_MS:
@@ -817,7 +866,7 @@ class NodeConnections:
         for lanes in list(self._lanes.values()):
             lanes.close_idle(until_ms=now_ms - UNUSED_MS)
         for backend in [*self._in_routes(), *self._passing.values(), *self._retired]:
-            silent_ms = self.clock.waited_ms(backend.heard_ms) if backend.owed else 0
+            silent_ms = self.clock.waited_ms(backend.heard_ms, backend.address) if backend.owed else 0
             if silent_ms > timeout_ms or (silent_ms > timeout_ms // 2 and self._is_replica(backend)):
                 self._pump.close(backend, TOO_LONG)
         for backend, since_ms in list(self._retired.items()):
@@ -827,6 +876,43 @@ class NodeConnections:
                 backend.address
             ) not in (*self._routes.owners, *self._routes.relieved):
                 self._pump.close(backend, REPLACED)
+
+    def _find_stuck(self, now_ms: int) -> None:
+        for place, backend in list(self._shared.items()):
+            if not backend.owed or backend.closing or now_ms - backend.heard_ms < STUCK_MS:
+                continue
+            if place[0] in self._routes.unheard:
+                backend.mark_stuck()
+            if tcp_retransmissions(backend) < LOST_RETRANSMISSIONS:
+                continue
+
+            backend.mark_stuck()
+            self.note_out_of_reach(place[0])
+            # A lane has others beside it, and a node tracks keys for each connection.
+            if place not in self._dialing and backend.lanes is None and not self.identity.owner:
+                self._dialing[place] = now_ms
+                self._start(self._keep, place)
+
+    def _refuse_overdue(self, timeout_ms: int) -> None:
+        """Ends the wait of clients for a connection. A node that throttles lives, and takes writes slowly."""
+        for client in self.pool.waiting:
+            if not client.waits_ms or self.clock.waited_ms(client.waits_ms) <= timeout_ms:
+                continue
+            owner = self.owner(client.waits_slot)
+            if (
+                owner not in self._throttling
+                and self.clock.waited_ms(client.waits_ms, str(owner)) > timeout_ms
+            ):
+                client.refuse(
+                    self.refusal[1:-2] or b"CLUSTERDOWN no node has taken the request for %d ms" % timeout_ms
+                )
+
+    def silent_primaries(self, least_ms: int) -> list[Address]:
+        """The primaries that have owed a reply for longer than this, and can tell whether they are busy."""
+        before_ms = self.pool.engine.monotonic_now_ms - least_ms
+        silent = (each for each in self._in_routes() if each.owed and each.heard_ms < before_ms)
+        addresses = (parse_address(each.address) for each in silent if TOKEN_NOTE in (each.notes or ()))
+        return [each for each in addresses if each in self._routes.owners]
 
     def _is_replica(self, backend: Backend) -> bool:
         address, routes = parse_address(backend.address), self._routes
@@ -841,18 +927,36 @@ class NodeConnections:
     def end(self) -> None:
         """Closes all connections, and sends no invalidation for them."""
         self._on_push = None
-        self._ended = True
+        self.has_ended = True
         for backend in [*self._in_routes(), *self._retired, *self._others]:
             self._pump.close(backend, "its clients have gone")
 
 
-async def _dial(address: Address) -> Dialed | None:
+def _recall(stuck: Backend, successor: Backend) -> None:
+    """Takes back the requests that have not reached the node. The others await their replies on `stuck`."""
+
+    def withdraw(reply: bytes) -> None:
+        if reply.startswith(b":"):
+            stuck.withdraw_after(int(reply[1:]))
+
+    if token := (stuck.notes or {}).get(TOKEN_NOTE):
+        successor.ask(encode_command("HELLO", "ROUTER", "RECALL", str(token)), withdraw)
+
+
+async def _dial(address: Address, on_silence: Callable[[], None] | None) -> Dialed | None:
     """Connects to a node, with TLS if members use it. Returns None if it is unreachable or silent.
 
+    Args:
+        on_silence: as for `dial_eagerly`; None for the many connections of single clients.
     Raises:
         OSError: the handshake failed.
     """
-    sock, context = await dial(address.host, address.port, DIAL_S), present_context()
+    if on_silence is None:
+        sock = await dial(address.host, address.port, DIAL_S)
+    else:
+        sock = await dial_eagerly(address.host, address.port, DIAL_S, on_silence)
+
+    context = present_context()
     if sock is None or context is None:
         return None if sock is None else (sock, None)
     with sock:

@@ -42,6 +42,7 @@ from router.proxy import (
 from router.proxy.all_primaries import AllPrimaries
 from router.proxy.audit import audited
 from router.proxy.batches import Batches
+from router.proxy.busy_nodes import BusyNodes
 from router.proxy.changing_databases import ChangingDatabases
 from router.proxy.client_state import CHANGES, ClientStates
 from router.proxy.command_routing import needs_all_shards, routings_of, rule_of
@@ -127,12 +128,13 @@ class Proxy:
         timeout_ms = partial(config.integer, "router-timeout-ms")
         self._retries = Retries(pump, self._begin_task, timeout_ms)
         self._batches = Batches(config, self._retries)
-        self._dedicated = DedicatedConnections(pump, self._retries)
         self._transactions = Transactions(pump, self._retries, self._batches)
         self.on_client: Callable[[Client], None] = lambda _: None
         self.hot = Hot()
         self._scripts = Scripts()
         self.states = ClientStates(engine, pump, self._new_pool, self._begin_task, timeout_ms)
+        self._busy = BusyNodes(pump, self._begin_task, self.states.all_links)
+        self._dedicated = DedicatedConnections(pump, self._retries, self._busy)
         if siblings is not None:
             self.states.redirects = SiblingRedirects(pump, siblings)
         self._scripts.holds = ScriptSearch(self._scripts, self.states, self._begin_task).holds
@@ -308,18 +310,9 @@ class Proxy:
                 self.states.review_logins(tokens=ticks % LOGIN_TICKS == 0)
                 self._pump.review_departures()
                 self.states.tick(now_ms)
+                self._busy.tick(timeout_ms)
                 for links in self.states.all_links():
                     links.tick(now_ms, timeout_ms)
-                    for client in links.pool.waiting:
-                        if (
-                            client.waits_ms
-                            and links.clock.waited_ms(client.waits_ms) > timeout_ms
-                            and not links.is_throttled(client.waits_slot)
-                        ):
-                            client.refuse(
-                                links.refusal[1:-2]
-                                or b"CLUSTERDOWN no node has taken the request for %d ms" % timeout_ms
-                            )
                 if ticks % OVERDUE_TICKS == 0:
                     self._dedicated.end_overdue(self.states.all_links(), self.states.clients())
                     self._confirmations.end_overdue()

@@ -35,6 +35,7 @@ from node.engine.requests.reply import CommandError
 from node.engine.requests.withheld_channels import among, topic_of
 from router.proxy.attempts import timed_out
 from router.proxy.key_events import as_of_zero, gets_events, name_at_nodes
+from router.proxy.message_order import MessageOrder
 from router.proxy.retries import REFUSALS
 from router.proxy.uplinks import ALL_TOPICS, COMPLETE, TOLD, Uplink, plain_commands, share_commands
 
@@ -145,6 +146,7 @@ class SharedSubscriptions:
         self._confirmed: dict[Client, dict[tuple[int, bytes], Subscription]] = {}  # by kind and own name
         self._changes: dict[Client, Change] = {}
         self._uplinks: dict[Address | None, Uplink] = {}
+        self.order = MessageOrder(partial(self._close_clients, lambda _: True))
         self._choose_uplinks()
 
     # --- clients --------------------------------------------------------------------------------------
@@ -304,7 +306,7 @@ class SharedSubscriptions:
     def _close_clients(self, may_miss: Callable[[Subscription], bool]) -> None:
         for client, known in self._confirmed.items():
             if any(map(may_miss, known.values())):
-                self.links.pacer.soon(partial(self.pump.close, client, MISSED))
+                self.links.pacer.soon(partial(self.pump.dismiss, client, MISSED))
 
     # --- nodes ----------------------------------------------------------------------------------------
 
@@ -358,6 +360,10 @@ class SharedSubscriptions:
             return
         for change in changes:
             self._on_reply(change, uplink, b"")
+
+    def on_takeover(self, backend: ListeningBackend, rank: int) -> None:
+        """The next messages on this connection follow those of another node."""
+        self.order.on_takeover(backend, rank, self._uplinks.values())
 
     def _on_event(self) -> None:
         if (hot := self.links.pool.hot) is not None:  # the client may read the key next
@@ -443,6 +449,7 @@ class SharedSubscriptions:
         primaries = set(self.routes.owners)
         for address, uplink in self._uplinks.items():
             uplink.tick(now_ms, timeout_ms, is_primary=address in primaries)
+        self.order.review()
         for change in list(self._changes.values()):
             self._review(change)
             if change.adds:
@@ -462,7 +469,7 @@ class SharedSubscriptions:
     def end(self) -> None:
         """Closes its node connections and its clients."""
         for client in {*self._confirmed, *self._changes}:
-            self.links.pacer.soon(partial(self.pump.close, client, MISSED))
+            self.links.pacer.soon(partial(self.pump.dismiss, client, MISSED))
         while self._uplinks:
             self._uplinks.popitem()[1].end()
 

@@ -5,6 +5,7 @@ their keys (departures.pyx), and those that were lost with a connection are not 
 
 A refused request was not executed, so it can be resent. After a broken connection, only the requests that
 may run twice are resent (repeats.py); any other ends the client's connection, as it would without a router.
+But if replies wait behind it, it gets an error, because after a close the client would repeat those requests.
 
 A request that may have caused the failure gets an error instead. That is a suspect (suspect_requests.py), or
 any request that was in flight on two connections that broke. Clients retry after a closed connection, but not
@@ -24,7 +25,7 @@ from client.resp import encode_command
 from node.commands import find_command
 from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT
 from node.engine.proxy.forwarding import Client
-from node.engine.proxy.pipeline import after_loss
+from node.engine.proxy.pipeline import OUTCOME_UNKNOWN, after_loss
 from node.network.boundary import boundary
 from router.proxy.attempts import PAUSES_MS, WRITES_ELSEWHERE, Attempts, timed_out
 from router.proxy.node_connections import BROKEN, LoginRefused, NodeConnections, send_and_wait, serving
@@ -52,6 +53,7 @@ CACHING: Final = b"*3\r\n$6\r\nCLIENT\r\n$7\r\nCACHING\r\n"  # Client.lead
 # While a slot moves key by key, each request for it may have another node. So they are resent one at a time.
 ONE_AT_A_TIME: Final = (b"-ASK ", b"-TRYAGAIN An earlier request ", b"-TRYAGAIN Multiple keys ")
 UNCONFIRMED: Final = b"-TRYAGAIN not answered: "  # a read that ran, and whose reply the node has dropped
+NO_LEASE: Final = b"-CLUSTERDOWN The primary's lease has ended"
 IN_FLIGHT_MAX: Final = 64  # of `gather`
 
 T = TypeVar("T")
@@ -138,6 +140,7 @@ class Retries:
                     raise Broken
                 lost_before, may_have_run = lost_before or last == UNKNOWN, True
             why = last if last in BROKEN else refusal_among(got) or b""
+            self._note_lease(slot, why)
             if not why or links.pool.unavailable_reason(slot) or not await attempts.again(why):
                 reply = (
                     (links.refusal_at(slot) or timed_out(slot, attempts.passed_ms, why))
@@ -160,12 +163,20 @@ class Retries:
             request, replies = with_asking(links, request), replies + 1
         return await _attempt(links, backend, request, replies, again=bool(attempts.why))
 
+    def _note_lease(self, slot: int, refusal: bytes) -> None:
+        if refusal.startswith(NO_LEASE):
+            self._pump.note_out_of_reach([(slot, slot)])
+
     def _is_dropped(self, request: bytes, *, may_have_run: bool) -> bool:
         """Whether this is a write that must not be sent, because this task's client has left."""
         if not serving.get():
             return False
         client = self._pump.sessions.get(serving.get())
-        is_gone = not isinstance(client, Client) or (may_have_run and self._pump.has_left(client))
+        is_gone = (
+            not isinstance(client, Client)
+            or client.is_dismissed
+            or (may_have_run and self._pump.has_left(client))
+        )
         return is_gone and any(map(_may_write, commands_of(request)))
 
     async def _await_leavers(self, requests: bytes) -> None:
@@ -244,6 +255,9 @@ class Retries:
         if not self._answer_hopeless(client, links, passed_ms, lost_before):
             return
         requests = _unanswered(client)
+        for slot, why in {(each.slot, each.why) for each in requests}:
+            self._note_lease(slot, why)
+
         moving = {each.slot for each in requests if each.why.startswith(ONE_AT_A_TIME)}
         for each in requests:
             if each.slot in moving and not await self._resend_alone(client, links, each):
@@ -264,8 +278,9 @@ class Retries:
             await attempts.pause()
 
     def _drops(self, client: Client, requests: Sequence[Unanswered]) -> bool:
-        """Closes a client that has left, if a write of it was lost. Returns whether it did."""
-        if any(each.is_lost and not each.reads for each in requests) and self._pump.has_left(client):
+        """Closes a client that has left, if it is dismissed or has lost a write. Returns whether it did."""
+        has_lost = any(each.is_lost and not each.reads for each in requests)
+        if client.is_dismissed or (has_lost and self._pump.has_left(client)):
             self._pump.close(client, NODE_BROKE)
             return True
         return False
@@ -298,9 +313,12 @@ class Retries:
             if (error := _blame(each.request, each.why, lost_before=each.number in lost_before))
         }
         final = _final(requests, errors)
-        if any(each.why == UNKNOWN and each.number in final - errors.keys() for each in requests):
+        unknown = {each.number for each in requests if each.why == UNKNOWN} & final - errors.keys()
+        if unknown and not client.has_waiting_replies:
             self._pump.close(client, NODE_BROKE)
             return False
+
+        errors |= dict.fromkeys(unknown, OUTCOME_UNKNOWN)
         for each in requests:
             number, slot, reads, _, why = each
             limit_ms = timeout_ms

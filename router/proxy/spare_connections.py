@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from dataclasses import dataclass, field
-from functools import partial
+from functools import cache, partial
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -149,10 +149,13 @@ class SpareConnections:
 
     def silent_for(self, least_ms: int) -> list[tuple[Backend, int]]:
         """The connections that have owed a reply for longer than this, each with that time."""
-        now_ms, counted_ms = self._engine.monotonic_now_ms, self._links.clock.waited_ms(0)
+        now_ms = self._engine.monotonic_now_ms
+        counted_ms = cache(partial(self._links.clock.waited_ms, 0))  # a crowd waits at few nodes
         silent = (each for each in self._node_of if each.owed and now_ms - each.heard_ms > least_ms)
         return [
-            (each, min(now_ms - each.heard_ms, counted_ms)) for each in silent if each not in self._untimed
+            (each, min(now_ms - each.heard_ms, counted_ms(each.address)))
+            for each in silent
+            if each not in self._untimed
         ]
 
     def close_soon(self, backend: Backend, reason: str) -> None:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 from client.resp import encode_bulk, encode_command
 from node.commands.pubsub import SUBSCRIBING, UNSUBSCRIBING
 from node.engine.proxy.messages import ListeningBackend
-from node.engine.requests.pubsub import HANDOVER_NOTICE
+from node.engine.requests.pubsub import HANDOVER_NOTICE, TAKEOVER_NOTICE
 from node.engine.requests.withheld_channels import PUBLISHES_NOTICE, TOPIC_OF_ALL
 from router.proxy.attempts import Attempts
 from router.proxy.node_connections import RECONNECT_PAUSES_MS, TOO_LONG, Identity, LoginRefused, SlotOwners
@@ -157,6 +157,8 @@ class Uplink:
             self._has_handed_over |= reply == HANDOVER_NOTICE
             if reply.startswith(PUBLISHES_NOTICE):
                 self._shared.disclose(self, _topics_in(reply))
+            elif reply.startswith(TAKEOVER_NOTICE) and self.backend is not None:
+                self._shared.on_takeover(self.backend, int(reply.removeprefix(TAKEOVER_NOTICE)))
             return
         request = self._unanswered[0]
         if reply.startswith(b"-"):
@@ -169,6 +171,12 @@ class Uplink:
             self._waits_since_ms = self._engine.monotonic_now_ms
             self.is_late &= bool(request.error)
             request.done(self, request.error)
+
+    @property
+    def has_lost_slots(self) -> bool:
+        """Whether it may still owe messages for slots that another node has now."""
+        owned = self._shared.routes.ranges_of(self.address)
+        return not set(self.proven_routes.ranges_of(self.address)).issubset(owned)
 
     def prove(self, routes: SlotOwners) -> None:
         """Finds out that all its messages from before this slot map have arrived."""
@@ -205,6 +213,7 @@ class Uplink:
         was_in_force, self.is_in_force, self.backend = self.is_in_force, False, None
         self.wanted, self._is_offering = ALL_TOPICS, False
         self._unanswered.clear()
+        self._shared.order.forget(self)
         if was_in_force:
             self._attempts, self._waits_since_ms = None, self._engine.monotonic_now_ms
             if not self._has_handed_over:

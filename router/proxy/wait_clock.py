@@ -11,11 +11,12 @@ STOOD_STILL_MS: Final = 1_000  # a router that runs reads this clock ten times i
 
 
 class WaitClock:
-    """Leaves out CLIENT PAUSE, which holds the primaries too, and a standstill of the router itself."""
+    """Leaves out CLIENT PAUSE, a node's long request, and our own standstill."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
         self._read_ms, self._resumed_ms = engine.monotonic_now_ms, 0
+        self._busy_ms: dict[str, int] = {}  # by address: when the node last said that it is busy
 
     def tick(self) -> None:
         """Call it several times a second."""
@@ -24,7 +25,11 @@ class WaitClock:
             self._resumed_ms = now_ms
         self._read_ms = now_ms
 
-    def waited_ms(self, since_ms: int) -> int:
-        """How much of the time since then counts towards a timeout."""
+    def note_busy(self, address: str) -> None:
+        """The node runs a long request, which all others wait for (busy_nodes.py)."""
+        self._busy_ms[address] = self._engine.monotonic_now_ms
+
+    def waited_ms(self, since_ms: int, address: str = "") -> int:
+        """How much of the time since then counts towards a timeout, if the wait is for this node."""
         self.tick()
-        return self._read_ms - max(since_ms, self._resumed_ms)
+        return self._read_ms - max(since_ms, self._resumed_ms, self._busy_ms.get(address, 0))

@@ -113,7 +113,7 @@ class SiblingRedirects(Redirects):
     def _close_receivers(self, port: int) -> None:
         for session in list(self._pump.sessions.values()):
             if port in (session.notes or {}).get(_TRACKERS_NOTE, ()):
-                self._pump.close(session, "the router that sent its invalidations has ended")
+                self._pump.dismiss(session, "the router that sent its invalidations has ended")
 
     def _on_invalidate(self, _session: Session, words: list[bytes]) -> Reply:
         """Replies with the ids of the receivers that exist."""

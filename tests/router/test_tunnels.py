@@ -18,7 +18,7 @@ from node.engine.proxy.pump import ProxyPump
 from node.engine.sockets.channels import is_channel_fd
 from node.event_loop import drive_pump
 from node.network import client_ports
-from node.replication.tcp_health import tcp_retransmissions
+from node.network.tcp_health import tcp_retransmissions
 from router import endpoints, tunnels
 from tests.node.follow.clusters import start_ours
 from tests.node.replication.parts import Client

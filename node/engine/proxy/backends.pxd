@@ -38,6 +38,8 @@ cdef class Backend(Session):
     cdef uint64_t first
     cdef uint64_t next
     cdef int64_t written_bytes
+    cdef int64_t answered_bytes  # the `end_bytes` of the last request that was answered
+    cdef readonly bint is_stuck  # it counts as full until its node sends anything
     cdef bint was_full  # since the pool was last woken. Sending may have made room before the next reply arrives
     cdef readonly int64_t heard_ms  # the time of the last reply, or of the request that ended an idle period
     cdef public object on_push  # callable(message) for unsolicited messages; if None, an unexpected reply closes the connection
@@ -93,6 +95,7 @@ cdef class Pool:
     cdef public object needs_all_shards  # callable(words): whether one shard could run only a part of the command
     cdef public object on_lanes_busy  # callable(backend): a client waits for one of its lanes
     cdef public object on_throttle_notice  # callable(backend): its node throttles writes, or soon may
+    cdef public object on_no_lease  # callable(backend): its node holds the requests, and cannot reach the voters
 
     cdef Backend find(self, int slot, bint reads, Requester client)
     cpdef Backend bypass(self, int slot)

@@ -17,12 +17,15 @@ class Backend(Session):
 
     heard_ms: int
     fences: bool
+    is_stuck: bool
     on_push: Callable[[bytes], None] | None
     scripts: set[object]
     idle_list: list[Backend] | None
     lanes: list[Backend] | None
     def join(self, pump: Pump, pool: Pool | None = None) -> None: ...
     def resume(self) -> None: ...
+    def mark_stuck(self) -> None: ...
+    def withdraw_after(self, received_bytes: int) -> None: ...
     def half_close(self) -> None: ...
     def ask(
         self, request: bytes, done: Callable[[bytes], None], replies: int = 1, client_id: int = 0
@@ -60,6 +63,7 @@ class Pool:
     needs_all_shards: Callable[[list[bytes]], bool] | None
     on_lanes_busy: Callable[[Backend], None]
     on_throttle_notice: Callable[[Backend], None]
+    on_no_lease: Callable[[Backend], None]
     def __init__(self, engine: Engine, routings: bytes) -> None: ...
     def connect(
         self,

@@ -27,7 +27,7 @@ from node.engine.requests.session cimport Session
 from node.engine.sockets.channels cimport socket_end
 from node.engine.sockets.pump cimport Pump
 
-from node.engine.requests.routers import AUDIT_NOTICE, FLUSH_NOTICE, NOTICE, THROTTLE_NOTICE
+from node.engine.requests.routers import AUDIT_NOTICE, FLUSH_NOTICE, NO_LEASE_NOTICE, NOTICE, THROTTLE_NOTICE
 
 cdef enum:
     QUEUE_BYTES_MAX = 8 * 1024 * 1024  # the limit on one backend's unsent requests
@@ -51,6 +51,19 @@ cdef int _pin(Backend backend, Value *value, Py_ssize_t at_bytes) except -1:
     backend.pinned_bytes += pin.len_bytes
     backend.written_bytes += pin.len_bytes
     return 0
+
+
+cdef int _report_loss(PendingRequest *pending, bytes why) except -1:
+    if pending.who == NULL:
+        return 0
+    who = <object> <PyObject *> pending.who
+    pending.who = NULL
+    Py_DECREF(who)
+
+    if pending.calls:
+        who(why)
+        return 0
+    return (<Requester> who).lost(pending.number, why)
 
 
 cdef class Requester(Session):
@@ -101,7 +114,14 @@ cdef class Backend(Session):
         """CLIENT LIST and CLIENT KILL leave it out."""
         return True
 
+    def mark_stuck(self):
+        """Keeps further requests in the router, where their outcome stays known, until the node answers. It must owe a reply."""
+        self.is_stuck = True
+        self.was_full = True
+
     cdef bint is_full(self) noexcept:
+        if self.is_stuck:
+            return True
         return self.out.used_bytes - self.out_sent + self.pinned_bytes > QUEUE_BYTES_MAX or self.next - self.first >= QUEUE_MAX
 
     # ------------------------------------------------------------------------------------------- asking
@@ -180,6 +200,7 @@ cdef class Backend(Session):
         cdef Py_ssize_t size
         cdef int outcome
         self.more = False
+        self.is_stuck = False
         try:
             while at < len_bytes and not self.closing:
                 outcome = frame_step(&self.frame, span_of(data + at, len_bytes - at))
@@ -210,6 +231,10 @@ cdef class Backend(Session):
     cdef int _on_reply(self, Span reply) except -1:
         cdef PendingRequest *pending
         cdef PendingRequest taken
+        if reply.at[0] == 62 and self.pool is not None and begins(reply, NO_LEASE_NOTICE, len(NO_LEASE_NOTICE)):
+            self.engine.python_calls += 1
+            self.pool.on_no_lease(self)
+            return 0  # the timeout goes on
         self.heard_ms = self.engine.monotonic_ms
         if reply.at[0] == 62 or self.first == self.next:
             if self.fences and begins(reply, NOTICE, len(NOTICE)):
@@ -236,6 +261,7 @@ cdef class Backend(Session):
         taken = pending[0]
         pending.who = NULL
         self.first += 1
+        self.answered_bytes = taken.end_bytes
         self.last_clients[1] = self.last_clients[0]
         if taken.who == NULL:
             self.last_clients[0] = 0
@@ -273,21 +299,33 @@ cdef class Backend(Session):
         Args:
             why: UNKNOWN or SILENT, for the requests that the node may have received.
         """
-        cdef PendingRequest taken
-        cdef bint sent
+        cdef PendingRequest *pending
         while self.first != self.next:
-            taken = self.pending[self.first & (self.room - 1)]
-            self.pending[self.first & (self.room - 1)].who = NULL
+            pending = &self.pending[self.first & (self.room - 1)]
             self.first += 1
-            if taken.who == NULL:
-                continue
-            who = <object> <PyObject *> taken.who
-            Py_DECREF(who)
-            sent = taken.end_bytes <= self.output_bytes
-            if taken.calls:
-                who(why if sent else UNSENT)
-            else:
-                (<Requester> who).lost(taken.number, why if sent else UNSENT)
+            _report_loss(pending, why if pending.end_bytes <= self.output_bytes else UNSENT)
+
+    def withdraw_after(self, int64_t received_bytes):
+        """Reports the requests that begin behind these bytes as UNSENT. The node must have promised not to run them.
+
+        Requests that were sent in one piece stay together. Nothing more may be asked on this connection.
+        """
+        cdef uint64_t number = self.first
+        cdef uint64_t kept_end
+        cdef int64_t start_bytes = self.answered_bytes
+        cdef int64_t end_bytes
+        while number != self.next:
+            end_bytes = self.pending[number & (self.room - 1)].end_bytes
+            if end_bytes > start_bytes >= received_bytes:
+                break
+            start_bytes = end_bytes
+            number += 1
+
+        kept_end = number
+        while number != self.next:
+            _report_loss(&self.pending[number & (self.room - 1)], UNSENT)
+            number += 1
+        self.next = max(kept_end, self.first)
 
     @property
     def owed(self):

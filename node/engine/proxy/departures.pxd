@@ -25,6 +25,7 @@ cdef class Departures:
     cdef int note_progress(self, Pipeline client) except -1
     cdef bint holds(self, Pipeline client, RequestKeys keys, bint is_shared) except -1
     cdef int note_failure(self, object ranges) except -1
+    cdef int note_out_of_reach(self, object ranges) except -1
     cdef bint has_met_failure(self, Pipeline client, RequestKeys writes) except -1
     cdef int review(self) except -1
     cdef Leaver _last_ahead(self, Pipeline client, RequestKeys keys, uint64_t last_number, bint is_shared)

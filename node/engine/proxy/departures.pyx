@@ -1,22 +1,26 @@
-"""What the proxy has received runs, whether its client is still there or not, unless its primary has failed.
+"""What the proxy has received runs, whether its client is still there or not, unless its primary has failed or is out of reach.
 
 A *leaver* is a client that has closed with requests under way. It may have timed out, and may write again on another connection. So:
 
     1. A later request for a key that a leaver writes waits for that leaver, unless it follows on the same node connection.
     2. A leaver is dropped if the primary of one of its writes has failed since the write arrived. Its client may have gone on at
        another router, and a dying server would have dropped the write too.
+    3. Nothing more of a leaver is sent if the primary of one of its writes is out of reach, unless it has asked for no reply. Its client
+       has probably timed out, and repeats. It keeps its place until its requests in flight return, because they may still run.
 
 A leaver waits only for earlier leavers, so the waits form no cycle.
 """
 
 from node.engine.memory.span cimport span_of
 from node.engine.proxy.backends cimport Backend
-from node.engine.sockets.leaving cimport outlasts_close
+from node.engine.proxy.pipeline cimport ANSWERED, Request
+from node.engine.sockets.leaving cimport outlasts_close, wants_no_reply
 from node.engine.sockets.poller cimport EPOLLOUT
 
 from node.engine.requests.rate_limits import BACKLOG_FULL, beyond_backlog
 
 PRIMARY_FAILED = "it has left, and the primary of its writes has failed"
+cdef str OUT_OF_REACH = "it has left while the primary of its writes was out of reach"
 cdef str WITHDRAWN = "it has left while CLIENT PAUSE held it, or a rate limit its blocking command"
 
 
@@ -62,6 +66,25 @@ cdef int _wake_followers(Leaver leaver) except -1:
 
 cdef object _names_of(Leaver leaver):
     return (None,) if leaver.writes.has_all else leaver.writes.names
+
+
+# Whether it awaits the reply to a write in one of these ranges of slots.
+cdef bint _may_repeat_in(Leaver leaver, object ranges) except -1:
+    cdef Pipeline client = leaver.client
+    cdef set slots = set(leaver.writes.slots)
+    cdef Request *request
+    cdef uint64_t number
+    if client.in_waiting:  # this and the ring cover the writes without a key
+        slots.add(client.waits_slot)
+    for number in range(client.first, client.next):
+        request = &client.requests[number & (client.room - 1)]
+        if request.muted:
+            return False
+        if request.state != ANSWERED and not request.reads:
+            slots.add(request.slot)
+
+    is_concerned = leaver.writes.has_all or any([first <= slot <= last for slot in slots for first, last in ranges])
+    return is_concerned and not wants_no_reply(client)
 
 
 cdef class Leaver:
@@ -188,6 +211,16 @@ cdef class Departures:
         for leaver in list(self.leavers.values()):
             if self.has_met_failure(leaver.client, leaver.writes):
                 self._pump.close(leaver.client, PRIMARY_FAILED)
+        return 0
+
+    cdef int note_out_of_reach(self, object ranges) except -1:
+        """Dismisses the leavers that write to these ranges of slots."""
+        cdef Leaver leaver
+        for leaver in list(self.leavers.values()):
+            if leaver.client.is_dismissed or not _may_repeat_in(leaver, ranges):
+                continue
+            if not leaver.client.dismiss(OUT_OF_REACH):
+                self._pump.close(leaver.client)
         return 0
 
     cdef bint has_met_failure(self, Pipeline client, RequestKeys writes) except -1:

@@ -358,7 +358,7 @@ cdef class Client(Pipeline):
         while consumed_bytes[0] < len_bytes:
             if self.retry_count:
                 self._wait_for_replies(0)
-            if self.closing or self.blocked or self.stalled or self.retry_count:
+            if self.closing or self.blocked or self.stalled or self.retry_count or self.is_dismissed:
                 waits = True
                 break
             if command_budget <= 0 or self.out.used_bytes - self.out_sent > OUTPUT_PAUSE_BYTES:

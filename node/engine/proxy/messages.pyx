@@ -48,6 +48,7 @@ cdef class ListeningBackend(Backend):
     cdef public tuple receivers  # by kind: name -> dict whose keys are clients, or callables(backend, message)
     cdef public object on_event  # callable(), before a keyspace event is passed on
     cdef public bint skips_published  # what clients publish on ordinary channels arrives on another connection too
+    cdef public object hold  # callable(message) that keeps the messages for `deliver`; None: they pass
     cdef Buf message  # owned
 
     def __dealloc__(self):
@@ -67,10 +68,18 @@ cdef class ListeningBackend(Backend):
         if self.receivers is None:
             return Backend._on_reply(self, reply)
         self.heard_ms = self.engine.monotonic_ms
-        if kind >= 0:
-            return self._on_message(kind, reply)
-        self.on_push(span_bytes(reply))
+        if kind < 0:
+            self.on_push(span_bytes(reply))
+        elif self.hold is not None:
+            self.hold(span_bytes(reply))
+        else:
+            self._on_message(kind, reply)
         return 0
+
+    def deliver(self, bytes message not None):
+        """Passes on a message that `hold` has got."""
+        cdef Span whole = span_of(<const char *> message, len(message))
+        self._on_message(_kind_of(whole), whole)
 
     cdef int _on_message(self, int kind, Span message) except -1:
         cdef Span name, channel, rest = span_of(message.at + 4, message.len_bytes - 4)

@@ -111,6 +111,7 @@ cdef class Pipeline(Requester):
     cdef uint64_t all_writes_end  # the same for any node
     cdef bint read_paused  # reading from its socket is paused
     cdef readonly bint leaves  # it has closed its sending side
+    cdef readonly bint is_dismissed  # nothing more of it goes to a node. It is closed when its requests in flight are answered
     cdef bint is_gone  # its connection was reset. The requests that have arrived still run, and their replies are dropped
     cdef object departures  # its pump's (departures.pyx); None: in tests
     cdef uint64_t last_leaver  # the number of the last one that its next request waits for; 0: it waits for none
@@ -135,6 +136,8 @@ cdef class Pipeline(Requester):
     cdef int _report_crossslot(self, str name) except -1
     cdef bint has_work(self) except -1
     cdef bint leave(self) except -1
+    cdef bint dismiss(self, str reason) except -1
+    cdef int release_replies(self) except -1
     cdef int _end_if_answered(self) except -1
     cdef int _may_ask(self) except -1
     cdef int _choose_connection(self, int slot, bint writes) except -1

@@ -39,7 +39,7 @@ from node.engine.requests.session cimport Session
 from node.engine.sockets.poller cimport EPOLLIN
 from node.engine.sockets.pump cimport Pump
 
-from node.engine.proxy.backends import UNSENT
+from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT
 from node.engine.requests.reply import UNBLOCK_NOTE
 
 cdef enum:
@@ -51,6 +51,8 @@ cdef enum:
     SLOT_GROUP = 64  # a client's writes are recorded per group of this many slots
 
 INVALIDATE_ALL = b">2\r\n$10\r\ninvalidate\r\n_\r\n"
+OUTCOME_UNKNOWN = b"-ERR the node did not answer: whether it has executed the command is unknown\r\n"
+cdef bytes NOT_EXECUTED = b"-TRYAGAIN the router closes this connection, and has not executed the command\r\n"
 cdef bytes DROPPED = b"-ERR the reply exceeds client-output-buffer-limit\r\n"
 
 
@@ -92,6 +94,28 @@ cdef bytes whole_request(Pipeline client, Request *request):
     if request.value == NULL:
         return kept
     return b"".join((kept[:request.value_at], span_bytes(value_span(request.value)), kept[request.value_at:]))
+
+
+# The node's reply to a request that has run; otherwise None. One that has overtaken a refused request is in the state RETRY.
+cdef bytes _own_reply(Pipeline client, Request *request):
+    cdef Span kept = span_of(client.early.data + request.reply_at, request.reply_bytes)
+    if request.state == SENT:
+        return None
+    reply = span_bytes(kept)
+    return None if request.state == RETRY and (is_refusal_reply(kept) or reply in (UNSENT, UNKNOWN, SILENT)) else reply
+
+
+# One more than the number of the last request whose reply waits for an earlier one; `first` if there is none.
+cdef uint64_t _replies_end(Pipeline client) except? 0:
+    cdef uint64_t end = client.next
+    cdef Request *request
+    while end != client.first:
+        request = &client.requests[(end - 1) & (client.room - 1)]
+        if not request.muted and _own_reply(client, request) is not None:
+            end -= 1 + request.back
+            return end + client.requests[end & (client.room - 1)].parts
+        end -= 1
+    return end
 
 
 cdef class FirstAttempt:
@@ -414,6 +438,8 @@ cdef class Pipeline(Requester):
 
     cdef bint has_work(self) except -1:
         """Whether a request that it has sent is still to be run or answered."""
+        if self.is_dismissed:
+            return self.first != self.next or self.blocked
         return (
             self.first != self.next or self.waits or self.in_waiting or self.in_ready or self.more or self.blocked or self.stalled
         )
@@ -428,6 +454,32 @@ cdef class Pipeline(Requester):
             self.node_wait.stop()
         self._end_if_answered()
         return True
+
+    cdef bint dismiss(self, str reason) except -1:
+        """Takes no further request, and closes after the replies to those under way. False if no reply is pending."""
+        self.is_dismissed = True
+        self.close_reason = self.close_reason or reason
+        return self.leave()
+
+    @property
+    def has_waiting_replies(self):
+        """Whether a request has run whose reply waits for an earlier one. After a close, the client would send it again."""
+        return _replies_end(self) != self.first
+
+    cdef int release_replies(self) except -1:
+        """Writes the waiting replies, with an error for each request ahead of them. The client must be closed next."""
+        cdef Request *request
+        cdef uint64_t number
+        cdef bytes reply
+        for number in range(self.first, _replies_end(self)):
+            request = &self.requests[number & (self.room - 1)]
+            if request.state == ANSWERED:
+                continue
+            reply = _own_reply(self, request) or (OUTCOME_UNKNOWN if request.state == SENT or request.was_lost else NOT_EXECUTED)
+            if request.state == RETRY:
+                self._forget_reply(request)
+            self._settle(number, span_of(PyBytes_AS_STRING(reply), PyBytes_GET_SIZE(reply)))
+        return 0
 
     cdef int _end_if_answered(self) except -1:
         if not self.has_work():

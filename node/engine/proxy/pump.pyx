@@ -1,6 +1,8 @@
 """The pump of a forwarding router. It tells clients from node connections, and can pause reading from a client.
 
 The requests of a client that has closed still run, unless their primary fails (departures.pyx).
+
+A client that the router closes gets the reply to everything that has run. Libraries send unanswered requests again.
 """
 
 import os
@@ -10,11 +12,12 @@ from libc.errno cimport errno
 from libc.stdint cimport INT32_MAX, int64_t, uint32_t, uint64_t
 from posix.unistd cimport dup
 
+from node.engine.memory.span cimport span_bytes, span_of
 from node.engine.proxy.backends cimport PendingRequest, Backend
 from node.engine.proxy.departures cimport Departures
 from node.engine.proxy.held_input cimport HeldInput
 from node.engine.proxy.tcp_relay cimport Carried, CarriedNode
-from node.engine.proxy.tcp_state cimport (
+from node.engine.sockets.tcp_state cimport (
     FIONREAD,
     SHUT_RDWR,
     TCP_CLOSE,
@@ -36,6 +39,10 @@ from node.engine.sockets.pump cimport Pump
 
 from node.engine.proxy.departures import PRIMARY_FAILED
 from node.engine.requests.rate_limits import is_dead_flood
+
+cdef enum:
+    DISMISSAL_MS = 1000  # how long a dismissed client's requests may take
+    LAST_OUTPUT_BYTES_MAX = 2 * 1024 * 1024
 
 
 def has_closed(int fd):
@@ -60,11 +67,27 @@ cdef inline bint _leads_to_node(Session session) noexcept:
     return isinstance(session, (Backend, CarriedNode))
 
 
+# What a client that is being closed must still get; None if a plain close loses nothing.
+cdef bytes _last_replies(Client client):
+    cdef Py_ssize_t unsent_bytes = client.out.used_bytes - client.out_sent
+    if client.fd < 0 or client.is_gone or client.flooded or client.evicted or client.pinned_bytes > 0:
+        return None
+    if unsent_bytes + client.early_bytes > LAST_OUTPUT_BYTES_MAX:
+        return None
+
+    client.release_replies()
+    unsent_bytes = client.out.used_bytes - client.out_sent
+    if unsent_bytes > 0:
+        return span_bytes(span_of(client.out.data + client.out_sent, unsent_bytes))
+    return b"" if client.is_dismissed else None  # its unread input would cause a reset, which discards replies on their way
+
+
 cdef class ProxyPump(Pump):
     cdef public int64_t descriptors_max  # for clients, and for the node connections that each serve one of them
     cdef public object on_hang_up  # callable(fd) that takes over the socket of each closed client; None: it is closed
     cdef readonly Departures departures
     cdef HeldInput _held
+    cdef dict _dismissed  # client -> when it is closed, even with requests under way
     cdef Py_ssize_t _node_count  # the sessions that lead to a node
     cdef bint _reads_clients
     cdef list _suspended  # the listeners that refuse connections for now
@@ -73,6 +96,7 @@ cdef class ProxyPump(Pump):
         self.descriptors_max = INT32_MAX
         self.departures = Departures(self)
         self._held = HeldInput(self)
+        self._dismissed = {}
         self._reads_clients = True
         self._suspended = []
         self._reads_ahead = False
@@ -168,6 +192,21 @@ cdef class ProxyPump(Pump):
         self._read_clocks()  # an idle pump makes no turns
         self.departures.review()
         self._held.review()
+        for client, due_ms in list(self._dismissed.items()):
+            if self.engine.monotonic_ms >= due_ms:
+                del self._dismissed[client]
+                self.close(client)
+
+    def dismiss(self, Session session not None, str reason):
+        cdef Client client = session if isinstance(session, Client) else None
+        if client is None or client.fd < 0 or client.node_wait is not None or not client.dismiss(reason):
+            self.close(session, reason)
+        else:
+            self._dismissed.setdefault(client, self.engine.monotonic_ms + DISMISSAL_MS)
+
+    def note_out_of_reach(self, ranges):
+        """Sends no more writes of the clients that have closed so far to these (first slot, last slot)."""
+        self.departures.note_out_of_reach(ranges)
 
     def note_failure(self, ranges):
         """Drops the writes of closed clients to these (first slot, last slot). Call it before they can reach the next primary."""
@@ -180,7 +219,7 @@ cdef class ProxyPump(Pump):
             if is_closed(client.fd):
                 self._take_close(client)
             elif self._held.may_hide_close(client) and self.departures.has_met_failure(client, client.pending_writes()):
-                self.close(client, PRIMARY_FAILED)
+                self.dismiss(client, PRIMARY_FAILED)
 
     def has_left(self, Client client not None):
         """Whether the client has closed, even if the pump has not read that yet."""
@@ -250,6 +289,8 @@ cdef class ProxyPump(Pump):
             return
         if isinstance(session, Backend) and (<Backend> session).first != (<Backend> session).next:
             reset_at_close(session.fd)  # its requests are resent or given up, so they must not arrive later
+        if last_output is None and self.on_hang_up is None and reason != "connection reset" and isinstance(session, Client):
+            last_output = _last_replies(<Client> session)
         if self.on_hang_up is None or last_output is not None or _leads_to_node(session) or session in self._newcomers:
             Pump.close(self, session, reason, last_output)
         else:

@@ -5,6 +5,7 @@ from node.engine.requests.session import Session
 from node.engine.requests.withheld_channels import WithheldChannels
 
 HANDOVER_NOTICE: bytes
+TAKEOVER_NOTICE: bytes
 QUIET_NOTICE: bytes
 LISTENS_NOTICE: bytes
 BY_WORD: dict[str, int]
@@ -16,6 +17,7 @@ class Subscriptions:
     def counts(self) -> tuple[int, int, int]: ...
 
 def announce_handover(sessions: Iterable[Session]) -> None: ...
+def announce_takeover(sessions: Iterable[Session], rank: int) -> None: ...
 def reports_shared(engine: Engine, kind: int, name: bytes) -> bool: ...
 
 class PubSub:

@@ -43,6 +43,7 @@ cdef enum:
 
 BY_WORD = {"channels": CHANNELS, "patterns": PATTERNS, "shard channels": SHARD_CHANNELS}
 HANDOVER_NOTICE = b">1\r\n+handed over\r\n"
+TAKEOVER_NOTICE = b">2\r\n+takes over\r\n:"  # followed by its rank
 # What a node tells the links of other members (node/cluster/messages.py).
 QUIET_NOTICE = b"+quiet\r\n"
 LISTENS_NOTICE = b"+listens\r\n"
@@ -140,10 +141,24 @@ def publish_notification(PubSub pubsub not None, bytes channel not None, bytes p
 
 def announce_handover(sessions):
     """Tells routers that their subscribers lose nothing if this node stops. They may learn of its successor only afterwards."""
+    _tell_routers(sessions, HANDOVER_NOTICE)
+
+
+def announce_takeover(sessions, long long rank):
+    """Tells routers that our next messages follow those of another node (router/proxy/message_order.py).
+
+    Args:
+        rank: higher for a later takeover.
+    """
+    _tell_routers(sessions, b"%b%d\r\n" % (TAKEOVER_NOTICE, rank))
+
+
+cdef int _tell_routers(object sessions, bytes notice) except -1:
     cdef Session session
     for session in sessions:
         if session.subscriptions is not None and not has_own_subscriptions(session):
-            session.push(_span(HANDOVER_NOTICE))
+            session.push(_span(notice))
+    return 0
 
 
 # Reads the pairs of a name and its number of clients, from words[1] on.

@@ -13,14 +13,18 @@ proxy of an audited command in a script or a transaction, which the proxy then l
 A write that is throttled holds up the requests of all clients behind it. So a primary that throttles its writers, or soon may, keeps
 pushing a third notice, and the proxy then sends reads over a second connection.
 
+A node can also fence a whole connection, whose requests may be late. node/cluster/proxy_connections.py says when and why.
+
 Fences and notices begin with the first RESUME, so a router that does not know them gets none.
 """
 
 from cpython.object cimport PyObject
 
 from node.engine.memory.span cimport span_of
-from node.engine.requests.registry cimport Command
+from node.engine.requests.registry cimport FLAG_MAY_REPLICATE, FLAG_MOVABLEKEYS, FLAG_READONLY, FLAG_WRITE, Command
 from node.engine.requests.session cimport Session
+
+import enum
 
 from node.engine.requests.reply import ROUTER_NAME
 
@@ -28,6 +32,54 @@ NOTICE = b">3\r\n+logged\r\n"  # followed by the entry's token, and by how many 
 AUDIT_NOTICE = b">5\r\n+audited\r\n"  # followed by the command's name, the user in hexadecimal, the database and the text
 THROTTLE_NOTICE = b">1\r\n+throttles\r\n"
 FLUSH_NOTICE = b">2\r\n+flushed\r\n:"  # followed by the flush mark (scripts/shard_scripts.pyx)
+NO_LEASE_NOTICE = b">1\r\n+no lease\r\n"
+
+FENCE_NOTE = "fence"  # in Session.notes
+cdef bytes LATE = b"TRYAGAIN The request may be late: this node was out of reach"
+
+
+class Fence(enum.Enum):
+    """What a fenced connection is refused."""
+
+    ARMED = "its next write, which closes the fence"
+    CLOSED = "all requests for data, until RESUME"
+    RECALLED = "all requests, for ever"
+
+
+def arm_fence(Session session not None):
+    """Has the router decide again about the writes that are on their way."""
+    if session.notes is None:
+        session.notes = {}
+    session.notes.setdefault(FENCE_NOTE, Fence.ARMED)
+
+
+def recall(Session session not None):
+    """Returns how many bytes have arrived on this connection. No request that begins behind them will run."""
+    arm_fence(session)
+    session.notes[FENCE_NOTE] = Fence.RECALLED
+    return session.input_bytes
+
+
+def late_refusal(Session session not None, Command command not None):
+    """The error for a request on a fenced connection; None if it may run."""
+    fence = session.notes[FENCE_NOTE]
+    # A refusal of EXEC would not look like one. It aborts by itself if one of its commands was refused.
+    if session.running_script_or_multi or command.name == "exec":
+        return None
+    if fence is Fence.RECALLED:
+        return LATE
+
+    if command.flags & (FLAG_WRITE | FLAG_MAY_REPLICATE):
+        session.notes[FENCE_NOTE] = Fence.CLOSED
+        return LATE
+    return LATE if fence is Fence.CLOSED and command.flags & (FLAG_READONLY | FLAG_MOVABLEKEYS) else None
+
+
+def send_no_lease_notice(Session session not None):
+    """Tells a router that its requests wait for a lease."""
+    cdef bytes notice = NO_LEASE_NOTICE
+    if session.engine.has_room_to_push(len(notice)):
+        session.push(span_of(<const char *> notice, len(notice)))
 
 
 def resume(Session session not None):
@@ -35,6 +87,8 @@ def resume(Session session not None):
     session.library_name = ROUTER_NAME
     if session.notes is not None:
         session.notes.pop("fenced slots", None)
+        if session.notes.get(FENCE_NOTE) in (Fence.ARMED, Fence.CLOSED):
+            del session.notes[FENCE_NOTE]
         if not session.notes:
             session.notes = None  # the hot path looks no further
 

@@ -202,6 +202,11 @@ cdef bytes _endpoint(Call call, int owner, int modes):
     return address if DIALLED.find is None else DIALLED.address_for(call, address)
 
 
+def own_endpoint(Call call not None):
+    """The address of this node's primary, as a MOVED for this client would name it. The node must own slots."""
+    return _endpoint(call, call.engine.self_owner, call.route_modes())
+
+
 # The selected database after a queued command.
 cdef int _database_after(Call call, list words, int database) except -1:
     cdef int64_t number = 0

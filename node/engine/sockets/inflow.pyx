@@ -14,16 +14,19 @@ from libc.string cimport memset
 
 from node.engine.memory.buf cimport buf_append, buf_free, buf_reserve
 from node.engine.memory.checkpoints cimport progress
+from node.engine.memory.span cimport span_of
 from node.engine.requests.call cimport is_client
+from node.engine.requests.map_refresh cimport redirects_once
 from node.engine.requests.metering cimport count_work, is_own_traffic
 from node.engine.requests.rate_limits cimport note_closed
 from node.engine.requests.resp cimport parser_wanted_bytes
 from node.engine.requests.routers cimport is_router
-from node.engine.requests.session cimport OUTPUT_PAUSE_BYTES, Session
-from node.engine.sockets.channels cimport is_channel, socket_receive
-from node.engine.sockets.leaving cimport outlasts_close, withdraw_pop
+from node.engine.requests.session cimport OUTPUT_PAUSE_BYTES, Session, waits_briefly
+from node.engine.sockets.channels cimport channel_input_ended, is_channel, socket_receive
+from node.engine.sockets.leaving cimport outlasts_close, wants_no_reply, withdraw_pop
 from node.engine.sockets.outflow cimport goes_on_soon, why_broken
 from node.engine.sockets.poller cimport EPOLLIN
+from node.engine.sockets.tcp_state cimport is_closed
 from node.engine.sockets.ticks cimport CLOCK_BOOTTIME, clock_us, processor_ticks
 from node.engine.sockets.tls cimport TLS_RECORD_BYTES, tls_receive, tls_unread
 
@@ -149,6 +152,9 @@ cdef inline ssize_t _read_into_shared_buffer(Inflow inflow, Session session, Py_
         return got
 
     session.input_bytes += got  # first: the proxy orders requests by it
+    if session.notes is not None and redirects_once(session, span_of(inflow._readbuf, got)):
+        return got
+
     consumed = session.process(inflow._readbuf, got, inflow.commands_per_turn)
     if consumed < got and session.fd >= 0:
         session.keep(inflow._readbuf + consumed, got - consumed)
@@ -381,6 +387,20 @@ cdef class Inflow(Outflow):
         """
         if reason != "connection reset" or not self._outlives(session):
             Outflow.close(self, session, reason, last_output)
+
+    def drop_closed_clients(self, str reason):
+        """Discards the held requests of the clients that have closed, unless they have asked for no reply."""
+        cdef Session session
+        for session in list(self.sessions.values()):
+            if not session.stalled or waits_briefly(session) or not is_client(session):
+                continue
+            has_closed = channel_input_ended(session.fd) if is_channel(session.fd) else is_closed(session.fd)
+            if (has_closed or session in self._leaving) and not wants_no_reply(session):
+                self.close(session, reason)
+
+    def dismiss(self, Session session not None, str reason):
+        """Closes a client that has done nothing wrong. A proxy first awaits the replies to its requests under way."""
+        self.close(session, reason)
 
     cdef bint _outlives(self, Session session) except -1:
         cdef bint is_resumed = session.in_ready and not session.blocked and session.waiting_bytes() > 0

@@ -2,15 +2,21 @@
 
 Redis would have run them at once, so they run. It too drops what CLIENT PAUSE holds. A blocking pop is withdrawn with all behind it, as
 if it had been waiting for its key: nobody would get what it takes.
+
+A primary that is out of reach is the exception. It holds requests for so long that clients time out and send them again, so it drops
+those of a closed client. Only a client that has asked for no reply is sure not to repeat.
 """
+
+import re
 
 from cpython.object cimport PyObject
 from libc.string cimport memset
 
 from node.engine.memory.buf cimport buf_append, buf_free
-from node.engine.memory.span cimport Span, span_is, span_of
+from node.engine.memory.span cimport Span, span_bytes, span_is, span_of
 from node.engine.requests.engine cimport PAUSE_NONE
 from node.engine.requests.registry cimport FLAG_BLOCKING, FLAG_WRITE, Command
+from node.engine.requests.replies cimport REPLIES_ON
 from node.engine.requests.resp cimport PARSE_DONE, PARSE_EMPTY, Parser, parser_free, parser_restart, parser_step
 from node.engine.requests.session cimport waits_briefly
 
@@ -18,9 +24,28 @@ from node.engine.requests.engine import PAUSE_OWNERS_BY_NAME
 
 cdef enum:
     NO_POP = -1
+    SEARCHED_BYTES = 16 * 1024  # of held input, for a request without a reply
     POP_FLAGS = FLAG_BLOCKING | FLAG_WRITE
 
 cdef int PAUSED_BY_CLIENT = PAUSE_OWNERS_BY_NAME.index("client")
+cdef object REPLIES_OFF = re.compile(rb"(?i)client(?: +|\r\n\$5\r\n)reply(?: +|\r\n\$[34]\r\n)(?:off|skip)\r?\n")
+# `noreply`, a meta command with the flag q, and the quiet writes of the binary protocol.
+cdef object MEMCACHED_QUIET = re.compile(rb" noreply *\r?\n|\Am[sda] +\S+ (?:[^\n]* )?q\s|\A\x80[\x11-\x16\x18-\x1a]")
+
+
+def asks_for_no_reply(bytes requests not None):
+    """Whether this input, in either protocol, turns a reply off. A value with the same words counts too."""
+    if REPLIES_OFF.search(requests) is not None:
+        return True
+    return not requests.startswith(b"*") and MEMCACHED_QUIET.search(requests) is not None
+
+
+cdef bint wants_no_reply(Session session) except -1:
+    """Whether the client has turned replies off, or does so in its held input."""
+    cdef Py_ssize_t held_bytes = min(session.inbuf.used_bytes - session.in_at, <Py_ssize_t> SEARCHED_BYTES)
+    if session.reply_mode != REPLIES_ON:
+        return True
+    return held_bytes > 0 and asks_for_no_reply(span_bytes(span_of(session.inbuf.data + session.in_at, held_bytes)))
 
 
 cdef bint outlasts_close(Session session) except -1:

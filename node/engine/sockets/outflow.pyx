@@ -32,6 +32,7 @@ from node.engine.sockets.poller cimport EPOLLIN, EPOLLOUT
 from node.engine.requests.replies cimport GATHERED
 from node.engine.requests.session cimport OUTPUT_PAUSE_BYTES, Session
 from node.engine.memory.span cimport Span, span_bytes
+from node.engine.sockets.tcp_state cimport TIOCOUTQ, queued_bytes
 from node.engine.sockets.tls cimport EPROTO, TLS_RECORD_BYTES, tls_problem, tls_send, tls_send_pieces
 
 from node.engine.data.accounts import trim_malloc
@@ -65,6 +66,7 @@ cdef enum:
     LAST_OUTPUT_BYTES_MAX = 2 * 1024 * 1024  # the most output that a client over a limit still gets before its error
     EVICTED_OUTPUT_BYTES_MAX = 64 * 1024  # the same for an evicted client
     TRIMMED_BYTES_MIN = 256 * 1024
+    KEPT_STEP_BYTES = 64 * 1024
     WARNING_EVERY_MS = 1000
 
 log = logging.getLogger("grapevine.engine")
@@ -89,6 +91,17 @@ cdef inline ssize_t transmit(Session session, const void *data, Py_ssize_t len_b
     if session.tls == NULL:
         return socket_send(session.fd, data, <size_t> len_bytes)
     return tls_send(session.tls, data, <size_t> len_bytes)
+
+
+# In a cut, a socket takes megabytes that never arrive. The backlog must keep them for the replica's next connection.
+cdef uint64_t _oldest_undelivered(Outflow outflow) except? 0:
+    cdef Session session
+    cdef uint64_t oldest = NOBODY_READS
+    cdef uint64_t in_socket_bytes
+    for session in outflow._feeds:
+        in_socket_bytes = min(<uint64_t> queued_bytes(session.fd, TIOCOUTQ), session.feed_offset)
+        oldest = min(oldest, max(session.feed_offset - in_socket_bytes, outflow.engine.effects.start))
+    return oldest
 
 
 cdef str _unread(Py_ssize_t unread_bytes):
@@ -548,12 +561,18 @@ cdef class Outflow(Connections):
     cdef int _send_feeds(self) except -1:
         cdef Session session
         cdef uint64_t oldest = NOBODY_READS
+        cdef uint64_t kept, step_bytes
         for session in list(self._feeds):
             if session.fd >= 0 and not session.in_halt:
                 self._send_feed(session)
             if session.fd >= 0 and session.feed_offset < oldest:
                 oldest = session.feed_offset
-        self.engine.effects.keep(READER_FEEDS, oldest)
+
+        # Asking the kernel costs a system call, so the reservation moves in steps.
+        kept = self.engine.effects.needed[READER_FEEDS]
+        step_bytes = min(self.engine.effects.capacity_bytes // 16, <uint64_t> KEPT_STEP_BYTES)
+        if not self.engine.effects.start <= kept <= oldest or oldest - kept > step_bytes:
+            self.engine.effects.keep(READER_FEEDS, _oldest_undelivered(self))
         return 0
 
     cdef int _send_feed(self, Session session) except -1:

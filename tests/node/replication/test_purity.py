@@ -39,7 +39,6 @@ SHELLS = (
     "report",
     "sessions",
     "spool",
-    "tcp_health",
     "throttling",
     "wire",
 )

@@ -1,4 +1,4 @@
-"""Detects a replication link that loses its packets, from the kernel's TCP state.
+"""Detects a connection between members that loses its packets, from the kernel's TCP state.
 
 TCP alone retries for minutes with growing pauses, so a link would stay down long after the network is back.
 
@@ -8,11 +8,18 @@ packets.
 """
 
 import socket
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import Final
 
 from node.engine.requests.session import Session
 from node.engine.sockets.channels import is_channel_fd
 
+LOST_RETRANSMISSIONS: Final = 2  # in a row: the peer is out of reach. One is an ordinary loss
+# A short pause between retransmissions uses up the kernel's count in 15 s. This is its usual limit.
+USUAL_DEADLINE_MS: Final = 900_000
+_TCP_RTO_MAX_MS: Final = 44
+_RETRANSMISSION_PAUSE_MS: Final = 1_000  # the lowest limit that Linux takes
 _TCP_INFO_HEAD_BYTES: Final = 4  # of struct tcp_info: state, congestion state, retransmissions, probes
 
 
@@ -29,6 +36,28 @@ def link_timeout_options(timeout_ms: int) -> list[tuple[int, int, int]]:
     ]
 
 
+def retransmit_every_second(fd: int) -> None:
+    """Keeps the pause between retransmissions from doubling, so that the connection goes on soon after a cut.
+
+    Does nothing before Linux 6.15, or if this is no TCP socket.
+    """
+    if fd < 0 or is_channel_fd(fd):
+        return
+    with _borrowed(fd) as sock, suppress(OSError):
+        sock.setsockopt(socket.IPPROTO_TCP, _TCP_RTO_MAX_MS, _RETRANSMISSION_PAUSE_MS)
+        if not sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT):
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, USUAL_DEADLINE_MS)
+
+
+@contextmanager
+def _borrowed(fd: int) -> Iterator[socket.socket]:
+    sock = socket.socket(fileno=fd)
+    try:
+        yield sock
+    finally:
+        sock.detach()
+
+
 def tcp_retransmissions(session: Session) -> int:
     """The kernel's count of consecutive unanswered retransmissions to this peer; 0 without TCP."""
     return 0 if is_channel_fd(session.fd) else socket_retransmissions(session.fd)
@@ -36,14 +65,11 @@ def tcp_retransmissions(session: Session) -> int:
 
 def socket_retransmissions(fd: int) -> int:
     """The same for an open socket's descriptor."""
-    borrowed = socket.socket(fileno=fd)
-    try:
+    with _borrowed(fd) as borrowed:
         if borrowed.family == socket.AF_UNIX:
             return 0
         _, _, retransmissions, probes = borrowed.getsockopt(
             socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO_HEAD_BYTES
         )
-    finally:
-        borrowed.detach()
     # Packets that a local firewall drops count as probes. Ignore one probe: a full window also causes one.
     return max(retransmissions, probes - 1)

@@ -1,0 +1,6 @@
+from collections.abc import Iterable
+
+from node.engine.requests.session import Session
+
+def mark_stale(sessions: Iterable[Session]) -> None: ...
+def unmark(sessions: Iterable[Session]) -> None: ...
