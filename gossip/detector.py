@@ -134,6 +134,7 @@ class Detector:
         self.meta = meta
         self.incarnation = incarnation
         self.leaving = self.stopping = False
+        self.is_busy: Callable[[], bool] = lambda: False
         self.offset = -1
         self.stored = NOTHING_STORED
         self.epoch_seen = 0
@@ -413,6 +414,15 @@ class Detector:
         elif listed is not None and listed.status is not MemberStatus.LEFT:
             self._probes.start(listed, self._now_ms)
 
+    def ask_if_busy(self, member: str, now_ms: int) -> int:
+        """Probes `member`, and returns when it last said that it is busy; 0 if never."""
+        self._now_ms = max(self._now_ms, now_ms)
+        listed = self.members.get(member)
+        if listed is None or listed.status not in PRESENT:
+            return 0
+        self._probes.start(listed, self._now_ms)
+        return listed.busy_ms
+
     def check_port(self, member: str, now_ms: int) -> None:
         """Checks whether the process has ended, even for a dead member: our voter needs its own proof."""
         self._now_ms = max(self._now_ms, now_ms)
@@ -568,13 +578,14 @@ class Detector:
         message = envelope.message
         if isinstance(message, Ping):
             if message.target == self.me:
-                self._send(
-                    source, Ack(message.sequence, self.stopping), sender, with_claim=self._stale_accuser
-                )
+                ack = Ack(message.sequence, self.stopping, self.is_busy())
+                self._send(source, ack, sender, with_claim=self._stale_accuser)
         elif isinstance(message, Ack):
             answered = self._probes.acknowledged(message.sequence)
             if answered is not None:
                 self.answered(answered, self._now_ms)
+            if message.busy and (listed := self.members.get(sender)) is not None:
+                listed.busy_ms = self._now_ms
         elif isinstance(message, ProbeFor):
             self._probes.relay(message, source, self._now_ms)
         elif isinstance(message, Nack):

@@ -465,6 +465,11 @@ class MemberCore:
         self._see(now_ms)
         self.detector.probe(member_id, now_ms)
 
+    def ask_if_busy(self, member_id: str, now_ms: int) -> int:
+        """See Detector."""
+        self._see(now_ms)
+        return self.detector.ask_if_busy(member_id, now_ms)
+
     def check_port(self, member_id: str, now_ms: int) -> None:
         """Asks the member's machine whether its process has ended."""
         self._see(now_ms)

@@ -12,6 +12,10 @@ class MemberRole:
         It may read gossip's state, but must not change it.
         """
 
+    def is_busy(self) -> bool:
+        """Whether a long request keeps this member's clients waiting."""
+        return False
+
     def may_go(self) -> bool:
         """Whether this member accepts its removal by another member. With False it stays."""
         return True

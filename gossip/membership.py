@@ -194,6 +194,7 @@ class Membership(ABC):
     def act_as(self, role: MemberRole) -> None:
         """Sets the role that gossip queries and notifies."""
         self.core.role = role
+        self.core.detector.is_busy = role.is_busy
 
     @property
     def lease_wanted(self) -> bool:
@@ -345,6 +346,12 @@ class Membership(ABC):
         """Sends `member_id` a probe. Its reply updates its offsets in `topology`."""
         self.core.probe(member_id, self.now_ms())
         self.carry_out()
+
+    def ask_if_busy(self, member_id: str) -> int:
+        """Returns when the member last said that it runs a long request, or 0. It asks for the next call."""
+        busy_ms = self.core.ask_if_busy(member_id, self.now_ms())
+        self.carry_out()
+        return busy_ms
 
     def check_port(self, member_id: str) -> None:
         """Asks the member's machine whether its process has ended. `has_ended` soon has the answer."""

@@ -183,8 +183,11 @@ class Ping:
 
 @dataclass(frozen=True, slots=True)
 class Ack:
+    """The answer to a probe. `busy`: a long request keeps the sender's clients waiting."""
+
     sequence: int
     stopping: bool = False
+    busy: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -579,7 +582,7 @@ _NAMES = _Field(_same, lambda value: tuple(_text(item) for item in _array(value,
 
 WIRE: Final[dict[int, tuple[type[Any], tuple[_Field, ...]]]] = {
     1: (Ping, (_INTEGER, _ID, _LATER_FLAG)),
-    2: (Ack, (_INTEGER, _LATER_FLAG)),
+    2: (Ack, (_INTEGER, _LATER_FLAG, _LATER_FLAG)),
     3: (ProbeFor, (_INTEGER, _ID, _TEXT, _PORT)),
     4: (Nack, (_INTEGER,)),
     5: (News, ()),

@@ -57,7 +57,7 @@ from node.cluster.serving import Serving
 from node.cluster.silent_failovers import Maps, SilentFailovers
 from node.cluster.unused_epoch import UnusedEpoch
 from node.config.config import Config
-from node.engine.memory.checkpoints import when_open
+from node.engine.memory.checkpoints import is_halted, when_open
 from node.engine.requests.engine import Engine
 from node.engine.requests.map_refresh import mark_stale, unmark
 from node.engine.requests.pubsub import announce_takeover
@@ -380,6 +380,9 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
 
     def replica_returned(self, member_id: str, dropped_bytes: int) -> None:
         self._failover_log.returned(member_id, dropped_bytes)
+
+    def is_busy(self) -> bool:
+        return is_halted()
 
     def lease_moved(self) -> None:
         when_open(self._take_lease)

@@ -18,7 +18,6 @@ from node.commands.secret_arguments import after_keywords, all_from
 from node.context import process_of
 from node.engine.commands.keys import count_whole_keys
 from node.engine.data.database_layout import DatabaseLayout
-from node.engine.memory.checkpoints import is_halted
 from node.engine.memory.resident import is_above_limit
 from node.engine.requests.databases import layout_for
 from node.engine.requests.reply import OK, POLL_NAME, ROUTER_NAME, CommandError, Reply, Status
@@ -105,8 +104,6 @@ def _from_router(session: Session, words: list[bytes]) -> Reply:
         a script that the node may lack. It replies with its own flush mark.
     SHARED router-id token, RECALL token
         see node/cluster/proxy_connections.py.
-    BUSY
-        whether a long request keeps all others waiting (router/proxy/busy_nodes.py).
     """
     match words:
         case [b"SUBSCRIBERS", _, _, *_]:  # by far the most frequent
@@ -143,15 +140,13 @@ def _from_router(session: Session, words: list[bytes]) -> Reply:
             shares = count_whole_keys(session, spared.prefixed, 1)
             return session.engine.keyspace.size(0) if shares else 0
         case _:
-            return _about_trouble(session, words)
+            return _about_shared(session, words)
     return OK
 
 
-def _about_trouble(session: Session, words: list[bytes]) -> Reply:
+def _about_shared(session: Session, words: list[bytes]) -> Reply:
     cluster = process_of(session).cluster
     match words:
-        case [b"BUSY"]:
-            return int(is_halted())
         case [b"SHARED", router_id, token] if isinstance(cluster, ClusterNode):
             cluster.shard_role.serving.proxies.add(session, router_id, token)
             return OK
@@ -242,7 +237,7 @@ def greet(session: Session, args: list[bytes], *, unauthenticated: bool) -> dict
         greeting[b"availability_zone"] = zone.encode()
     if name == ROUTER_NAME:
         greeting[b"fences"] = 1  # it knows HELLO ROUTER
-        greeting[b"recalls"] = 1  # and its SHARED, RECALL and BUSY
+        greeting[b"recalls"] = 1  # and its SHARED and RECALL
         greeting[b"flush_mark"] = scripts_in(node.engine).cache.flush_mark
         if node.cluster is not None:  # see router/node_identity.py
             greeting[b"cluster_id"] = node.cluster.service.cluster_id.encode()

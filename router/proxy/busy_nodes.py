@@ -1,82 +1,50 @@
-"""Tells a node that runs a long request from one that has failed.
+"""Tells a primary that runs a long request from one that has failed.
 
-Both leave their connections without replies. But a busy node still answers HELLO on another one
-(docs/internals/halting.md), and the time for which it says that it is busy does not count towards a timeout.
+Both leave their connections without replies. But a busy node still answers on the bus, and says that it is
+busy (docs/internals/halting.md). That time does not count towards a timeout.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
-import trio
-
-from client.resp import encode_command
-from router.proxy.node_connections import DIAL_S, Identity, LoginRefused, NodeConnections, send_and_wait
-from router.proxy.tiering_connections import UNUSED
+from node.network.endpoints import member_address
 
 if TYPE_CHECKING:
-    from client.topology import Address
-    from node.engine.sockets.pump import Pump
+    from gossip.membership import Membership
+    from router.proxy.node_connections import NodeConnections
 
-IS_BUSY: Final = encode_command("HELLO", "ROUTER", "BUSY")
-YES: Final = [b":1\r\n"]
-QUESTIONS_PER_TIMEOUT: Final = 4
+ASK_AFTER: Final = 0.25  # of the timeout
+ASK_FOR_MS: Final = 1_500  # longer than the time between two reports of a silence
 
 
 class BusyNodes:
-    """Asks each silent primary, on one connection for the whole router.
+    """Asks the silent primaries of one router."""
 
-    Args:
-        start: starts a task that may run as long as the router.
-        all_links: returns the node connections of all identities.
-    """
+    def __init__(self, service: Membership) -> None:
+        self._service = service
+        self._asked_until_ms: dict[str, int] = {}  # by address
 
-    def __init__(
-        self, pump: Pump, start: Callable[..., None], all_links: Callable[[], list[NodeConnections]]
-    ) -> None:
-        self._pump = pump
-        self._start = start
-        self._all_links = all_links
-        self._asked: set[Address] = set()
+    def note_silence(self, address: str) -> None:
+        """This node has owed a reply for the share ASK_AFTER of the timeout."""
+        self._asked_until_ms[address] = self._service.now_ms() + ASK_FOR_MS
 
-    def tick(self, timeout_ms: int) -> None:
-        """Call it several times a second."""
-        for links in self._all_links():
-            for address in links.silent_primaries(timeout_ms // QUESTIONS_PER_TIMEOUT):
-                self.ask(address, links, timeout_ms)
-
-    def ask(self, address: Address, links: NodeConnections, timeout_ms: int) -> None:
-        """Begins to ask a node that owes these links a reply."""
-        if address not in self._asked and links.was_accepted:
-            self._asked.add(address)
-            self._start(self._watch, address, links, timeout_ms / QUESTIONS_PER_TIMEOUT / 1000)
-
-    async def _watch(self, address: Address, links: NodeConnections, pause_s: float) -> None:
-        try:
-            with suppress(LoginRefused):  # then the timeout applies
-                await self._ask_while_busy(address, links, pause_s)
-            await trio.sleep(pause_s)
-        finally:
-            self._asked.remove(address)
-
-    async def _ask_while_busy(self, address: Address, links: NodeConnections, pause_s: float) -> None:
-        # A busy node would refuse to select a database.
-        backend = await links.open(address, listens=True, needed=False, identity=Identity())
-        if backend is None:
+    def tick(self, all_links: Sequence[NodeConnections], timeout_ms: int) -> None:
+        """Call it several times a second, before the timeouts are applied."""
+        for links in all_links:
+            for address in links.silent_nodes(int(timeout_ms * ASK_AFTER)):
+                self.note_silence(address)
+        if not self._asked_until_ms:
             return
 
-        try:
-            while not backend.closing:
-                answer = None
-                with trio.move_on_after(DIAL_S):
-                    answer = await send_and_wait(backend, IS_BUSY)
-                if answer != YES:
-                    return
+        now_ms = self._service.now_ms()
+        self._asked_until_ms = {each: ms for each, ms in self._asked_until_ms.items() if ms > now_ms}
 
-                for each in self._all_links():
-                    each.clock.note_busy(str(address))
-                await trio.sleep(pause_s)
-        finally:
-            self._pump.close(backend, UNUSED)
+        topology = self._service.topology
+        for primary in filter(None, map(topology.primary_of, topology.shards)):
+            address = str(member_address(primary))
+            if address in self._asked_until_ms:
+                busy_ms = self._service.ask_if_busy(primary.id)
+                for links in all_links:
+                    links.clock.note_busy(address, busy_ms)

@@ -907,12 +907,11 @@ class NodeConnections:
                     self.refusal[1:-2] or b"CLUSTERDOWN no node has taken the request for %d ms" % timeout_ms
                 )
 
-    def silent_primaries(self, least_ms: int) -> list[Address]:
-        """The primaries that have owed a reply for longer than this, and can tell whether they are busy."""
+    def silent_nodes(self, least_ms: int) -> list[str]:
+        """The addresses of the nodes that have owed a reply, or a shared connection, for longer than this."""
         before_ms = self.pool.engine.monotonic_now_ms - least_ms
-        silent = (each for each in self._in_routes() if each.owed and each.heard_ms < before_ms)
-        addresses = (parse_address(each.address) for each in silent if TOKEN_NOTE in (each.notes or ()))
-        return [each for each in addresses if each in self._routes.owners]
+        silent = [each.address for each in self._in_routes() if each.owed and each.heard_ms < before_ms]
+        return silent + [str(place[0]) for place, since_ms in self._dialing.items() if since_ms < before_ms]
 
     def _is_replica(self, backend: Backend) -> bool:
         address, routes = parse_address(backend.address), self._routes

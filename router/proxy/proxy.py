@@ -133,7 +133,9 @@ class Proxy:
         self.hot = Hot()
         self._scripts = Scripts()
         self.states = ClientStates(engine, pump, self._new_pool, self._begin_task, timeout_ms)
-        self._busy = BusyNodes(pump, self._begin_task, self.states.all_links)
+        member = process_with(engine).cluster
+        assert member is not None
+        self._busy = BusyNodes(member.service)
         self._dedicated = DedicatedConnections(pump, self._retries, self._busy)
         if siblings is not None:
             self.states.redirects = SiblingRedirects(pump, siblings)
@@ -310,7 +312,7 @@ class Proxy:
                 self.states.review_logins(tokens=ticks % LOGIN_TICKS == 0)
                 self._pump.review_departures()
                 self.states.tick(now_ms)
-                self._busy.tick(timeout_ms)
+                self._busy.tick(self.states.all_links(), timeout_ms)
                 for links in self.states.all_links():
                     links.tick(now_ms, timeout_ms)
                 if ticks % OVERDUE_TICKS == 0:

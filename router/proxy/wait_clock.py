@@ -25,9 +25,9 @@ class WaitClock:
             self._resumed_ms = now_ms
         self._read_ms = now_ms
 
-    def note_busy(self, address: str) -> None:
-        """The node runs a long request, which all others wait for (busy_nodes.py)."""
-        self._busy_ms[address] = self._engine.monotonic_now_ms
+    def note_busy(self, address: str, at_ms: int) -> None:
+        """At that time the node ran a long request, which all others wait for (busy_nodes.py)."""
+        self._busy_ms[address] = max(at_ms, self._busy_ms.get(address, 0))
 
     def waited_ms(self, since_ms: int, address: str = "") -> int:
         """How much of the time since then counts towards a timeout, if the wait is for this node."""

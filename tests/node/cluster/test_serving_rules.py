@@ -137,3 +137,18 @@ def test_a_halted_request_gets_a_renewal_only_in_its_epoch(
     primary.serving.during_halt()
     assert (primary.engine.lease_until_ms == primary.lease_until_ms, stop.called) == (is_renewed, is_stopped)
     assert primary.pump.lease_check_ms == primary.engine.lease_until_ms
+
+
+@pytest.mark.parametrize(
+    ("steps_ms", "drops"), [([1], False), ([400, 99], False), ([400, 100], True), ([1, 5_000, 1], False)]
+)
+def test_closed_clients_are_dropped_only_if_the_voters_let_a_running_primary_wait(steps_ms, drops):
+    primary = Primary()
+    for _ in range(2):  # each lapse counts anew
+        for step_ms in (3 * LEASE_MS, *steps_ms[:-1]):
+            assert primary.state_after(step_ms) is State.LAPSED
+        primary.lease_until_ms = primary.now_ms + LEASE_MS
+
+        assert primary.state_after(steps_ms[-1]) is State.LEADING
+        steps = [name for name, *_ in primary.pump.mock_calls if name != "release_replies"]
+        assert steps == ["drop_closed_clients"] * drops + ["resume_stalled"]

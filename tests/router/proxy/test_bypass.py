@@ -115,9 +115,9 @@ async def test_the_bypass_closes_when_the_notices_have_ended(shard):
     del shard.node.replication.throttling.moves[shard]
     bypass = shard.links.pool.bypass(0)
     await until(lambda: not bypass.owed)  # it would stay open for the reply to its first request
-    assert shard.links.is_throttled(0)
+    assert not bypass.closing
     shard.links.tick(shard.router.engine.monotonic_now_ms + 2 * NO_TIMEOUT_MS, 3 * NO_TIMEOUT_MS)
-    assert (shard.links.pool.bypass(0), shard.links.is_throttled(0), bypass.closing) == (None, False, True)
+    assert (shard.links.pool.bypass(0), bypass.closing) == (None, True)
     assert await client(b"GET", b"k") == b"v"
 
 

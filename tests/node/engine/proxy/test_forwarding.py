@@ -567,3 +567,34 @@ def test_no_replica_answers_a_client_whose_write_waits_for_long(nodes: Nodes) ->
     asked_of(nodes, replica, bulk(b"old"))
     nodes.tell_all()
     assert writer.feed(b"") == b"+OK\r\n" + bulk(b"mine") * 4
+
+
+@pytest.mark.parametrize("seed", seeds(30))
+def test_a_recall_withdraws_the_pieces_of_which_no_byte_has_arrived(nodes, seed):
+    rng, backend, request = random.Random(seed), nodes.backends[0], encode_command("INCR", "k")
+    counts = [rng.randint(1, 3) for _ in range(6)]
+    replies = [[] for _ in counts]
+    for count, got in zip(counts, replies, strict=True):
+        backend.ask(request * count, got.append, count)
+    arrived = rng.randrange(sum(counts))
+    received_bytes = arrived * len(request) + rng.randrange(2)
+    backend.feed(b":1\r\n" * rng.randint(0, arrived))
+
+    backend.withdraw_after(received_bytes)
+    backend.feed(b":1\r\n" * backend.owed)
+
+    for at, count in enumerate(counts):
+        has_begun = sum(counts[:at]) * len(request) < received_bytes
+        assert replies[at] == [b":1\r\n" if has_begun else UNSENT] * count
+
+
+def test_a_stuck_connection_takes_no_request_until_its_node_answers(nodes):
+    first, second, request = nodes.client(), nodes.client(), encode_command("GET", keys_of_all()[0])
+    first.feed(request)
+    nodes.backends[0].mark_stuck()
+    second.feed(request)
+    assert second.in_flight == 0
+
+    nodes.tell_all()
+    second.feed(b"")
+    assert second.in_flight == 1

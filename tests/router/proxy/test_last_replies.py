@@ -1,0 +1,56 @@
+"""Whyever the router closes a client, that client first gets the reply to everything that has run."""
+
+from itertools import product
+
+import pytest
+
+from node.engine.proxy.pipeline import OUTCOME_UNKNOWN
+from tests.router.proxy.counting_shards import CLOSED, HOLD, Shards
+from tests.support.waiting import until
+
+UNKNOWN = OUTCOME_UNKNOWN[1:-2].decode()
+# The primary of `s` is silent, and that of `t` answers.
+PIPELINES = ["".join(keys) for keys in product("st", repeat=3) if "s" in keys]
+
+
+@pytest.fixture
+async def shards(nursery, tmp_path, monkeypatch):
+    made = Shards(monkeypatch)
+    await made.start(nursery, tmp_path)
+    yield made
+    await made.close()
+
+
+@pytest.mark.parametrize("end", ["failover", "close", "dismissal"])
+async def test_no_reply_stays_behind_a_missing_one(shards, end):
+    clients = {keys: await shards.client("GET s", "GET t") for keys in PIPELINES}
+    sessions = {keys: shards.session_of(client) for keys, client in clients.items()}
+    counts = {keys: session.command_count for keys, session in sessions.items()}
+    shards.a.otherwise, shards.b.otherwise = HOLD, b":1\r\n"
+    for keys, client in clients.items():
+        await client.send(*(f"INCR {key}" for key in keys))
+    await until(lambda: all(each.command_count == counts[keys] + 3 for keys, each in sessions.items()))
+    await until(lambda: all(each.in_flight == keys.count("s") for keys, each in sessions.items()))
+
+    if end == "failover":
+        shards.promote("s", "c")
+    else:
+        for session in sessions.values():
+            (shards.router.pump.close if end == "close" else shards.router.pump.dismiss)(session, "a test")
+
+    for keys, client in clients.items():
+        stays = end == "failover" and "st" in keys
+        expected = [UNKNOWN if key == "s" else 1 for key in (keys if stays else keys.rstrip("s"))]
+        assert [await client.read() for _ in expected] == expected, keys
+        assert await client("INCR t") == 1 if stays else await client.read() == CLOSED
+
+
+async def test_a_dismissed_client_gets_its_replies_and_runs_nothing_more(shards):
+    client = await shards.client("GET t")
+    session = shards.session_of(client)
+    shards.b.otherwise = b":1\r\n"
+    assert session.feed(b"INCR t\r\nPING\r\nINCR t\r\n") == b""
+
+    shards.router.pump.dismiss(session, "a test")
+
+    assert [await client.read(), await client.read()] == [1, CLOSED]
