@@ -14,7 +14,7 @@ from chaos.hiccups.clients import Client
 from chaos.hiccups.clusters import MACHINES, PEER, Cluster, start_grapevine, start_peer
 from chaos.hiccups.trial import Rows, measure
 from chaos.hiccups.troubles import TROUBLES
-from chaos.hiccups.verdict import Habit, faults
+from chaos.hiccups.verdict import ROUTER_TIMEOUT_S, Habit, faults
 from chaos.hosts import HUB, bridged, inside
 from chaos.launching import ServerFailed
 from chaos.lifecycle import machine
@@ -85,12 +85,16 @@ async def _compare(plan: Plan, directory: Path, result: Result) -> None:
 
 
 def _judge(kind: str, clients: Sequence[Client], rows: Rows) -> list[str]:
+    trouble = TROUBLES[kind]
+    is_long = (trouble.lasts_s or 0) > ROUTER_TIMEOUT_S
     return [
         f"{kind}, {client.name}, {way}: {fault}"
         for client in clients
         for way, row in rows[client.name].items()
         if way != PEER
-        for fault in faults(row, rows[client.name][PEER], client.habit, TROUBLES[kind].severity)
+        for fault in faults(
+            row, rows[client.name][PEER], client.habit, trouble.severity, times_out=is_long and way == "proxy"
+        )
     ]
 
 

@@ -7,6 +7,7 @@ from typing import Final
 from chaos.hiccups.table import Harm, Row, seconds
 
 AFTER_HEAL_S_MAX: Final = 1.0
+ROUTER_TIMEOUT_S: Final = 10.0  # the default
 NEW_PRIMARY_S_MAX: Final = 8.0
 LOST_SPAN_S_MAX: Final = 1.2  # the default lease, and the time that the hosts' firewalls take to close
 
@@ -30,10 +31,14 @@ class Severity(Enum):
     OUTAGE = auto()  # errors, until the primary is replaced
 
 
-def faults(ours: Row, peer: Row, habit: Habit, severity: Severity) -> list[str]:
-    """A few words for each promise that Grapevine has broken."""
+def faults(ours: Row, peer: Row, habit: Habit, severity: Severity, *, times_out: bool = False) -> list[str]:
+    """A few words for each promise that Grapevine has broken.
+
+    Args:
+        times_out: the trouble outlasts the proxy's timeout, whose error a client without replies cannot see.
+    """
     if habit in (Habit.LEAVES, Habit.NOREPLY):
-        found = list(_dropped(ours.harm, habit, severity))
+        found = list(_dropped(ours.harm, Habit.LEAVES if times_out else habit, severity))
     else:
         found = [*_damage(ours, peer.harm, severity), *_delays(ours.harm, peer.harm, habit, severity)]
 

@@ -33,6 +33,7 @@ class ClusterHealth:
         self.full_coverage = full_coverage
         self._config = config
         self._patient_until_ms: dict[str, int] = {}  # for each primary that gossip holds dead
+        self._noted_version = -1
 
     @property
     def id(self) -> str:
@@ -81,6 +82,10 @@ class ClusterHealth:
     def note_dead_primaries(self) -> None:
         """Begins the patience with primaries that have fallen silent. Call it with each new topology."""
         topology = self.topology
+        if topology.version == self._noted_version:
+            return
+        self._noted_version = topology.version
+
         before = self._patient_until_ms
         self._patient_until_ms = {}
         for shard in topology.shards.values():
@@ -101,8 +106,8 @@ class ClusterHealth:
                 self._patient_until_ms[member_id] = self._end_of_patience_ms(shard)
 
     def _end_of_patience_ms(self, shard: ShardView) -> int:
-        """A candidate's patience begins when the lease has ended."""
-        return self.service.now_ms() + self.service.config.lease_ms + patience_ms(self._config, shard)
+        """A candidate's patience begins when the lease has ended, and its election may take another."""
+        return self.service.now_ms() + 2 * self.service.config.lease_ms + patience_ms(self._config, shard)
 
     def _is_patient_with(self, member_id: str) -> bool:
         is_early = self.service.now_ms() < self._patient_until_ms.get(member_id, 0)
@@ -113,6 +118,7 @@ class ClusterHealth:
 
         Clients drop the connections to a failed node, and would send their unanswered writes again.
         """
+        self.note_dead_primaries()  # a request may see a new topology before its watcher does
         members = (
             topology.members.get(each) for each in self._patient_until_ms if self._is_patient_with(each)
         )

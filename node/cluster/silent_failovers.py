@@ -17,7 +17,8 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from gossip.topology import Topology
 
-REMINDERS_MS: Final = (200, 1_500, 4_000, 10_000)  # after the failover; the first leaves time for gossip
+# After the failover. The first leaves time for gossip.
+REMINDERS_MS: Final = (200, 1_000, 1_800, 2_600, 5_000, 10_000)
 
 
 class Maps(enum.Enum):

@@ -132,3 +132,15 @@ def test_a_pause_beyond_the_timeout_doubles_a_write_on_each_shard_of_the_peer() 
     run, (*_, peer) = compare("--kinds", "pause-all-7", "--clients", "retries")
 
     assert (peer["doubled"], peer["on healthy"]) == ("3", "0"), run.stdout
+
+
+@pytest.mark.slow
+@pytest.mark.long
+@pytest.mark.alone
+@pytest.mark.failure_detection
+@needs("valkey-9")
+def test_a_long_cut_doubles_no_write_and_service_goes_on_at_once() -> None:
+    run, figures = compare("--kinds", "blip-3.5,blip-loaded,cut-6")
+
+    assert run.returncode == 0, run.stdout + run.stderr
+    assert {each["doubled"] for each in figures} == {"0"}

@@ -39,7 +39,7 @@ cdef class Backend(Session):
     cdef uint64_t next
     cdef int64_t written_bytes
     cdef int64_t answered_bytes  # the `end_bytes` of the last request that was answered
-    cdef readonly bint is_stuck  # it counts as full until its node sends anything
+    cdef readonly bint is_stuck  # it counts as full until its node answers
     cdef bint was_full  # since the pool was last woken. Sending may have made room before the next reply arrives
     cdef readonly int64_t heard_ms  # the time of the last reply, or of the request that ended an idle period
     cdef public object on_push  # callable(message) for unsolicited messages; if None, an unexpected reply closes the connection

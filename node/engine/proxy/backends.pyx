@@ -115,8 +115,8 @@ cdef class Backend(Session):
         return True
 
     def mark_stuck(self):
-        """Keeps further requests in the router, where their outcome stays known, until the node answers. It must owe a reply."""
-        self.is_stuck = True
+        """Keeps further requests in the router, where their outcome stays known, until the node answers."""
+        self.is_stuck = self.first != self.next
         self.was_full = True
 
     cdef bint is_full(self) noexcept:
@@ -200,7 +200,6 @@ cdef class Backend(Session):
         cdef Py_ssize_t size
         cdef int outcome
         self.more = False
-        self.is_stuck = False
         try:
             while at < len_bytes and not self.closing:
                 outcome = frame_step(&self.frame, span_of(data + at, len_bytes - at))
@@ -233,8 +232,11 @@ cdef class Backend(Session):
         cdef PendingRequest taken
         if reply.at[0] == 62 and self.pool is not None and begins(reply, NO_LEASE_NOTICE, len(NO_LEASE_NOTICE)):
             self.engine.python_calls += 1
+            self.mark_stuck()
             self.pool.on_no_lease(self)
             return 0  # the timeout goes on
+
+        self.is_stuck = False
         self.heard_ms = self.engine.monotonic_ms
         if reply.at[0] == 62 or self.first == self.next:
             if self.fences and begins(reply, NOTICE, len(NOTICE)):

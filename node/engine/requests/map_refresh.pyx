@@ -27,8 +27,8 @@ cdef enum:
 cdef str STALE_NOTE = "stale map"
 cdef bytes ABORTED = b"-EXECABORT Transaction discarded because of previous errors.\r\n"
 cdef tuple REPEAT_PIPELINES = (b"ioredis", b"iovalkey")
-# By default these wait for a minute or for ever. The other libraries that name themselves time out, and reload the map then.
-cdef tuple WAIT_LONG = (*REPEAT_PIPELINES, b"node-redis", b"Lettuce")
+# By default these keep their map for a minute or more. The other libraries that name themselves time out, and reload the map then.
+cdef tuple WAIT_LONG = (*REPEAT_PIPELINES, b"node-redis", b"Lettuce", b"go-redis")
 
 
 def mark_stale(sessions):
