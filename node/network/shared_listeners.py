@@ -98,7 +98,7 @@ def _demand_highest_ttl(listener: socket.socket) -> None:
 def _accept_any_ttl() -> None:
     """At all sockets of this process, because the pump, the relays and TLS each accept their own."""
     try:
-        descriptors = os.listdir("/proc/self/fd")  # noqa: PTH208
+        descriptors = os.listdir("/proc/self/fd")
     except OSError as error:
         log.warning("a client that has connected just now may get no reply: %s", error)
         return
