@@ -22,6 +22,7 @@ from client.inspection.finding import Finding
 from client.inspection.health import SPARES_ALLOWED, find_troubles
 from client.inspection.node_view import NodeView
 from client.resp import as_bytes, encode_command
+from client.text import many
 from client.topology import Address
 from deploy.backups.backup import Members, find_primaries
 from deploy.backups.backup_directory import unreachable_warnings
@@ -194,7 +195,7 @@ def _examine(members: Members, source: BackupSource, wish: RestoreWish, reporter
     if wish.dry_run:
         for line in (*unreachable_warnings(manifest), f"{source.place} can be restored"):
             reporter.note(line)
-        reporter.note(f"would restore it into {len(shards)} shards")
+        reporter.note(f"would restore it into {many(len(shards), 'shard')}")
     return findings
 
 
@@ -317,7 +318,8 @@ def _summarize(primaries: Sequence[Primary], source: BackupSource, reporter: Rep
     expired = sum(primary.number("expired") for primary in primaries)
     keys = sum(primary.number("keys") for primary in primaries)
     gone = f"; {expired} had expired" if expired else ""
-    reporter.note(f"restored {keys} keys from {source.place} into {len(primaries)} shards{gone}")
+    shards = many(len(primaries), "shard")
+    reporter.note(f"restored {keys} key{'s' * (keys != 1)} from {source.place} into {shards}{gone}")
     if source.manifest is not None and source.manifest.lost_slots:
         reporter.note(f"slots {source.manifest.lost_slots} are empty: they were lost before this backup")
 
@@ -537,7 +539,8 @@ async def _until_whole(
             troubles += [f"{each.address} is writing its files" for each in primaries if _is_writing(each)]
             if not troubles:
                 return
-            reporter.progress(f"waiting for the replicas and the files: {troubles[0]}")
+            which = f": {troubles[0]}" if len(filled) > 1 else ""
+            reporter.progress(f"waiting for the replicas and the files{which}")
             await trio.sleep(POLL_INTERVAL_S)
     if primaries is not None and len(primaries) < len(filled):
         raise PartlyRestored(

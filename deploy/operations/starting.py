@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
-import sys
+import time
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -35,6 +35,7 @@ from deploy.local.bind import with_loopback
 from deploy.local.child import Spawner
 from deploy.local.companion import Companion
 from deploy.local.default_user import Unconfirmed, WantedPassword, password_hint, require_password
+from deploy.local.detaching import run_detached
 from deploy.local.drop_in import data_of_redis, is_drop_in, port_of_redis, with_preset
 from deploy.local.encryption_key import key_file_in_use, make_encryption_key
 from deploy.local.first_start import forget_members, may_have_restored, origin_of, was_opened
@@ -72,7 +73,7 @@ from deploy.local.record import (
     read_record,
     write_record,
 )
-from deploy.local.report import PipeReporter, Reporter, relay
+from deploy.local.report import Reporter
 from deploy.local.secret_settings import hide_typed_secrets
 from deploy.local.service_manager import ServiceManager
 from deploy.local.shared_settings import (
@@ -98,6 +99,8 @@ from node.slots.shape_planner import some
 if TYPE_CHECKING:
     from deploy.local.report import InteractiveReporter
 
+LAST_STEPS_S: Final = 3  # for a launcher whose nodes have ended
+LOCK_POLL_S: Final = 0.05
 FORK_ABOVE_NODES: Final = 12  # loading the program takes each process most of a second of processor time
 
 
@@ -114,7 +117,9 @@ def up(options: UpOptions, reporter: InteractiveReporter, *, detach: bool) -> in
     hide_typed_secrets()
     if not reporter.accepts(_check_before_start(options)):
         return 1
-    return _detached(options, reporter) if detach and not options.dry_run else _launch(options, reporter)
+    if detach and not options.dry_run:
+        return run_detached(options.directory, partial(_launch, options), reporter)
+    return _launch(options, reporter)
 
 
 def _check_before_start(options: UpOptions) -> list[Finding]:
@@ -165,10 +170,21 @@ def _launch(options: UpOptions, reporter: Reporter, private_fds: Sequence[int] =
 
 def _take_directory(options: UpOptions) -> DirectoryLock | None:
     """The directory's lock; None for a dry run. Raises UpError if another launcher has it."""
-    lock = None if options.dry_run else DirectoryLock.take(options.directory)
+    lock = None if options.dry_run else _lock_after_stop(options.directory)
     is_taken = _has_launcher(options.directory) if options.dry_run else lock is None
     if is_taken:
         raise UpError(_already_running(options.directory))
+    return lock
+
+
+def _lock_after_stop(directory: Path) -> DirectoryLock | None:
+    """The sender of SHUTDOWN goes on a moment before the launcher exits, and may start it again at once."""
+    deadline_s = time.monotonic() + LAST_STEPS_S
+    while (lock := DirectoryLock.take(directory)) is None and time.monotonic() < deadline_s:
+        record = read_record(directory)
+        if record is None or any(each.kind == "node" and is_alive(each.key) for each in record.started):
+            break
+        time.sleep(LOCK_POLL_S)
     return lock
 
 
@@ -558,7 +574,7 @@ def _already_running(directory: Path) -> str:
 
 def _taken_over(options: UpOptions, running: Mapping[str, ProcessKey]) -> str:
     text = f"the launcher of the cluster in {options.directory} has died"
-    text += f"; its {len(running)} running processes are supervised again"
+    text += f"; its {len(running)} running {'process is' if len(running) == 1 else 'processes are'} supervised again"
     if options.settings:
         text += ". --set applies when a process next starts (use CONFIG SET to apply it now)"
     if options.auth or options.encrypts:
@@ -579,43 +595,3 @@ def _check_router(options: UpOptions, known: ClusterRecord, running: Mapping[str
             f"the router of the cluster in {options.directory} still runs on port {known.router_port}: leave "
             f"--router-port and --no-router out, or stop all with grapevine down --dir {options.directory}"
         )
-
-
-def _detached(options: UpOptions, reporter: InteractiveReporter) -> int:
-    """Runs the launcher in its own session, and returns when the launcher is ready or has failed.
-
-    It forks instead of running a second command line, so the options need no re-encoding. In the child, this
-    function returns when the cluster has stopped.
-    """
-    try:
-        options.directory.mkdir(parents=True, exist_ok=True)
-        log = os.open(options.directory / "launcher.log", os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
-    except OSError as error:
-        reporter.failed(str(cannot_write(options.directory, error)))
-        return 1
-    reading, writing = os.pipe()
-    sys.stdout.flush()
-    sys.stderr.flush()
-    pid = os.fork()
-    if pid == 0:
-        os.close(reading)
-        os.setsid()
-        for descriptor, stream in ((os.open(os.devnull, os.O_RDONLY), 0), (log, 1), (log, 2)):
-            os.dup2(descriptor, stream)
-        return _launch(options, PipeReporter(writing), [writing])
-    os.close(writing)
-    os.close(log)
-    try:
-        ready = relay(reading, reporter)
-    except KeyboardInterrupt:
-        reporter.quiet()
-        os.kill(pid, signal.SIGINT)  # safe: the pid of an unreaped child cannot be reused
-        os.waitpid(pid, 0)
-        reporter.failed("interrupted before it was ready")
-        return 130
-    if ready is None:
-        reporter.failed(f"the launcher exited without a message: see {options.directory / 'launcher.log'}")
-    if not ready:
-        os.waitpid(pid, 0)
-        return 1
-    return 0
