@@ -35,6 +35,12 @@ def main(argv: Sequence[str] | None = None) -> int:
             from bench.registry import main as bench_main
 
             return bench_main(rest)
+        case [name, *_] if argv is None and not name.startswith("-"):  # the command has its own process
+            from deploy.container import admit
+
+            if refusal := admit(name):
+                print(f"grapevine {name}: {refusal}", file=sys.stderr)
+                return 1
     from deploy.commands.main import main as command_main
 
     return command_main(words)

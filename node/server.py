@@ -496,7 +496,10 @@ class Node:
         """Loads the data from disk and starts persistence. Meanwhile, clients get LOADING."""
         if found:
             self.ports.open()
-        await self.persistence.load(keep_expired=self.config.is_member or bool(self.config.text("replicaof")))
+        await self.persistence.load(
+            keep_expired=self.config.is_member or bool(self.config.text("replicaof")),
+            check_memory=self.memory.check_loading,
+        )
         self.engine.evictor.accept_excess()
         if found:
             self.ports.close()

@@ -27,12 +27,14 @@ from client.topology import Address, parse_info
 from deploy.backups.backup_directory import DirectoryTarget
 from deploy.backups.backup_files import BackupSource, SnapshotFile, files_with, find_source
 from deploy.backups.decoding import marked_as_stored
+from deploy.container import PROCESS_BYTES, find_container
 from deploy.local.spawn import child_environment, grapevine_argv, last_line
 from node.backups.primaries import Primary, close_all, open_all, take_moment
 from node.backups.receiver import receive_all, writing
 from node.config.s3_url import Location
 from node.engine.data.hidden_databases import ARRIVED, ARRIVING
 from node.engine.files.log_scan import LogScan
+from node.memory.guests import is_guest
 from node.persistence.manifest import BadLogManifest, LogFile, LogManifest
 from node.slot_databases import LOG_HEAD_BYTES, databases_in_head
 from node.snapshots.disk import FreshFile
@@ -85,6 +87,8 @@ def open_source(
             saved = Path(made) / f"log-{number}"
             try:
                 name = copy_log(directory, scratch / "appendonlydir", until_s, files)
+                base_bytes = sum(each.stat().st_size for each in scratch.glob("*/*.rdb"))
+                _check_memory(directory, PROCESS_BYTES + base_bytes)
                 found.append(trio.run(_save, directory, scratch, name, saved, reporter, files, key_file))
             except OSError as error:
                 raise Failed(
@@ -228,6 +232,17 @@ def _keep(made: SnapshotFile, path: Path, files: Files, *, of_cluster: bool) -> 
     return path
 
 
+def _check_memory(source: Path, more_bytes: int) -> None:
+    """Raises Failed if the temporary node would take the memory of other nodes in its container."""
+    container = find_container()
+    if container is None:
+        return
+
+    room_bytes = container.spare_bytes() if is_guest() else container.free_bytes
+    if more_bytes > room_bytes:
+        raise Failed(f"{source} must be loaded in full, and {container} has no room for that: raise it")
+
+
 async def _save(
     source: Path, scratch: Path, name: str, saved: Path, reporter: Reporter, files: Files, key_file: str
 ) -> Path:
@@ -262,6 +277,7 @@ async def _save(
                     manifest = await receive_all(primaries, target, reporter.progress)
                     target.commit(manifest)
             except NotYet:  # the node is still loading
+                _check_memory(source, 0)
                 await trio.sleep(POLL_INTERVAL_S)
             else:
                 made = SnapshotFile(saved / manifest.shards[0].file, manifest.bytes, files)

@@ -14,9 +14,11 @@ from client.units import size
 from deploy.backups.decoding import check_key_count, decode
 from node.backups.manifest import slot_set
 from node.backups.saved_layout import translation_into
+from node.databases import DATABASES_MAX
 from node.engine.data.database_layout import DatabaseLayout
 from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb import Decoder
+from node.memory.guests import is_guest
 
 if TYPE_CHECKING:
     from deploy.backups.backup_files import BackupSource
@@ -25,6 +27,8 @@ if TYPE_CHECKING:
     from node.backups.restore_order import RestoreOrder
 
 PORTION_BYTES: Final = 64 << 20
+GUEST_PORTION_BYTES: Final = 2 << 20  # in the nodes' container. Small portions are slower, and less exact
+STEP_BYTES: Final = 64 << 10  # of a file, whose compressed values may grow eightyfold
 FREED_PER_STEP: Final = 1 << 20
 
 
@@ -42,6 +46,7 @@ def rehearse(
     scale = _Scale(min(each.number("databases") for each in primaries))
     translate = partial(translation_into, _layout_of(primaries[0]), adopts=order.databases is None)
     total_bytes = max(1, sum(part.size_bytes for part in source.parts))
+    portion_bytes = GUEST_PORTION_BYTES if is_guest() else PORTION_BYTES
     keys = done_bytes = 0
     for part in source.parts:
         decoder = Decoder(
@@ -51,10 +56,10 @@ def rehearse(
             translate=translate,
             databases=order.databases,
         )
-        for piece_bytes in decode(part, decoder):
+        for piece_bytes in decode(part, decoder, STEP_BYTES):
             done_bytes += piece_bytes
             reporter.progress(f"verifying {source.place}", done_bytes / total_bytes)
-            if scale.keyspace.memory()["used_bytes"] > PORTION_BYTES:
+            if scale.keyspace.memory()["used_bytes"] > portion_bytes:
                 scale.weigh()
         check_key_count(part, decoder.key_count + decoder.expired_count + decoder.unwanted_count)
         keys += decoder.key_count
@@ -64,6 +69,24 @@ def rehearse(
         for primary in primaries
     ]
     return keys, [each for each in doubts if each][:1]
+
+
+def loaded_bytes(source: BackupSource) -> int:
+    """The memory that the keys of a backup take in a node. Raises as `decode`."""
+    keyspace = Keyspace(databases=DATABASES_MAX, hash_key=os.urandom(16), clock_ms=int(time.time() * 1000))
+    total_bytes = 0
+    for part in source.parts:
+        for _ in decode(part, Decoder(keyspace, keep_expired=False), STEP_BYTES):
+            total_bytes += keyspace.memory()["used_bytes"]
+            _empty(keyspace)
+            total_bytes -= keyspace.memory()["used_bytes"]  # a value that is not complete yet
+    return total_bytes
+
+
+def _empty(keyspace: Keyspace) -> None:
+    keyspace.clear(-1)
+    while keyspace.free_some(FREED_PER_STEP):
+        pass
 
 
 def _layout_of(primary: Primary) -> DatabaseLayout | None:
@@ -108,6 +131,4 @@ class _Scale:
         for number in filter(keyspace.size, range(keyspace.shown_count)):
             for slot in keyspace.filled_slots(number):
                 self.slot_bytes[slot] += keyspace.slot_bytes(number, slot)
-        keyspace.clear(-1)
-        while keyspace.free_some(FREED_PER_STEP):
-            pass
+        _empty(keyspace)

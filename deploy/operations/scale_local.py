@@ -28,6 +28,7 @@ from client.inspection.node_view import NodeView, observe_all
 from client.ports import BUS_OFFSET, can_bind, is_free
 from client.resp import ErrorReply
 from client.slot_moves import Interrupted, is_moving, move_slots, repeated_failure
+from client.text import many
 from client.topology import Address
 from deploy.advice.parameter_checks import check_parameters
 from deploy.backups.hand_over import hand_over_backups
@@ -60,6 +61,7 @@ from deploy.local.tls_files import ca_file
 from deploy.operations.consent import is_accepted
 from deploy.operations.placement import repair_placement
 from deploy.operations.rebalancing import check_copies, check_versions, room_warning, see, show_moves
+from deploy.operations.scale_memory import check_new_shape
 from gossip.pacing import pause_ms
 from gossip.shape import Shape, ShapeError
 from node.config.config import ConfigError
@@ -215,7 +217,11 @@ async def forecast(plan: ClusterPlan, record: ClusterRecord, shape: Shape) -> Fo
         return None
     change = len(everybody) - len(nodes) or shape.nodes - len(nodes)
     verb = "start" if change > 0 else "stop"
-    nodes_text = f"{abs(change)} nodes {verb}" if change else "no node starts or stops"
+    nodes_text = (
+        f"{many(abs(change), 'node')} {verb}{'s' * (abs(change) == 1)}"
+        if change
+        else "no node starts or stops"
+    )
     check_versions(moves, views)
     text = f"to {shape}: {nodes_text}, {sum(len(move.slots) for move in moves)} slots move"
     if down:
@@ -228,7 +234,10 @@ async def forecast(plan: ClusterPlan, record: ClusterRecord, shape: Shape) -> Fo
         check_copies(missed_replicas(views.values(), foresee(nodes, current)[1]))
         shapes.insert(0, current)
         text += "; new nodes replace them first"
-    if warning := await room_warning(everybody, moves, views.values()):
+    crowding = await check_new_shape(
+        plan, there.values(), everybody, moves, new_nodes=change, replicas=shape.replicas
+    )
+    if warning := await room_warning(everybody, moves, views.values()) or crowding:
         text += f"; {warning}"
     return Forecast(text, everybody, moves, views, down, shapes, bool(warning))
 
@@ -429,7 +438,7 @@ class _Scaling:
     ) -> None:
         if step.start:
             ports = ports_for_new_nodes(plan, step.start)
-            self._reporter.progress(f"starting {step.start} nodes")
+            self._reporter.progress(f"starting {many(step.start, 'node')}")
             await resize(self._directory, self._shape, sorted([*plan.node_ports, *ports]))
         elif step.commands:
             self._reporter.progress("assigning replicas")
@@ -441,7 +450,7 @@ class _Scaling:
                 step.moves, {view.id: view.address for view in views.values()}, self._reporter, stop
             )
         elif step.retire:
-            self._reporter.progress(f"stopping {len(step.retire)} nodes")
+            self._reporter.progress(f"stopping {many(len(step.retire), 'node')}")
             await self._retire(step.retire, plan, views)
 
     async def _poll(self, plan: ClusterPlan) -> dict[int, NodeView]:

@@ -31,6 +31,7 @@ from deploy.local.record import (
     read_record,
 )
 from deploy.operations.scale_local import ports_for_new_nodes, resize, scaling_alone
+from deploy.operations.scale_memory import check_new_processes
 from gossip.shape import Shape
 from node.backups.primaries import first_failure
 from node.config.config import ConfigError
@@ -88,6 +89,7 @@ def _scale(
     if wanted < len(ports):
         then = _fewer(ports, wanted, ending)
     else:
+        trio.run(check_new_processes, record.plan(directory), wanted - len(ports))
         then = tuple(sorted([*ports, *ports_for_new_nodes(record.plan(directory), wanted - len(ports))]))
     changed = sorted({*ports} ^ {*then})
     verb = "start" if wanted > len(ports) else "stop and lose their data"

@@ -31,6 +31,7 @@ from deploy.local.resizing import RESIZE, answering_port
 from deploy.local.spawn import last_line
 from deploy.operations.rolling import HEALTHY_S, POLL_S
 from deploy.operations.scale_local import scaling_alone
+from deploy.operations.scale_memory import check_new_processes
 from node.config.config import ConfigError
 from node.version import is_at_least
 
@@ -63,6 +64,7 @@ async def _scale(directory: Path, count: int, reporter: Reporter, dry_run: bool)
     node = plan.address_of(await answering_port(plan))
     if count > before:
         await _check_versions(node)
+        await check_new_processes(plan, count - before)
     if count != before:
         also = ". The first one restarts, so its clients connect again" if restarts else ""
         reporter.note(f"from {before} to {many(count, 'router')} at port {record.router_port}{also}")

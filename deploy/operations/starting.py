@@ -30,6 +30,7 @@ from deploy.backups.dump_at_start import DumpAtStart
 from deploy.backups.dump_at_stop import DumpAtStop
 from deploy.backups.log_source import open_source
 from deploy.backups.restore import fill
+from deploy.container import find_container
 from deploy.local.adoption import find_running
 from deploy.local.bind import with_loopback
 from deploy.local.child import Spawner
@@ -91,6 +92,7 @@ from deploy.local.wanted_cluster import (
     with_free_ports,
 )
 from deploy.operations.rolling import canonical, overridden
+from deploy.operations.start_memory import check_processes, why_no_replica
 from node.config.config import Config, ConfigError, StartError
 from node.config.s3_url import Location
 from node.network.listeners import addresses_to_bind
@@ -217,7 +219,7 @@ class _Start:
             self._take_place_of_redis()
         source = self._open_backup() if self._options.restore and self._known is None else None
         self._options = with_preset(self._options, self._known)
-        record = self._wanted_record()
+        record = self._fitted(self._wanted_record(), source, forks=fork_server is not None)
         plan = record.plan(self._directory)
         config = self._check(plan)
         dump = self._examine_dump(plan, config, named_backup)
@@ -304,6 +306,24 @@ class _Start:
 
         started = tuple(each for each in record.started if each.name in running)
         return replace(record, launcher=identify(os.getpid()), started=started)
+
+    def _fitted(self, record: ClusterRecord, source: BackupSource | None, *, forks: bool) -> ClusterRecord:
+        """Leaves out a new drop-in's replica if its container lacks the memory. Raises Failed."""
+        container = find_container()
+        if container is None or self._running:
+            return record
+
+        note = ""
+        if self._known is None and self._options.drop_in and self._options.replicas is None:
+            plan = record.plan(self._directory)
+            note = why_no_replica(container, plan, shared_config(self._directory, plan.settings), source)
+        if note:
+            record = replace(record, replicas=0)
+
+        check_processes(container, len(list(record.plan(self._directory).processes())), forks=forks)
+        if note:
+            self._reporter.note(note)
+        return record
 
     def _options_for(self, known: ClusterRecord) -> UpOptions:
         """The options without those that apply only to a new cluster."""

@@ -152,6 +152,11 @@ class ShardRestore:
             if not keyspace.free_some(FREED_PER_STEP):
                 break
         if 0 < limit_for_loading(self._engine) < (used_bytes := loaded_bytes(keyspace)):
+            if limit_bytes == self._engine.evictor.ceiling_bytes:
+                raise BadBackup(
+                    f"the data does not fit: the memory limit leaves {limit_bytes >> 20} MB for it. Raise"
+                    " that of the container, or memory-limit"
+                )
             raise BadBackup(
                 f"the data does not fit: {used_bytes} bytes are used, maxmemory is {limit_bytes}: raise it or"
                 " restore into more shards"

@@ -147,10 +147,20 @@ class Budget:
             replication free.
         backlog_bytes: repl-backlog-size; the share of replication is at least that.
         node_count: the nodes that have this limit in common; at least 1.
+        guest_room_bytes: kept free for the commands that run in the container (guests.py).
+
+    Attributes:
+        guest_bytes: the part of `Usage.outside` that such commands hold now.
     """
 
     def __init__(
-        self, limit_bytes: int, *, has_maxmemory: bool, backlog_bytes: int = 0, node_count: int = 1
+        self,
+        limit_bytes: int,
+        *,
+        has_maxmemory: bool,
+        backlog_bytes: int = 0,
+        node_count: int = 1,
+        guest_room_bytes: int = 0,
     ) -> None:
         self.node_count = node_count
         self.limit_bytes = limit_bytes
@@ -162,6 +172,12 @@ class Budget:
         self._tidy_waste_bytes = 0  # the lowest waste since the last finished compaction
         self._data_bytes = limit_bytes  # the last ceiling
 
+        # Guests may use half of the reserve, and the shares that keys leave free.
+        lent_bytes = self.share_bytes // 2 + (0 if has_maxmemory else 2 * self.share_bytes)
+        self.guest_bytes = 0
+        self.guest_room_bytes = guest_room_bytes
+        self._kept_for_guests_bytes = max(0, guest_room_bytes - lent_bytes)
+
     def free_bytes(self, usage: Usage) -> int:
         """Free memory below the mark; negative when memory must be freed."""
         promised = 0
@@ -170,6 +186,7 @@ class Budget:
             promised += max(0, self.share_bytes - usage.replication - usage.snapshots)
         elif self.node_count > 1:
             promised = usage.data * min(self.node_count, LEFT_FREE_PARTS_MAX) // PARTS
+        promised += self._kept_for_guests_bytes - min(self.guest_bytes, self.guest_room_bytes)
         return self._mark_bytes - usage.total - promised
 
     def at_brink(self, usage: Usage) -> bool:

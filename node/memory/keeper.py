@@ -17,7 +17,7 @@ import trio
 
 from gossip.alarm import Alarm
 from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
-from node.config.config import Config
+from node.config.config import Config, StartError
 from node.config.siblings import Siblings
 from node.engine.data.accounts import trim_malloc
 from node.engine.memory.resident import limit_resident
@@ -26,6 +26,7 @@ from node.engine.scripts.scripts import scripts_in
 from node.engine.sockets.pump import Pump, boottime_ms
 from node.memory.budget import Budget, Limits, Step, Usage
 from node.memory.cgroup import Cgroup, CgroupLimit
+from node.memory.guests import ROOM_BYTES, Guests
 from node.memory.limits import clients_limit_bytes
 from node.memory.usage import measure
 from node.namespaces.statistics import unprotected_bytes
@@ -40,6 +41,7 @@ CGROUP_BEAT_MS: Final = 5 * IDLE_BEAT_MS  # a container can be resized
 WORK_S: Final = 0.002  # time limit of one step per check; ten times that when the reserve is half used
 TRIM_SHARE: Final = 0.1  # malloc_trim visits every free block, so it may use only this share of the time
 MAKE_ROOM_S: Final = 45.0  # to evict keys for a child process
+LOADING_FREE_BYTES_MIN: Final = 12 << 20  # with less, the kernel drops the pages of our code, and then kills
 SLICE_ELEMENTS: Final = 500
 WARNING_EVERY_MS: Final = 10_000
 _EVENTS: Final = tuple(f"memory_limit_{name}" for name in (*(step.value for step in Step), "queries_refused"))
@@ -70,6 +72,7 @@ class MemoryKeeper:
         self._siblings, self._node_count = Siblings.of(config), 1
         self._statm = -1  # kept open during `run`, because clients may use up all descriptors
         self._usage = Usage()
+        self._guests = Guests()
         self._expected_outside_bytes = 0  # while a child process may still grow
         self._is_due = True  # a changed parameter has not been applied to the engine yet
         self._pause, self._planned_beat_ms = trio.CancelScope(), 0  # the sleep of `run`, and its length
@@ -104,6 +107,8 @@ class MemoryKeeper:
                     cgroup_due_ms = now_ms + CGROUP_BEAT_MS - IDLE_BEAT_MS
                     if self._read_cgroup() != self._cgroup_limit or self._count_nodes() != self._node_count:
                         self._reconsider()
+                elif self._planned_beat_ms == FULL_BEAT_MS and self._read_cgroup() != self._cgroup_limit:
+                    self._reconsider()  # its owner raises the limit of a full container, and scales at once
                 self.check()
         finally:
             self._pump.set_budget(0, 0)
@@ -142,6 +147,15 @@ class MemoryKeeper:
         self._apply(budget.limits(usage), usage)
         if self._beat_ms() < self._planned_beat_ms:  # a snapshot has begun, for example
             self._pause.cancel()
+
+    def check_loading(self) -> None:
+        """Call it between the pieces of a file. Raises StartError before the kernel would kill a process."""
+        limit = self._cgroup_limit
+        if limit is not None and limit.limit_bytes - limit.used_bytes() < LOADING_FREE_BYTES_MIN:
+            raise StartError(
+                f"the data does not fit into the container's memory limit of {limit.limit_bytes >> 20} MB:"
+                " raise it. The files are unchanged"
+            )
 
     @asynccontextmanager
     async def room_for(self, size_bytes: int) -> AsyncIterator[bool]:
@@ -244,6 +258,7 @@ class MemoryKeeper:
                 has_maxmemory=config.integer("maxmemory") > 0 or self._replication is None,
                 backlog_bytes=config.integer("repl-backlog-size"),
                 node_count=self._node_count,
+                guest_room_bytes=ROOM_BYTES if found and self._siblings else 0,
             )
         self._pump.limit_clients(clients_limit_bytes(config, limit_bytes))
         self._is_due = True
@@ -274,8 +289,17 @@ class MemoryKeeper:
             except OSError as error:
                 log.debug("cannot read the cgroup's memory use: %s", error)
                 outside_bytes = self._usage.outside
+            self._count_guests(self._cgroup_limit, resident_bytes, outside_bytes)
             outside_bytes = max(outside_bytes, self._expected_outside_bytes)
         return measure(self._pump, resident_bytes, outside_bytes)
+
+    def _count_guests(self, limit: CgroupLimit, resident_bytes: int, outside_bytes: int) -> None:
+        """Only when it matters: a large cgroup may have thousands of processes."""
+        if (budget := self.budget) is not None and budget.guest_room_bytes:
+            is_half_full = 2 * (resident_bytes + outside_bytes) > limit.limit_bytes
+            budget.guest_bytes = (
+                self._guests.used_bytes(limit.directory, outside_bytes) if is_half_full else 0
+            )
 
     def _take(self, step: Step, wanted_bytes: int, budget: Budget, usage: Usage) -> bool:
         """Takes one step. Returns False if it ran out of time."""

@@ -75,4 +75,4 @@ def test_the_only_copy_is_not_restarted(tmp_path: Path) -> None:
         done = grapevine("restart", "-u", f"redis://127.0.0.1:{cluster.port}")
         assert (done.returncode, "--force" in done.stderr, cluster.pid(cluster.port)) == (1, True, pid)
         advised = grapevine("scale", "--port", str(cluster.router_port), "--replicas", "1", "--dry-run")
-        assert "1 nodes start" in advised.stdout, advised.stderr
+        assert "1 node starts" in advised.stdout, advised.stderr

@@ -1,0 +1,108 @@
+"""A drop-in never takes its container to the limit, and a command in it costs no keys."""
+
+import random
+import shutil
+import time
+from pathlib import Path
+
+import pytest
+import redis
+
+from client.ports import free_ports
+from deploy.local.record import existing_record
+from tests.cluster.local import kill_leftovers
+from tests.support.container import counted_container
+from tests.support.oracle import RedisServer
+from tests.support.peers import needs
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.slow, pytest.mark.long]
+
+MB = 1 << 20
+
+
+class DropIn:
+    def __init__(self, container, directory):
+        self.container = container
+        self.directory = directory
+        port, first, *_ = free_ports(8)
+        self.up = f"up --drop-in --detach --router-port {port} --port {first}"
+        self.client = redis.Redis(port=port, socket_timeout=60)
+
+    def run(self, line, status=0):
+        done = self.container.grapevine(*line.split(), "--dir", self.directory)
+        assert done.returncode == status, done.stdout + done.stderr
+        return done.stdout + done.stderr
+
+
+@pytest.fixture
+def drop_in(tmp_path):
+    with counted_container(tmp_path / "cgroup") as container:
+        made = DropIn(container, tmp_path / "cluster")
+        with made.client:
+            yield made
+        kill_leftovers(made.directory)
+
+
+def fill(client, size_mb, value):
+    for batch in range(size_mb * MB // len(value) // 50):
+        client.mset({f"{batch}:{number}": value for number in range(50)})
+        time.sleep(0.003)  # the container's count must keep up
+
+
+def test_a_small_container_gets_a_message_or_no_replica(drop_in):
+    for limit_mb in (32, 128):
+        drop_in.container.limit(limit_mb)
+        assert f"memory limit of {limit_mb} MB" in drop_in.run(drop_in.up, 1)
+        assert drop_in.container.peak_bytes < limit_mb * MB
+
+    drop_in.container.limit(200)
+    assert "without a replica" in drop_in.run(drop_in.up)
+    assert drop_in.client.set("a", 1)
+    assert "Nothing was changed" in drop_in.run("scale --replicas 1", 1)
+    assert drop_in.container.peak_bytes < 200 * MB
+
+    drop_in.container.limit(400)
+    drop_in.run("scale --replicas 1")
+    assert (drop_in.client.incr("a"), drop_in.client.wait(1, 0)) == (2, 1)
+
+
+@needs("redis-7.0")
+def test_data_that_fits_once_is_served_and_a_lower_limit_harms_no_file(drop_in, tmp_path):
+    with RedisServer() as server, redis.Redis(port=server.port) as peer:
+        fill(peer, 130, bytes(2000))  # the file is far smaller
+        keys = peer.dbsize()
+        peer.save()
+        dump = shutil.copy(Path(peer.config_get("dir")["dir"], "dump.rdb"), tmp_path / "old.rdb")
+
+    drop_in.container.limit(400)
+    assert "without a replica" in drop_in.run(f"{drop_in.up} --restore {dump}")
+    drop_in.run("down")
+    assert drop_in.container.peak_bytes < 400 * MB
+
+    drop_in.container.limit(180)
+    assert "does not fit into the container" in drop_in.run(drop_in.up, 1)
+
+    drop_in.container.limit(400)
+    drop_in.run(drop_in.up)
+    assert drop_in.client.dbsize() == keys
+
+
+def test_commands_in_a_full_cache_evict_nothing(drop_in, tmp_path):
+    drop_in.container.limit(400)
+    drop_in.run(f"{drop_in.up} --set maxmemory=1gb --set maxmemory-policy=allkeys-lru")
+    assert existing_record(drop_in.directory).replicas == 1
+    fill(drop_in.client, 120, random.Random(0).randbytes(4000))
+    wait_until(lambda: drop_in.client.info()["evicted_keys"] > 0)
+    drop_in.run(f"backup --to {tmp_path}/a.rdb")  # the nodes need a little memory for their snapshots
+    keys = drop_in.client.dbsize()
+
+    for change in ("--shards 2", "--replicas 2", "--routers 2"):
+        assert "Nothing was changed" in drop_in.run(f"scale {change}", 1)
+    drop_in.run("status")
+    drop_in.run(f"restore --from {tmp_path}/a.rdb --replace --dry-run")
+    assert drop_in.client.dbsize() > 0.99 * keys  # without its room, one command would take a quarter
+
+    assert drop_in.client.save()
+    drop_in.run("down")
+    assert drop_in.container.peak_bytes < 400 * MB
