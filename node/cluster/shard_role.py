@@ -139,6 +139,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self._patience = Patience(service.config.lease_ms)
         self._silent_failovers = SilentFailovers(service.id, service.has_ended)
         self._unheard_primary = ""  # our primary, while gossip holds it dead
+        self._relink_ms: int | None = None
         self._announced_slots: tuple[int, tuple[tuple[int, int], ...]] | None = None  # with their epoch
         self._migration = ReplicaMigration()
         self._copy_search = CopySearch(self.election, service)
@@ -280,7 +281,12 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         if self.engine.cluster and self.election.leads and self.has_lease:
             self.migrations.imports.tend(now_ms)
         due_ms = next_beat_ms(now_ms, IDLE_BEAT_MS)
-        for wake_ms in (self.election.wake_ms, self._patience.wake_ms, self.reconciler.tick(now_ms)):
+        for wake_ms in (
+            self.election.wake_ms,
+            self._patience.wake_ms,
+            self._relink_ms,
+            self.reconciler.tick(now_ms),
+        ):
             if wake_ms is not None:
                 due_ms = min(due_ms, wake_ms)
         if (tick_ms := self.durability.tick_ms) is not None:
@@ -290,6 +296,10 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
     def _mind_silent_members(self, now_ms: int) -> None:
         self.prolong_patience()
         self.serving.proxies.fence_unheard(self.topology)
+
+        if self._relink_ms is not None and now_ms >= self._relink_ms:
+            self._relink_ms = None
+            self.replication.replicator.hurry(self.replication.feeder.retransmissions)
 
         maps = self._silent_failovers.tick(self.topology, now_ms)
         if maps is Maps.STALE and self.engine.cluster and self.election.leads:
@@ -321,14 +331,14 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self.react(self.election.observe(self.service.topology, self.service.now_ms()))
         self.route()
         self._apply_primary_address()
-        self._hurry_link()
+        self._plan_relink()
         self._publish()
         self.note_dead_primaries()
         self._silent_failovers.observe(self.topology, self.service.now_ms())
         if self.topology.wish is not None:
             self.wake()
 
-    def _hurry_link(self) -> None:
+    def _plan_relink(self) -> None:
         """When the bus hears our primary again, the link to it need not wait for a retransmission."""
         primary = self.topology.members.get(self.election.shard.primary)
         if primary is None:
@@ -336,8 +346,9 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
 
         is_back = primary.usable and primary.id == self._unheard_primary
         self._unheard_primary = "" if primary.usable else primary.id
-        if is_back:
-            self.replication.replicator.hurry(self.replication.feeder.retransmissions)
+        if is_back:  # it renews its lease first, or its NOLEASE would start an election
+            self._relink_ms = self.service.now_ms() + self.service.config.lease_ms // 3
+            self.wake()
 
     def link_broken(self, target: Target, report: Report) -> None:
         if not target.member_id:

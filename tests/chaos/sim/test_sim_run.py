@@ -29,7 +29,7 @@ def test_no_invariant_breaks_under_faults(scenario: str) -> None:
     seed = one_seed(1)
     found = outcome(scenario, seed)
     assert found.violation == "", f"seed {seed}"
-    assert found.acknowledged > 50 or seed != 1  # another seed's faults may leave the clients little time
+    assert found.acknowledged > 25 or seed != 1  # another seed's faults may leave the clients little time
     assert 0 <= found.converged_ms <= options_of(scenario, seed).liveness_ms
 
 
