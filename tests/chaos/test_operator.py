@@ -8,6 +8,7 @@ import pytest
 
 from chaos.lifecycle import machine
 from chaos.lifecycle.operator.look import Look
+from chaos.lifecycle.operator.owner_steps import OWNER_STEPS
 from chaos.lifecycle.operator.run import CHANGING
 from chaos.lifecycle.operator.steps import DRAWS, PARAMETERS_LEFT_OUT, first_options
 from client.topology import Address
@@ -123,3 +124,11 @@ def test_a_cluster_that_demands_client_certificates_starts_and_is_corrected() ->
 @pytest.mark.skipif(not RedisServer.is_installed(), reason="no redis-server")
 def test_an_owners_scripts_see_what_they_see_with_redis() -> None:
     operate("--seed", 1, "--events", "lines:0,signals:1,rewrite:3,edit:4,shutdown:5", person="owner")
+
+
+@pytest.mark.slow
+@pytest.mark.long
+@pytest.mark.skipif(not RedisServer.is_installed(), reason="no redis-server")
+def test_each_of_an_owners_steps() -> None:
+    events = [f"{name}:{number}" for number, name in enumerate(["kept-path", "short-move", *OWNER_STEPS])]
+    operate("--seed", 2, "--events", ",".join(events), person="owner")

@@ -152,7 +152,7 @@ class Owned:
             case [_, bytes(value)]:
                 return value.decode()
             case reply:
-                raise Failure(f"{self.name} answers CONFIG GET {name} with {reply}")
+                raise Failure(f"{self.name} answers CONFIG GET {name} with {reply!r}")
 
     async def cli(self, words: Sequence[str]) -> int | None:
         """The exit status of redis-cli."""
@@ -168,7 +168,7 @@ class Owned:
         for database in DATABASES:
             keys = await self.ask("KEYS", "*", database=database)
             if not isinstance(keys, list):
-                raise Failure(f"{self.name} answers KEYS with {keys}")
+                raise Failure(f"{self.name} answers KEYS with {keys!r}")
             for key in keys:
                 assert isinstance(key, bytes)
                 found[f"{database} {key.decode()}"] = await self.ask("GET", key, database=database)

@@ -23,6 +23,8 @@ from client.login import Login
 from client.resp import ErrorReply, Reply
 
 READER_PORT_OFFSET: Final = 200
+BALLAST_COUNT: Final = 300_000
+BALLAST_DATABASE: Final = 5
 START_S: Final = 3  # about the length of a drop-in's start
 # What the lines of redis.conf may say. None: there is no such line.
 LINES: Final[Mapping[str, tuple[str | None, ...]]] = {
@@ -82,15 +84,56 @@ async def stop_service(server: Owned, _rng: Random) -> object:
 
 
 async def shutdown(server: Owned, rng: Random) -> object:
-    """Once redis-cli has returned, a script may kill what is left."""
+    """Once redis-cli has returned, a script may kill what is left, or start the server again."""
     options = [*rng.choice(([], ["save"], ["nosave"])), *rng.sample(["now", "force"], rng.randrange(3))]
     statuses = [await server.cli(["shutdown", *options])]
-    if rng.random() < 0.5:
+    then = rng.choice(("kill", "wait", "start"))
+    if then == "kill":
         await server.kill()
-    else:
+    elif then == "wait":
         statuses.append(await server.ended())
     await server.start()
     return statuses
+
+
+async def busy_stop(server: Owned, rng: Random) -> object:
+    """Whether a client that writes until the end finds all that was acknowledged."""
+    acknowledged = 0
+    has_begun = trio.Event()
+
+    async def count() -> None:
+        nonlocal acknowledged
+        with suppress(NoAnswer):
+            while isinstance(reply := await server.ask("INCR", "count"), int):
+                acknowledged = reply
+                has_begun.set()
+        has_begun.set()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(count)
+        await has_begun.wait()
+        await (server.stop() if rng.random() < 0.5 else server.cli(["shutdown", "save"]))
+    await server.ended()
+    await server.start()
+
+    found = await server.ask("GETDEL", "count")
+    await server.ask("SAVE")  # the two counts differ, so neither may return
+    return isinstance(found, bytes) and int(found) >= acknowledged > 0
+
+
+async def health_check(server: Owned, _rng: Random) -> object:
+    """With data that takes a while to load, PONG must mean that it is there."""
+    fill = "for i = 1, ARGV[1] do redis.call('SADD', KEYS[1], 'm' .. i) end"
+    await server.ask("EVAL", fill, 1, "ballast", BALLAST_COUNT, database=BALLAST_DATABASE)
+    await server.cli(["shutdown", "save"])
+    await server.ended()
+    await server.start()
+
+    info = await server.ask("INFO")
+    facts = [
+        isinstance(info, bytes) and each in info for each in (b"\nloading:0", b"db%d:" % BALLAST_DATABASE)
+    ]
+    return facts, shown(await server.ask("UNLINK", "ballast", database=BALLAST_DATABASE))
 
 
 async def wrong_shutdown(server: Owned, rng: Random) -> object:
@@ -248,6 +291,6 @@ OWNER_STEPS: Final[Mapping[str, Callable[[Owned, Random], Awaitable[object]]]] =
     step.__name__: step
     for step in (
         signals, stop_service, shutdown, wrong_shutdown, power_failure, short_start, save, nightly_copy,
-        remote_copy, way_back, copy_back, edit, rewrite,
+        remote_copy, way_back, copy_back, edit, rewrite, busy_stop, health_check,
     )
 }  # fmt: skip
