@@ -60,7 +60,8 @@ class OrderlyStop:
         with mark_stopping(cluster.plan.directory):
             await self._end_clients()
 
-            self.last_save = await LastSave.ask(cluster.plan, self._shutdown and self._shutdown.options)
+            options = None if self._shutdown is None else self._shutdown.options
+            self.last_save = await LastSave.ask(cluster.plan, options)
             await cluster.run_until(_is_killing, self._save)
             await self._take_steps(each.before_nodes_end for each in self._companions)
 

@@ -594,7 +594,8 @@ def _already_running(directory: Path) -> str:
 
 def _taken_over(options: UpOptions, running: Mapping[str, ProcessKey]) -> str:
     text = f"the launcher of the cluster in {options.directory} has died"
-    text += f"; its {len(running)} running {'process is' if len(running) == 1 else 'processes are'} supervised again"
+    they_are = "process is" if len(running) == 1 else "processes are"
+    text += f"; its {len(running)} running {they_are} supervised again"
     if options.settings:
         text += ". --set applies when a process next starts (use CONFIG SET to apply it now)"
     if options.auth or options.encrypts:
