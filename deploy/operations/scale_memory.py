@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING
 from client.call import call
 from client.connection import NoAnswer
 from client.errors import Failed
+from client.inspection.slot_weights import slot_sizes
 from client.slot_moves import BATCH_SLOTS
 from client.topology import parse_fields
 from deploy.container import PROCESS_BYTES, Container
-from deploy.operations.rebalancing import slot_sizes
 from node.slots.reconciler import MOVES_AT_ONCE
 
 if TYPE_CHECKING:

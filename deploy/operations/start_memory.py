@@ -61,5 +61,5 @@ def why_no_replica(
     return (
         f"warning: starting without a replica, because {container} has no room for another node with"
         f" {data_bytes >> 20} MB of data. A crash then loses the unsaved writes, as with one Redis. With more"
-        f" memory, add it: grapevine scale --replicas 1 --dir {plan.directory}"
+        f" memory, run grapevine scale --replicas 1 --dir {plan.directory}"
     )

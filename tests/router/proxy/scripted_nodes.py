@@ -15,6 +15,7 @@ from tests.node.replication.parts import Client
 from tests.support.views import topology_of
 
 CLOSED = "the client's connection was closed"
+LOADING_QUESTION = [b"INFO", b"persistence", b"replication"]
 SETUP = {b"HELLO", b"CLIENT", b"PING", b"ASKING", b"MULTI", b"EXISTS"}
 
 
@@ -58,6 +59,9 @@ class Cluster:
                 command, reply = words[0].upper(), b"+OK\r\n"
                 if words == [b"HELLO", b"ROUTER", b"EPOCH"]:
                     reply = b"*3\r\n:%d\r\n:0\r\n*0\r\n" % self._shard.epoch
+                if words == LOADING_QUESTION:  # it must use up no reply of the script
+                    await stream.send_all(b"$11\r\nloading:0\r\n\r\n")
+                    continue
                 queues = command == b"MULTI" or (queues and command != b"EXEC")
                 if command not in SETUP and not queues:
                     self.received.append(name)
