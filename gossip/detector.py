@@ -39,6 +39,7 @@ from gossip.awareness import Awareness
 from gossip.broadcast import Broadcast
 from gossip.config import GossipConfig
 from gossip.duplicates import DuplicateWatch, is_younger
+from gossip.member_role import Workload
 from gossip.members import PRESENT, Change, Member, Members, MemberStatus
 from gossip.messages import (
     HEADER_BYTES_MAX,
@@ -134,7 +135,7 @@ class Detector:
         self.meta = meta
         self.incarnation = incarnation
         self.leaving = self.stopping = False
-        self.is_busy: Callable[[], bool] = lambda: False
+        self.workload: Callable[[], Workload] = Workload
         self.offset = -1
         self.stored = NOTHING_STORED
         self.epoch_seen = 0
@@ -414,14 +415,14 @@ class Detector:
         elif listed is not None and listed.status is not MemberStatus.LEFT:
             self._probes.start(listed, self._now_ms)
 
-    def ask_if_busy(self, member: str, now_ms: int) -> int:
-        """Probes `member`, and returns when it last said that it is busy; 0 if never."""
+    def ask_if_busy(self, member: str, now_ms: int) -> tuple[int, bool]:
+        """Probes `member`, and returns its `busy_ms` and `refuses` so far."""
         self._now_ms = max(self._now_ms, now_ms)
         listed = self.members.get(member)
         if listed is None or listed.status not in PRESENT:
-            return 0
+            return 0, False
         self._probes.start(listed, self._now_ms)
-        return listed.busy_ms
+        return listed.busy_ms, listed.refuses
 
     def check_port(self, member: str, now_ms: int) -> None:
         """Checks whether the process has ended, even for a dead member: our voter needs its own proof."""
@@ -578,7 +579,7 @@ class Detector:
         message = envelope.message
         if isinstance(message, Ping):
             if message.target == self.me:
-                ack = Ack(message.sequence, self.stopping, self.is_busy())
+                ack = Ack(message.sequence, self.stopping, *self.workload())
                 self._send(source, ack, sender, with_claim=self._stale_accuser)
         elif isinstance(message, Ack):
             answered = self._probes.acknowledged(message.sequence)
@@ -586,6 +587,7 @@ class Detector:
                 self.answered(answered, self._now_ms)
             if message.busy and (listed := self.members.get(sender)) is not None:
                 listed.busy_ms = self._now_ms
+                listed.refuses = message.refuses
         elif isinstance(message, ProbeFor):
             self._probes.relay(message, source, self._now_ms)
         elif isinstance(message, Nack):

@@ -465,7 +465,7 @@ class MemberCore:
         self._see(now_ms)
         self.detector.probe(member_id, now_ms)
 
-    def ask_if_busy(self, member_id: str, now_ms: int) -> int:
+    def ask_if_busy(self, member_id: str, now_ms: int) -> tuple[int, bool]:
         """See Detector."""
         self._see(now_ms)
         return self.detector.ask_if_busy(member_id, now_ms)

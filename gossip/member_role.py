@@ -2,6 +2,15 @@
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
+
+class Workload(NamedTuple):
+    """What a member tells those who probe it."""
+
+    is_busy: bool = False  # a long request keeps its clients waiting
+    refuses: bool = False  # that has lasted so long that it answers them BUSY
+
 
 class MemberRole:
     """The role of a member without data, such as a router. A node with data overrides every method."""
@@ -12,9 +21,9 @@ class MemberRole:
         It may read gossip's state, but must not change it.
         """
 
-    def is_busy(self) -> bool:
+    def workload(self) -> Workload:
         """Whether a long request keeps this member's clients waiting."""
-        return False
+        return Workload()
 
     def may_go(self) -> bool:
         """Whether this member accepts its removal by another member. With False it stays."""

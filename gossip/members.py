@@ -167,6 +167,7 @@ class Member:
         answered_ms: when it last completed a round trip with us; 0 if never.
         heard_ms: when we last received any message directly from it; 0 if never.
         busy_ms: when it last told us that it runs a long request; 0 if never.
+        refuses: it answered its clients BUSY then.
         offset, epoch_seen: its last known vitals; initially -1, 0.
         serial: the highest known serial of its state file.
         stored_epoch, stored_offset: as in Vitals.
@@ -190,6 +191,7 @@ class Member:
     behind: bool = False
     earlier_ms: int = 0
     busy_ms: int = 0
+    refuses: bool = False
 
     def record(self, now_ms: int) -> MemberRecord:
         """Its row in a state exchange or in the state file."""

@@ -194,7 +194,7 @@ class Membership(ABC):
     def act_as(self, role: MemberRole) -> None:
         """Sets the role that gossip queries and notifies."""
         self.core.role = role
-        self.core.detector.is_busy = role.is_busy
+        self.core.detector.workload = role.workload
 
     @property
     def lease_wanted(self) -> bool:
@@ -347,11 +347,14 @@ class Membership(ABC):
         self.core.probe(member_id, self.now_ms())
         self.carry_out()
 
-    def ask_if_busy(self, member_id: str) -> int:
-        """Returns when the member last said that it runs a long request, or 0. It asks for the next call."""
-        busy_ms = self.core.ask_if_busy(member_id, self.now_ms())
+    def ask_if_busy(self, member_id: str) -> tuple[int, bool]:
+        """Asks the member, for the next call.
+
+        Returns when it last said that it runs a long request, or 0, and whether it answered BUSY then.
+        """
+        known = self.core.ask_if_busy(member_id, self.now_ms())
         self.carry_out()
-        return busy_ms
+        return known
 
     def check_port(self, member_id: str) -> None:
         """Asks the member's machine whether its process has ended. `has_ended` soon has the answer."""

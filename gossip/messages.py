@@ -183,11 +183,12 @@ class Ping:
 
 @dataclass(frozen=True, slots=True)
 class Ack:
-    """The answer to a probe. `busy`: a long request keeps the sender's clients waiting."""
+    """The answer to a probe. `busy` and `refuses` are as in Workload (member_role.py)."""
 
     sequence: int
     stopping: bool = False
     busy: bool = False
+    refuses: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -582,7 +583,7 @@ _NAMES = _Field(_same, lambda value: tuple(_text(item) for item in _array(value,
 
 WIRE: Final[dict[int, tuple[type[Any], tuple[_Field, ...]]]] = {
     1: (Ping, (_INTEGER, _ID, _LATER_FLAG)),
-    2: (Ack, (_INTEGER, _LATER_FLAG, _LATER_FLAG)),
+    2: (Ack, (_INTEGER, _LATER_FLAG, _LATER_FLAG, _LATER_FLAG)),
     3: (ProbeFor, (_INTEGER, _ID, _TEXT, _PORT)),
     4: (Nack, (_INTEGER,)),
     5: (News, ()),

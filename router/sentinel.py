@@ -191,8 +191,9 @@ class Sentinel:
     # -- events ----------------------------------------------------------------------------------------------
 
     def _group(self) -> MonitoredGroup | None:
+        shown = self._cluster.health.as_shown(self._cluster.topology)
         group = group_of(
-            topology_for(None, self._cluster.topology),  # events go to all subscribers alike
+            topology_for(None, shown),  # events go to all subscribers alike
             self.config.text("sentinel-master-name"),
             self._cluster.preferred_endpoint,
             secure=self._ports.only_tls,
@@ -208,7 +209,9 @@ class Sentinel:
             self.pump.tick()
             changed = self._watch.changed
             group = self._group()
-            if group is None or not group.primary.down:
+            if group is None or (
+                not group.primary.down and self._cluster.topology.members[group.primary.id].usable
+            ):
                 self._down_since_s = None
             elif self._down_since_s is None:
                 self._down_since_s = trio.current_time()

@@ -26,7 +26,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
-from gossip.member_role import MemberRole
+from gossip.member_role import MemberRole, Workload
 from gossip.membership import Membership
 from gossip.pre_vote import Verdict
 from gossip.register import ChangeRefused, NoMajority
@@ -392,8 +392,8 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
     def replica_returned(self, member_id: str, dropped_bytes: int) -> None:
         self._failover_log.returned(member_id, dropped_bytes)
 
-    def is_busy(self) -> bool:
-        return is_halted()
+    def workload(self) -> Workload:
+        return Workload(is_halted(), self.engine.answers_busy)
 
     def lease_moved(self) -> None:
         when_open(self._take_lease)

@@ -91,7 +91,7 @@ def read_filters(caller: Session, options: Iterable[tuple[str, list[bytes]]]) ->
     """
     filters = {option: _read_filter(caller, option, values) for option, values in options}
     return lambda other: (
-        not getattr(other, "is_node_connection", False)  # a proxy's own, which its clients share
+        not getattr(other, "is_unlisted", False)  # a proxy's own connection, or a client that it is closing
         and SIBLING_NOTE not in (other.notes or ())
         and all(fits(other) != option.startswith("not-") for option, fits in filters.items())
     )

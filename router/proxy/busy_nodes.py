@@ -1,7 +1,8 @@
 """Tells a primary that runs a long request from one that has failed.
 
 Both leave their connections without replies. But a busy node still answers on the bus, and says that it is
-busy (docs/internals/halting.md). That time does not count towards a timeout.
+busy (docs/internals/halting.md). The requests that it has got then do not time out. Further ones stay in the
+router, so that they can get BUSY at their timeout.
 """
 
 from __future__ import annotations
@@ -15,8 +16,13 @@ if TYPE_CHECKING:
     from gossip.membership import Membership
     from router.proxy.node_connections import NodeConnections
 
-ASK_AFTER: Final = 0.25  # of the timeout
+ASK_AFTER_MS_MAX: Final = 500
 ASK_FOR_MS: Final = 1_500  # longer than the time between two reports of a silence
+
+
+def ask_after_ms(timeout_ms: int) -> int:
+    """After how long a silence a node is asked."""
+    return min(timeout_ms // 4, ASK_AFTER_MS_MAX)
 
 
 class BusyNodes:
@@ -27,13 +33,13 @@ class BusyNodes:
         self._asked_until_ms: dict[str, int] = {}  # by address
 
     def note_silence(self, address: str) -> None:
-        """This node has owed a reply for the share ASK_AFTER of the timeout."""
+        """This node has owed a reply for `ask_after_ms`."""
         self._asked_until_ms[address] = self._service.now_ms() + ASK_FOR_MS
 
     def tick(self, all_links: Sequence[NodeConnections], timeout_ms: int) -> None:
         """Call it several times a second, before the timeouts are applied."""
         for links in all_links:
-            for address in links.silent_nodes(int(timeout_ms * ASK_AFTER)):
+            for address in links.silent_nodes(ask_after_ms(timeout_ms)):
                 self.note_silence(address)
         if not self._asked_until_ms:
             return
@@ -43,8 +49,8 @@ class BusyNodes:
 
         topology = self._service.topology
         for primary in filter(None, map(topology.primary_of, topology.shards)):
-            address = str(member_address(primary))
-            if address in self._asked_until_ms:
-                busy_ms = self._service.ask_if_busy(primary.id)
+            address = member_address(primary)
+            if str(address) in self._asked_until_ms:
+                busy_ms, refuses = self._service.ask_if_busy(primary.id)
                 for links in all_links:
-                    links.clock.note_busy(address, busy_ms)
+                    links.note_busy(address, busy_ms, refuses=refuses)

@@ -74,7 +74,7 @@ class ChangingDatabases:
     def move(self, client: Client, identity: Identity) -> None:
         """Gives the client its database's new kind, or closes it if that comes too early."""
         if self._is_bound(client):
-            self._pump.close(client, "its database has changed its kind")
+            self._pump.give_up(client, "its database has changed its kind")
             return
         self._states.move(client, identity)
         if client.in_transaction:

@@ -22,7 +22,7 @@ from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT, Backend
 from node.engine.proxy.blocking_commands import block_without_task, receipt_for
 from node.engine.requests.reply import UNBLOCKED, CommandError
 from router.proxy.attempts import Attempts, timed_out
-from router.proxy.busy_nodes import ASK_AFTER, BusyNodes
+from router.proxy.busy_nodes import BusyNodes, ask_after_ms
 from router.proxy.crossslot import CROSSSLOT
 from router.proxy.fan_out import all_succeeded, join_of
 from router.proxy.node_connections import BROKEN, TOO_LONG, LoginRefused, NodeConnections, send_and_wait
@@ -213,13 +213,13 @@ class DedicatedConnections:
         node_waits = (each.node_wait for each in clients if each.node_wait is not None)
         self._blocks_ms = {wait: known.get(wait) or blocks_ms(wait.words) for wait in node_waits}
         allowed_ms = {backend: ms for wait, ms in self._blocks_ms.items() for backend in wait.backends}
-        ask_after_ms = int(timeout_ms * ASK_AFTER)
+        least_ms = ask_after_ms(timeout_ms)
         for links in all_links:
-            for backend, silent_ms in links.spares.silent_for(ask_after_ms):
+            for backend, silent_ms in links.spares.silent_for(least_ms):
                 late_ms = silent_ms - allowed_ms.get(backend, 0)
                 if late_ms > timeout_ms:
                     links.spares.close_soon(backend, TOO_LONG)
-                elif late_ms > ask_after_ms:
+                elif late_ms > least_ms:
                     self._busy.note_silence(backend.address)
 
     async def wait(self, request: Request) -> bytes:

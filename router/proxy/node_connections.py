@@ -69,6 +69,8 @@ USERS_LAG_MS: Final = 2_000  # how long after a node the router may learn of a n
 NOT_ACTING: Final = re.compile(rb"(?i)act.as|'grapevine'")  # in a refusal of GRAPEVINE ACT-AS
 WRONG_LOGIN: Final = (b"-WRONGPASS ", b"-NOAUTH ")
 TOO_LONG: Final = "it did not answer in time"
+NOT_TAKEN: Final = b"CLUSTERDOWN no node has taken the request for %d ms"
+BUSY: Final = b"BUSY a long script or command has kept the request waiting for %d ms: it was not executed"
 BROKEN: Final = frozenset({UNSENT, UNKNOWN, SILENT})  # markers that stand in for a missing reply
 SHARED_DESCRIPTORS: Final = 64  # reserved for the node connections that all clients share
 RETIRED_MS: Final = 250  # how long a failed primary may take to answer pending requests
@@ -899,13 +901,22 @@ class NodeConnections:
             if not client.waits_ms or self.clock.waited_ms(client.waits_ms) <= timeout_ms:
                 continue
             owner = self.owner(client.waits_slot)
-            if (
-                owner not in self._throttling
-                and self.clock.waited_ms(client.waits_ms, str(owner)) > timeout_ms
-            ):
-                client.refuse(
-                    self.refusal[1:-2] or b"CLUSTERDOWN no node has taken the request for %d ms" % timeout_ms
-                )
+            if owner in self._throttling:
+                continue
+
+            if self.clock.waited_ms(client.waits_ms, str(owner)) <= timeout_ms:
+                client.refuse(BUSY % timeout_ms)
+            else:
+                client.refuse(self.refusal[1:-2] or NOT_TAKEN % timeout_ms)
+
+    def note_busy(self, address: Address, busy_ms: int, *, refuses: bool) -> None:
+        """At that time the primary ran a long request. `refuses`: it would not run a closed client's."""
+        self.clock.note_busy(str(address), busy_ms)
+        backend = self._shared.get((address, "any"))
+        if backend is not None and backend.owed and busy_ms > backend.heard_ms:
+            backend.mark_stuck()
+            if refuses:
+                self.note_out_of_reach(address)
 
     def silent_nodes(self, least_ms: int) -> list[str]:
         """The addresses of the nodes that have owed a reply, or a shared connection, for longer than this."""

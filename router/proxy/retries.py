@@ -281,7 +281,7 @@ class Retries:
         """Closes a client that has left, if it is dismissed or has lost a write. Returns whether it did."""
         has_lost = any(each.is_lost and not each.reads for each in requests)
         if client.is_dismissed or (has_lost and self._pump.has_left(client)):
-            self._pump.close(client, NODE_BROKE)
+            self._pump.give_up(client, NODE_BROKE)
             return True
         return False
 
@@ -293,7 +293,7 @@ class Retries:
         try:
             reply = await self.ask(links, each.slot, request, after=each.why, since_ms=client.retry_ms)
         except Broken:
-            self._pump.close(client, NODE_BROKE)
+            self._pump.give_up(client, NODE_BROKE)
             return False
         if not client.closing:
             client.answer(each.number, reply)
@@ -315,7 +315,7 @@ class Retries:
         final = _final(requests, errors)
         unknown = {each.number for each in requests if each.why == UNKNOWN} & final - errors.keys()
         if unknown and not client.has_waiting_replies:
-            self._pump.close(client, NODE_BROKE)
+            self._pump.give_up(client, NODE_BROKE)
             return False
 
         errors |= dict.fromkeys(unknown, OUTCOME_UNKNOWN)

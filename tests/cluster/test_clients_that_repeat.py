@@ -55,7 +55,7 @@ def lines_of(kind, key):
 def test_each_write_runs_once_when_the_lease_is_back(cluster, connect):
     primary = shard_events.copies_of(cluster, HERE)[0]
     cases = [(port, kind, f"{HERE}{port}{kind}") for port in (primary, cluster.proxy_port) for kind in WRITES]
-    counters = [f"{HERE}repeated", f"{HERE}quiet"]
+    counters = [f"{HERE}repeated", f"{HERE}quiet", f"{HERE}meta"]
     connect(cluster.proxy_port)(*(f"SET {key} 0" for key in counters))
 
     waiting = []
@@ -68,7 +68,7 @@ def test_each_write_runs_once_when_the_lease_is_back(cluster, connect):
             waiting.append((connect(port), lines_of(kind, key)))
             waiting[-1][0].send(*lines_of(kind, key))
 
-        for line in (f"incr {counters[0]} 1", f"incr {counters[1]} 1 noreply"):
+        for line in (f"incr {counters[0]} 1", f"incr {counters[1]} 1 noreply", f"ma {counters[2]} q"):
             with connect(cluster.memcached_port).socket as leaver:
                 leaver.sendall(f"{line}\r\n".encode())
         retry = connect(cluster.memcached_port).socket
@@ -135,11 +135,12 @@ def test_a_silent_primary_is_suspect_and_then_the_others_tell_of_its_successor(c
         wait_until(is_replaced, "the replica leads")
         wait_until(lambda: isinstance(watcher(read), ErrorReply), "the node gives a sign")
 
-        assert replies_to("redis-py", read) == [0]
-        assert replies_to("", read, read) == [0, 0]
-        assert replies_to("", f"INCR {HERE}untouched") == [moved]
-        assert replies_to("ioredis", read, "MULTI", read, "EXEC")[:3] == [moved, b"OK", moved]
-        assert replies_to("ioredis", read) == [0]
+        assert replies_to("redis-py", read + "1") == [0]
+        assert replies_to("", read + "2", read) == [0, 0]
+        assert replies_to("", read + "3") == [moved]
+        assert replies_to("ioredis", read + "4", "MULTI", read, "EXEC")[:3] == [moved, b"OK", moved]
+        assert replies_to("ioredis", f"INCR {HERE}untouched4") == [moved], "it would overtake"
+        assert replies_to("ioredis", read + "4") == [0]
     assert flags_seen == {b"cluster_state:ok", b"master", b"fail?"}
 
 
@@ -159,6 +160,23 @@ def test_a_long_script_outlasts_the_routers_timeout(cluster, connect, watches):
         assert [runner.read() for _ in lines][-1] == ([7] if watches else 7)
     finally:
         router("CONFIG SET router-timeout-ms 10000")
+
+
+def test_retries_behind_an_endless_script_do_not_pile_up(cluster, connect):
+    runner, admin = connect(cluster.proxy_port), connect(cluster.proxy_port)
+    direct = connect(shard_events.copies_of(cluster, HERE)[0])
+    assert admin("CONFIG SET busy-reply-threshold 1500", "CONFIG SET router-timeout-ms 2000") == b"OK"
+    runner.socket.sendall(f'EVAL "while true do end" 1 {HERE}\r\n'.encode())
+    try:
+        wait_until(lambda: isinstance(direct(f"GET {HERE}"), ErrorReply), "the node answers BUSY")
+        with connect(cluster.proxy_port).socket as leaver:
+            leaver.sendall(f"INCR {HERE}piled\r\n".encode())
+        assert admin(f"INCR {HERE}piled").text.startswith("BUSY ")
+    finally:
+        direct("SCRIPT KILL")
+        runner.read()
+        admin("CONFIG SET busy-reply-threshold 5000", "CONFIG SET router-timeout-ms 10000")
+    assert admin(f"GET {HERE}piled") is None
 
 
 @pytest.mark.parametrize("changes", [["failover"], ["failover", "failover"], ["move"]], ids=" ".join)

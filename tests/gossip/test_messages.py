@@ -72,7 +72,7 @@ claims: Any = st.one_of(
 )
 messages: Any = st.one_of(
     st.builds(Ping, numbers, ids),
-    st.builds(Ack, numbers, st.booleans(), st.booleans()),
+    st.builds(Ack, numbers, st.booleans(), st.booleans(), st.booleans()),
     st.builds(ProbeFor, numbers, ids, texts, ports),
     st.builds(Nack, numbers),
     st.just(News()),

@@ -110,7 +110,7 @@ cdef class Backend(Session):
         return 0
 
     @property
-    def is_node_connection(self):
+    def is_unlisted(self):
         """CLIENT LIST and CLIENT KILL leave it out."""
         return True
 

@@ -13,11 +13,12 @@ A leaver waits only for earlier leavers, so the waits form no cycle.
 
 from node.engine.memory.span cimport span_of
 from node.engine.proxy.backends cimport Backend
-from node.engine.proxy.pipeline cimport ANSWERED, Request
+from node.engine.proxy.pipeline cimport ANSWERED, Request, whole_request
 from node.engine.sockets.leaving cimport outlasts_close, wants_no_reply
 from node.engine.sockets.poller cimport EPOLLOUT
 
 from node.engine.requests.rate_limits import BACKLOG_FULL, beyond_backlog
+from node.engine.sockets.leaving import asks_for_no_reply
 
 PRIMARY_FAILED = "it has left, and the primary of its writes has failed"
 cdef str OUT_OF_REACH = "it has left while the primary of its writes was out of reach"
@@ -68,6 +69,14 @@ cdef object _names_of(Leaver leaver):
     return (None,) if leaver.writes.has_all else leaver.writes.names
 
 
+# The quiet forms of memcached's meta and binary commands have a reply if they fail, so they are not muted.
+cdef bint _is_quiet(Pipeline client, Request *request) except -1:
+    if request.muted or request.reads or request.value != NULL:
+        return request.muted
+    lines = whole_request(client, request).split(b"\r\n", 4)
+    return len(lines) == 5 and lines[2] == b"memcached" and asks_for_no_reply(lines[4])
+
+
 # Whether it awaits the reply to a write in one of these ranges of slots.
 cdef bint _may_repeat_in(Leaver leaver, object ranges) except -1:
     cdef Pipeline client = leaver.client
@@ -78,7 +87,7 @@ cdef bint _may_repeat_in(Leaver leaver, object ranges) except -1:
         slots.add(client.waits_slot)
     for number in range(client.first, client.next):
         request = &client.requests[number & (client.room - 1)]
-        if request.muted:
+        if _is_quiet(client, request):
             return False
         if request.state != ANSWERED and not request.reads:
             slots.add(request.slot)
@@ -219,7 +228,8 @@ cdef class Departures:
         for leaver in list(self.leavers.values()):
             if leaver.client.is_dismissed or not _may_repeat_in(leaver, ranges):
                 continue
-            if not leaver.client.dismiss(OUT_OF_REACH):
+            # After WATCH it has a connection of its own, whose reset takes the transaction back.
+            if not leaver.client.dismiss(OUT_OF_REACH) or (leaver.client.node_watch is not None and leaver.client.blocked):
                 self._pump.close(leaver.client)
         return 0
 

@@ -78,8 +78,9 @@ cdef bint _is_script_crossslot(Span reply) noexcept:
     return begins(reply, b"-ERR Script attempted to access ", 32)
 
 
+# Whether it takes no more replies. Those of a dismissed client may have been replaced by errors.
 cdef inline bint _is_disconnected(Pipeline client) noexcept:
-    return client.closing and client.fd < 0 and client.pump is not None
+    return client.closing and (client.fd < 0 or client.is_dismissed) and client.pump is not None
 
 
 cdef void _drop_value(Pipeline client, Request *request) noexcept:
@@ -460,6 +461,11 @@ cdef class Pipeline(Requester):
         self.is_dismissed = True
         self.close_reason = self.close_reason or reason
         return self.leave()
+
+    @property
+    def is_unlisted(self):
+        """CLIENT LIST and CLIENT KILL leave it out."""
+        return self.is_dismissed
 
     @property
     def has_waiting_replies(self):

@@ -12,7 +12,6 @@ from libc.errno cimport errno
 from libc.stdint cimport INT32_MAX, int64_t, uint32_t, uint64_t
 from posix.unistd cimport dup
 
-from node.engine.memory.span cimport span_bytes, span_of
 from node.engine.proxy.backends cimport PendingRequest, Backend
 from node.engine.proxy.departures cimport Departures
 from node.engine.proxy.held_input cimport HeldInput
@@ -42,7 +41,7 @@ from node.engine.requests.rate_limits import is_dead_flood
 
 cdef enum:
     DISMISSAL_MS = 1000  # how long a dismissed client's requests may take
-    LAST_OUTPUT_BYTES_MAX = 2 * 1024 * 1024
+    LAST_REPLIES_MS = 5000  # and how long it may then take to read its replies
 
 
 def has_closed(int fd):
@@ -67,19 +66,9 @@ cdef inline bint _leads_to_node(Session session) noexcept:
     return isinstance(session, (Backend, CarriedNode))
 
 
-# What a client that is being closed must still get; None if a plain close loses nothing.
-cdef bytes _last_replies(Client client):
-    cdef Py_ssize_t unsent_bytes = client.out.used_bytes - client.out_sent
-    if client.fd < 0 or client.is_gone or client.flooded or client.evicted or client.pinned_bytes > 0:
-        return None
-    if unsent_bytes + client.early_bytes > LAST_OUTPUT_BYTES_MAX:
-        return None
-
-    client.release_replies()
-    unsent_bytes = client.out.used_bytes - client.out_sent
-    if unsent_bytes > 0:
-        return span_bytes(span_of(client.out.data + client.out_sent, unsent_bytes))
-    return b"" if client.is_dismissed else None  # its unread input would cause a reset, which discards replies on their way
+cdef inline bint _has_got_all(Session session) except -1:
+    cdef Client client = session if isinstance(session, Client) else None
+    return client is not None and client.is_dismissed and not client.is_gone and client.out.used_bytes == client.out_sent
 
 
 cdef class ProxyPump(Pump):
@@ -87,7 +76,7 @@ cdef class ProxyPump(Pump):
     cdef public object on_hang_up  # callable(fd) that takes over the socket of each closed client; None: it is closed
     cdef readonly Departures departures
     cdef HeldInput _held
-    cdef dict _dismissed  # client -> when it is closed, even with requests under way
+    cdef dict _dismissed  # client -> the end of its present wait
     cdef Py_ssize_t _node_count  # the sessions that lead to a node
     cdef bint _reads_clients
     cdef list _suspended  # the listeners that refuse connections for now
@@ -195,14 +184,28 @@ cdef class ProxyPump(Pump):
         for client, due_ms in list(self._dismissed.items()):
             if self.engine.monotonic_ms >= due_ms:
                 del self._dismissed[client]
-                self.close(client)
+                if client.closing:
+                    self.close(client)
+                else:
+                    self.give_up(client, "")
 
     def dismiss(self, Session session not None, str reason):
         cdef Client client = session if isinstance(session, Client) else None
         if client is None or client.fd < 0 or client.node_wait is not None or not client.dismiss(reason):
             self.close(session, reason)
         else:
-            self._dismissed.setdefault(client, self.engine.monotonic_ms + DISMISSAL_MS)
+            self._dismissed.setdefault(client, self.engine.monotonic_ms + (LAST_REPLIES_MS if client.closing else DISMISSAL_MS))
+
+    def give_up(self, Client client not None, str reason):
+        """Like `dismiss`, but awaits no node. A request without a reply gets an error if other replies wait behind it."""
+        if client.fd >= 0 and not client.closing and client.dismiss(reason):
+            client.release_replies()
+        if client.fd < 0 or client.out.used_bytes == client.out_sent:
+            self.close(client, reason)
+            return
+
+        client.close_after_reply(reason)
+        self._dismissed[client] = self.engine.monotonic_ms + LAST_REPLIES_MS
 
     def note_out_of_reach(self, ranges):
         """Sends no more writes of the clients that have closed so far to these (first slot, last slot)."""
@@ -289,8 +292,8 @@ cdef class ProxyPump(Pump):
             return
         if isinstance(session, Backend) and (<Backend> session).first != (<Backend> session).next:
             reset_at_close(session.fd)  # its requests are resent or given up, so they must not arrive later
-        if last_output is None and self.on_hang_up is None and reason != "connection reset" and isinstance(session, Client):
-            last_output = _last_replies(<Client> session)
+        if last_output is None and self.on_hang_up is None and _has_got_all(session):
+            last_output = b""  # its unread input would cause a reset, which discards the replies on their way
         if self.on_hang_up is None or last_output is not None or _leads_to_node(session) or session in self._newcomers:
             Pump.close(self, session, reason, last_output)
         else:

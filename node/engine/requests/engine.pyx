@@ -355,6 +355,11 @@ cdef class Engine:
         return _stands_still(self)
 
     @property
+    def answers_busy(self):
+        """Whether the halted script has passed busy-reply-threshold."""
+        return self.busy_error is not None
+
+    @property
     def monotonic_now_ms(self):
         return self.monotonic_ms
 

@@ -2,20 +2,28 @@
 
 The client repeats the request, and its application sees nothing. node/cluster/silent_failovers.py says when that is needed.
 
-Many libraries pass a MOVED inside a pipeline on to the application, so it waits for a request that comes alone. Only ioredis gets it
-for a pipeline too, which it repeats if all replies are the same error.
+A redirect has side effects, which these rules keep small:
+
+- Many libraries pass a MOVED inside a pipeline on to the application, so it waits for a request that comes alone. Only ioredis gets
+  it for a short pipeline too, which it repeats if all replies are the same error.
+- A request that comes back has lost its place. So a read is preferred, and on a shared connection the requests that are already on
+  their way get MOVED too.
+- Libraries limit their redirects. So a request that comes back is served, also on another connection of a pool.
 """
 
+from collections import deque
+
 from cpython.object cimport PyObject
+from libc.stdint cimport int64_t
 from libc.string cimport memset
 
 from node.engine.memory.buf cimport buf_append
 from node.engine.memory.hashing cimport slot_of_span
-from node.engine.memory.span cimport span_is, span_of
+from node.engine.memory.span cimport span_bytes, span_is, span_of
 from node.engine.requests.call cimport is_client
 from node.engine.requests.engine cimport PAUSE_NONE
 from node.engine.requests.key_positions cimport listed_keys
-from node.engine.requests.registry cimport FLAG_ADMIN, FLAG_ASKING, FLAG_PUBSUB, Command
+from node.engine.requests.registry cimport FLAG_ADMIN, FLAG_ASKING, FLAG_PUBSUB, FLAG_READONLY, Command
 from node.engine.requests.replies cimport REPLIES_ON
 from node.engine.requests.resp cimport PARSE_DONE, Parser, parser_free, parser_restart, parser_step
 
@@ -23,24 +31,52 @@ from node.engine.requests.routing import own_endpoint
 
 cdef enum:
     NOT_OURS = -1
+    READS_ONLY_MS = 300  # how long the MOVED waits for a read
+    RETURN_MS = 1000  # how long a redirected request may take to come back
+    INPUT_BYTES_MAX = 8000  # more may be the beginning of a longer pipeline
+    PAUSE_MS = 2  # input after a shorter pause may be its end
 
 cdef str STALE_NOTE = "stale map"
 cdef bytes ABORTED = b"-EXECABORT Transaction discarded because of previous errors.\r\n"
 cdef tuple REPEAT_PIPELINES = (b"ioredis", b"iovalkey")
+cdef tuple SHARE_CONNECTIONS = (*REPEAT_PIPELINES, b"node-redis", b"Lettuce")
 # By default these keep their map for a minute or more. The other libraries that name themselves time out, and reload the map then.
-cdef tuple WAIT_LONG = (*REPEAT_PIPELINES, b"node-redis", b"Lettuce", b"go-redis")
+cdef tuple WAIT_LONG = (*SHARE_CONNECTIONS, b"go-redis")
+
+cdef object redirected = deque(maxlen=1024)  # the hashes of the requests that have yet to come back
+
+
+cdef class Mark:
+    cdef int64_t since_ms
+    cdef bytes moved  # the error, once the session has got it
+
+
+# The requests of one read.
+cdef class Batch:
+    cdef list replies  # None stands for MOVED
+    cdef int slot  # of the first request with a key
+    cdef Py_hash_t first_hash  # of that request
+    cdef bint writes
 
 
 def mark_stale(sessions):
     """Arranges the MOVED for the applications among these sessions that may need it."""
     cdef Session session
+    redirected.clear()
     for session in sessions:
         if type(session) is not Session or not is_client(session) or not session.is_metered or session.name.startswith(b"grapevine-"):
             continue
         if not session.library_name or session.library_name.startswith(WAIT_LONG):
-            if session.notes is None:
-                session.notes = {}
-            session.notes[STALE_NOTE] = True
+            _mark(session)
+
+
+cdef int _mark(Session session) except -1:
+    cdef Mark mark = Mark()
+    mark.since_ms = session.engine.monotonic_ms
+    if session.notes is None:
+        session.notes = {}
+    session.notes.setdefault(STALE_NOTE, mark)
+    return 0
 
 
 def unmark(sessions):
@@ -53,18 +89,44 @@ def unmark(sessions):
 
 cdef bint redirects_once(Session session, Span received) except -1:
     """Answers all of this input with MOVED, if the session is marked and its client can repeat it. Returns whether it did."""
+    cdef Mark mark = session.notes.get(STALE_NOTE)
+    cdef Batch batch = None
     cdef bytes output
-    if STALE_NOTE not in session.notes or not _is_between_requests(session):
+    if mark is None:
         return False
 
-    replies = _redirections(session, received)
-    if not replies or (len(replies) > 1 and not session.library_name.startswith(REPEAT_PIPELINES)):
+    if received.len_bytes <= INPUT_BYTES_MAX and _is_between_requests(session):
+        batch = _batch_of(session, received)
+    if batch is None or not _is_due(session, mark, batch):
+        if mark.moved is not None:
+            unmark([session])
         return False
 
-    output = b"".join(replies)
+    if mark.moved is None:
+        mark.moved = b"-MOVED %d %b\r\n" % (batch.slot, own_endpoint(session))
+        mark.since_ms = session.engine.monotonic_ms
+    output = b"".join([reply or mark.moved for reply in batch.replies])
     buf_append(&session.out, <const char *> output, len(output))
-    unmark([session])
+    redirected.append(batch.first_hash)
+
+    if not session.library_name.startswith(SHARE_CONNECTIONS):
+        unmark([session])
     return True
+
+
+cdef bint _is_due(Session session, Mark mark, Batch batch) except -1:
+    cdef int64_t now_ms = session.engine.monotonic_ms
+    if batch.first_hash in redirected:
+        redirected.remove(batch.first_hash)
+        return False
+    if mark.moved is not None:
+        return now_ms - mark.since_ms < RETURN_MS
+
+    if batch.writes and now_ms - mark.since_ms < READS_ONLY_MS:
+        return False
+    if len(batch.replies) == 1:
+        return True
+    return session.library_name.startswith(REPEAT_PIPELINES) and now_ms - session.active_ms >= PAUSE_MS
 
 
 cdef bint _is_between_requests(Session session) except -1:
@@ -75,47 +137,51 @@ cdef bint _is_between_requests(Session session) except -1:
     return session.authenticated and session.reply_mode == REPLIES_ON and session.subscriptions is None
 
 
-# The reply to each request. None unless they are all complete, and for this primary's keys.
-cdef list _redirections(Session session, Span rest):
-    cdef list replies = []
-    cdef bytes moved = None
+# None unless all requests are complete, and for this primary's keys.
+cdef Batch _batch_of(Session session, Span rest):
+    cdef Batch batch = Batch()
     cdef bint is_queued = False
-    cdef int slot
     cdef Parser parser
+    batch.replies = []
+    batch.slot = NOT_OURS
     memset(&parser, 0, sizeof(Parser))
     try:
         while rest.len_bytes > 0:
             parser_restart(&parser)
             if parser_step(&parser, rest, &session.engine.limits) != PARSE_DONE:
                 return None
-            rest = span_of(rest.at + parser.at_bytes, rest.len_bytes - parser.at_bytes)
 
             if span_is(parser.argv[0], "EXEC") if is_queued else span_is(parser.argv[0], "MULTI"):
-                replies.append(ABORTED if is_queued else b"+OK\r\n")
+                batch.replies.append(ABORTED if is_queued else b"+OK\r\n")
                 is_queued = not is_queued
-                continue
-
-            slot = _own_slot(session, parser.argv, <int> parser.argc)
-            if slot == NOT_OURS:
+            elif not _add_request(batch, session, parser.argv, <int> parser.argc, span_of(rest.at, parser.at_bytes)):
                 return None
-            moved = moved or b"-MOVED %d %b\r\n" % (slot, own_endpoint(session))
-            replies.append(moved)
+            rest = span_of(rest.at + parser.at_bytes, rest.len_bytes - parser.at_bytes)
     finally:
         parser_free(&parser)
-    return None if is_queued or moved is None else replies
+    return None if is_queued or batch.slot == NOT_OURS else batch
 
 
-cdef int _own_slot(Session session, const Span *argv, int argc) except -2:
+# Returns False if it is no request for this primary's keys.
+cdef bint _add_request(Batch batch, Session session, const Span *argv, int argc, Span encoded) except -1:
     cdef void *found = session.engine.registry.find(argv[0])
     cdef Command command = None if found == NULL else <Command> <PyObject *> found
     cdef int slot
     if command is None or command.children is not None or argc < abs(command.arity):
-        return NOT_OURS
+        return False
     if command.flags & (FLAG_ADMIN | FLAG_ASKING | FLAG_PUBSUB):
-        return NOT_OURS
+        return False
 
     places = listed_keys(command, argv, argc)
     if not places:
-        return NOT_OURS
+        return False
     slot = <int> slot_of_span(argv[<int> places[0]])
-    return slot if session.engine.is_primary and session.engine.slot_owner[slot] == session.engine.self_owner >= 0 else NOT_OURS
+    if not (session.engine.is_primary and session.engine.slot_owner[slot] == session.engine.self_owner >= 0):
+        return False
+
+    if batch.slot == NOT_OURS:
+        batch.slot = slot
+        batch.first_hash = hash(span_bytes(encoded))
+    batch.writes |= not command.flags & FLAG_READONLY
+    batch.replies.append(None)
+    return True

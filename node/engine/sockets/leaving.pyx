@@ -30,7 +30,7 @@ cdef enum:
 cdef int PAUSED_BY_CLIENT = PAUSE_OWNERS_BY_NAME.index("client")
 cdef object REPLIES_OFF = re.compile(rb"(?i)client(?: +|\r\n\$5\r\n)reply(?: +|\r\n\$[34]\r\n)(?:off|skip)\r?\n")
 # `noreply`, a meta command with the flag q, and the quiet writes of the binary protocol.
-cdef object MEMCACHED_QUIET = re.compile(rb" noreply *\r?\n|\Am[sda] +\S+ (?:[^\n]* )?q\s|\A\x80[\x11-\x16\x18-\x1a]")
+cdef object MEMCACHED_QUIET = re.compile(rb" noreply *\r?\n|(?m:^)m[sda] +\S+ (?:[^\n]* )?q\s|\A\x80[\x11-\x16\x18-\x1a]")
 
 
 def asks_for_no_reply(bytes requests not None):

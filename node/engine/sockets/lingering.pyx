@@ -42,6 +42,15 @@ cdef inline bint _failed(ssize_t result) noexcept:
     return result == 0 or (result < 0 and errno != EAGAIN and errno != EINTR)
 
 
+cdef int _end_output(Poller poller, _Socket socket) except -1:
+    if socket.tls != NULL:
+        tls_end(socket.tls)
+        socket.tls = NULL
+    socket_end(socket.fd)
+    poller.change(socket.fd, EPOLLIN, _tag_of(socket.fd))
+    return 0
+
+
 cdef class Lingering:
     def __cinit__(self, Poller poller not None):
         self.poller = poller
@@ -60,6 +69,8 @@ cdef class Lingering:
         if len(self.sockets) >= SOCKETS_MAX:
             del self.sockets[next(iter(self.sockets))]
         self.sockets[fd] = socket
+        if not output:
+            _end_output(self.poller, socket)
         return self.serve(fd)
 
     cdef int serve(self, int fd) except -1:
@@ -81,11 +92,7 @@ cdef class Lingering:
                 return 0
             socket.sent_bytes += max(sent, 0)
             if socket.sent_bytes == len(socket.output):
-                if socket.tls != NULL:
-                    tls_end(socket.tls)
-                    socket.tls = NULL
-                socket_end(fd)
-                self.poller.change(fd, EPOLLIN, _tag_of(fd))
+                _end_output(self.poller, socket)
         if _failed(socket_receive(fd, discarded, STEP_BYTES)):
             del self.sockets[fd]
         return 0

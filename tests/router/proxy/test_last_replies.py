@@ -1,5 +1,6 @@
 """Whyever the router closes a client, that client first gets the reply to everything that has run."""
 
+import socket
 from itertools import product
 
 import pytest
@@ -21,7 +22,7 @@ async def shards(nursery, tmp_path, monkeypatch):
     await made.close()
 
 
-@pytest.mark.parametrize("end", ["failover", "close", "dismissal"])
+@pytest.mark.parametrize("end", ["failover", "give_up", "dismiss"])
 async def test_no_reply_stays_behind_a_missing_one(shards, end):
     clients = {keys: await shards.client("GET s", "GET t") for keys in PIPELINES}
     sessions = {keys: shards.session_of(client) for keys, client in clients.items()}
@@ -36,7 +37,7 @@ async def test_no_reply_stays_behind_a_missing_one(shards, end):
         shards.promote("s", "c")
     else:
         for session in sessions.values():
-            (shards.router.pump.close if end == "close" else shards.router.pump.dismiss)(session, "a test")
+            getattr(shards.router.pump, end)(session, "a test")
 
     for keys, client in clients.items():
         stays = end == "failover" and "st" in keys
@@ -54,3 +55,27 @@ async def test_a_dismissed_client_gets_its_replies_and_runs_nothing_more(shards)
     shards.router.pump.dismiss(session, "a test")
 
     assert [await client.read(), await client.read()] == [1, CLOSED]
+
+
+async def test_a_crowd_gets_all_its_long_replies(shards):
+    clients = [await shards.client("GET s", "GET t") for _ in range(30)]
+    sessions = [shards.session_of(each) for each in clients]
+    shards.a.otherwise, shards.b.otherwise = HOLD, "v" * 200_000
+    for client in clients:
+        await client.send("INCR s", "LPOP t")
+    await until(lambda: all(each.has_waiting_replies for each in sessions))
+
+    killer = await shards.client()
+    assert [await killer("CLIENT KILL TYPE normal") for _ in range(2)] == [30, 0]
+
+    for client in clients:
+        assert [await client.read() for _ in range(3)] == [UNKNOWN, b"v" * 200_000, CLOSED]
+
+
+async def test_an_idle_client_sees_its_dismissal_at_once(shards):
+    client = await shards.client()
+    shards.router.pump.dismiss(shards.session_of(client), "a test")
+
+    with socket.socket(fileno=client.stream.socket.dup().detach()) as sock:
+        sock.settimeout(5)  # the router cannot run meanwhile
+        assert sock.recv(1) == b""
