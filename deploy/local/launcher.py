@@ -26,7 +26,7 @@ from deploy.local.child import Child, Spawner
 from deploy.local.companion import Companion
 from deploy.local.first_start import forget_members
 from deploy.local.launched import Launched
-from deploy.local.life import LifeEvent, Stage
+from deploy.local.life import LifeEvent, Stage, next_stage
 from deploy.local.logs import LOG_BYTES_MAX
 from deploy.local.orderly_stop import OrderlyStop
 from deploy.local.owner_requests import OwnerRequests
@@ -71,6 +71,18 @@ class Launcher:
         self._resizing = Resizing(cluster, spawner)
         self._requests = OwnerRequests(cluster)
         self._trouble = ""  # the message of an end that was not in order
+
+    def run_as_process(self) -> None:
+        """`run`, as the last work of this process. SIGTERM cannot kill it on its way in or out."""
+
+        def stop(_number: int, _frame: object) -> None:
+            self.cluster.stage = next_stage(self.cluster.stage, LifeEvent.STOP)
+
+        signal.signal(signal.SIGTERM, stop)
+        try:
+            trio.run(self.run)
+        finally:
+            signal.signal(signal.SIGTERM, signal.SIG_IGN)  # Python removes its handlers before it exits
 
     async def run(self) -> None:
         """Runs the cluster until a stop is requested, then stops its processes in order.

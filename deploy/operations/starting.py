@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import signal
 import time
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
@@ -165,7 +164,6 @@ def _launch(options: UpOptions, reporter: Reporter, private_fds: Sequence[int] =
         return 1
 
     if lock is not None:
-        signal.signal(signal.SIGTERM, signal.SIG_IGN)  # a repeated one must not spoil the exit status
         lock.release()
     return 0
 
@@ -462,7 +460,7 @@ class _Start:
             restored=_name_of_backup(options),
             confirm=partial(self._confirm, password),
         )
-        trio.run(launcher.run)
+        launcher.run_as_process()
 
     async def _confirm(self, password: WantedPassword | None, members: Sequence[Address]) -> list[str]:
         try:

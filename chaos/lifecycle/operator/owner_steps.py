@@ -67,8 +67,9 @@ async def write(server: Owned, rng: Random) -> list[object]:
 async def signals(server: Owned, rng: Random) -> object:
     """Ctrl-C or SIGTERM, and perhaps more SIGTERMs from somebody impatient."""
     server.process.send_signal(rng.choice((signal.SIGTERM, signal.SIGINT)))
-    for _ in range(rng.randrange(4)):
-        await trio.sleep(rng.uniform(0, 0.05))
+    pause_s = rng.choice((0.001, 0.05))
+    for _ in range(rng.choice((0, 1, 3, 1000))):
+        await trio.sleep(pause_s if server.process.poll() is None else 0)
         server.process.terminate()
     status = await server.ended()
     await server.start()
@@ -185,7 +186,14 @@ async def nightly_copy(server: Owned, rng: Random) -> object:
 
 async def remote_copy(server: Owned, _rng: Random) -> object:
     copy = server.home / "remote.rdb"
-    return await server.cli(["--rdb", str(copy)]) or await _content(copy, server)
+    status = await server.cli(["--rdb", str(copy)])
+
+    async def may_save() -> bool:
+        info = await server.ask("INFO", "persistence")
+        return isinstance(info, bytes) and b"rdb_bgsave_in_progress:0" in info
+
+    await server.until(may_save, "end its snapshot")  # Redis reaps its child a moment later
+    return status or await _content(copy, server)
 
 
 async def way_back(server: Owned, _rng: Random) -> object:
