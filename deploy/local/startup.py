@@ -18,6 +18,7 @@ from deploy.local.life import LifeEvent, Stage
 from deploy.local.plan import MEMCACHED, ClusterPlan
 from deploy.local.ready_report import report_data, report_ready
 from deploy.local.record import cannot_write
+from deploy.local.witness import end_witness, run_witness
 
 if TYPE_CHECKING:
     from deploy.local.child import Child, Spawner
@@ -78,12 +79,9 @@ class Startup:
 
     async def _start(self) -> None:
         cluster = self._cluster
+        await end_witness(cluster)
         if self._holders:  # the routers' clients would miss their keys, and their writes would fail a restore
-            await self._start_processes(cluster.children_of("node"))
-            await self._form(replace(cluster.plan, router_port=0, memcached_port=0, own_ports=()))
-            for companion in self._holders:
-                await companion.before_clients(cluster)
-
+            await self._prepare_without_clients()
             self._open()
             for child in cluster.children_of("router"):
                 child.start()
@@ -99,6 +97,20 @@ class Startup:
             report_ready(cluster, forming.seen)
         else:
             await self._become_ready(forming)
+
+    async def _prepare_without_clients(self) -> None:
+        cluster = self._cluster
+        async with trio.open_nursery() as nursery:
+            await nursery.start(run_witness, cluster, self._spawner)
+            try:
+                await self._start_processes(cluster.children_of("node"))
+                await self._form(replace(cluster.plan, router_port=0, memcached_port=0, own_ports=()))
+                for companion in self._holders:
+                    await companion.before_clients(cluster)
+            except Failed as error:  # the nursery would wrap it
+                cluster.fail(str(error))
+            nursery.cancel_scope.cancel("the witness may end")
+        await end_witness(cluster)
 
     def _open(self) -> None:
         """From here on, no later start sets the data aside. Raises Failed."""

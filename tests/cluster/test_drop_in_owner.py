@@ -159,3 +159,22 @@ def test_a_rolling_restart_follows_deleted_lines(server):
     server.conf.write_text(server.conf.read_text().replace("timeout 9", "hz 33"))
     assert "timeout '9' -> '0'" in server.run("restart", "--config", str(server.conf))
     assert "hz changes from '33'" in server.restart()
+
+
+def test_a_start_that_keeps_clients_out_gets_the_routers_vote(server):
+    server.up(options=("--replicas", "0", "--no-restart"))
+    server.ask("SET a saved|SAVE")
+    dump = server.home / "for-redis" / "dump.rdb"
+    copy = dump.read_bytes()
+    server.ask("SET a later")
+
+    send_signal(
+        node := server.processes()[f"node-{server.ports[0]}"], signal.SIGTERM
+    )  # it hands its vote over
+    wait_until(lambda: not is_alive(node))
+    server.run("down")
+
+    dump.write_bytes(copy)
+    server.up("user bob on >b ~* +@all")
+    assert server.ask("AUTH bob b|GET a") == "saved"
+    server.run("status")
