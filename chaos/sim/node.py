@@ -616,7 +616,8 @@ class Node:
                     continue
                 end.send(data)
                 at = self._sent[session.id] = at + len(data)
-            oldest = at if oldest is None else min(oldest, at)
+            undelivered = max(at - end.flying_bytes, effects.start)
+            oldest = undelivered if oldest is None else min(oldest, undelivered)
         effects.keep_for_feeds(oldest)
         if 0 < self.stream_check_offset <= effects.offset and self.on_stream_check is not None:
             self.stream_check_offset = 0

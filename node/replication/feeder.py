@@ -198,6 +198,8 @@ class Feeder:
         replica = self.source.replicas.get(session.id)
         if replica is None:
             return
+        if self._is_long_ago(replica.heard_ms):
+            replica.back_ms = self._clock_ms()
         action = self.source.acknowledged(session.id, offset, self._clock_ms(), synced_offset)
         if action is ReplicaAction.STREAM:
             self._start_stream(session, replica)
@@ -349,11 +351,17 @@ class Feeder:
 
     def _await_return(self, replica: Replica) -> None:
         """Keeps the backlog of a member that is cut off. One whose process ends is heard until then."""
-        is_silent = self._clock_ms() - replica.heard_ms > self._settings().ack_period_ms + IDLE_BEAT_MS
+        # Its last acknowledgements may arrive after the cut, just ahead of its close.
+        is_just_back = replica.back_ms is not None and not self._is_long_ago(replica.back_ms)
+        is_silent = is_just_back or self._is_long_ago(replica.heard_ms)
         if replica.epoch >= 0 and replica.stage is SyncStage.ONLINE and (is_silent or self.no_lease):
             # It has got more than it has acknowledged, and the pump has kept what it lacks.
             replica.offset = max(replica.ack_offset, self._engine.effects.start)
             self._absent[replica.member_id] = replica
+
+    def _is_long_ago(self, time_ms: int) -> bool:
+        """Whether an acknowledgement has been due since then."""
+        return self._clock_ms() - time_ms > self._settings().ack_period_ms + IDLE_BEAT_MS
 
     def _is_awaited(self, absent: Replica) -> bool:
         links = (each for each in self.source.attached() if each.member_id == absent.member_id)

@@ -125,6 +125,7 @@ class Replica:
         heard_ms: the time of its last acknowledgement, or of the last traffic during its full sync.
         moved_bytes: the bytes sent and received so far.
         probed_ms: when we last sent it a PING to test the connection.
+        back_ms: when it was last heard again after a silence; None if there was none.
     """
 
     session_id: int
@@ -143,6 +144,7 @@ class Replica:
     synced_offset: int = -1
     moved_bytes: int = 0
     probed_ms: int = 0
+    back_ms: int | None = None
     plain_sync: bool = False  # it sent SYNC, so it gets no +FULLRESYNC line and need not acknowledge
     rdb_only: bool = False  # it wants a snapshot and no stream (redis-cli --rdb)
     functions_only: bool = False  # it wants only the functions (redis-cli --functions-rdb)

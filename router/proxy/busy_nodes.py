@@ -39,8 +39,8 @@ class BusyNodes:
     def tick(self, all_links: Sequence[NodeConnections], timeout_ms: int) -> None:
         """Call it several times a second, before the timeouts are applied."""
         for links in all_links:
-            for address in links.silent_nodes(ask_after_ms(timeout_ms)):
-                self.note_silence(address)
+            for silent in links.silent_nodes(ask_after_ms(timeout_ms)):
+                self.note_silence(silent)
         if not self._asked_until_ms:
             return
 

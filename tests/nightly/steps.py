@@ -132,6 +132,7 @@ def _lifecycle_runs(seed: int) -> Lane:
             "lifecycle-compressed",
             f"{short} --set debug-compression=yes --events failover,restart-snapshot,scale-out",
         ),
+        Command("owner", f"{GRAPEVINE} chaos lifecycle --owner --seed {seed} --minutes 1 --shrink-minutes 0"),
     ]
 
 
@@ -142,6 +143,10 @@ def _searches_on_one_core(seed: int) -> Lane:
     return [
         Command(
             "swarm", f"{GRAPEVINE} chaos sim --scenario swarm --seed {seed} --count 30 --safety-ms 10000"
+        ),
+        Command(
+            "swarm-hiccups",
+            f"{GRAPEVINE} chaos sim --scenario swarm-hiccups --seed {seed} --count 50 --safety-ms 15000",
         ),
         Pytest("fuzz", "sanitize", seed, "seeded", paths=("tests/fuzz",)),
         Command("sequences-halts", f"GRAPEVINE_DEBUG_HALTS=1 GRAPEVINE_DEBUG_TIERING=1 {sequences}"),

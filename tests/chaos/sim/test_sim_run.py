@@ -155,3 +155,9 @@ def test_invalid_settings_are_refused_with_a_reason(
 def test_unknown_bugs_are_refused() -> None:
     with pytest.raises(ValueError, match="skip-lease"):
         outcome("storm", 1, "no-such")
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(("scenario", "seed"), [("swarm-hiccups", 7012), ("group-hiccups", 7037)])
+def test_a_replica_that_redials_after_a_cut_finds_its_backlog(scenario: str, seed: int) -> None:
+    assert run(options_of(scenario, seed, safety_ms_max=15_000), seed, bugs=frozenset()).violation == ""
