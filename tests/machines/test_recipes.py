@@ -6,6 +6,7 @@ from pathlib import Path
 from tests.machines.recipes import PAGES, sections
 
 ELSEWHERE = {
+    ("backup", "One file for Redis"): "tests/cluster/test_redis_file.py runs both commands",
     ("elasticache-api", "In Kubernetes"): "tests/kubernetes takes the same steps with its own names",
     ("monitoring", "Alarms"): "it needs a Kubernetes with the Prometheus Operator",
     ("one-machine", "systemd and containers"): "it compiles the engine; test_page.py starts the same units",

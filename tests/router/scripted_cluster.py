@@ -42,6 +42,10 @@ class ScriptedCluster:
         self.change()
         return self
 
+    def as_shown(self, topology):
+        """A dead member has ended, so it gets no patience."""
+        return topology
+
     def _answer(self, name, command):
         self.received.append((name, command))
         return self.replies[name].get(command, name)

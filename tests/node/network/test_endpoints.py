@@ -50,7 +50,10 @@ def test_slots_and_shards(hostname: str) -> None:
         for preferred in PREFERRED:
             theirs.call(b"CONFIG", b"SET", b"cluster-preferred-endpoint-type", preferred.encode())
             service = SimpleNamespace(client_topology=topology)
-            ours.cluster = SimpleNamespace(service=service, id=me, preferred_endpoint=preferred)  # type: ignore[assignment]
+            health = SimpleNamespace(as_shown=lambda shown: shown)
+            ours.cluster = SimpleNamespace(
+                service=service, health=health, id=me, preferred_endpoint=preferred
+            )
             for resp in (b"2", b"3"):
                 theirs.call(b"HELLO", resp)
                 ours.call(b"HELLO", resp)

@@ -112,6 +112,9 @@ class Primary:
     observe = route = ShardRole.route
     _tell_slots = ShardRole._tell_slots
 
+    def _announce_takeover(self):
+        """No router subscribes here."""
+
     def __init__(self, voters, shard):
         self.id, self.service, self.node = SHARDS[shard][0], voters, Ours("cluster-enabled=yes")
         self.engine, self.has_lease, self.handing_over = self.node.engine, True, False
