@@ -22,6 +22,9 @@ from node.snapshots.paced_snapshot import PacedSnapshot
 # The most that is encoded ahead of the reader. It is one reply, which must fit the reserve of memory-limit.
 AHEAD_BYTES: Final = 1 << 20
 PIECE_BYTES: Final = 256 << 10  # the minimum size of each piece except the last
+# The node and a router beside it hold twenty copies of a piece, for which a full container evicts keys.
+CEILING_PARTS: Final = 2048
+AHEAD_BYTES_MIN: Final = 64 << 10
 
 
 class DumpStage(enum.Enum):
@@ -40,17 +43,23 @@ class ShardDump:
     Args:
         take_snapshot: starts the snapshot.
         silence_ms: the dump fails if its reader is idle for this long.
+        ceiling_bytes: what memory-limit leaves for data, or 0 without one. Little room makes small pieces.
 
     Attributes:
         stage: see above. trouble: why it failed.
     """
 
-    def __init__(self, take_snapshot: Callable[[], PacedSnapshot], now_ms: int, silence_ms: int) -> None:
+    def __init__(
+        self, take_snapshot: Callable[[], PacedSnapshot], now_ms: int, silence_ms: int, ceiling_bytes: int = 0
+    ) -> None:
         self.stage = DumpStage.PREPARED
         self.trouble = ""
         self.snapshot: PacedSnapshot | None = None
         self._take_snapshot = take_snapshot
         self._silence_ms = silence_ms
+        self._ahead_bytes = AHEAD_BYTES
+        if ceiling_bytes:
+            self._ahead_bytes = min(AHEAD_BYTES, max(AHEAD_BYTES_MIN, ceiling_bytes // CEILING_PARTS))
         self._received_ms = now_ms
         self._hold_until_ms = 0
         self._pieces: deque[bytes] = deque()
@@ -84,7 +93,7 @@ class ShardDump:
         """The next piece; empty after the last one. None if the piece is not ready yet."""
         self._received_ms = now_ms
         self._asked = True
-        if not self._complete and self._waiting_bytes < PIECE_BYTES:
+        if not self._complete and self._waiting_bytes < min(PIECE_BYTES, self._ahead_bytes):
             return None
         piece = b"".join(self._pieces)
         self._pieces.clear()
@@ -112,13 +121,18 @@ class ShardDump:
         if silent_ms >= self._silence_ms:
             self._fail(f"the client read nothing of the backup for {self._silence_ms} ms (repl-timeout)")
             return None
-        if self.snapshot is None or not self._asked or self._complete or self._waiting_bytes >= AHEAD_BYTES:
+        if (
+            self.snapshot is None
+            or not self._asked
+            or self._complete
+            or self._waiting_bytes >= self._ahead_bytes
+        ):
             return self._silence_ms - silent_ms
         rest_ms = self.snapshot.rest_ms(0.0)
         if rest_ms > 0:
             return rest_ms
         try:
-            self._complete = not self.snapshot.step(self._receive)
+            self._complete = not self.snapshot.step(self._receive, self._ahead_bytes)
         except SnapshotError as error:
             self._fail(str(error))
             return None

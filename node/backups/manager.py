@@ -156,7 +156,10 @@ class Backups:
         self._end(self._session)
         self._session = session
         self._outgoing = ShardDump(
-            self._take_snapshot, self._clock_ms(), self._replication.settings.timeout_ms
+            self._take_snapshot,
+            self._clock_ms(),
+            self._replication.settings.timeout_ms,
+            self._engine.evictor.ceiling_bytes,
         )
         self._woken.set()
         return self._status(place)

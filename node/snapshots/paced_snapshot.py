@@ -161,9 +161,11 @@ class Paced:
             return DISK_REST_MS
         return self._pace.rest_ms(self._clock_ms(), self._commands(), pressure)
 
-    def step(self, receive: Callable[[bytes], object]) -> bool:
+    def step(self, receive: Callable[[bytes], object], most_bytes: int = STEP_BYTES_MAX) -> bool:
         """Encodes the next piece and passes it to `receive`. Returns False after the last piece.
 
+        Args:
+            most_bytes: the step ends at about this size; at least SLICE_BYTES.
         Raises:
             SnapshotError: the buffer limit was exceeded, or an entry cannot be encoded. Close the snapshot
                 then.
@@ -174,7 +176,7 @@ class Paced:
         catch_up_us = min(waited_us, CATCH_UP_US)
         limit_us = max(catch_up_us, self._pace.limit_us)
         more = True
-        for want_bytes in range(SLICE_BYTES, self._most_bytes + 1, SLICE_BYTES):
+        for want_bytes in range(SLICE_BYTES, min(most_bytes, self._most_bytes) + 1, SLICE_BYTES):
             more = self._encode(want_bytes)
             self._waits_for_disk = self._writer.waits_for_disk
             if not more or self._waits_for_disk or self._work_us() - began_us >= limit_us:
