@@ -69,12 +69,19 @@ class StoppedDropIn:
         if record.is_own(found):
             if found not in record.own and self._has_true_times and self._may_have_later_data():
                 yield CopiedDump(path, "was copied back, and the nodes have saved later data")
-        elif record.is_disputed:
+        elif record.is_disputed or self._has_unrecorded_save_after(path):
             yield CopiedDump(path, "was copied in, and the nodes have saved their data since")
         elif self.has_log:
             yield CopiedDump(path, "was copied in, but with appendonly yes the data comes from the log")
         else:
             yield CopiedDump(path)
+
+    def _has_unrecorded_save_after(self, path: Path) -> bool:
+        """The nodes may outlive those who keep the record. `cp -p` and `mv` keep an mtime, but no ctime."""
+        if self.record.stopped_files is not None or not self._has_true_times:
+            return False
+        copied_ns = max(path.lstat().st_ctime_ns, path.stat().st_ctime_ns)
+        return any(each.stamp.mtime_ns > copied_ns for each in self.node_files)
 
     def _may_have_later_data(self) -> bool:
         covered = {each.digest for each in self.record.node_files.values()}

@@ -38,6 +38,7 @@ from router.dump.record import (
     RECORD_FILE,
     DumpRecord,
     Stamp,
+    access_of,
     cannot_write_dump,
     read_dump_record,
     stamp_of,
@@ -95,6 +96,8 @@ class DumpAtStart(Companion):
             self._node_files = trio.run(find_node_files, self._directory, name, files_of(self._plan))
         if self._stored is None:
             self._record = self._first_record()
+        elif self._is_copy():
+            self._leave_dump_to_original()
         loading = self._choose_copied_dump(named_backup) if self._origin is Stage.STARTING else ""
         self._record = replace(self._placed(), loading=loading)
         self.holds_clients = bool(self._options.restore if self._origin is Stage.CREATING else loading)
@@ -120,6 +123,31 @@ class DumpAtStart(Companion):
         if original is not None and 0 < last_ns < original.mtime_ns:
             original = None
         return DumpRecord(self._name, redis_path, original=original, is_disputed=True)
+
+    def _is_copy(self) -> bool:
+        """Whether this directory was copied from one that still keeps its dump at the same path."""
+        record = self._record
+        source = Path(record.directory)
+        if not (record.keeps_path and record.directory and os.access(source / RECORD_FILE, os.R_OK)):
+            return False
+        other = None if source.samefile(self._directory) else read_dump_record(source)
+        return other is not None and other.keeps_path and other.redis_path == record.redis_path
+
+    def _leave_dump_to_original(self) -> None:
+        """Each of the two would take the other's dump for one that was copied in, and load it."""
+        record = self._record
+        keeps_path = self._options.keeps_dump_path is not False
+        if keeps_path and self._redis_path() == record.redis_path:
+            raise Failed(
+                f"{self._directory} is a copy of {record.directory}, whose dump is {record.redis_path}. Start"
+                f" the copy with --no-keep-dump-path, or move {record.directory} away if the copy replaces it"
+            )
+        self._record = replace(
+            record,
+            keeps_path=keeps_path,
+            redis_path=self._redis_path() if keeps_path else "",
+            is_disputed=True,
+        )
 
     def _choose_copied_dump(self, named_backup: Sequence[Location]) -> str:
         """The file that this start loads; '' for none."""
@@ -190,6 +218,8 @@ class DumpAtStart(Companion):
             self._record,
             loading=str(rescued.get(Path(self._record.loading), self._record.loading)),
             node_files=self._covered_files(),
+            directory=str(self._directory.resolve()),
+            access=access_of(self._record.path(self._directory)) or self._record.access,
             stopped_files=None,
             is_disputed=False,
             saved_s=int(time.time()),

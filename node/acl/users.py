@@ -189,14 +189,27 @@ class Users:
     def member_login_problem(self, *, replicates: bool) -> str:
         """Why `member_login` would fail at a member with these users; '' if it would work."""
         login = self.member_login
-        if not login.password and self._config.text("tls-auth-clients-user") != "off":
-            return ""  # its certificate names its user
-        account = self.accounts.get((login.user if login.password else "") or DEFAULT)
+        if self._is_named_by_certificate(login):
+            return ""
+        account = self._account_of(login)
         # Each INFO asks. A change replaces the login or the account, so the answer holds while both stay.
         if (question := (login, account, replicates)) != self._checked_login:
             self._login_problem = login_problem(login, account, FOR_REPLICATION if replicates else ())
             self._checked_login = question
         return self._login_problem
+
+    def member_may_run(self, commands: tuple[str, ...]) -> bool:
+        """Whether `member_login` gets these commands through at a member with these users."""
+        login = self.member_login
+        return self._is_named_by_certificate(login) or not login_problem(
+            login, self._account_of(login), commands
+        )
+
+    def _is_named_by_certificate(self, login: Login) -> bool:
+        return not login.password and self._config.text("tls-auth-clients-user") != "off"
+
+    def _account_of(self, login: Login) -> Account | None:
+        return self.accounts.get((login.user if login.password else "") or DEFAULT)
 
     @property
     def defines_member_user(self) -> bool:

@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Final
 
 from node import shard_state
 from node.config.config import Config
+from node.config.siblings import Siblings
 from node.engine.data.rdb import Decoder, SnapshotError
 from node.engine.data.snapshot import SnapshotBusy
 from node.engine.requests.engine import Engine
@@ -668,6 +669,8 @@ class Persistence(DataFiles):
         # The next start loads the log and not the snapshot. A replica gets the rest from its primary.
         if saved and self._is_whole and self._save_at_end is not False and not self._replication.is_replica:
             saved = await self.log.catch_up(lambda: self._save_at_end is not False)
+            if saved and not wanted and self._save_at_end is None and self._feeds_dump():
+                await self._write(self._begin(hurry=True))  # it may fail, because the log has the data
         if saved or self._ends_anyway or self._save_at_end is False:  # `give_up` may have been called
             await self.log.close()
             return True
@@ -677,6 +680,12 @@ class Persistence(DataFiles):
         self._refused_to_end = True
         self.stay()
         return False
+
+    def _feeds_dump(self) -> bool:
+        """Redis cannot read our log, so a drop-in's launcher makes its dump from our last snapshot."""
+        config = self._config
+        is_drop_in = config.flag("router-hide-cluster") and Siblings.of(config) is not None
+        return is_drop_in and config.flag("appendonly") and bool(config.text("dbfilename"))
 
     def stay(self) -> None:
         """The shutdown has failed or was aborted. Its client gets an error, and its options end."""

@@ -1,6 +1,7 @@
 """The cluster's data as one file in Redis's form: for `redis-cli --rdb`, and as the dump of a drop-in.
 
 commands    SAVE, BGSAVE, LASTSAVE and the parts of INFO and CONFIG GET that speak of the dump.
+conversion  Makes the dump from the nodes' files.
 locks       How the routers of one machine take turns.
 node_files  The snapshots in the nodes' directories.
 record      Where the dump is, and whether we wrote the file that is there.

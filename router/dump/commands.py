@@ -76,6 +76,11 @@ class DumpCommands:
         if options not in ([], [b"schedule"]):
             raise CommandError(SYNTAX_ERROR)
 
+        if not self.saver.may_ask_nodes:  # the client's own login may
+            reply = await self._forward(request)
+            if request.name == "bgsave" or reply.startswith(b"-"):
+                return reply
+
         if (save := await self.saver.request()) is None:
             raise CommandError(IN_PROGRESS)
         if request.name == "bgsave":
@@ -111,6 +116,8 @@ class DumpCommands:
             "rdb_last_save_time": record.saved_s,
             "rdb_saves": record.saves,
         }
+        if not (is_saving or self.saver.may_ask_nodes):  # a BGSAVE then begins at the primaries alone
+            del fields["rdb_bgsave_in_progress"]
         if record.trouble:
             fields |= {"rdb_last_bgsave_status": "err", "rdb_saves_consecutive_failures": record.failures}
         return fields

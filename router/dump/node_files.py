@@ -22,7 +22,7 @@ from node.replication.history import StreamPosition
 from node.snapshots.disk import Files
 from router.dump.record import Stamp, stamp_of
 
-READ_BYTES: Final = 1 << 20
+READ_BYTES: Final = 256 << 10
 POLL_INTERVAL_S: Final = 0.02
 
 

@@ -5,12 +5,13 @@ The launcher creates DIR/redis-dump.json. Whoever changes it later holds the loc
 
 from __future__ import annotations
 
+import errno
 import hashlib
 import itertools
 import json
 import os
 import stat
-from contextlib import suppress
+from collections.abc import Callable
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -34,6 +35,23 @@ class Stamp(NamedTuple):
     mtime_ns: int
 
 
+class Access(NamedTuple):
+    """Who may use a file. Redis and the backup job may run as other users."""
+
+    user: int
+    group: int
+    mode: int
+
+
+def access_of(path: Path) -> Access | None:
+    """None if there is no such file. Raises OSError."""
+    try:
+        status = path.stat()
+    except FileNotFoundError:
+        return None
+    return Access(status.st_uid, status.st_gid, stat.S_IMODE(status.st_mode))
+
+
 def stamp_of(path: Path) -> Stamp | None:
     """None if there is no such file. Raises OSError."""
     try:
@@ -53,6 +71,8 @@ class DumpRecord:
         name: the `dbfilename`.
         redis_path: where the replaced Redis kept its dump; '' if that is unknown.
         keeps_path: our dump is at `redis_path`.
+        directory: the cluster's at its last start. A copy of it must not write `redis_path` too.
+        access: that of the last dump. The next one gets it even if a job has moved that file away.
         original: Redis's own file, while it is at `redis_path`.
         own: our dump. While that is being replaced, the old and the new one.
         node_files: the nodes' snapshots when the dump was written, by the name of their directory.
@@ -68,6 +88,8 @@ class DumpRecord:
     name: str
     redis_path: str = ""
     keeps_path: bool = False
+    directory: str = ""
+    access: Access | None = None
     original: Stamp | None = None
     own: tuple[Stamp, ...] = ()
     node_files: dict[str, Stamp] = field(default_factory=dict)
@@ -114,6 +136,7 @@ def read_dump_record(directory: Path) -> DumpRecord | None:
         record = DumpRecord(**fields)
         return replace(
             record,
+            access=record.access and Access(*record.access),
             original=record.original and Stamp(*record.original),
             own=tuple(Stamp(*each) for each in record.own),
             node_files=_stamps(record.node_files),
@@ -152,33 +175,55 @@ def install(directory: Path, file: FreshFile, before: DumpRecord, after: DumpRec
     if new is None:
         raise Failed(f"{file.beside} was removed while it was being written")
     Files().keep(file.beside)
-    write_dump_record(directory, replace(before, own=(*before.own, new)))
+    found = stamp_of(file.path)
+    in_place = [each for each in before.own if found is not None and each.digest == found.digest]
+    write_dump_record(directory, replace(before, own=(*(in_place or before.own)[:1], new)))
+
+    if (access := access_of(file.path) or before.access) is not None:
+        _grant(file.beside, access)
 
     message = ""
-    if (found := stamp_of(file.path)) is not None:
-        _inherit_access(file.path, file.beside)
-        if not before.is_own(found):
-            message = _keep_foreign(file.path, is_original=before.is_original(found))
-    file.finish()
+    if found is None or before.is_own(found):
+        file.finish()
+    else:
+        message = _replace_foreign(file, is_original=before.is_original(found))
 
     original = None if after.keeps_path else after.original
-    after = replace(after, own=(new,), original=original, is_disputed=False, trouble="", failures=0)
-    write_dump_record(directory, after)
+    after = replace(after, own=(new,), access=access, original=original)
+    write_dump_record(directory, replace(after, is_disputed=False, trouble="", failures=0))
     return message
 
 
-def _inherit_access(old: Path, new: Path) -> None:
-    """Redis and the backup job may run as other users."""
-    status = old.stat()
-    with suppress(PermissionError):  # only root may give a file away, and some file systems have no modes
-        os.chown(new, -1, status.st_gid)
-        new.chmod(stat.S_IMODE(status.st_mode) | stat.S_IRUSR | stat.S_IWUSR)
-        os.chown(new, status.st_uid, -1)
+def _grant(path: Path, access: Access) -> None:
+    mode = access.mode | stat.S_IRUSR | stat.S_IWUSR
+    if not _if_allowed(lambda: os.chown(path, -1, access.group)):
+        mode = (mode & ~stat.S_IRWXG) | (mode & stat.S_IRWXO) << 3  # our own group was among the others
+    _if_allowed(lambda: path.chmod(mode))
+    _if_allowed(lambda: os.chown(path, access.user, -1))
 
 
-def _keep_foreign(path: Path, *, is_original: bool) -> str:
+def _if_allowed(change: Callable[[], None]) -> bool:
+    """Only root may give a file away, a container may not know its owner, and a disk may have no modes."""
+    try:
+        change()
+    except OSError as error:
+        if error.errno not in (errno.EPERM, errno.EACCES, errno.EINVAL, errno.ENOTSUP):
+            raise
+        return False
+    return True
+
+
+def _replace_foreign(file: FreshFile, *, is_original: bool) -> str:
+    path = file.path
     kept = unused_name(path, ORIGINAL_SUFFIX if is_original else COPIED_SUFFIX)
     Files().link(path, kept)
+    try:
+        file.finish()
+    except OSError:
+        if stamp_of(path) is not None and file.beside.exists():  # else each retry would leave another copy
+            kept.unlink()
+        raise
+
     if is_original:
         return f"Redis's own {path.name} is kept as {kept}"
     return (

@@ -30,6 +30,7 @@ from node.engine.sockets.pump import boottime_ms
 from node.lifecycle.stop_mark import is_stopping
 from node.snapshots.disk import Files
 from node.snapshots.saving import SaveCancelled
+from router.dump.conversion import convert_node_files
 from router.dump.locks import DumpLocks, Lock
 from router.dump.node_files import begin_save, find_node_files, snapshot_paths, stamps_of, wait_saved
 from router.dump.record import DumpRecord, cannot_write_dump, install, read_dump_record, write_dump_record
@@ -44,6 +45,7 @@ log = logging.getLogger("grapevine.router")
 TICK_MS: Final = 2 * IDLE_BEAT_MS  # between two checks of the nodes' files
 RETRY_S: Final = 5  # for each failure in a row, because an attempt may fill the nodes' disk for a while
 RETRY_S_MAX: Final = 60
+SENT_TO_NODES: Final = ("backup|prepare", "backup|hold", "backup|begin", "backup|read", "bgsave", "info")
 
 
 @dataclass(slots=True)
@@ -93,6 +95,11 @@ class Saver:
         if record is not None and self._unwritten is not None and self._unwritten.saves == record.saves:
             return replace(record, trouble=self._unwritten.trouble, failures=self._unwritten.failures)
         return record
+
+    @property
+    def may_ask_nodes(self) -> bool:
+        """False for a restricted `masteruser`. The dump is then made from the files that the nodes write."""
+        return self._router.users.member_may_run(SENT_TO_NODES)
 
     def is_saving(self) -> bool:
         """Whether any router writes the dump, or is about to."""
@@ -178,8 +185,11 @@ class Saver:
         path = record.path(self.directory)
         try:
             await self._spare_foreign_file(save, record)
-            connect = partial(self._connect, save, record)
-            await with_snapshots(connect, partial(self._write, save, record), lambda _: save.begun.set())
+            if self.may_ask_nodes:
+                connect = partial(self._connect, save, record)
+                await with_snapshots(connect, partial(self._write, save, record), lambda _: save.begun.set())
+            else:
+                await self._convert(record)
         except SaveCancelled:
             return f"{path} is not written: it was cancelled"
         except (Failed, OSError) as error:
@@ -187,6 +197,13 @@ class Saver:
             await self._note_failure(trouble)
             return trouble
         return ""
+
+    async def _convert(self, record: DumpRecord) -> None:
+        found = await find_node_files(self.directory, record.name, self._files)
+        shard_count = max(1, len(primary_addresses(self._router)))
+        record = replace(record, saves=record.saves + 1)
+        for warning in await convert_node_files(self.directory, record, found, self._files, shard_count):
+            log.warning("%s", warning)
 
     async def _spare_foreign_file(self, save: Save, record: DumpRecord) -> None:
         """Only a client's save takes the place of a file that was copied in, perhaps for the next start."""

@@ -145,6 +145,7 @@ def test_the_jobs_of_an_owner_copy_the_present_data_from_the_old_path(drop_in):
     last(port, "FLUSHALL")
     wait_until(lambda: day_in(path) is None)
     write_day(port, "stop")
+    path.unlink()  # as gzip does
     drop_in.stop()
     assert day_in(path) == "stop"
     assert path.stat().st_mode & 0o777 == 0o640
@@ -356,3 +357,84 @@ def test_a_kill_during_a_load_or_a_save_loses_neither(drop_in, seed):
     drop_in.signal_all(signal.SIGKILL)
     assert "copied in" not in drop_in.start()
     assert day_at(drop_in.port) == day_in(drop_in.old_dump) == "saved"
+
+
+@pytest.mark.long
+def test_a_copy_of_the_directory_leaves_the_dump_to_the_original(drop_in):
+    drop_in.start("--keep-dump-path")
+    drop_in.stop()
+    original = drop_in.directory
+    copy = shutil.copytree(original, drop_in.home / "copy")
+    drop_in.start()
+    write_day(drop_in.port, "original")
+    drop_in.stop()
+
+    drop_in.directory = copy
+    assert "--no-keep-dump-path" in drop_in.up().stderr
+    drop_in.start("--no-keep-dump-path")
+    assert day_at(drop_in.port) == "move"
+    drop_in.stop()
+
+    drop_in.directory = original.rename(drop_in.home / "moved")
+    drop_in.start()
+    assert day_at(drop_in.port) == day_in(drop_in.old_dump) == "original"
+
+
+@pytest.mark.long
+def test_a_copied_dump_does_not_replace_a_later_save_that_nobody_saw(drop_in):
+    drop_in.start()
+    record = existing_record(drop_in.directory)
+    write_day(drop_in.port, "later")
+    router = find_running(record.plan(drop_in.directory), record)[f"router-{drop_in.port}"]
+    for key in (record.launcher, router):
+        send_signal(key, signal.SIGKILL)
+    dump_of_redis(drop_in.own_dump, "copied")
+    drop_in.signal_all(signal.SIGTERM)
+    drop_in.obey_refusal(drop_in.own_dump)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("shards", ["1", "2"])
+def test_a_log_without_rules_gives_a_dump_when_all_processes_get_the_signal(drop_in, shards):
+    drop_in.configure("appendonly yes", 'save ""')
+    drop_in.start("--shards", shards)
+    write_day(drop_in.port, "signals")
+    drop_in.signal_all(signal.SIGTERM)
+    assert day_in(drop_in.own_dump) == "signals"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("shards", "rule"), [("1", "-bgsave"), ("2", "-backup")])
+def test_saves_need_no_permission_of_the_members(drop_in, shards, rule):
+    port = drop_in.port
+    drop_in.configure("user members on >secret ~* &* +@all", "masteruser members", "masterauth secret")
+    drop_in.start("--shards", shards)
+    assert last(port, f"ACL SETUSER members {rule}") == "OK"
+    write_day(port, "save")
+    assert last(port, "SAVE") == "OK"
+    assert day_in(drop_in.own_dump) == "save"
+
+    before = last(port, "LASTSAVE")
+    wait_until(lambda: time.time() > before + 1.1)
+    write_day(port, "bgsave")
+    assert last(port, "BGSAVE") == "Background saving started"
+    wait_until(lambda: last(port, "LASTSAVE") > before)
+    assert day_in(drop_in.own_dump) == "bgsave"
+
+
+@pytest.mark.long
+def test_a_stop_in_the_middle_of_a_slot_move_reports_the_old_dump(drop_in):
+    drop_in.start("--shards", "2", "--replicas", "0")
+    ask(drop_in.port, "MSET a 1 b 2")
+    nodes = (drop_in.node_port, drop_in.node_port + 1)
+    slot = last(nodes[0], "CLUSTER KEYSLOT {db0}:a")
+    target, source = sorted(nodes, key=lambda port: last(port, f"CLUSTER COUNTKEYSINSLOT {slot}"))
+    assert last(target, f"CLUSTER SETSLOT {slot} IMPORTING {last(source, 'CLUSTER MYID')}") == "OK"
+    assert last(source, f"CLUSTER SETSLOT {slot} MIGRATING {last(target, 'CLUSTER MYID')}") == "OK"
+    assert last(source, f"MIGRATE 127.0.0.1 {target} {{db0}}:a 0 5000") == "OK"
+
+    before = drop_in.own_dump.read_bytes()
+    assert "slots were moving" in drop_in.run("down").stderr
+    assert drop_in.own_dump.read_bytes() == before
+    drop_in.start()
+    assert ask(drop_in.port, "GET a|GET b") == ["1", "2"]
