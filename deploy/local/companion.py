@@ -24,11 +24,8 @@ class Companion:
     async def run(self, cluster: Launched) -> None:
         """Runs from the first stage on, and is cancelled when the processes have ended."""
 
-    async def before_nodes_end(self, cluster: Launched, last_save: LastSave) -> None:
-        """The routers' clients have ended, and the nodes still serve. It is skipped if none could write.
+    async def after_nodes_end(self, cluster: Launched, last_save: LastSave) -> None:
+        """The nodes' last files are written; a SHUTDOWN's sender waits. Skipped if no client could write.
 
         Failed is reported, and the stop goes on, with the exit status 1. A second Ctrl-C cancels this step.
         """
-
-    async def after_nodes_end(self, cluster: Launched, last_save: LastSave) -> None:
-        """As `before_nodes_end`, once the nodes' last files are written. A SHUTDOWN's sender still waits."""

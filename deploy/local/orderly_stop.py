@@ -63,7 +63,6 @@ class OrderlyStop:
             options = None if self._shutdown is None else self._shutdown.options
             self.last_save = await LastSave.ask(cluster.plan, options)
             await cluster.run_until(_is_killing, self._save)
-            await self._take_steps(each.before_nodes_end for each in self._companions)
 
             nodes = cluster.children_of("node")
             primaries = self.last_save.primaries or {each.plan.port for each in nodes if each.plan.primary}
