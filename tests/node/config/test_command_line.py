@@ -2,6 +2,7 @@
 
 import io
 import os
+import re
 import shlex
 import subprocess
 from pathlib import Path
@@ -137,16 +138,59 @@ def test_a_mistake_is_named_and_no_secret_is_shown(line: str, said: str, capsys)
         (f"{WITH_FLAGS} grapevine {IMAGE_COMMAND}", f"{IMAGE_COMMAND} --defaults=redis-image {FLAGS}"),
         (f"{WITH_FLAGS} grapevine up --drop-in", "up --drop-in --set requirepass=* --set 'save=60 1'"),
         (f"{WITH_FLAGS} grapevine status", "status"),
+        (f"{WITH_FLAGS} nice grapevine up", "up --set requirepass=* --set 'save=60 1'"),
+        (f"{WITH_FLAGS} sh -c 'entrypoint.sh grapevine up'", "up --set requirepass=* --set 'save=60 1'"),
     ],
 )
 def test_the_image_takes_the_commands_of_redis_images(line: str, run: str, tmp_path: Path) -> None:
+    done = in_image(shlex.split(line), tmp_path)
+    assert done.stdout.splitlines() == shlex.split(run), done.stderr
+
+
+@pytest.mark.parametrize(
+    "flags",
+    [
+        "--save 60 1 --requirepass a= --save 900 2",
+        '--save 60 1 --save ""',
+        "--save --timeout 1 --timeout 2",
+        '--rename-command KEYS "" --rename-command FLUSHALL ""',
+        "--client-output-buffer-limit pubsub 1mb 1kb 7 --client-output-buffer-limit normal 2mb 1kb 7",
+    ],
+)
+def test_extra_flags_mean_the_same_as_settings(flags: str, tmp_path: Path) -> None:
+    done = in_image(["env", f"VALKEY_EXTRA_FLAGS={flags}", "entrypoint.sh", "grapevine", "up"], tmp_path)
+    last = {each.partition("=")[0]: each for each in done.stdout.splitlines()[2::2]}
+    got = config_of(shlex.join(f"--set={each}" for each in last.values()))
+    wanted = config_of(flags)
+
+    assert last, done.stderr
+    assert list(rename_pairs(got.text("rename-command"))) == list(rename_pairs(wanted.text("rename-command")))
+    for name in re.findall(r"--(\S+)", flags):
+        assert name == "rename-command" or got.show(name) == wanted.show(name), name
+
+
+@pytest.mark.parametrize(
+    ("flags", "command"),
+    [
+        ("--requirepass", "grapevine up"),
+        ("--requirepass --appendonly yes", "grapevine up"),
+        ("--requirepass=secret", "grapevine up"),
+        ("--requirepass secret", "sh -c 'exec grapevine up --drop-in'"),
+    ],
+)
+def test_the_image_does_not_start_without_its_password(flags: str, command: str, tmp_path: Path) -> None:
+    done = in_image(["env", f"VALKEY_EXTRA_FLAGS={flags}", "entrypoint.sh", *shlex.split(command)], tmp_path)
+    assert (done.returncode, done.stdout, "secret" in done.stderr) == (2, "", False)
+
+
+def in_image(words: list[str], tmp_path: Path) -> subprocess.CompletedProcess[str]:
+    """There, `grapevine` prints its arguments."""
     for name in ("entrypoint.sh", "redis-server", "valkey-server"):
         (tmp_path / name).symlink_to(ENTRYPOINT)
     (tmp_path / "grapevine").write_text("#!/bin/sh\nprintf '%s\\n' \"$@\"\n")
     (tmp_path / "grapevine").chmod(0o755)
     environment = {"PATH": f"{tmp_path}:{os.defpath}"}
-    done = subprocess.run(shlex.split(line), env=environment, capture_output=True, text=True, check=True)
-    assert done.stdout.splitlines() == shlex.split(run)
+    return subprocess.run(words, env=environment, capture_output=True, text=True, check=False)
 
 
 def test_the_image_is_open_to_its_network_like_those_of_redis() -> None:
