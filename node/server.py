@@ -498,7 +498,7 @@ class Node:
             self.ports.open()
         await self.persistence.load(
             keep_expired=self.config.is_member or bool(self.config.text("replicaof")),
-            check_memory=self.memory.check_loading,
+            room_bytes=self.memory.room_for_loading,
         )
         self.engine.evictor.accept_excess()
         if found:

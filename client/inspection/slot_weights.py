@@ -5,14 +5,16 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from client.call import call
+from client.call import connect
 from client.connection import NoAnswer
 from client.errors import Failed
+from client.resp import Reply
 from client.topology import Address
 from gossip.slots import SLOT_COUNT
 
 MEASURES: Final = {"slots": "", "keys": "key-count", "memory": "memory-bytes", "ops": "cpu-usec"}
 """The quantities that can be balanced, with their names in CLUSTER SLOT-STATS."""
+PAGE_SLOTS: Final = 512  # one reply for all slots takes megabytes, for which a full node would evict keys
 SLOT_STATS_TIMEOUT_MS: Final = 10_000  # the reply has a row for each slot
 
 
@@ -24,21 +26,7 @@ async def slot_weights(primaries: Sequence[Address], measure: str) -> list[float
     """
     weights = [0.0] * SLOT_COUNT
     for address in primaries:
-        try:
-            reply = await call(
-                address,
-                "CLUSTER",
-                "SLOT-STATS",
-                "SLOTSRANGE",
-                0,
-                SLOT_COUNT - 1,
-                timeout_ms=SLOT_STATS_TIMEOUT_MS,
-            )
-        except NoAnswer as error:
-            raise Failed(str(error)) from None
-        if not isinstance(reply, list):
-            raise Failed(f"{address} did not return slot statistics: {reply!r:.200}")
-        for row in reply:
+        for row in await _rows(address):
             match row:
                 case [int(slot), [*facts]] if measure.encode() in facts:
                     weights[slot] = float(str(facts[facts.index(measure.encode()) + 1]))
@@ -48,6 +36,22 @@ async def slot_weights(primaries: Sequence[Address], measure: str) -> list[float
                         " cluster-slot-stats-enabled yes on each node, and retry after some traffic"
                     )
     return weights
+
+
+async def _rows(address: Address) -> list[Reply]:
+    rows: list[Reply] = []
+    try:
+        async with connect(address, SLOT_STATS_TIMEOUT_MS) as node:
+            for first in range(0, SLOT_COUNT, PAGE_SLOTS):
+                reply = await node.request(
+                    "CLUSTER", "SLOT-STATS", "SLOTSRANGE", first, first + PAGE_SLOTS - 1
+                )
+                if not isinstance(reply, list):
+                    raise Failed(f"{address} did not return slot statistics: {reply!r:.200}")
+                rows += reply
+    except NoAnswer as error:
+        raise Failed(str(error)) from None
+    return rows
 
 
 async def slot_sizes(primaries: Sequence[Address]) -> list[float]:

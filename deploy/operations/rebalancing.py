@@ -21,6 +21,7 @@ from deploy.local.reshaping import dead_nodes, missed_replicas, nodes_of, shorta
 from deploy.machines.failovers import spread_primaries
 from deploy.operations.consent import is_accepted
 from deploy.operations.placement import repair_placement
+from deploy.operations.scale_memory import check_moves
 from gossip.slots import slot_ranges
 from node.slots.shape_planner import PlannedNode, some
 from node.slots.slot_balance import Move, plan_moves
@@ -91,8 +92,9 @@ class _Rebalance:
             return
         check_versions(moves, views)
         check_copies(missed_replicas(views.values(), moves))
+        crowding = await check_moves(views.values(), nodes, moves)
         show_moves(self._reporter, nodes, moves, views)
-        if warning := await room_warning(nodes, moves, views.values()):
+        if warning := await room_warning(nodes, moves, views.values()) or crowding:
             self._reporter.note(warning)
             if not await is_accepted(self._reporter, (), stop, has_warned=True):
                 raise Interrupted

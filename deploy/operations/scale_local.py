@@ -235,7 +235,7 @@ async def forecast(plan: ClusterPlan, record: ClusterRecord, shape: Shape) -> Fo
         shapes.insert(0, current)
         text += "; new nodes replace them first"
     crowding = await check_new_shape(
-        plan, there.values(), everybody, moves, new_nodes=change, replicas=shape.replicas
+        there.values(), everybody, moves, new_nodes=change, replicas=shape.replicas
     )
     if warning := await room_warning(everybody, moves, views.values()) or crowding:
         text += f"; {warning}"

@@ -1,12 +1,12 @@
-"""Holds what `grapevine scale` would add against the memory of the cluster's container.
+"""Holds what `grapevine scale` and `rebalance` would add against the memory of the cluster's container.
 
 The nodes say how much is free, because the command may run outside that container.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
-from typing import TYPE_CHECKING
+from collections.abc import Collection, Mapping, Sequence
+from typing import TYPE_CHECKING, Final
 
 from client.call import call
 from client.connection import NoAnswer
@@ -23,15 +23,26 @@ if TYPE_CHECKING:
     from node.slots.shape_planner import PlannedNode
     from node.slots.slot_balance import Move
 
+MOVE_BYTES: Final = 24 << 20  # for the tables, streams and snapshots of a move, even of empty slots
+
 
 async def check_new_processes(plan: ClusterPlan, count: int) -> None:
     """Raises Failed if `count` more processes without data would take the memory of keys."""
-    if count > 0 and (container := await _container_of(plan)) is not None:
+    if count <= 0:
+        return
+
+    infos = []
+    for address in map(plan.address_of, plan.node_ports):
+        try:
+            reply = await call(address, "INFO", "memory")
+        except NoAnswer:  # the others see the same container
+            continue
+        infos.append(parse_fields(reply) if isinstance(reply, bytes) else {})
+    if (container := _container_of(infos)) is not None:
         _require(container, count, 0)
 
 
 async def check_new_shape(
-    plan: ClusterPlan,
     views: Collection[NodeView],
     nodes: Sequence[PlannedNode],
     moves: Sequence[Move],
@@ -39,27 +50,61 @@ async def check_new_shape(
     new_nodes: int,
     replicas: int,
 ) -> str:
-    """Raises Failed if a cluster that grows does not fit. Returns a warning for any other, or ''.
+    """Returns a warning if nodes that never evict lack the room for a change, or ''.
 
     Args:
-        views: of the present nodes.
+        views: of the container's present nodes.
         nodes, moves: as planned.
         replicas: of each shard, afterwards.
+    Raises:
+        Failed: new nodes do not fit, or keys would be evicted.
     """
-    if (container := await _container_of(plan)) is None:
+    if (container := _container_of([view.info for view in views])) is None:
         return ""
 
-    copy_bytes = sum(view.data_bytes for view in views if view.owned)
-    copy_bytes += await _moving_bytes(views, nodes, moves)
-    more_bytes = max(0, (1 + replicas) * copy_bytes - sum(view.data_bytes for view in views))
+    held_bytes = sum(map(_ram_bytes, views))
+    copy_bytes = sum(_ram_bytes(view) for view in views if view.owned)
+    moving_bytes = await _moving_bytes(views, nodes, moves)
+    more_bytes = max(0, (1 + replicas) * (copy_bytes + moving_bytes) - held_bytes)
+    if moves and any(view.keys for view in views):
+        more_bytes += min(MOVE_BYTES, held_bytes)
+
     if new_nodes > 0:
         _require(container, new_nodes, more_bytes)
-    elif moves and more_bytes > container.free_bytes:  # fewer nodes are the way out of a full container
-        return (
-            f"warning: the keys that move take {more_bytes >> 20} MB more for a while, and {container} leaves"
-            f" {container.free_bytes >> 20} MB. To keep all keys, raise it first"
+    if not moves or more_bytes <= container.free_bytes:
+        return ""
+
+    shortage = (
+        f"moving the slots takes {more_bytes >> 20} MB more for a while, and {container} leaves"
+        f" {container.free_bytes >> 20} MB"
+    )
+    if any(map(_may_evict, views)):
+        raise Failed(
+            f"{shortage}, so keys would be evicted. Nothing was changed. Raise the limit first, or shrink the"
+            " cache by a lower maxmemory"
         )
-    return ""
+    return f"warning: {shortage}. Writes and slots may be refused unless you raise it first"
+
+
+async def check_moves(
+    views: Collection[NodeView], nodes: Sequence[PlannedNode], moves: Sequence[Move]
+) -> str:
+    """`check_new_shape` for any cluster that keeps its nodes. Pods have a container each, and pass."""
+    data_nodes = [view for view in views if view.role != "router"]
+    if any(view.info.get("memory_limit_scope") != "shared" for view in data_nodes):
+        return ""
+
+    replicas = max(view.replicas_online for view in data_nodes)
+    return await check_new_shape(data_nodes, nodes, moves, new_nodes=0, replicas=replicas)
+
+
+def _ram_bytes(view: NodeView) -> int:
+    """Compressed values and those on disk stay so in a copy."""
+    return view.number("used_memory")
+
+
+def _may_evict(view: NodeView) -> bool:
+    return view.keys > 0 and view.number("maxmemory") > 0 and view.info["maxmemory_policy"] != "noeviction"
 
 
 def _require(container: Container, processes: int, data_bytes: int) -> None:
@@ -73,15 +118,10 @@ def _require(container: Container, processes: int, data_bytes: int) -> None:
         )
 
 
-async def _container_of(plan: ClusterPlan) -> Container | None:
+def _container_of(infos: Collection[Mapping[str, str]]) -> Container | None:
     """As the fullest node sees it, with the reserves counted as used. None if it has no limit."""
     seen = []
-    for address in map(plan.address_of, plan.node_ports):
-        try:
-            reply = await call(address, "INFO", "memory")
-        except NoAnswer:  # the others see the same container
-            continue
-        info = parse_fields(reply) if isinstance(reply, bytes) else {}
+    for info in infos:
         if info.get("memory_limit_source") != "cgroup":
             return None
 
@@ -89,7 +129,7 @@ async def _container_of(plan: ClusterPlan) -> Container | None:
         own_part_bytes = int(info["memory_limit_for_data"]) - int(info["used_memory"])
         # Even in a full container, an empty node may grow a little.
         held_bytes = int(info["used_memory_rss"]) + int(info["mem_account_outside"])
-        used_bytes = max(limit_bytes - own_part_bytes * plan.node_count, held_bytes)
+        used_bytes = max(limit_bytes - own_part_bytes * len(infos), held_bytes)
         seen.append(Container(limit_bytes, used_bytes))
     return min(seen, key=lambda each: each.free_bytes, default=None)
 
@@ -109,5 +149,5 @@ async def _moving_bytes(
     for move in moves:
         batches = (move.slots[at : at + BATCH_SLOTS] for at in range(0, len(move.slots), BATCH_SLOTS))
         weight = max(sum(weights[slot] for slot in batch) for batch in batches)
-        largest_batches.append(round(sources[move.source].data_bytes * weight / totals[move.source]))
+        largest_batches.append(round(_ram_bytes(sources[move.source]) * weight / totals[move.source]))
     return sum(sorted(largest_batches)[-MOVES_AT_ONCE:])

@@ -16,13 +16,19 @@ if TYPE_CHECKING:
     from node.config.config import Config
 
 FORKED_BYTES: Final = 8 << 20  # the least that a forked process does not share with the fork server
+SPAWNED_BYTES_MIN: Final = 36 << 20  # the least that any other takes
 DATA_BYTES_MIN: Final = 16 << 20  # a replica that leaves less room is not worth its memory
 GROWTH_MAX: Final = 100  # from a file to memory; LZF compresses less than that
 
 
-def check_processes(container: Container, count: int, *, forks: bool) -> None:
-    """Raises Failed if the kernel would kill one of `count` new processes, even without data."""
-    needed_bytes = count * (FORKED_BYTES if forks else PROCESS_BYTES) + CODE_BYTES // 2
+def check_processes(container: Container, count: int, *, forks: bool, has_run: bool) -> None:
+    """Raises Failed if the kernel would kill one of `count` new processes, even without data.
+
+    Args:
+        has_run: the cluster exists, perhaps in this very container. It is refused only if it has no chance.
+    """
+    spawned_bytes = SPAWNED_BYTES_MIN if has_run else PROCESS_BYTES
+    needed_bytes = count * (FORKED_BYTES if forks else spawned_bytes) + (0 if has_run else CODE_BYTES // 2)
     if needed_bytes > container.free_bytes:
         enough_bytes = container.used_bytes + count * PROCESS_BYTES + CODE_BYTES + ROOM_BYTES
         raise Failed(

@@ -311,14 +311,19 @@ class _Start:
         if container is None or self._running:
             return record
 
+        plan = record.plan(self._directory)
+        config = shared_config(self._directory, plan.settings)
+        if config.integer("memory-limit") == 0:  # the container may have swap
+            return record
+
         note = ""
         if self._known is None and self._options.drop_in and self._options.replicas is None:
-            plan = record.plan(self._directory)
-            note = why_no_replica(container, plan, shared_config(self._directory, plan.settings), source)
+            note = why_no_replica(container, plan, config, source)
         if note:
             record = replace(record, replicas=0)
 
-        check_processes(container, len(list(record.plan(self._directory).processes())), forks=forks)
+        count = len(list(record.plan(self._directory).processes()))
+        check_processes(container, count, forks=forks, has_run=self._known is not None)
         if note:
             self._reporter.note(note)
         return record

@@ -42,6 +42,7 @@ WORK_S: Final = 0.002  # time limit of one step per check; ten times that when t
 TRIM_SHARE: Final = 0.1  # malloc_trim visits every free block, so it may use only this share of the time
 MAKE_ROOM_S: Final = 45.0  # to evict keys for a child process
 LOADING_FREE_BYTES_MIN: Final = 12 << 20  # with less, the kernel drops the pages of our code, and then kills
+LOADING_DATA_BYTES_MIN: Final = 2 << 20  # less is not what fills a container
 SLICE_ELEMENTS: Final = 500
 WARNING_EVERY_MS: Final = 10_000
 _EVENTS: Final = tuple(f"memory_limit_{name}" for name in (*(step.value for step in Step), "queries_refused"))
@@ -148,14 +149,27 @@ class MemoryKeeper:
         if self._beat_ms() < self._planned_beat_ms:  # a snapshot has begun, for example
             self._pause.cancel()
 
-    def check_loading(self) -> None:
-        """Call it between the pieces of a file. Raises StartError before the kernel would kill a process."""
-        limit = self._cgroup_limit
-        if limit is not None and limit.limit_bytes - limit.used_bytes() < LOADING_FREE_BYTES_MIN:
+    def room_for_loading(self) -> int | None:
+        """The bytes that the next piece of a file may take in memory; None without a container.
+
+        Raises:
+            StartError: the kernel would soon kill a process.
+        """
+        if (limit := self._cgroup_limit) is None:
+            return None
+
+        try:
+            free_bytes = limit.limit_bytes - limit.used_bytes()
+        except OSError as error:  # waiting clients may have used up the descriptors
+            log.debug("cannot read the cgroup's memory use: %s", error)
+            return 0
+        has_data = self._engine.keyspace.memory()["used_bytes"] > LOADING_DATA_BYTES_MIN
+        if free_bytes < LOADING_FREE_BYTES_MIN and has_data:
             raise StartError(
                 f"the data does not fit into the container's memory limit of {limit.limit_bytes >> 20} MB:"
                 " raise it. The files are unchanged"
             )
+        return max(0, free_bytes - LOADING_FREE_BYTES_MIN) // self._node_count
 
     @asynccontextmanager
     async def room_for(self, size_bytes: int) -> AsyncIterator[bool]:
@@ -213,6 +227,7 @@ class MemoryKeeper:
             ("mem_account_outside", self._usage.outside if budget else 0),
             ("memory_limit", budget.limit_bytes if budget else 0),
             ("memory_limit_source", "none" if not budget else "cgroup" if self._cgroup_limit else "config"),
+            ("memory_limit_scope", "shared" if self._cgroup_limit and self._siblings else "own"),
             ("memory_limit_for_data", self._engine.evictor.ceiling_bytes),
             *[(event, counts.get(event, 0)) for event in _EVENTS],
         ]

@@ -25,6 +25,8 @@ log = logging.getLogger("grapevine.persistence")
 READ_BYTES: Final = 1 << 20
 HEAD_BYTES: Final = 4096  # a snapshot's auxiliary fields take a few hundred bytes
 _STEP_BYTES: Final = 256 << 10  # one or two ms of work
+_STEP_BYTES_MIN: Final = 4 << 10
+_GROWTH_MAX: Final = 200  # from a file to memory: twice what LZF reaches
 
 
 class LoadError(StartError):
@@ -48,6 +50,9 @@ class Loader:
     Args:
         pause: see write_snapshot.
         progress: called with the number of bytes loaded since the last call.
+
+    Attributes:
+        room_bytes: asked before each piece, for the memory that it may take; None: any. It may raise.
     """
 
     def __init__(
@@ -61,6 +66,7 @@ class Loader:
         self._blocking = blocking
         self._pause = pause
         self._progress = progress
+        self.room_bytes: Callable[[], int | None] = lambda: None
 
     async def load_snapshot(self, path: Path, keyspace: Keyspace, *, keep_expired: bool) -> Decoder:
         """Loads a snapshot file.
@@ -120,9 +126,7 @@ class Loader:
                     data = await self._blocking(self._files.read, fd, min(READ_BYTES, end - taken_bytes))
                     if not data:
                         break
-                    view = memoryview(data)
-                    for at in range(0, len(view), _STEP_BYTES):
-                        piece = view[at : at + _STEP_BYTES]
+                    for piece in self._pieces(memoryview(data)):
                         more = take(piece)
                         taken_bytes += len(piece)
                         self._progress(len(piece))
@@ -134,6 +138,14 @@ class Loader:
         except OSError as error:
             raise LoadError(f"cannot load {path}: byte {taken_bytes}: {error.strerror}") from error
         return taken_bytes
+
+    def _pieces(self, rest: memoryview) -> Iterator[memoryview]:
+        while rest:
+            step_bytes = _STEP_BYTES
+            if (room_bytes := self.room_bytes()) is not None:
+                step_bytes = min(step_bytes, max(_STEP_BYTES_MIN, room_bytes // _GROWTH_MAX))
+            yield rest[:step_bytes]
+            rest = rest[step_bytes:]
 
 
 def adopt_state(engine: Engine, decoder: Decoder, path: Path) -> None:

@@ -168,7 +168,6 @@ class Persistence(DataFiles):
         self._tried_offset = -1  # for which `secure` has begun a snapshot
         self._save_due_ms: int | None = None  # set while the snapshot file must be replaced, see `save_soon`
         self._flushes = 0  # counts FLUSHALL, which outdates a running save
-        self._check_memory: Callable[[], None] = lambda: None
         self._switching = False  # the AOF is being turned on or off
         self._status = _SaveStatus(int(now_s()), clock_ms(), clock_ms())
         self.log = AppendLog(
@@ -526,18 +525,18 @@ class Persistence(DataFiles):
             self.found = await self._loader.peek(self.path)
         return True
 
-    async def load(self, *, keep_expired: bool, check_memory: Callable[[], None] = lambda: None) -> None:
+    async def load(self, *, keep_expired: bool, room_bytes: Callable[[], int | None] = lambda: None) -> None:
         """Loads the data found, if any, and starts the append-only log if it is on. Clients get LOADING
         meanwhile.
 
         Args:
             keep_expired: also load expired keys. This node may become a replica, whose primary expires them.
-            check_memory: called after each piece. What it raises ends the loading.
+            room_bytes: see Loader.
 
         Raises:
             LoadError: the data cannot be loaded, or the AOF cannot be written. The process must exit.
         """
-        self._check_memory = check_memory
+        self._loader.room_bytes = room_bytes
         found, keys, began_ms = self._loading is not None, 0, self._clock_ms()
         stream_position: StreamPosition | None = None
         from_log = self._manifest is not None or self._single is not None
@@ -828,7 +827,6 @@ class Persistence(DataFiles):
         # The commands of an AOF need every key. A replica would only fetch the evicted ones again.
         if self._manifest is None and self._single is None and not self._replication.is_replica:
             self._replication.data.trim_if_full()
-        self._check_memory()
 
     def _note_evictions(self, loaded_keys: int) -> None:
         keyspace = self._engine.keyspace

@@ -2,6 +2,7 @@
 
 import random
 import shutil
+import subprocess
 import time
 from pathlib import Path
 
@@ -10,8 +11,9 @@ import redis
 
 from client.ports import free_ports
 from deploy.local.record import existing_record
+from deploy.local.spawn import grapevine_argv
 from tests.cluster.local import kill_leftovers
-from tests.support.container import counted_container
+from tests.support.container import counted_container, real_container
 from tests.support.oracle import RedisServer
 from tests.support.peers import needs
 from tests.support.waiting import wait_until
@@ -33,6 +35,11 @@ class DropIn:
         done = self.container.grapevine(*line.split(), "--dir", self.directory)
         assert done.returncode == status, done.stdout + done.stderr
         return done.stdout + done.stderr
+
+    def up_in(self, group):
+        enter = ["sh", "-c", 'echo $$ > "$0" && exec "$@"', group / "cgroup.procs"]
+        words = grapevine_argv([*self.up.split(), "--dir", str(self.directory)])
+        return subprocess.run([*enter, *words], capture_output=True, text=True, check=False)
 
 
 @pytest.fixture
@@ -106,3 +113,69 @@ def test_commands_in_a_full_cache_evict_nothing(drop_in, tmp_path):
     assert drop_in.client.save()
     drop_in.run("down")
     assert drop_in.container.peak_bytes < 400 * MB
+
+
+def test_no_move_evicts_from_a_full_cache(drop_in):
+    drop_in.container.limit(350)
+    drop_in.run(
+        f"{drop_in.up} --shards 2 --replicas 0 --set maxmemory=1gb --set maxmemory-policy=allkeys-lru"
+    )
+    fill(drop_in.client, 150, random.Random(0).randbytes(4000))
+    drop_in.run("status")
+    keys = drop_in.client.dbsize()
+
+    moves = ("database spread 0 --watch 0", "rebalance --by memory", "scale --shards 1")
+    for move in moves:
+        assert "Nothing was changed" in drop_in.run(f"{move} --yes", 1)
+        assert drop_in.client.dbsize() > 0.98 * keys, move
+
+    drop_in.container.limit(600)
+    keys = drop_in.client.dbsize()
+    for move in moves:
+        drop_in.run(f"{move} --yes")
+        assert drop_in.client.dbsize() == keys, move
+
+
+def test_compressed_values_count_as_they_are_stored(drop_in):
+    drop_in.container.limit(340)
+    settings = "--set value-compression=yes --set maxmemory=30mb --set maxmemory-policy=allkeys-lru"
+    drop_in.run(f"{drop_in.up} --replicas 0 {settings}")
+    fill(drop_in.client, 250, b"grapes " * 1000)
+    assert drop_in.client.info("everything")["compression_saved_bytes"] > 70 * MB
+    keys = drop_in.client.dbsize()
+
+    drop_in.run("scale --replicas 1")
+    assert drop_in.client.wait(1, 10_000) == 1
+    assert drop_in.client.dbsize() > 0.98 * keys
+    assert drop_in.container.peak_bytes < 340 * MB
+
+
+def test_a_cluster_that_has_run_in_a_tight_container_starts_again(drop_in):
+    drop_in.container.limit(600)
+    drop_in.run(f"{drop_in.up} --replicas 1")
+    drop_in.run("down")
+
+    with real_container(176) as group:
+        done = drop_in.up_in(group)
+        drop_in.run("down")
+        assert done.returncode == 0, done.stderr
+
+    drop_in.container.limit(128)
+    assert "too small" in drop_in.run(drop_in.up, 1)
+    drop_in.run(f"{drop_in.up} --set memory-limit=0")
+
+
+def test_the_kernel_kills_no_node_whose_data_does_not_fit(drop_in):
+    drop_in.container.limit(900)
+    drop_in.run(drop_in.up)
+    fill(drop_in.client, 130, bytes(20_000))  # a piece of the file grows eightyfold
+    drop_in.run("down")
+
+    for limit_mb in (230, 243, 256):
+        with real_container(limit_mb) as group:
+            done = drop_in.up_in(group)
+            kill_leftovers(drop_in.directory)
+
+            events = next(filter(Path.exists, (group / "memory.events", group / "memory.oom_control")))
+            assert "oom_kill 0" in events.read_text()
+            assert "does not fit into the container" in done.stderr

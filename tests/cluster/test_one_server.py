@@ -16,7 +16,6 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from bench.harness.cgroups import own_cgroup
 from bench.memory_limit import MB
 from chaos import launching
 from chaos.hosts import HUB, host, inside, ip, name
@@ -25,6 +24,7 @@ from deploy.local.record import existing_record
 from deploy.local.spawn import grapevine_argv
 from tests.cluster.local import grapevine, launched
 from tests.cluster.namespaces import machines
+from tests.support.container import real_container
 from tests.support.import_graph import ROOT
 from tests.support.waiting import wait_until
 
@@ -265,16 +265,8 @@ def test_its_processes_need_none_of_their_files(tmp_path, forks):
 @pytest.fixture
 def container():
     """A new cgroup of 512 MB."""
-    if own_cgroup() is None:
-        pytest.skip("needs a memory cgroup that it may write to")
-    group = Path(tempfile.mkdtemp(prefix="grapevine-", dir=own_cgroup()))
-    try:
-        limit = "memory.max" if (group / "memory.max").exists() else "memory.limit_in_bytes"
-        (group / limit).write_text(str(512 * MB))
+    with real_container(512) as group:
         yield group
-    finally:
-        wait_until(lambda: not (group / "cgroup.procs").read_text())
-        group.rmdir()
 
 
 @pytest.mark.long

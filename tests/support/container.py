@@ -1,19 +1,22 @@
-"""A container without a real cgroup: its files in a mount namespace, with the real memory of its processes.
+"""Containers. A counted one is a cgroup's files in a mount namespace, with its processes' real memory.
 
-Nothing is killed at the limit. `peak_bytes` shows whether the kernel would have.
+Nothing is killed at its limit. `peak_bytes` shows whether the kernel would have.
 """
 
 import os
 import shutil
 import subprocess
+import tempfile
 import threading
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import pytest
 
+from bench.harness.cgroups import own_cgroup
 from deploy.local.spawn import grapevine_argv
 from node.memory.guests import private_bytes
+from tests.support.waiting import wait_until
 
 ENTER = ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /sys/fs/cgroup && exec "$@"']
 
@@ -51,6 +54,21 @@ class Container:
         new = self._directory / f"new-{threading.get_ident()}"
         new.write_text(text)
         new.rename(self._directory / name)
+
+
+@contextmanager
+def real_container(limit_mb):
+    """The directory of a new cgroup below ours."""
+    if own_cgroup() is None:
+        pytest.skip("needs a memory cgroup that it may write to")
+    group = Path(tempfile.mkdtemp(prefix="grapevine-", dir=own_cgroup()))
+    try:
+        limit = "memory.max" if (group / "memory.max").exists() else "memory.limit_in_bytes"
+        (group / limit).write_text(str(limit_mb << 20))
+        yield group
+    finally:
+        wait_until(lambda: not (group / "cgroup.procs").read_text())
+        group.rmdir()
 
 
 @contextmanager
