@@ -51,7 +51,8 @@ def why_no_replica(
     processes_bytes = container.used_bytes + len(list(plan.processes())) * PROCESS_BYTES + CODE_BYTES
 
     def fits(copy_bytes: int) -> bool:
-        return budget.free_bytes(Usage(keys=copy_bytes, outside=processes_bytes + copy_bytes)) >= 0
+        usage = Usage(keys=copy_bytes, outside=processes_bytes + copy_bytes)
+        return budget.free_bytes(usage) >= budget.slack_bytes
 
     # A maxmemory above the limit only turns eviction on.
     data_bytes = DATA_BYTES_MIN

@@ -38,6 +38,7 @@ SHARE_BYTES_MAX: Final = 256 << 20
 NEAR_BYTES: Final = 1 << 20  # with less free memory than this, returning pages and compacting pay off
 TOLERATED_WASTE_PARTS: Final = 128  # of the data; less new waste is not worth a compaction
 LEFT_FREE_PARTS_MAX: Final = 6  # a node leaves 1 / PARTS of its data free for each node of its container
+SLACK_BYTES_MAX: Final = 12 << 20  # the first SAVE makes a node and its router up to 10 MB larger
 STEP_BYTES_MIN: Final = 256 << 10
 STEP_BYTES_MAX: Final = 64 << 20
 
@@ -151,6 +152,7 @@ class Budget:
 
     Attributes:
         guest_bytes: the part of `Usage.outside` that such commands hold now.
+        slack_bytes: the part of the free memory that new keys do not take.
     """
 
     def __init__(
@@ -177,6 +179,11 @@ class Budget:
         self.guest_bytes = 0
         self.guest_room_bytes = guest_room_bytes
         self._kept_for_guests_bytes = max(0, guest_room_bytes - lent_bytes)
+
+        # A command also makes the members grow. New keys leave room for that, and no key is evicted for it.
+        self.slack_bytes = 0
+        if has_maxmemory and guest_room_bytes:
+            self.slack_bytes = min(self.share_bytes // 2, SLACK_BYTES_MAX)
 
     def free_bytes(self, usage: Usage) -> int:
         """Free memory below the mark; negative when memory must be freed."""
@@ -244,6 +251,7 @@ class Budget:
         borrowed += max(0, usage.replication - self.replication_share_bytes)
         borrowed += max(0, usage.queries - share // 4)
         data = usage.data + (free + borrowed) // self.node_count
+        data = max(data - self.slack_bytes // self.node_count, min(data, self._data_bytes, usage.data))
         if self._is_untidy(
             usage
         ):  # evicted keys count as waste until compaction; a lower ceiling would evict twice for one shortage

@@ -89,6 +89,7 @@ def test_data_that_fits_once_is_served_and_a_lower_limit_harms_no_file(drop_in, 
 
     drop_in.container.limit(180)
     assert "does not fit into the container" in drop_in.run(drop_in.up, 1)
+    assert "outdated" not in (drop_in.directory / "launcher.log").read_text()
 
     drop_in.container.limit(400)
     drop_in.run(drop_in.up)
@@ -111,6 +112,8 @@ def test_commands_in_a_full_cache_evict_nothing(drop_in, tmp_path):
     assert drop_in.client.dbsize() > 0.99 * keys  # without its room, one command would take a quarter
 
     assert drop_in.client.save()
+    drop_in.run("status")  # meanwhile the nodes measure their memory
+    assert drop_in.client.dbsize() > 0.99 * keys
     drop_in.run("down")
     assert drop_in.container.peak_bytes < 400 * MB
 

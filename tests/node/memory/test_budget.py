@@ -138,3 +138,18 @@ def test_the_nodes_of_a_container_lend_unused_memory_and_get_it_back(limit_bytes
     sizes = filled_together(limit_bytes, copies, sizes, busy=range(shards))
     assert copies * sum(sizes) > 0.9 * spare
     assert min(sizes) > max(sizes) / 2
+
+
+@pytest.mark.parametrize("node_count", [1, 2, 4])
+def test_a_full_local_cache_keeps_its_keys_while_its_members_grow_a_little(node_count):
+    budget = Budget(400 << 20, has_maxmemory=True, node_count=node_count, guest_room_bytes=48 << 20)
+
+    def ceiling_bytes(keys_bytes, growth_mb=0):
+        outside_bytes = (node_count - 1) * keys_bytes + (150 + growth_mb << 20)
+        return budget.limits(Usage(keys=keys_bytes, outside=outside_bytes)).data
+
+    keys_bytes = 0
+    while ceiling_bytes(keys_bytes) >= keys_bytes + (64 << 10):
+        keys_bytes += 64 << 10
+    assert ceiling_bytes(keys_bytes, growth_mb=10) >= keys_bytes
+    assert ceiling_bytes(keys_bytes, growth_mb=14) < keys_bytes
