@@ -1,6 +1,7 @@
 """SHUTDOWN at a drop-in's port. It means the whole server, so the launcher carries it out.
 
-deploy/local/owner_requests.py has the conversation. For our own tools, SHUTDOWN ends only this router.
+deploy/local/owner_requests.py has the conversation. For our own tools, and in a cluster that no launcher
+has started, SHUTDOWN ends only this router.
 """
 
 from __future__ import annotations
@@ -13,13 +14,19 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from client.login import acting_as
+from client.saving import save_now
 from node.commands.server import NO_FAILOVER, shutdown, shutdown_options
 from node.config.siblings import Siblings
+from node.context import process_of
 from node.engine.requests.reply import CommandError, Failure, Reply
 from node.lifecycle.launcher_link import LauncherLink
+from node.network.member_requests import member_login
+from router.dump.sync import primary_addresses
 from router.proxy.hidden_cluster import hides_cluster
 
 if TYPE_CHECKING:
+    from client.topology import Address
     from node.command_table import CommandSpec
     from node.config.config import Config
     from node.engine.requests.session import Session
@@ -33,7 +40,8 @@ class WholeServer:
     """
 
     def __init__(self, config: Config, jobs: BackgroundJobs, stop: Callable[[], None]) -> None:
-        self._siblings = Siblings.of(config)
+        self._config = config
+        self._siblings = Siblings.of(config) if config.text("router-mode") == "proxy" else None
         self._jobs = jobs
         self._stop = stop
         self._link: LauncherLink | None = None  # of the SHUTDOWN that the launcher has accepted
@@ -56,10 +64,7 @@ class WholeServer:
 
         if self._siblings is None:
             if b"save" in words:
-                raise CommandError(
-                    "ERR Errors trying to SHUTDOWN. It would end only this router, which holds no data: send"
-                    " SAVE, and stop the cluster's services"
-                )
+                return self._jobs.start(session, partial(_save_and_end, session, args))
             return shutdown(session, args)
 
         if b"failover" in words:
@@ -71,8 +76,8 @@ class WholeServer:
         """Returns only with an error."""
         try:
             with closing(LauncherLink.connect(siblings.directory)) as link:
-                await link.send("shutdown", siblings.own_name, *options)
-                if refusal := await link.receive():
+                login = member_login(self._config)
+                if refusal := await link.ask(login, "shutdown", siblings.own_name, *options):
                     return Failure(refusal[0].encode())
 
                 self._link = link
@@ -81,3 +86,23 @@ class WholeServer:
         except OSError:
             remedy = f"grapevine down --dir {siblings.directory}"
             return Failure(f"ERR Errors trying to SHUTDOWN. No launcher answers: run {remedy}".encode())
+
+
+async def _save_and_end(session: Session, args: list[bytes]) -> Reply:
+    """The primaries save, and then this router ends. It returns only with an error."""
+    router = process_of(session)
+    unsaved: list[Address] = []
+
+    async def save(address: Address) -> None:
+        if not await save_now(address):
+            unsaved.append(address)
+
+    with acting_as(router.users.member_login):
+        async with trio.open_nursery() as nursery:
+            for address in primary_addresses(router):
+                nursery.start_soon(save, address)
+
+    if unsaved and b"force" not in shutdown_options(args):
+        raise CommandError(f"ERR Errors trying to SHUTDOWN. {min(unsaved)} has not saved: see its log")
+    shutdown(session, args)
+    await trio.sleep_forever()

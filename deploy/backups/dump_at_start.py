@@ -19,6 +19,7 @@ import trio
 
 from client.errors import Failed
 from client.inspection.dump import abandoned_dump
+from client.saving import save_now
 from deploy.backups.backup_files import BackupSource, find_source
 from deploy.backups.copied_dumps import CopiedDump, StoppedDropIn, original_stamp, runs_redis_in
 from deploy.backups.dump_at_stop import convert, files_of
@@ -28,7 +29,6 @@ from deploy.local.companion import Companion
 from deploy.local.drop_in import is_drop_in
 from deploy.local.life import Stage
 from deploy.local.record import stopped_at_ns
-from deploy.operations.stopping import save_now
 from node.config.config import Config
 from node.config.s3_url import Location
 from node.snapshots.disk import Files

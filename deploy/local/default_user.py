@@ -78,6 +78,12 @@ async def require_password(members: Sequence[Address], wanted: WantedPassword) -
         ) from None
 
 
+async def has_other_password(member: Address, password: str) -> bool:
+    """Whether `default` needs a password, and does not take this one. Raises Failed."""
+    present = await _passwords(member)
+    return present is not None and _digest(password) not in present
+
+
 async def password_hint(member: Address, directory: Path) -> list[str]:
     """A line for the user if the directory has a password that is not the cluster's."""
     try:

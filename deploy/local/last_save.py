@@ -12,11 +12,12 @@ import trio
 
 from client.errors import Failed
 from client.inspection.node_view import NodeView, observe_all
+from client.saving import save_now
 from client.settings import settings_at
 from deploy.local.password import shared_config
 from deploy.local.plan import MEMCACHED, ClusterPlan, ProcessPlan
 from deploy.operations.rolling import parameters
-from deploy.operations.stopping import Unsaved, find_unsaved, finds_data_again, save_now, saves_at_stop
+from deploy.operations.stopping import Unsaved, find_unsaved, finds_data_again, saves_at_stop
 from node.config.config import ConfigError
 from node.slots.shape_planner import some
 

@@ -3,10 +3,12 @@
     router --- rewrite ----------------> launcher    CONFIG REWRITE
            <-- an error, or nothing ----
 
-router --- shutdown NAME OPTIONS --> launcher    the primaries save, while clients are still served
-       <-- an error, or nothing ----             after an error all goes on, as with Redis
-       --- nothing ---------------->             its other clients have ended
-       <-- closes ------------------             the nodes have ended
+    router --- shutdown NAME OPTIONS --> launcher    the primaries save, while clients are still served
+           <-- an error, or nothing ----             after an error all goes on, as with Redis
+           --- nothing ---------------->             its other clients have ended
+           <-- closes ------------------             the nodes have ended
+
+launcher_link.py has the form of the messages.
 """
 
 from __future__ import annotations
@@ -18,11 +20,12 @@ from contextlib import closing, suppress
 import trio
 
 from client.errors import Failed
+from client.login import Login, acting_as, log_in_as, present_login
 from deploy.local.last_save import LastSave
 from deploy.local.launched import Launched
 from deploy.local.life import LifeEvent
 from deploy.local.owner.rewrite import rewrite_conf
-from deploy.operations.stopping import busy_error
+from deploy.operations.stopping import busy_error, refuses_login
 from node.lifecycle.launcher_link import LauncherLink, launcher_address
 
 
@@ -75,12 +78,26 @@ class OwnerRequests:
 
     async def _serve(self, link: LauncherLink) -> None:
         match await link.receive():
-            case ["shutdown", router, *options]:
+            case [user, password, "shutdown", router, *options]:
+                await self._renew_login(Login(user, password))
                 await self._shut_down(link, router, options)
-            case ["rewrite"]:
+            case [user, password, "rewrite"]:
+                await self._renew_login(Login(user, password))
                 await self._rewrite(link)
             case _:
                 await link.send("ERR the launcher is older than the router: stop and start grapevine up")
+
+    async def _renew_login(self, of_router: Login) -> None:
+        """Clients may have changed the members' password since the launcher has read it."""
+        if of_router != present_login() and await self._locked_nodes():
+            with acting_as(of_router):
+                is_admitted = not await self._locked_nodes()
+            if is_admitted:
+                log_in_as(of_router)
+
+    async def _locked_nodes(self) -> list[str]:
+        plan = self._cluster.plan
+        return [each.name for each in plan.nodes() if await refuses_login(plan.address_of(each.port))]
 
     async def _rewrite(self, link: LauncherLink) -> None:
         try:
@@ -110,6 +127,11 @@ class OwnerRequests:
                 return error
         if "force" in options:
             return ""
+        if locked := await self._locked_nodes():
+            return (
+                f"ERR Errors trying to SHUTDOWN. {locked[0]} refuses the members' login, so it cannot be told"
+                " to save: correct masterauth with CONFIG SET"
+            )
 
         last_save = await LastSave.ask(plan, options)
         if troubles := await last_save.save_primaries(only_replicated=False):

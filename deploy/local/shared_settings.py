@@ -88,13 +88,18 @@ def with_member_login(settings: Sequence[str], *, own: bool = False) -> tuple[st
             f"masteruser={MEMBER_USER}",
             f"masterauth={password}",
         )
-    # Only a user of their own keeps the commands that a proxy's clients lose.
-    disables = last.get("rename-command") and last.get("router-mode") == "proxy"
-    if (own and _LOGIN.isdisjoint(last)) or (disables and last.get("masteruser", "") in ("", "default")):
+    if (own and _LOGIN.isdisjoint(last)) or disables_for_members(settings):
         return (*settings, f"masteruser={MEMBER_USER}", f"masterauth={secrets.token_hex(32)}")
     if last.get("requirepass") and not (last.get("masterauth") or last.get("primaryauth")):
         return (*settings, f"masterauth={last['requirepass']}")
     return tuple(settings)
+
+
+def disables_for_members(settings: Sequence[str]) -> bool:
+    """Whether the members lose the commands that a proxy's clients lose. A user of their own keeps them."""
+    last = last_settings(settings)
+    disables = bool(last.get("rename-command")) and last.get("router-mode") == "proxy"
+    return disables and last.get("masteruser", "") in ("", "default")
 
 
 def _with_hashes(line: str) -> str:

@@ -45,7 +45,7 @@ from deploy.local.record import (
     write_wanted,
 )
 from deploy.local.resizing import RESIZE
-from deploy.local.shared_settings import for_existing_cluster, with_changes
+from deploy.local.shared_settings import disables_for_members, for_existing_cluster, with_changes
 from deploy.local.spawn import last_line
 from deploy.local.supervision import BACKOFF_MOST_MS
 from deploy.operations.rolling import (
@@ -125,7 +125,14 @@ def _merged(before: Sequence[str], changes: Sequence[str], reporter: Reporter) -
     changes, left_out = for_existing_cluster(changes, before)
     if left_out:
         reporter.note(left_out)
-    return with_changes(before, changes)
+
+    merged = with_changes(before, changes)
+    if disables_for_members(merged):
+        raise ConfigError(
+            "rename-command: the members need a login of their own for that, which they get at a start:"
+            " run grapevine down, and grapevine up with this setting"
+        )
+    return merged
 
 
 class RollingRestart:

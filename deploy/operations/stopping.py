@@ -13,8 +13,6 @@ from contextlib import suppress
 from enum import Enum
 from typing import Final
 
-import trio
-
 from client.call import call
 from client.connection import NoAnswer
 from client.errors import Failed
@@ -26,7 +24,6 @@ from deploy.operations.rolling import parameters
 
 DATA_FILES: Final = ("appendonly", "appenddirname", "appendfilename", "dbfilename")
 AT_SIGTERM: Final = "shutdown-on-sigterm"
-POLL_INTERVAL_S: Final = 0.02
 
 
 class Unsaved(Enum):
@@ -128,28 +125,6 @@ async def stop_again(address: Address, shutdown: Sequence[str] | None = None) ->
         await call(address, "SHUTDOWN", *shutdown)
 
 
-async def save_now(address: Address) -> bool | None:
-    """Has a node write a snapshot, however long that takes. Returns whether it could; None if unknown."""
-    try:
-        await call(address, "BGSAVE", "CANCEL")  # a running one lacks the last writes
-        await _until_saved(address)
-        reply = await call(address, "BGSAVE")
-        if isinstance(reply, ErrorReply) and "in progress" not in reply.text:
-            return None
-        return await _until_saved(address)
-    except (NoAnswer, BadView):
-        return None
-
-
-async def _until_saved(address: Address) -> bool:
-    """Polls, because a node that hangs must not hold up the caller as a long SAVE would."""
-    while True:
-        info = parse_info(await call(address, "INFO", "persistence"), address)
-        if info.get("rdb_bgsave_in_progress") != "1":
-            return info.get("rdb_last_bgsave_status") == "ok"
-        await trio.sleep(POLL_INTERVAL_S)
-
-
 async def busy_error(address: Address) -> str:
     """The node's error if a script keeps it from saving; else ''."""
     try:
@@ -157,3 +132,12 @@ async def busy_error(address: Address) -> str:
     except NoAnswer:
         return ""
     return reply.text if isinstance(reply, ErrorReply) and reply.text.startswith("BUSY") else ""
+
+
+async def refuses_login(address: Address) -> bool:
+    """Whether the node runs, and does not let this process in."""
+    try:
+        reply = await call(address, "PING")
+    except NoAnswer as error:
+        return "WRONGPASS" in str(error)
+    return isinstance(reply, ErrorReply) and reply.code == "NOAUTH"

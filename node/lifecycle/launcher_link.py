@@ -1,7 +1,7 @@
 """The connection on which a router asks its launcher to act on the whole server.
 
-Each message is a JSON list of words, and a connection carries one request. The answer is empty, or has the
-text of an error. deploy/local/owner_requests.py serves the requests.
+Each message is a JSON list of words, and a connection carries one request, which begins with the router's
+login. The answer is empty, or has the text of an error. deploy/local/owner_requests.py serves them.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from typing import Final, Self
 
 import trio
 
+from client.login import Login
 from node.network.kept_listeners import check_same_user, meeting_point
 
 MESSAGE_BYTES_MAX: Final = 1 << 16
@@ -36,6 +37,11 @@ class LauncherLink:
         with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET | socket.SOCK_NONBLOCK) as sock:
             sock.connect(launcher_address(cluster_directory))
             return cls(sock)
+
+    async def ask(self, login: Login, *words: str) -> list[str]:
+        """Sends the request, and returns the answer. `login`: the router's at the nodes."""
+        await self.send(login.user, login.password, *words)
+        return await self.receive()
 
     async def send(self, *words: str) -> None:
         await self._socket.send(json.dumps(words).encode())

@@ -13,6 +13,7 @@ from node.config.service_parameters import UNIX_SOCKETS
 from node.config.siblings import Siblings
 from node.engine.requests.reply import CommandError
 from node.lifecycle.launcher_link import LauncherLink
+from node.network.member_requests import member_login
 from router.conf_record import OF_THE_LAUNCHER, ConfRecord, read_conf_record
 
 if TYPE_CHECKING:
@@ -59,8 +60,7 @@ async def rewrite_conf(config: Config) -> bytes:
     assert siblings is not None
     try:
         with closing(LauncherLink.connect(siblings.directory)) as link:
-            await link.send("rewrite")
-            refusal = await link.receive()
+            refusal = await link.ask(member_login(config), "rewrite")
     except OSError:
         raise CommandError("ERR Rewriting config file: no launcher answers. Run grapevine up again") from None
 

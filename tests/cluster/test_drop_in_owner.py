@@ -3,10 +3,14 @@
 import re
 import signal
 from dataclasses import replace
+from functools import partial
 
 import pytest
 import trio
 
+from client.call import call
+from client.connection import ConnectionLost
+from client.login import Login, acting_as
 from client.ports import free_ports
 from client.topology import Address
 from deploy.local.adoption import find_running
@@ -14,9 +18,10 @@ from deploy.local.first_start import OPENED_FILE
 from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import existing_record, write_record
 from deploy.operations import restart_remote
-from router.conf_record import RECORD_FILE
+from router.conf_record import RECORD_FILE, read_conf_record, write_conf_record
 from tests.cluster.asking import last
 from tests.cluster.local import grapevine
+from tests.support.oracle import RedisServer
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended]
@@ -45,6 +50,10 @@ class DropIn:
 
     def ask(self, commands):
         return str(last(self.port, commands))
+
+    def shut_down(self, port, password=""):
+        with acting_as(Login(password=password)), pytest.raises(ConnectionLost):
+            trio.run(partial(call, Address("127.0.0.1", port), "SHUTDOWN", "SAVE", timeout_ms=30_000))
 
     def processes(self):
         record = existing_record(self.home)
@@ -178,3 +187,78 @@ def test_a_start_that_keeps_clients_out_gets_the_routers_vote(server):
     server.up("user bob on >b ~* +@all")
     assert server.ask("AUTH bob b|GET a") == "saved"
     server.run("status")
+
+
+def test_shutdown_saves_after_clients_have_changed_the_members_password(server):
+    server.up('save ""')
+    server.ask("SET a precious|CONFIG SET masterauth one|ACL SETUSER default >one")
+    assert server.ask("AUTH one|CONFIG REWRITE") == "OK"
+    assert (
+        server.ask("AUTH one|ACL SETUSER default >two|CONFIG SET masterauth two|ACL SETUSER default <one")
+        == "OK"
+    )
+
+    server.shut_down(server.port, "two")
+    assert b"precious" in (server.home / "for-redis" / "dump.rdb").read_bytes()
+
+
+def test_shutdown_save_at_a_router_that_ends_alone(server):
+    node, _, router, proxy = server.ports
+    shape = ("--shards=1", "--replicas=0", f"--port={node}", f"--router-port={router}")
+    server.run(
+        "up",
+        "--detach",
+        "--fork",
+        *shape,
+        "--set",
+        "router-hide-cluster=yes",
+        "--set",
+        f"router-proxy-port={proxy}",
+    )
+    snapshot = server.home / f"node-{node}" / "dump.rdb"
+    snapshot.mkdir()
+    assert "has not saved" in last(proxy, "SET a precious|SHUTDOWN SAVE")
+    snapshot.rmdir()
+
+    server.shut_down(proxy)
+    assert b"precious" in snapshot.read_bytes()
+    wait_until(lambda: f"router-{router} is back" in (server.home / "launcher.log").read_text())
+
+
+def test_an_overridden_requirepass_is_named_and_an_edited_one_counts(server):
+    server.up("requirepass a")
+    server.ask("AUTH a|ACL SETUSER default resetpass >b")
+    assert "overrides requirepass" in server.restart("requirepass a")
+
+    as_after_a_short_start = replace(read_conf_record(server.home), edited=["requirepass"])
+    write_conf_record(server.home, as_after_a_short_start)
+    assert "overrides" not in server.restart("requirepass a")
+    assert server.ask("AUTH a") == "OK"
+    assert "WRONGPASS" in server.ask("AUTH b")
+
+
+def test_another_aclfile_drops_no_password(server, tmp_path):
+    (tmp_path / "old.acl").write_text("user default on >a ~* &* +@all\n")
+    (tmp_path / "new.acl").write_text("user bob on >b ~* +@all\n")
+    server.up(f"aclfile {tmp_path}/old.acl")
+
+    assert "aclfile stays" in server.restart(f"aclfile {tmp_path}/new.acl")
+    assert "NOAUTH" in server.ask("GET a")
+
+
+def test_a_rolling_restart_takes_no_command_from_the_launcher(server):
+    server.up()
+    done = grapevine("restart", "--set", 'rename-command=BGSAVE ""', "--dir", str(server.home))
+    assert done.returncode == 1
+    assert "run grapevine down" in done.stderr
+
+
+def test_a_trial_beside_redis_leaves_it_its_pidfile(server, tmp_path):
+    pidfile = tmp_path / "redis.pid"
+    with RedisServer("--pidfile", str(pidfile)):
+        wait_until(lambda: pidfile.exists() and pidfile.read_text())
+        before = pidfile.read_text()
+
+        assert "names a running Redis" in server.up(f"pidfile {pidfile}")
+        server.run("down")
+        assert pidfile.read_text() == before

@@ -5,7 +5,7 @@ A setting is `name=value`, or `user=NAME RULES`. Its key is the parameter's main
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -56,7 +56,12 @@ def by_key(settings: Iterable[str]) -> dict[str, str]:
 
 
 def follow_edits(
-    settings: Sequence[str], *, earlier: Sequence[str], lines: Sequence[str], typed: Iterable[str]
+    settings: Sequence[str],
+    *,
+    earlier: Sequence[str],
+    lines: Sequence[str],
+    typed: Iterable[str],
+    default_in: Callable[[str], str | None] = lambda _: None,
 ) -> Edited:
     """Applies a file to a cluster's settings.
 
@@ -64,6 +69,7 @@ def follow_edits(
         earlier: what that file has said before. Any other setting stays unless a line replaces it.
         lines: what it says now.
         typed: the settings of --set. The file has no say about their keys, and the caller adds them.
+        default_in: the rules of the user `default` in an aclfile; None if they are unknown.
     """
     before = by_key(settings)
     wanted = by_key(lines)
@@ -80,7 +86,7 @@ def follow_edits(
     after = {key: value for key, value in before.items() if key not in deleted} | wanted | overriding
     if not (_guards(after, "requirepass") or _guards(after, DEFAULT_USER)):
         for key in (deleted | changed).intersection(_GUARDS):
-            if _guards(before, key) and not _guards(after, key):
+            if _drops_password(key, before, after, default_in):
                 way = "'user=default on nopass ~* &* +@all'" if key == DEFAULT_USER else f"{key}="
                 held[key] = f"an edit never drops a password. To go without it, start once with --set {way}"
 
@@ -94,8 +100,26 @@ def follow_edits(
 
 def _guards(values: Mapping[str, str], key: str) -> bool:
     """Whether this setting may keep out a client without a password."""
-    words = values.get(key, "").split()
-    return bool(words) and (key != DEFAULT_USER or "nopass" not in words or "on" not in words)
+    value = values.get(key, "")
+    return _keeps_out(value) if key == DEFAULT_USER else bool(value)
+
+
+def _keeps_out(rules: str) -> bool:
+    """Whether a user with these rules is off, or needs a password. The last rule of each kind counts."""
+    words = rules.lower().split()
+    switches = [each for each in words if each in ("on", "off", "reset")]
+    passwords = [each for each in words if each in ("nopass", "resetpass", "reset") or each[0] in ">#"]
+    return bool(words) and (switches[-1:], passwords[-1:]) != (["on"], ["nopass"])
+
+
+def _drops_password(
+    key: str, before: Mapping[str, str], after: Mapping[str, str], default_in: Callable[[str], str | None]
+) -> bool:
+    if key == "aclfile" and before.get(key) and after.get(key):
+        old = default_in(before[key])
+        new = default_in(after[key])
+        return old is not None and new is not None and _keeps_out(old) and not _keeps_out(new)
+    return _guards(before, key) and not _guards(after, key)
 
 
 def default_of(key: str) -> str:

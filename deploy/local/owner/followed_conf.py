@@ -11,6 +11,7 @@ from client.call import call_ok
 from client.errors import Failed
 from client.settings import DECIDE_MS, settings_at
 from deploy.local.companion import Companion
+from deploy.local.default_user import WantedPassword, has_other_password, require_password
 from deploy.local.drop_in import is_drop_in, port_of_redis
 from deploy.local.owner.edits import (
     DEFAULT_USER,
@@ -22,7 +23,7 @@ from deploy.local.owner.edits import (
     key_of,
     unexplained,
 )
-from deploy.local.owner.users import config_of_members, users_at, users_in
+from deploy.local.owner.users import config_of_members, default_in, users_at, users_in
 from deploy.local.proxy_port import refuse_other_layout
 from deploy.local.resizing import answering_port
 from deploy.local.shared_settings import with_changes
@@ -93,7 +94,9 @@ class FollowedConf(Companion):
         refuse_other_layout(known.settings, self.options.settings)
         earlier = [] if last is None else last.settings
         typed = [each for each in self.options.settings if each not in now.settings]
-        edited = follow_edits(known.settings, earlier=earlier, lines=now.settings, typed=typed)
+        edited = follow_edits(
+            known.settings, earlier=earlier, lines=now.settings, typed=typed, default_in=default_in
+        )
 
         before = by_key(known.settings)
         self.notes += (f"{now.path}: {each}" for each in describe_changes(before, by_key(edited.settings)))
@@ -114,7 +117,9 @@ class FollowedConf(Companion):
         if last is not None:
             keys = {*last.edited, *(key for key, _ in by_key(earlier).items() ^ by_key(lines).items())}
             self.record = replace(self.record, rewritten=last.rewritten, edited=sorted(keys))
-            self.holds_clients = any(key in last.rewritten or key.startswith(USER) for key in keys)
+            self.holds_clients = any(
+                key in (*last.rewritten, "requirepass") or key.startswith(USER) for key in keys
+            )
 
     def _follow_port(
         self, known: ClusterRecord, config: Config, now: ConfRecord, last: ConfRecord | None
@@ -181,6 +186,7 @@ class FollowedConf(Companion):
             if read_conf_record(directory) == self.record:  # else a client has just sent CONFIG REWRITE
                 await _hand_back_settings(cluster, node, self.record)
                 await _correct_users(cluster, node, self.record)
+                await _correct_password(cluster, node, self.record)
             if (self.record.rewritten or self.record.edited) and read_conf_record(directory) == self.record:
                 write_conf_record(directory, replace(self.record, rewritten={}, edited=[]))
         except (Failed, ConfigError, OSError) as error:
@@ -226,6 +232,22 @@ async def _correct_users(cluster: Launched, node: Address, record: ConfRecord) -
             await call_ok(node, "ACL", "SETUSER", name, "reset", *rules, timeout_ms=DECIDE_MS)
         else:
             await call_ok(node, "ACL", "DELUSER", name, timeout_ms=DECIDE_MS)
+
+
+async def _correct_password(cluster: Launched, node: Address, record: ConfRecord) -> None:
+    """As `_correct_users`, for `requirepass`. An edit still counts if the start that saw it was cut short."""
+    lines = by_key(record.settings)
+    password = lines.get("requirepass")
+    if not password or DEFAULT_USER in lines or lines.get("aclfile"):
+        return
+
+    if "requirepass" in record.edited:
+        await require_password([node], WantedPassword(password, is_new=True, replaces=True))
+    elif await has_other_password(node, password):
+        cluster.reporter.note(
+            f"warning: an ACL command has changed the password, and overrides requirepass in {record.path}."
+            " CONFIG REWRITE updates the file"
+        )
 
 
 def _renamed_files(before: ClusterPlan, plan: ClusterPlan) -> Iterator[tuple[Path, Path]]:

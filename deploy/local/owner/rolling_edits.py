@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from deploy.local.owner.edits import by_key, follow_edits, key_of
+from deploy.local.owner.users import default_in
 from deploy.local.shared_settings import settings_of, with_changes
 from node.config.config import Config
 from router.conf_record import read_conf_record, write_conf_record
@@ -35,7 +36,9 @@ class RollingEdits:
 
         earlier = self._record.settings
         lines = [each for each in self.lines if key_of(each) not in by_key(self._typed)]
-        edited = follow_edits(settings, earlier=earlier, lines=lines, typed=self._typed)
+        edited = follow_edits(
+            settings, earlier=earlier, lines=lines, typed=self._typed, default_in=default_in
+        )
         for text in edited.warnings(self._record.path):
             note(text)
 

@@ -13,6 +13,7 @@ import trio
 from deploy.local.child import log_path
 from deploy.local.companion import Companion
 from deploy.local.logs import LogTail
+from deploy.local.processes import PROC, identify, is_alive
 from node.lifecycle.daemon import pid_file
 from node.lifecycle.log_file import LogFileHandler
 from node.lifecycle.log_format import LEGACY
@@ -86,7 +87,10 @@ def service_files(
     with ExitStack() as stack:
         if own.get("pidfile"):
             path = Path(own["dir"], own["pidfile"])
-            stack.enter_context(pid_file(path, lambda text: reporter.note(f"warning: {text}")))
+            if _is_of_running_redis(path):
+                reporter.note(f"warning: pidfile {path} is not written, because it names a running Redis")
+            else:
+                stack.enter_context(pid_file(path, lambda text: reporter.note(f"warning: {text}")))
 
         log = None
         if own.get("logfile"):
@@ -102,3 +106,14 @@ def service_files(
             if log is not None:
                 log.log(str(error), logging.ERROR)
             raise
+
+
+def _is_of_running_redis(pidfile: Path) -> bool:
+    """As in a trial at another port. Any other program has only inherited a stale pid."""
+    try:
+        pid = int(pidfile.read_bytes())
+        program = (PROC / str(pid) / "comm").read_text()
+    except (OSError, ValueError):
+        return False
+    key = identify(pid)
+    return program.startswith(("redis-server", "valkey-server")) and key is not None and is_alive(key)

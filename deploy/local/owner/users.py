@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from client.call import call_ok
 from client.errors import Failed
 from client.login import MEMBER_USER
 from deploy.local.password import read_password, shared_config
+from node.config.config_file import ConfigFile, UnreadableFile
 
 if TYPE_CHECKING:
     from client.topology import Address
@@ -23,6 +25,15 @@ async def users_at(address: Address) -> dict[str, str]:
     users = {line.split()[1]: line.removeprefix("user ") for line in lines}
     users.pop(MEMBER_USER, None)
     return users
+
+
+def default_in(aclfile: str) -> str | None:
+    """The line of the user `default`, or ''. None if the file cannot be read, which the processes report."""
+    try:
+        lines = ConfigFile.read(Path(aclfile)).lines
+    except UnreadableFile:
+        return None
+    return next((line for line in lines if line.split()[:2] == ["user", "default"]), "")
 
 
 def config_of_members(plan: ClusterPlan, *changes: str) -> Config:

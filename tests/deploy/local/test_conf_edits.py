@@ -6,6 +6,7 @@ import pytest
 
 from deploy.local.drop_in import PRESET, preset_beside
 from deploy.local.owner.edits import by_key, describe_changes, follow_edits, unexplained
+from node.acl.rules import Account, CommandCatalogue
 from tests.support.seeds import seeds
 
 LINES = (("save=", "save=1 1"), ("hz=5", "hz=7"), ("user=bob on", "user=bob off"), ("user=eve on",))
@@ -51,3 +52,16 @@ def test_what_finds_the_data_stays(line):
 def test_settings_of_unknown_origin_are_named():
     settings = (*preset_beside(()), "masterauth=x", "hz=5", "timeout=9", "user=bob on")
     assert unexplained(settings, ["hz=5"]) == ["timeout", "user bob"]
+
+
+@pytest.mark.parametrize("seed", seeds(3))
+def test_rules_are_held_exactly_if_they_would_let_anybody_in(seed):
+    rng = Random(seed)
+    for _ in range(200):
+        rules = rng.choices(["on", "ON", "off", "nopass", "NOPASS", ">a", "resetpass", "reset"], k=4)
+        described = Account("default").changed(rules, CommandCatalogue((), lambda _: 0)).describe().split()
+        files = {"old": "default on >a", "new": " ".join(["default", *rules])}
+
+        for old, new in ((f"user={files['old']}", f"user={files['new']}"), ("aclfile=old", "aclfile=new")):
+            edited = follow_edits([old], earlier=[old], lines=[new], typed=(), default_in=files.get)
+            assert bool(edited.held) == ({"on", "nopass"} <= set(described)), rules
