@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from client.login import acting_as
-from client.saving import save_now
+from client.save_request import save_now
 from node.commands.server import NO_FAILOVER, shutdown, shutdown_options
 from node.config.siblings import Siblings
 from node.context import process_of

@@ -19,7 +19,7 @@ import trio
 
 from client.errors import Failed
 from client.inspection.dump import abandoned_dump
-from client.saving import save_now
+from client.save_request import save_now
 from deploy.backups.backup_files import BackupSource, find_source
 from deploy.backups.copied_dumps import CopiedDump, StoppedDropIn, original_stamp, runs_redis_in
 from deploy.backups.dump_at_stop import convert, files_of

@@ -12,7 +12,7 @@ import trio
 
 from client.errors import Failed
 from client.inspection.node_view import NodeView, observe_all
-from client.saving import save_now
+from client.save_request import save_now
 from client.settings import settings_at
 from deploy.local.password import shared_config
 from deploy.local.plan import MEMCACHED, ClusterPlan, ProcessPlan

@@ -237,10 +237,12 @@ def test_an_overridden_requirepass_is_named_and_an_edited_one_counts(server):
     assert "WRONGPASS" in server.ask("AUTH b")
 
 
-def test_another_aclfile_drops_no_password(server, tmp_path):
+def test_the_password_moves_into_an_aclfile_and_outlasts_another(server, tmp_path):
     (tmp_path / "old.acl").write_text("user default on >a ~* &* +@all\n")
     (tmp_path / "new.acl").write_text("user bob on >b ~* +@all\n")
-    server.up(f"aclfile {tmp_path}/old.acl")
+    server.up("user default on >first ~* &* +@all")
+    server.restart(f"aclfile {tmp_path}/old.acl")
+    assert server.ask("AUTH a") == "OK"
 
     assert "aclfile stays" in server.restart(f"aclfile {tmp_path}/new.acl")
     assert "NOAUTH" in server.ask("GET a")

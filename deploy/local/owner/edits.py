@@ -91,6 +91,8 @@ def follow_edits(
                 held[key] = f"an edit never drops a password. To go without it, start once with --set {way}"
 
     edited = (deleted | changed) - held.keys()
+    if "aclfile" in edited and after.get("aclfile"):  # it bears no `user` line; masterauth defines that user
+        edited.add(USER + MEMBER_USER)
     if "requirepass" in edited:
         settings = without_member_login(settings)
     kept = [each for each in settings if key_of(each) not in edited]
@@ -119,6 +121,8 @@ def _drops_password(
         old = default_in(before[key])
         new = default_in(after[key])
         return old is not None and new is not None and _keeps_out(old) and not _keeps_out(new)
+    if key == DEFAULT_USER and after.get("aclfile") and _keeps_out(default_in(after["aclfile"]) or ""):
+        return False
     return _guards(before, key) and not _guards(after, key)
 
 
