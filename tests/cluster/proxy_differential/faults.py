@@ -56,7 +56,7 @@ from router import server
 from router.proxy import node_connections
 
 dial, offset = node_connections._dial, int(sys.argv[1])
-node_connections._dial = lambda address: dial(address._replace(port=address.port + offset))
+node_connections._dial = lambda address, *more: dial(address._replace(port=address.port + offset), *more)
 sys.exit(server.main(sys.argv[2:]))
 """
 
