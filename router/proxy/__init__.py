@@ -14,6 +14,7 @@ crossslot              Counts the requests that are refused for keys in several 
 databases              SELECT and numbered databases through the proxy.
 dedicated_connections  Unshared node connections for blocking commands.
 fan_out                Merges the replies to commands that go to every primary.
+identity               What the clients of one node connection have in common.
 info                   INFO with the primaries' data added up.
 info_rules             Where each field of INFO and CLIENT LIST comes from.
 key_events             Which subscriptions get keyspace events, and under which names.
@@ -42,6 +43,7 @@ silent_primaries       The primaries that MONITOR or CLIENT TRACKING has waited 
 slot_commands          The commands whose slots Python must find.
 spare_connections      The pool of node connections that serve one client at a time.
 slot_map               CLUSTER SLOTS, SHARDS and NODES, in which the proxy names only itself.
+slot_owners            The proxy's slot map.
 split                  Splits MSETEX and JSON.MSET by slot.
 state_changes          Keeps requests behind the subscriptions that have reached the router before them.
 suspect_requests       Identifies the requests that may have crashed or stalled a node.

@@ -22,13 +22,8 @@ from router.proxy.client_state import ClientStates
 from router.proxy.databases import WITHIN, check_flush, flush_first, flush_whole
 from router.proxy.dedicated_connections import DedicatedConnections
 from router.proxy.hidden_cluster import hides_cluster
-from router.proxy.node_connections import (
-    DIAL_S,
-    Identity,
-    LoginRefused,
-    NodeConnections,
-    send_and_wait,
-)
+from router.proxy.identity import Identity
+from router.proxy.node_connections import DIAL_S, LoginRefused, NodeConnections, send_and_wait
 from router.proxy.request import Request, run_here
 from router.proxy.retries import Retries, gather
 from router.proxy.scripts import Script, Scripts

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from node.engine.requests.engine import Engine
     from router.proxy.client_state import ClientStates
     from router.proxy.dedicated_connections import DedicatedConnections
-    from router.proxy.node_connections import Identity
+    from router.proxy.identity import Identity
 
 
 class ChangingDatabases:

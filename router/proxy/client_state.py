@@ -30,12 +30,14 @@ from node.engine.proxy.forwarding import Client
 from node.engine.requests.connection_state import ConnectionState
 from router.proxy import client_tracking
 from router.proxy.dedicated_connections import keys_of
+from router.proxy.identity import Identity
 from router.proxy.key_events import gets_events
 from router.proxy.monitor import Monitor
-from router.proxy.node_connections import Identity, NodeConnections, SlotOwners
+from router.proxy.node_connections import NodeConnections
 from router.proxy.pubsub import COMMANDS, KINDS, SharedSubscriptions
 from router.proxy.refusals import Refusals
 from router.proxy.silent_primaries import SilentPrimaries
+from router.proxy.slot_owners import SlotOwners
 from router.proxy.spare_connections import IDLE_MS
 from router.proxy.state_changes import StateChanges
 

@@ -24,11 +24,11 @@ from node.commands.arguments import NOT_AN_INTEGER, integer
 from node.commands.tracking import NO_TARGET, allow_caching
 from node.engine.proxy.forwarding import Client
 from node.engine.requests.reply import CommandError
-from router.proxy.node_connections import redirect_at
+from router.proxy.identity import redirect_at
 
 if TYPE_CHECKING:
     from node.engine.sockets.pump import Pump
-    from router.proxy.node_connections import Identity
+    from router.proxy.identity import Identity
 
 INVALIDATE: Final = b">2\r\n$10\r\ninvalidate\r\n"
 AS_MESSAGE: Final = b"*3\r\n$7\r\nmessage\r\n$20\r\n__redis__:invalidate\r\n"

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from gossip.topology import MemberView
     from node.config.config import Config
     from node.context import ProcessContext
-    from router.proxy.node_connections import Identity
+    from router.proxy.identity import Identity
 
 NOT_FOR_PROXIES: Final = ("rename-command", "rename-commands", "tls-auth-clients-user")
 # The cluster cannot store these, but on the primaries alone they would be of no use.

@@ -11,10 +11,8 @@ from node.engine.proxy.forwarding import Client
 from router.proxy import client_tracking
 from router.proxy.client_state import ClientStates
 from router.proxy.databases import selected
-from router.proxy.node_connections import (
-    Identity,
-    NodeConnections,
-)
+from router.proxy.identity import Identity
+from router.proxy.node_connections import NodeConnections
 from router.proxy.request import Request, run_here
 from router.proxy.retries import Retries
 

@@ -24,7 +24,7 @@ from router.proxy.namespaces import summed_info
 if TYPE_CHECKING:
     from client.topology import Address
     from node.engine.data.database_layout import DatabaseLayout
-    from router.proxy.node_connections import SlotOwners
+    from router.proxy.slot_owners import SlotOwners
 
 Report: TypeAlias = Mapping[str, str]
 Sections: TypeAlias = dict[str, list[tuple[str, object]]]

@@ -1,9 +1,7 @@
 """Connections to the nodes, shared by clients with the same login and protocol.
 
-SlotOwners        the slot map, with the same owner indexes as the engine
-NodeConnections   one shared connection to each node in the slot map, reopened when it breaks. A node
-                  with data tiering gets several (tiering_connections.py), and one that throttles writes
-                  gets a bypass for reads (node/engine/proxy/backends.pyx)
+There is one to each node in the slot map, reopened when it breaks. A node with data tiering gets several
+(tiering_connections.py), and one that throttles writes gets a bypass for reads (engine/proxy/backends.pyx).
 
 A shared connection is *stuck* if it loses its packets, or the bus does not hear its silent node. Requests
 then wait in the router. One that loses packets is replaced as soon as the node takes a new one, and the node
@@ -17,46 +15,36 @@ import math
 import re
 import secrets
 import socket
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextvars import ContextVar
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final, Literal, TypeAlias
 
 import trio
 
-from client.login import present_login
 from client.resp import encode_command
 from client.topology import Address, parse_address
 from node.acl.log import REASONS
 from node.acl.users import DEFAULT
-from node.cluster.spread_databases import SINCE
 from node.context import process_with
-from node.engine.data.whole_databases import prefix_of
 from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT, Backend, Pool
 from node.engine.proxy.messages import ListeningBackend
 from node.engine.proxy.pipeline import INVALIDATE_ALL
-from node.engine.requests.reply import ROUTER_NAME
 from node.engine.sockets.tls import TlsStream
-from node.network.endpoints import member_address
 from node.network.member_tls import present_context, shake_hands
-from node.network.overflow import SHARED_NAME
 from node.network.tcp_health import LOST_RETRANSMISSIONS, tcp_retransmissions
-from node.version import is_at_least
-from router.node_identity import cluster_named_in, is_stranger
 from router.proxy.attempts import Attempts
+from router.proxy.identity import Identity
 from router.proxy.pacer import Pacer
 from router.proxy.refusals import AT_ACCEPT, NO_DESCRIPTOR, NO_HANDSHAKE, Refusals
+from router.proxy.slot_owners import SlotOwners
 from router.proxy.spare_connections import REPLACED, SpareConnections
 from router.proxy.tiering_connections import HELLO_FIELD, UNUSED, UNUSED_MS, Lanes
 from router.proxy.wait_clock import WaitClock
 from router.relay_sockets import dial, dial_eagerly
-from router.routes import owners_of
-from router.single_shard import nearest_first, readable
 
 if TYPE_CHECKING:
-    from gossip.topology import Topology
-    from node.engine.data.database_layout import DatabaseLayout
     from node.engine.proxy.pump import ProxyPump
     from node.engine.requests.session import Session
     from router.proxy.silent_primaries import SilentPrimaries
@@ -75,7 +63,6 @@ BROKEN: Final = frozenset({UNSENT, UNKNOWN, SILENT})  # markers that stand in fo
 SHARED_DESCRIPTORS: Final = 64  # reserved for the node connections that all clients share
 RETIRED_MS: Final = 250  # how long a failed primary may take to answer pending requests
 THROTTLED_MS: Final = 10_000  # how long a node counts as throttling after its last notice
-SHARES_SINCE: Final = (0, 9)
 FENCES_FIELD: Final = b"$6\r\nfences\r\n:1\r\n"  # in a node's reply to HELLO
 RECALLS_FIELD: Final = b"$7\r\nrecalls\r\n:1\r\n"
 STUCK_MS: Final = 200  # no connection is stuck after a shorter silence
@@ -87,210 +74,6 @@ Dialed: TypeAlias = tuple[socket.socket, TlsStream | None]
 
 # The id of the client for which this task asks the nodes. Their slow logs name it.
 serving: ContextVar[int] = ContextVar("serving", default=0)
-
-
-@dataclass(frozen=True, slots=True)
-class Identity:
-    """What clients must have in common to share connections.
-
-    Attributes:
-        name, password: from AUTH. The name is empty if the client has not logged in. The password is None
-            for a login by certificate, or if it has ended: the router then logs in as itself, and acts as
-            that user.
-        resp: the protocol version.
-        reads: read-only requests go to replicas.
-        database: the number of the selected database.
-        whole: that database is whole, not spread.
-        layout: the databases of the client's port, unless the cluster has set `spread-databases`. None for
-            memcached clients, and for the router's own requests.
-        tracking: the client's CLIENT TRACKING commands. A tracking client shares no connections.
-        owner: the id of that tracking client; else 0.
-        imports: CLIENT IMPORT-SOURCE is on.
-        no_touch: CLIENT NO-TOUCH is on.
-    """
-
-    name: bytes = b""
-    password: bytes | None = field(default=b"", repr=False)
-    resp: int = 2
-    reads: bool = False
-    database: int = 0
-    whole: bool = False
-    layout: DatabaseLayout | None = None
-    tracking: tuple[tuple[bytes, ...], ...] = ()
-    owner: int = 0
-    imports: bool = False
-    no_touch: bool = False
-
-    def greeting(self, *, reading: bool = False, connection: int = 0, shared: bool = False) -> list[bytes]:
-        """The commands that set up a connection. The first and the last three may fail.
-
-        The first leaves the counting and limiting of requests to us, which nodes of 0.8 do not understand.
-        The last three set the connection's name, with HELLO because every user may send that; tell the
-        layout, which nodes of 0.7 do not understand; and check that the node responds, because the kernel
-        accepts connections for a paused process.
-
-        Args:
-            connection: the node's client id of the connection that receives the invalidations.
-            shared: it serves all clients, so a node admits it beyond its maxclients.
-        """
-        commands = [encode_command("HELLO", "ROUTER")]
-        if self.password is None:
-            own = present_login()
-            commands += [encode_command("AUTH", own.user or DEFAULT, own.password)] if own.password else []
-            commands.append(encode_command("GRAPEVINE", "ACT-AS", self.name))
-        elif self.name:
-            commands.append(encode_command("AUTH", self.name, self.password))
-        if self.resp != 2:
-            commands.append(encode_command("HELLO", self.resp))
-        if reading:
-            commands.append(encode_command("READONLY"))
-        elif self.imports:
-            commands.append(encode_command("CLIENT", "IMPORT-SOURCE", "ON"))
-        if self.no_touch:
-            commands.append(encode_command("CLIENT", "NO-TOUCH", "ON"))
-        if self.whole or self.database:
-            commands.append(encode_command(*self.selection))
-        for words in self.tracking:
-            at = redirect_at(words)
-            commands.append(
-                encode_command(*words)
-                if at is None
-                else encode_command(*words[:at], connection, *words[at + 1 :])
-            )
-        claim = ("SETNAME", SHARED_NAME) if shared else ()
-        commands.append(encode_command("HELLO", self.resp, *claim, "SETNAME", ROUTER_NAME))
-        if (layout := self.layout) is None:
-            return [*commands, encode_command("HELLO"), encode_command("HELLO")]
-        told = ("DATABASES", layout.count, len(layout.spread), int(layout.isolated), int(layout.zero_is_own))
-        return [*commands, encode_command("HELLO", "ROUTER", *told), encode_command("HELLO")]
-
-    @property
-    def user(self) -> bytes:
-        """The name of the user whose rules apply."""
-        return self.name or DEFAULT.encode()
-
-    @property
-    def selection(self) -> list[bytes]:
-        """The command that takes a node connection into the selected database."""
-        if self.whole:
-            return [b"CLIENT", b"PREFIX", prefix_of(self.database)]
-        return [b"SELECT", b"%d" % self.database]
-
-    @property
-    def may_read_stale(self) -> bool:
-        """Whether the hot-key cache and its replicas may answer. An attribute not named here forbids it."""
-        return self == Identity(
-            self.name, self.password, self.resp, self.reads, self.database, self.whole, self.layout
-        )
-
-    @property
-    def broadcasts(self) -> bool:
-        """Whether tracking uses BCAST, so that the client may cache keys that it has not read here."""
-        return any(word.lower() == b"bcast" for words in self.tracking[-1:] for word in words)
-
-    @property
-    def redirects(self) -> bool:
-        """Whether tracking uses REDIRECT, so that another client receives the invalidations."""
-        return any(redirect_at(words) is not None for words in self.tracking)
-
-
-def redirect_at(words: Sequence[bytes]) -> int | None:
-    """The index of REDIRECT's argument in a CLIENT TRACKING command; None without REDIRECT."""
-    at = 3
-    while at + 1 < len(words) and words[at].lower() != b"redirect":
-        at += 2 if words[at].lower() == b"prefix" else 1
-    return at + 1 if at + 1 < len(words) else None
-
-
-@dataclass(frozen=True, slots=True)
-class SlotOwners:
-    """The slot map of the proxy.
-
-    Attributes:
-        owners: the primaries, in the order of the engine's owner indexes.
-        readers: for each owner, the node that serves read-only requests.
-        helpers: for each owner, the replicas that may serve hot keys.
-        replicas: for each owner, its in-sync replicas, or all live ones if it has none.
-        slots: for each owner, one of its slots.
-        ranges: (first slot, last slot, owner index).
-        relieved: the former primaries that have handed over by plan, and so will answer what they got.
-        has_older_nodes: a node's FLUSHDB would not spare the whole databases.
-        nodes: all that live, also replicas and those without slots.
-        shares_subscriptions: they all know HELLO ROUTER SUBSCRIBERS.
-        cluster_id: '' before the first topology.
-        slotless: the live nodes whose shard has no slots, or that have no shard.
-        unheard: the primaries that gossip suspects, or holds dead.
-    """
-
-    owners: tuple[Address, ...] = ()
-    readers: tuple[Address, ...] = ()
-    helpers: tuple[tuple[Address, ...], ...] = ()
-    replicas: tuple[tuple[Address, ...], ...] = ()
-    slots: tuple[int, ...] = ()
-    ranges: tuple[tuple[int, int, int], ...] = ()
-    has_older_nodes: bool = False
-    nodes: frozenset[Address] = frozenset()
-    shares_subscriptions: bool = True
-    cluster_id: str = ""
-    slotless: frozenset[Address] = frozenset()
-    relieved: frozenset[Address] = frozenset()
-    unheard: frozenset[Address] = frozenset()
-
-    def ranges_of(self, address: Address) -> list[tuple[int, int]]:
-        """The first and last slot of each range that this node owns."""
-        return [(first, last) for first, last, owner in self.ranges if self.owners[owner] == address]
-
-    def has_stranger_at(self, address: Address, hello: bytes) -> bool:
-        """Whether the server that gave this reply to HELLO is not of our cluster."""
-        is_dead = address not in self.nodes and address in self.owners
-        return bool(self.cluster_id) and is_stranger(
-            cluster_named_in(hello), self.cluster_id, is_dead=is_dead
-        )
-
-    def owner(self, slot: int) -> Address | None:
-        """The address of the slot's owner."""
-        for first, last, owner in self.ranges:
-            if first <= slot <= last:
-                return self.owners[owner]
-        return None
-
-
-def routes_of(topology: Topology, zone: str, *, helped: bool = False) -> SlotOwners:
-    """Builds the slot map, with the same owner indexes as redirections_of (router/routes.py).
-
-    Args:
-        zone: the router's zone. Replicas there are preferred.
-        helped: replicas serve hot keys.
-    """
-    owners, ranges = owners_of(topology)
-    readers: list[Address] = []
-    helpers: list[tuple[Address, ...]] = []
-    best_copies: list[tuple[Address, ...]] = []
-    for shard_id, primary in owners.items():
-        replicas = readable(topology, topology.shards[shard_id])
-        nearest = next(iter(nearest_first(replicas, zone, {})), primary)
-        readers.append(member_address(nearest))
-        helpers.append(tuple(member_address(each) for each in replicas) if helped else ())
-        live = (each for each in topology.replicas_of(shard_id) if each.usable)
-        best_copies.append(tuple(map(member_address, replicas or live)))
-    slots = {owner: first for first, _, owner in reversed(ranges)}
-    nodes = [each for each in topology.members.values() if each.kind == "node" and each.usable]
-    return SlotOwners(
-        tuple(map(member_address, owners.values())),
-        tuple(readers),
-        tuple(helpers),
-        tuple(best_copies),
-        tuple(slots[each] for each in range(len(owners))),
-        ranges,
-        not all(is_at_least(each.version, SINCE) for each in topology.members.values() if each.shard_id),
-        cluster_id=topology.cluster_id,
-        nodes=frozenset(map(member_address, nodes)),
-        slotless=frozenset(member_address(each) for each in nodes if each.shard_id not in owners),
-        unheard=frozenset(member_address(each) for each in owners.values() if each.status != "alive"),
-        shares_subscriptions=all(
-            is_at_least(each.version, SHARES_SINCE) for each in (*nodes, *owners.values())
-        ),
-    )
 
 
 class LoginRefused(Exception):

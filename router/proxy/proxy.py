@@ -50,19 +50,16 @@ from router.proxy.confirmations import Confirmations, Doubtful, check_transactio
 from router.proxy.connection_commands import TRACKING_INFO, ConnectionCommands
 from router.proxy.crossslot import CROSSSLOT, CrossSlotErrors
 from router.proxy.dedicated_connections import DedicatedConnections, WaitsOn, waits
+from router.proxy.identity import Identity
 from router.proxy.memcached import WholeCluster
 from router.proxy.monitoring import Monitoring
-from router.proxy.node_connections import (
-    Identity,
-    LoginRefused,
-    routes_of,
-    serving,
-)
+from router.proxy.node_connections import LoginRefused, serving
 from router.proxy.pubsub import ping
 from router.proxy.request import Request, run_here
 from router.proxy.retries import NODE_BROKE, Broken, Retries
 from router.proxy.script_search import ScriptSearch
 from router.proxy.scripts import Scripts
+from router.proxy.slot_owners import routes_of
 from router.proxy.transactions import Transactions
 from router.siblings.invalidations import SiblingRedirects
 

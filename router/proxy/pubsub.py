@@ -46,7 +46,8 @@ if TYPE_CHECKING:
     from node.engine.proxy.messages import ListeningBackend
     from node.engine.requests.session import Session
     from node.engine.sockets.pump import Pump
-    from router.proxy.node_connections import NodeConnections, SlotOwners
+    from router.proxy.node_connections import NodeConnections
+    from router.proxy.slot_owners import SlotOwners
 
 Receiver: TypeAlias = "Session | Callable[[Backend, bytes], None]"
 

@@ -12,7 +12,8 @@ from client.login import present_login
 from client.resp import ErrorReply, ReplyParser, encode_command
 from node.acl.users import DEFAULT
 from node.engine.scripts.shard_scripts import EVALED
-from router.proxy.node_connections import BROKEN, DIAL_S, Identity, LoginRefused, send_and_wait
+from router.proxy.identity import Identity
+from router.proxy.node_connections import BROKEN, DIAL_S, LoginRefused, send_and_wait
 from router.proxy.retries import REFUSALS, backend_at
 from router.proxy.scripts import Script, Scripts
 

@@ -11,7 +11,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from router.proxy.attempts import Attempts
-from router.proxy.node_connections import RECONNECT_PAUSES_MS, Identity, LoginRefused, NodeConnections
+from router.proxy.identity import Identity
+from router.proxy.node_connections import RECONNECT_PAUSES_MS, LoginRefused, NodeConnections
 
 if TYPE_CHECKING:
     from client.topology import Address

@@ -12,7 +12,8 @@ from router.proxy.attempts import Attempts, timed_out
 from router.proxy.crossslot import CROSSSLOT
 from router.proxy.databases import are_wholes_used
 from router.proxy.dedicated_connections import borrow, keys_of, send_and_watch, slot_for
-from router.proxy.node_connections import BROKEN, Identity, NodeConnections
+from router.proxy.identity import Identity
+from router.proxy.node_connections import BROKEN, NodeConnections
 from router.proxy.request import Request
 from router.proxy.retries import (
     ASKING,

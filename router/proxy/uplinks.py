@@ -15,7 +15,9 @@ from node.engine.proxy.messages import ListeningBackend
 from node.engine.requests.pubsub import HANDOVER_NOTICE, TAKEOVER_NOTICE
 from node.engine.requests.withheld_channels import PUBLISHES_NOTICE, TOPIC_OF_ALL
 from router.proxy.attempts import Attempts
-from router.proxy.node_connections import RECONNECT_PAUSES_MS, TOO_LONG, Identity, LoginRefused, SlotOwners
+from router.proxy.identity import Identity
+from router.proxy.node_connections import RECONNECT_PAUSES_MS, TOO_LONG, LoginRefused
+from router.proxy.slot_owners import SlotOwners
 from router.proxy.tiering_connections import UNUSED
 
 if TYPE_CHECKING:

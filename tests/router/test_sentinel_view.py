@@ -7,7 +7,7 @@ import pytest
 from client.tls import speak_tls
 from gossip.topology import SLOT_COUNT, MemberView, Range, ShardView, Topology
 from gossip.votes import VoterSet
-from router.proxy.node_connections import routes_of
+from router.proxy.slot_owners import routes_of
 from router.sentinel_view import (
     MonitoredGroup,
     expects_successor,

@@ -9,7 +9,7 @@ from client.topology import Address
 from node.engine.data.database_layout import DatabaseLayout
 from node.monitoring.info import collect, section_names
 from router.proxy.info import FRESH_S, WAIT_S, PrimaryReports
-from router.proxy.node_connections import SlotOwners
+from router.proxy.slot_owners import SlotOwners
 from tests.support.oracle import Ours
 
 
