@@ -85,7 +85,10 @@ class Vandal:
 
     def record(self) -> MemberRecord:
         known = self.rng.choice(["alive", "suspect", "dead", "left"])
-        return MemberRecord(known, self.id(), self.number(), self.meta(), self.number())
+        member = self.id()
+        if known == "left" and member in self.ids[:2]:  # a member obeys its removal, and refutes the rest
+            known = "dead"
+        return MemberRecord(known, member, self.number(), self.meta(), self.number())
 
     def news(self) -> RegisterNews:
         return RegisterNews(self.rng.choice(NAMES), self.number(), self.plain())
