@@ -44,7 +44,9 @@ def has(members, pid):
 def test_each_kind_of_row_is_measured_and_shown(tmp_path, monkeypatch):
     names = ["routers-1", "get-16", "result", "scan", "info"]
     monkeypatch.setattr(cores, "QUOTA_REQUESTS", 1_000)
-    monkeypatch.setattr(cores, "ROWS", {name: replace(row, count=160) for name, row in cores.ROWS.items()})
+    short = {name: replace(row, count=160) for name, row in cores.ROWS.items()}
+    short["get-16"] = replace(short["get-16"], count=16_000)  # redis-benchmark has no rate below 1 ms
+    monkeypatch.setattr(cores, "ROWS", short)
     rows = cores.measure(names, tmp_path, rounds=1)
     assert list(rows) == names
     assert [len(row["router_bytes"]) for row in rows.values()] == [1, 1, 1, 1, 0]
