@@ -26,6 +26,7 @@ from deploy.local.launched import Launched
 from deploy.local.life import LifeEvent
 from deploy.local.owner.rewrite import rewrite_conf
 from deploy.operations.stopping import busy_error, refuses_login
+from node.acl.users import DEFAULT
 from node.lifecycle.launcher_link import LauncherLink, launcher_address
 
 
@@ -89,7 +90,13 @@ class OwnerRequests:
 
     async def _renew_login(self, of_router: Login) -> None:
         """Clients may have changed the members' password since the launcher has read it."""
-        if of_router != present_login() and await self._locked_nodes():
+        own = present_login()
+        if of_router == own:
+            return
+
+        # The old password may still work now, and end before the next request.
+        is_newer = bool(of_router.password) and (of_router.user or DEFAULT) == (own.user or DEFAULT)
+        if is_newer or await self._locked_nodes():
             with acting_as(of_router):
                 is_admitted = not await self._locked_nodes()
             if is_admitted:
