@@ -48,8 +48,6 @@ from node.engine.requests.transaction cimport is_queued
 
 import re
 
-from node.engine.requests.routers import FENCE_NOTE, late_refusal
-
 cdef enum:
     RUNS_SCRIPT = FLAG_MAY_REPLICATE | FLAG_MOVABLEKEYS  # EVAL, EVALSHA and FCALL have both
     USES_DATA = FLAG_WRITE | FLAG_READONLY | FLAG_MOVABLEKEYS
@@ -197,7 +195,8 @@ cdef inline uint32_t _request_flags(Session session, Command command) except? 0:
 
 # Why this session may not run a command that the node could serve.
 cdef inline bytes _session_refusal(Session session, Command command, uint32_t flags):
-    cdef bytes refusal = late_refusal(session, command) if session.notes is not None and FENCE_NOTE in session.notes else None
+    fence = None if session.notes is None else session.notes.get("fence")  # routers.pyx
+    cdef bytes refusal = None if fence is None else fence.refusal(session, command)
     if refusal is None:
         refusal = overflow_refusal(session, command) if is_on_trial(session) else fence_refusal(session)
     if refusal is not None:

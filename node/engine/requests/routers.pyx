@@ -34,7 +34,7 @@ THROTTLE_NOTICE = b">1\r\n+throttles\r\n"
 FLUSH_NOTICE = b">2\r\n+flushed\r\n:"  # followed by the flush mark (scripts/shard_scripts.pyx)
 NO_LEASE_NOTICE = b">1\r\n+no lease\r\n"
 
-FENCE_NOTE = "fence"  # in Session.notes
+FENCE_NOTE = "fence"  # in Session.notes. dispatch.pyx reads it, and cannot import this module
 cdef bytes LATE = b"TRYAGAIN The request may be late: this node was out of reach"
 
 
@@ -44,6 +44,19 @@ class Fence(enum.Enum):
     ARMED = "its next write, which closes the fence"
     CLOSED = "all requests for data, until RESUME"
     RECALLED = "all requests, for ever"
+
+    def refusal(self, Session session not None, Command command not None):
+        """The error for a request on a fenced connection; None if it may run."""
+        # A refusal of EXEC would not look like one. It aborts by itself if one of its commands was refused.
+        if session.running_script_or_multi or command.name == "exec":
+            return None
+        if self is Fence.RECALLED:
+            return LATE
+
+        if command.flags & (FLAG_WRITE | FLAG_MAY_REPLICATE):
+            session.notes[FENCE_NOTE] = Fence.CLOSED
+            return LATE
+        return LATE if self is Fence.CLOSED and command.flags & (FLAG_READONLY | FLAG_MOVABLEKEYS) else None
 
 
 def arm_fence(Session session not None):
@@ -58,21 +71,6 @@ def recall(Session session not None):
     arm_fence(session)
     session.notes[FENCE_NOTE] = Fence.RECALLED
     return session.input_bytes
-
-
-def late_refusal(Session session not None, Command command not None):
-    """The error for a request on a fenced connection; None if it may run."""
-    fence = session.notes[FENCE_NOTE]
-    # A refusal of EXEC would not look like one. It aborts by itself if one of its commands was refused.
-    if session.running_script_or_multi or command.name == "exec":
-        return None
-    if fence is Fence.RECALLED:
-        return LATE
-
-    if command.flags & (FLAG_WRITE | FLAG_MAY_REPLICATE):
-        session.notes[FENCE_NOTE] = Fence.CLOSED
-        return LATE
-    return LATE if fence is Fence.CLOSED and command.flags & (FLAG_READONLY | FLAG_MOVABLEKEYS) else None
 
 
 def send_no_lease_notice(Session session not None):
