@@ -39,6 +39,7 @@ NEAR_BYTES: Final = 1 << 20  # with less free memory than this, returning pages 
 TOLERATED_WASTE_PARTS: Final = 128  # of the data; less new waste is not worth a compaction
 LEFT_FREE_PARTS_MAX: Final = 6  # a node leaves 1 / PARTS of its data free for each node of its container
 SLACK_BYTES_MAX: Final = 12 << 20  # the first SAVE makes a node and its router up to 10 MB larger
+SLACK_PARTS: Final = 4  # of its data at most, or a small shard could not make a large one give way
 STEP_BYTES_MIN: Final = 256 << 10
 STEP_BYTES_MAX: Final = 64 << 20
 
@@ -251,7 +252,8 @@ class Budget:
         borrowed += max(0, usage.replication - self.replication_share_bytes)
         borrowed += max(0, usage.queries - share // 4)
         data = usage.data + (free + borrowed) // self.node_count
-        data = max(data - self.slack_bytes // self.node_count, min(data, self._data_bytes, usage.data))
+        slack = min(self.slack_bytes, usage.data // SLACK_PARTS)
+        data = max(data - slack // self.node_count, min(data, self._data_bytes, usage.data))
         if self._is_untidy(
             usage
         ):  # evicted keys count as waste until compaction; a lower ceiling would evict twice for one shortage
