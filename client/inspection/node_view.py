@@ -269,7 +269,7 @@ def _shape(cluster: dict[str, str]) -> ShapeView | None:
     return ShapeView(
         int(cluster["cluster_shape_shards"]),
         int(cluster["cluster_shape_replicas"]),
-        cluster["cluster_shape_to_do"],
+        cluster["cluster_shape_to_do"].replace("%3A", ":"),
     )
 
 

@@ -212,7 +212,7 @@ def info_fields(
     if topology.wish is not None:
         yield "cluster_shape_shards", topology.wish.shape.shards
         yield "cluster_shape_replicas", topology.wish.shape.replicas
-        yield "cluster_shape_to_do", to_do(topology)
+        yield "cluster_shape_to_do", to_do(topology).replace(":", "%3A")  # redis-py takes one colon a line
 
 
 def to_do(topology: Topology) -> str:

@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any
+from urllib.parse import unquote
+
+from redis._parsers.helpers import parse_cluster_info
 
 from gossip.topology import MemberView, ShardView, Topology
 from gossip.votes import VoterSet
@@ -158,3 +162,13 @@ def test_info_counts_slots_by_the_state_of_their_primary() -> None:
     assert reported(with_status("suspect"))["cluster_slots_pfail"] == 101
     assert reported(with_status("dead"))["cluster_slots_fail"] == 101
     assert reported(with_status("dead"))["cluster_slots_ok"] == 0
+
+
+def test_redis_py_can_parse_the_work_that_remains(monkeypatch):
+    monkeypatch.setattr("node.cluster.replies.to_do", lambda _: "waits for [::1]:7000 to be in sync")
+    wish = SimpleNamespace(shape=SimpleNamespace(shards=1, replicas=1))
+    fields = info_fields(replace(topology(), wish=wish), P, ok=True, messages_sent=0, messages_received=0)
+
+    parsed = parse_cluster_info("".join(f"{name}:{value}\r\n" for name, value in fields))
+
+    assert unquote(parsed["cluster_shape_to_do"]) == "waits for [::1]:7000 to be in sync"
