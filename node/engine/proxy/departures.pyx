@@ -14,7 +14,7 @@ A leaver waits only for earlier leavers, so the waits form no cycle.
 from node.engine.memory.span cimport span_of
 from node.engine.proxy.backends cimport Backend
 from node.engine.proxy.pipeline cimport ANSWERED, Request, whole_request
-from node.engine.sockets.leaving cimport outlasts_close, wants_no_reply
+from node.engine.sockets.leaving cimport begins_with_pop, outlasts_close, wants_no_reply
 from node.engine.sockets.poller cimport EPOLLOUT
 
 from node.engine.requests.rate_limits import BACKLOG_FULL, beyond_backlog
@@ -22,10 +22,12 @@ from node.engine.sockets.leaving import asks_for_no_reply
 
 PRIMARY_FAILED = "it has left, and the primary of its writes has failed"
 cdef str OUT_OF_REACH = "it has left while the primary of its writes was out of reach"
-cdef str WITHDRAWN = "it has left while CLIENT PAUSE held it, or a rate limit its blocking command"
+cdef str WITHDRAWN = "it has left while CLIENT PAUSE held it, or a rate limit or a closed client its blocking command"
 
 
 cdef inline bint _is_withdrawn(Pipeline client) except -1:
+    if client.last_leaver != 0 and client.first == client.next and begins_with_pop(client):  # nobody would get what it takes
+        return True
     return client.stalled and not outlasts_close(client)
 
 

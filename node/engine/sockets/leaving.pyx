@@ -54,7 +54,12 @@ cdef bint outlasts_close(Session session) except -1:
         return session.stalled
     if not session.waits_for_limit and session.engine.pauses[PAUSED_BY_CLIENT].mode != PAUSE_NONE:
         return False
-    return session.steps is not None or _find_pop(session, 1) == NO_POP
+    return session.steps is not None or not begins_with_pop(session)
+
+
+cdef bint begins_with_pop(Session session) except -1:
+    """Whether the session's next request is a blocking pop."""
+    return _find_pop(session, 1) != NO_POP
 
 
 cdef int withdraw_pop(Session session) except -1:

@@ -79,3 +79,19 @@ async def test_an_idle_client_sees_its_dismissal_at_once(shards):
     with socket.socket(fileno=client.stream.socket.dup().detach()) as sock:
         sock.settimeout(5)  # the router cannot run meanwhile
         assert sock.recv(1) == b""
+
+
+async def test_a_worker_that_gives_up_behind_a_closed_producer_takes_no_job(shards):
+    producer, worker = await shards.client("GET s"), await shards.client()
+    pushing, popping = shards.session_of(producer), shards.session_of(worker)
+    shards.a.otherwise, shards.c.otherwise = HOLD, ["s", "job"]
+    await producer.send("LPUSH s job")
+    await producer.stream.send_eof()
+    await until(lambda: pushing.leaves)
+    await worker.send("BRPOP s 0")
+    await worker.stream.send_eof()
+    await until(lambda: popping.leaves or popping.closing)
+
+    shards.promote("s", "c")
+
+    assert await worker.read() == CLOSED
