@@ -66,7 +66,7 @@ cdef enum:
     LAST_OUTPUT_BYTES_MAX = 2 * 1024 * 1024  # the most output that a client over a limit still gets before its error
     EVICTED_OUTPUT_BYTES_MAX = 64 * 1024  # the same for an evicted client
     TRIMMED_BYTES_MIN = 256 * 1024
-    KEPT_STEP_BYTES = 64 * 1024
+    KEPT_STEP_BYTES = 8 * 1024  # below the smallest backlog, or a ring that has grown could not shrink
     WARNING_EVERY_MS = 1000
 
 log = logging.getLogger("grapevine.engine")
