@@ -59,13 +59,14 @@ class LazyIndexes:
         take_graphs(service.indexes, (aux.pop(name) for name in list(aux) if name.startswith(GRAPH_FIELD)))
         return left_out
 
-    def databases_in(self, catalogs: Iterable[bytes]) -> set[int]:
-        return search_service(self._engine).databases_in(catalogs)
-
     def restore(
-        self, session: Session, catalogs: Iterable[bytes], databases: set[int], commit: Callable[[], Reply]
+        self,
+        session: Session,
+        catalogs: Iterable[bytes],
+        covers: Callable[[int], bool],
+        commit: Callable[[], Reply],
     ) -> Reply:
-        return search_service(self._engine).restore(session, catalogs, databases, commit)
+        return search_service(self._engine).restore(session, catalogs, covers, commit)
 
     def resend(self) -> None:
         if service := used_service(self._engine):

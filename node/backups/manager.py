@@ -350,9 +350,6 @@ class Backups:
             take_functions(self._engine, present)  # that was a trial: the restore may still be called off
         elif incoming.functions.keys() - set(present):
             left_out.append("the function libraries, which belong to no database")
-        if incoming.catalogs and (indexes := indexes_of(self._engine)) is not None:
-            whole = filter(incoming.order.covers, incoming.whole & indexes.databases_in(incoming.catalogs))
-            left_out += (f"the search indexes of database {each}, which is whole here" for each in whole)
         return left_out
 
     def commit(self, session: Session) -> Reply:
@@ -365,8 +362,7 @@ class Backups:
         if catalogs := incoming.catalogs:
             indexes = indexes_of(self._engine)
             assert indexes is not None, "only a whole node restores indexes"
-            databases = set(filter(incoming.order.covers, indexes.databases_in(catalogs) - incoming.whole))
-            return indexes.restore(session, catalogs, databases, lambda: self._commit(session))
+            return indexes.restore(session, catalogs, incoming.order.covers, lambda: self._commit(session))
         return self._commit(session)
 
     def _commit(self, session: Session) -> Reply:

@@ -66,7 +66,6 @@ class ShardRestore:
         namespaces: the arguments of NAMESPACE SET for those of the files that this node lacks.
         setting_to_adopt: the `spread-databases` that the cluster must take from the files; '' for none.
         changes_slots: some key has got another name, and may belong to another shard than its old slot.
-        whole: the databases that are restored as whole ones.
         left_out: descriptions of the skipped data.
     """
 
@@ -85,7 +84,6 @@ class ShardRestore:
         self.left_out: dict[str, None] = {}
         self.setting_to_adopt = ""
         self.changes_slots = False
-        self.whole = frozenset[int]()
         self._make_room = make_room
         self._engine = engine
         self._slots = slots
@@ -121,9 +119,7 @@ class ShardRestore:
         adopts = self.order.databases is None  # other databases may have keys, and must keep their kinds
         if adopts:
             self.setting_to_adopt = setting_to_adopt(aux, here) or self.setting_to_adopt
-        if (translation := translation_into(here, aux, adopts=adopts)) is not None:
-            self.whole = translation.target_whole
-        return translation
+        return translation_into(here, aux, adopts=adopts)
 
     def feed(self, data: bytes) -> None:
         """Decodes the next piece of the file.

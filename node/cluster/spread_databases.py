@@ -32,7 +32,6 @@ if TYPE_CHECKING:
     from gossip.service import Service
     from gossip.topology import MemberView
     from node.config.config import Config
-    from node.engine.requests.engine import Engine
     from node.engine.requests.session import Session
 
 SINCE: Final = (0, 8)
@@ -65,25 +64,12 @@ def losses(old: DatabaseLayout, new: DatabaseLayout, used: Iterable[Place]) -> l
     return sorted({*old.displaced(used, new), *(prefixed if new.isolated and not old.isolated else ())})
 
 
-def indexed_databases(engine: Engine) -> set[int]:
-    return (
-        set() if engine.search is None else {each.database for each in engine.search.indexes.catalog.values()}
-    )
-
-
-def unsuitable(engine: Engine, config: Config, new: DatabaseLayout) -> str:
-    """Why this member's ports or search indexes forbid this layout; '' if they do not."""
-    for number in sorted(filter(new.is_whole, indexed_databases(engine)))[:1]:
-        return f"database {number} has a search index, which needs it spread. First drop it (FT.DROPINDEX)"
-    return memcached_conflict(config, new)
-
-
 def objection(session: Session, config: Config, text: str) -> str:
     """Why this member's keys or ports forbid this value; '' if nothing does."""
     keyspace, new = session.engine.keyspace, layout_of(config, text)
     if session.engine.database_layout.reserved is not None:
         return f"{UNDER_WAY}: try again when that has finished"
-    if reason := unsuitable(session.engine, config, new):
+    if reason := memcached_conflict(config, new):
         return reason
     if any(map(keyspace.size, range(keyspace.shown_count, keyspace.database_count))):
         return "slots are migrating: try again when that has finished"

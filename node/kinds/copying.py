@@ -11,10 +11,9 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 from gossip.slots import SLOT_COUNT
-from node.cluster.spread_databases import unsuitable
 from node.config.namespace_definitions import DEFAULT
 from node.context import leads_stream, node_of
-from node.databases import used_places
+from node.databases import memcached_conflict, used_places
 from node.engine.commands.places import NameTaken, Renamer
 from node.engine.commands.slot_writer import SlotWriter
 from node.engine.data.hidden_databases import SERVED
@@ -53,7 +52,7 @@ def check_shard(node: NodeContext, role: ShardRole, target: Place) -> None:
         if member.status != "left" and not is_at_least(member.version, SINCE):
             raise CommandError(f"ERR {member.host}:{member.port} runs version {member.version}: upgrade it")
     new = node.engine.database_layout.with_kind(target)
-    if reason := node.settings.databases.why_not(new.text) or unsuitable(node.engine, node.config, new):
+    if reason := node.settings.databases.why_not(new.text) or memcached_conflict(node.config, new):
         raise CommandError(f"ERR {reason}")
     if node.replication.feeder.databases.mixed:
         raise CommandError(f"ERR {MIXED_DATABASES}")

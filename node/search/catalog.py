@@ -25,6 +25,7 @@ class Definition(msgspec.Struct, frozen=True):
     """One index. The field names are stored and sent.
 
     Attributes:
+        database: the clients' number. The definition is the same for a spread and a whole database.
         schema: the encoded Schema, so that a member passes on what only a newer version understands.
         id: random. It differs between two FT.CREATE commands with the same words.
     """
@@ -44,6 +45,7 @@ class Definition(msgspec.Struct, frozen=True):
 
 IndexKey: TypeAlias = tuple[int, bytes]
 Catalog: TypeAlias = Mapping[IndexKey, Definition]
+Edits: TypeAlias = Mapping[IndexKey, Definition | None]
 CatalogChange: TypeAlias = Callable[[Catalog], Catalog]
 
 
@@ -148,6 +150,11 @@ def _readable_schema(definition: Definition) -> Schema | None:
 def restoring(backup: Catalog) -> CatalogChange:
     """The backup's indexes replace those of the same names. The change raises ChangeRefused at a limit."""
     return lambda catalog: _limited({**catalog, **backup})
+
+
+def overlaid(catalog: Catalog, edits: Edits) -> Catalog:
+    """The catalog with these definitions, and without the indexes that have None."""
+    return {key: each for key, each in {**catalog, **edits}.items() if each is not None}
 
 
 def swapped(catalog: Catalog, left: int, right: int) -> Catalog:

@@ -4,6 +4,9 @@
 
 Until the register is first written, a node keeps the indexes of its files or its primary, and a primary
 proposes them. So they survive when a stand-alone server or a replication group becomes a cluster.
+
+A flush, a transaction and a script cannot wait for a vote. In a whole database they need not, because one
+primary answers all its searches: that primary makes the change at once, and proposes it afterwards.
 """
 
 from __future__ import annotations
@@ -18,13 +21,16 @@ from client.connection import NoAnswer
 from client.resp import ErrorReply
 from gossip.register import ChangeRefused, NoMajority
 from gossip.search_register import NO_INDEXES, SEARCH_REGISTER, SearchIndexes
+from node.engine.data.whole_databases import home_of
 from node.engine.memory.checkpoints import is_halted
 from node.engine.requests.queries import QueryMemory
+from node.engine.requests.reply import CommandError
 from node.network.endpoints import member_address
 from node.network.member_pool import MemberPool
-from node.search.catalog import Catalog, CatalogChange, decode, in_register
+from node.search.catalog import Catalog, CatalogChange, Edits, decode, in_register, overlaid
 from node.search.fan_out import TEMPORARY, UNREADABLE, FanOut, member_refusal
 from node.search.shard import Shard
+from node.version import is_at_least
 
 if TYPE_CHECKING:
     from gossip.topology import MemberView
@@ -37,6 +43,7 @@ log = logging.getLogger("grapevine.search")
 CONNECTIONS_MAX: Final = 16  # to each member
 ANSWER_MS: Final = 1_000
 POLL_S: Final = 0.005
+WHOLE_SINCE: Final = (0, 11)  # older nodes search no whole database
 
 
 class ClusterCatalog:
@@ -45,6 +52,8 @@ class ClusterCatalog:
     def __init__(self, member: ClusterNode, config: Config, indexes: NodeIndexes) -> None:
         self._service, self._role, self._indexes = member.service, member.shard_role, indexes
         self._decided = NO_INDEXES
+        self._undecided: Edits = {}  # what `change_at_once` has installed ahead of the voters
+        self._is_installed = True
         self._followed: Catalog | None = None  # the source's catalog, until it is decided here
         self._proposing = False
         self._changing = trio.Lock()  # our own proposals would compete with each other
@@ -60,11 +69,12 @@ class ClusterCatalog:
     def observe(self) -> None:
         """Installs the decided catalog, if it has changed. Not during a halt, in which INFO calls this."""
         decided = self._service.topology.search
-        if decided is self._decided or is_halted():
+        if (decided is self._decided and self._is_installed) or not decided.revision or is_halted():
             return
+        self._is_installed = True
         first, self._decided = not self.revision, decided
         try:
-            catalog = decode(decided.catalog)
+            catalog = overlaid(decode(decided.catalog), self._undecided)
         except ChangeRefused as error:
             log.warning("%s", error)
             return
@@ -86,7 +96,10 @@ class ClusterCatalog:
             ChangeRefused, NoMajority: as Service.propose.
         """
         async with self._changing:
-            data = await self._service.propose(SEARCH_REGISTER, in_register(change, self._indexes.catalog))
+            earlier = self._undecided
+            both = in_register(lambda catalog: change(overlaid(catalog, earlier)), self._indexes.catalog)
+            data = await self._service.propose(SEARCH_REGISTER, both)
+            self._forget(earlier)
         self.observe()
         self._indexes.send()
         revision, others = SearchIndexes.from_data(data).revision, self._other_nodes()
@@ -97,6 +110,41 @@ class ClusterCatalog:
                 await trio.sleep(POLL_S)
 
         await self.jobs.within(ANSWER_MS, self.jobs.together(map(wait_for, others)))
+
+    def change_at_once(self, change: CatalogChange) -> None:
+        """Changes the indexes of whole databases that this node `leads`. The voters follow.
+
+        Raises:
+            ChangeRefused: from `change`.
+        """
+        before = self._indexes.catalog
+        after = change(before)
+        edits = {key: after.get(key) for key in {*before, *after} if before.get(key) != after.get(key)}
+
+        self._undecided = {**self._undecided, **edits}
+        self._indexes.install(after)
+        self._start_proposal()
+
+    def _forget(self, edits: Edits) -> None:
+        """Leaves these indexes to the voters again, unless they were edited since."""
+        self._undecided = dict(self._undecided.items() - edits.items())
+        self._is_installed = False
+
+    def leads(self, database: int) -> bool:
+        """Whether this database is whole, and this node is the primary of its slot."""
+        role = self._role
+        if not role.engine.database_layout.is_whole(database) or not role.election.leads:
+            return False
+        return role.topology.slot_owner(home_of(database)) == role.election.shard.id
+
+    def check_versions(self) -> None:
+        """Raises CommandError if a node could not search a whole database."""
+        for each in self._service.topology.members.values():
+            if each.kind == "node" and each.status != "left" and not is_at_least(each.version, WHOLE_SINCE):
+                raise CommandError(
+                    f"ERR {member_address(each)} runs a version without search indexes in whole databases:"
+                    " upgrade it first"
+                )
 
     async def check_members(self) -> dict[str, int]:
         """Returns the SEARCH_LEVEL of each running node, by address.
@@ -145,8 +193,12 @@ class ClusterCatalog:
         self.connections.keep({member_address(each) for each in self._other_nodes()})
         if not self.follows and not self._proposing:
             self._followed = None
-        undecided = not self.revision and self._indexes.catalog and self._role.routes.own_ranges
-        if (self._followed is not None or undecided) and not self._proposing and self._indexes.writable:
+        self._start_proposal()
+
+    def _start_proposal(self) -> None:
+        is_first = not self.revision and self._indexes.catalog and self._role.routes.own_ranges
+        is_due = (self._followed is not None or is_first) and self._indexes.writable
+        if (is_due or self._undecided) and not self._proposing:
             self._proposing = self.jobs.start_own(self._propose)
 
     async def _propose(self) -> None:
@@ -157,12 +209,19 @@ class ClusterCatalog:
 
         try:
             await self.change(change)
-            while self._followed is not None and self._followed is not followed:  # a newer one has arrived
+            while self._undecided or (self._followed is not None and self._followed is not followed):
                 followed = self._followed
                 await self.change(change)
         except (ChangeRefused, NoMajority) as error:
             log.warning("the search indexes are not shared with the cluster yet: %s", error)
+            self._give_up(is_final=isinstance(error, ChangeRefused))
         else:
             self._followed = None
         finally:
             self._proposing = False
+
+    def _give_up(self, *, is_final: bool) -> None:
+        """After a failover, a later attempt could undo what the clients of the new primary have done."""
+        may_retry = self._role.has_lease and not is_final
+        edits = self._undecided.items()
+        self._forget({key: each for key, each in edits if not (may_retry and self.leads(key[0]))})

@@ -1,4 +1,4 @@
-"""Sends a request to all shards and waits for their answers: the trio shell around gathering.py."""
+"""Sends a request to a database's shards and waits for the answers: the trio shell around gathering.py."""
 
 from __future__ import annotations
 
@@ -13,12 +13,11 @@ from msgspec.structs import replace
 
 from client.connection import ConnectionLost, NoAnswer
 from client.resp import ErrorReply
-from gossip.slots import SLOT_COUNT
 from node.engine.requests.reply import CommandError, Reply
 from node.follow.slot_set import from_ranges
 from node.halting import run_as_request
 from node.network.endpoints import member_address
-from node.search.gathering import Gathering, ShardAnswer, ShardRequest, unpack
+from node.search.gathering import Gathering, ShardAnswer, ShardRequest, encode_request, unpack
 from node.search.merging import Steps
 from node.search.node_indexes import timed_out
 
@@ -61,8 +60,7 @@ class FanOut:
         """Answers a client with what `finish` makes of each request's answers. Return it from the handler."""
         role, local = self._role, None
         as_replica = session.readonly_mode and self._shard.replica_can_answer
-        alone = role.routes.own_ranges == ((0, SLOT_COUNT - 1),) and not role.routes.migrating
-        if alone and (role.election.leads or as_replica):
+        if self._shard.has_all_keys(requests[0]) and (role.election.leads or as_replica):
             local = self._alone(requests, as_replica, finish)
             if not session.may_block:
                 return session.reply_in_steps(local)
@@ -127,12 +125,12 @@ class FanOut:
         gathering, errors = Gathering(), dict[str, CommandError]()
         while True:
             ranges = self._role.topology.ranges()
-            if not ranges:
+            owners = {owner for first, last, owner in ranges if request.concerned([(first, last)])}
+            if not owners:
                 raise CommandError("CLUSTERDOWN Hash slot not served")
-            owners = {owner for _, _, owner in ranges}
             while shards := [each for each in gathering.unanswered(owners) if each not in errors]:
                 gathering.record(await self._round(shards, request, as_replica, deadline_s, errors))
-            if not errors and gathering.covers(from_ranges(each[:2] for each in ranges)):
+            if not errors and gathering.covers(from_ranges(request.concerned(each[:2] for each in ranges))):
                 return gathering
             if request.partial and gathering.answers:
                 self.partial_results += 1
@@ -187,7 +185,7 @@ class FanOut:
             raise CommandError("TRYAGAIN its primary is down")
         address = member_address(primary)
         try:
-            reply = await self._connections.ask(address, b"FT._SHARD", msgspec.msgpack.encode(request))
+            reply = await self._connections.ask(address, b"FT._SHARD", encode_request(request))
             if isinstance(reply, ErrorReply):
                 raise member_refusal(str(address), reply)
             return await self._compute(unpack(reply if isinstance(reply, bytes) else b""))

@@ -2,6 +2,7 @@
 
 Each shard reports the slots that it owned from the start to the end of its work. A result is complete if
 these cover every slot exactly once. Otherwise a slot has moved, and all shards are asked again.
+In a whole database, only its one slot counts.
 
 A slot that moves key by key has keys on two shards. Its target is asked again after its source has answered,
 so a key on its way can be found twice, but is not missed.
@@ -13,10 +14,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Generator, Iterable, Mapping
-from typing import Final, Literal
+from typing import Final, Literal, TypeAlias
 
 import msgspec
 
+from gossip.slots import SLOT_COUNT
+from node.engine.data.whole_databases import home_of
 from node.engine.requests.queries import CountedList
 from node.follow.slot_set import SlotSet, from_ranges, union
 from node.search.query import Hit, IndexStats, Query, ShardResult, WordStatistics
@@ -26,20 +29,37 @@ HIT_BYTES: Final = 512  # what Python's objects take for a hit, and for each of 
 VALUE_BYTES: Final = 96
 FOLLOW_UPS_MAX: Final = 3  # shards that send keys to each other would be asked in turn forever
 
+Action: TypeAlias = Literal["search", "stats", "delete", "words", "tags"]
+
 
 class ShardRequest(msgspec.Struct, frozen=True):
     """`database`, `name` and `id` are those of the Definition. A `timeout_ms` of 0 means no limit.
 
     "words" asks for the query's WordStatistics, and "tags" for the tags of `query.sort_by`, as keys of hits.
+    `whole`: the asking node takes the database for a whole one.
     """
 
-    action: Literal["search", "stats", "delete", "words", "tags"]
+    action: Action
     database: int
     name: bytes
     id: bytes
     query: Query = Query()
     timeout_ms: int = 0
     partial: bool = False
+    whole: bool = False
+
+    @property
+    def slots(self) -> range:
+        """The slots that can have keys of the index."""
+        if self.whole:
+            return range(home_of(self.database), home_of(self.database) + 1)
+        return range(SLOT_COUNT)
+
+    def concerned(self, ranges: Iterable[tuple[int, int]]) -> tuple[tuple[int, int], ...]:
+        """The parts of these ranges that are in `slots`."""
+        slots = self.slots
+        parts = ((max(first, slots[0]), min(last, slots[-1])) for first, last in ranges)
+        return tuple((first, last) for first, last in parts if first <= last)
 
 
 class ShardAnswer(msgspec.Struct):
@@ -58,8 +78,20 @@ class ShardAnswer(msgspec.Struct):
     words: WordStatistics = WordStatistics()
 
 
+_REQUEST: Final = msgspec.msgpack.Decoder(ShardRequest | tuple[ShardRequest])
 _ANSWER: Final = msgspec.msgpack.Decoder(ShardAnswer)
 _HITS: Final = msgspec.msgpack.Decoder(list[Hit])
+
+
+def encode_request(request: ShardRequest) -> bytes:
+    """Version 0.10 would ignore `whole`, and search the wrong keys. It refuses a request in an array."""
+    return msgspec.msgpack.encode([request] if request.whole else request)
+
+
+def decode_request(data: bytes) -> ShardRequest:
+    """Raises msgspec.DecodeError, ValueError or RecursionError if this version cannot read it."""
+    decoded: ShardRequest | tuple[ShardRequest] = _REQUEST.decode(data)
+    return decoded[0] if isinstance(decoded, tuple) else decoded
 
 
 def pack(answer: ShardAnswer) -> Generator[None, None, bytes]:

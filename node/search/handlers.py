@@ -39,7 +39,7 @@ _AGGREGATIONS: Final = PlanCache(parse_aggregate)
 def _schema(session: Session, args: list[bytes], position: int = 1) -> Schema:
     schema = service_of(session).schema(session, args[position])
     if schema is None:
-        raise no_such_index(args[position], session.database)
+        raise no_such_index(args[position], session.database_number)
     require(session, args, schema)
     return schema
 
@@ -52,8 +52,9 @@ def _reads_maps(session: Session) -> bool:
 def create(session: Session, args: list[bytes]) -> Reply:
     """FT.CREATE index [option ...] SCHEMA field ..."""
     schema = parse_schema(args[1:])
+    service = service_of(session)
     require(session, args, schema)
-    return service_of(session).create(session, schema)
+    return service.create(session, schema)
 
 
 def drop(session: Session, args: list[bytes]) -> Reply:
@@ -119,7 +120,7 @@ def aggregate(session: Session, args: list[bytes]) -> Reply:
 
 
 def _cursor_owner(session: Session, schema: Schema) -> tuple[object, ...]:
-    return session.database, schema.name, session.user.name
+    return session.database_number, schema.name, session.user.name
 
 
 def cursor(session: Session, args: list[bytes]) -> Reply:
@@ -190,7 +191,7 @@ def add_synonyms(session: Session, args: list[bytes]) -> Reply:
     schema = _schema(session, args)
     if schema.version == 1:
         raise CommandError(f"ERR FT.SYNUPDATE {NEEDS_VERSION_2}")
-    change = adding_synonyms((session.database, schema.name), *parse_synonyms(schema, args))
+    change = adding_synonyms((session.database_number, schema.name), *parse_synonyms(schema, args))
     return service_of(session).change(session, change, 3, "synonyms")
 
 
@@ -207,7 +208,9 @@ def set_alias(session: Session, args: list[bytes]) -> Reply:
         if current.name == alias:
             raise CommandError("ERR Alias conflicts with an existing index name")
         require(session, args, current)
-    change = aliasing(session.database, alias, schema.name, replaces=args[0].upper() == b"FT.ALIASUPDATE")
+    change = aliasing(
+        session.database_number, alias, schema.name, replaces=args[0].upper() == b"FT.ALIASUPDATE"
+    )
     return service.change(session, change, 2, "aliases")
 
 
@@ -217,5 +220,5 @@ def delete_alias(session: Session, args: list[bytes]) -> Reply:
     if schema is None:
         raise CommandError("ERR Alias does not exist")
     require(session, args, schema)
-    change = aliasing(session.database, args[1], None, replaces=True)
+    change = aliasing(session.database_number, args[1], None, replaces=True)
     return service_of(session).change(session, change, 2, "aliases")

@@ -10,6 +10,7 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 
+from node.engine.data.database_layout import Place
 from node.engine.requests.engine import Engine
 from node.engine.requests.queries import QueryMemory
 from node.engine.requests.reply import CommandError
@@ -44,18 +45,22 @@ _TAG_BYTES: Final = 128  # a bytes object in a set
 class LocalIndex:
     """Follows the keys of a database, by its number, until `drop`. Housekeeping does the background work.
 
+    Attributes:
+        place: where that database had its keys when the index was made.
+
     Raises:
         CommandError: see `check_schema`; or there is no such database.
     """
 
     def __init__(self, engine: Engine, database: int, schema: Schema) -> None:
-        self.database = database
+        self.place = Place(database, engine.database_layout.is_whole(database))
         self.schema = schema
         self._keyspace = engine.keyspace
         self._json = schema.key_type == "JSON"
         self._index = Index(
             engine,
             database,
+            self.place.whole,
             self._json,
             schema.prefixes,
             _fields(schema),

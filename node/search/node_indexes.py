@@ -11,6 +11,8 @@ import msgspec
 from client.resp import encode_command
 from gossip.slots import slot_of
 from node.context import leads_stream, process_with
+from node.engine.data.database_layout import Place
+from node.engine.data.whole_databases import prefix_of
 from node.engine.requests.followed_stream import applying_session
 from node.engine.requests.queries import QUERIES
 from node.engine.requests.reply import CommandError
@@ -49,6 +51,7 @@ class NodeIndexes:
         self.encoded = b""
         self.built: dict[IndexKey, LocalIndex] = {}
         self.unsent = False
+        self._layout = engine.database_layout
 
     def install(self, catalog: Catalog) -> None:
         """Builds the new indexes and drops the missing ones. Logs those that cannot be built."""
@@ -60,16 +63,32 @@ class NodeIndexes:
                 self.built.pop(key).drop()
         for key, definition in catalog.items():
             if definition != old.get(key):
-                try:
-                    self.index_of(definition)
-                except CommandError as error:
-                    log.warning("%s", error.text.decode("utf-8", "replace").partition(" ")[2])
+                self._build(definition)
+
+    def follow_layout(self) -> None:
+        """Builds the indexes of a database again if it has changed its kind."""
+        layout = self._engine.database_layout
+        if layout is self._layout:
+            return
+
+        self._layout = layout
+        for key, definition in self.catalog.items():
+            if key in self.built and self.built[key].place.whole != layout.is_whole(definition.database):
+                self.built.pop(key).drop()
+            self._build(definition)
+
+    def _build(self, definition: Definition) -> None:
+        try:
+            self.index_of(definition)
+        except CommandError as error:
+            log.warning("%s", error.text.decode("utf-8", "replace").partition(" ")[2])
 
     def index_of(self, definition: Definition) -> LocalIndex:
         """Raises CommandError if this node cannot build it. Each call tries again."""
         if (index := self.built.get(definition.key)) is None:
             try:
-                if not 0 <= definition.database < self._engine.keyspace.shown_count:
+                is_whole = self._engine.database_layout.is_whole(definition.database)
+                if not is_whole and not 0 <= definition.database < self._engine.keyspace.shown_count:
                     raise ValueError("the database does not exist")
                 schema = decode_schema(definition.schema)
                 if schema.name != definition.name:
@@ -105,11 +124,11 @@ class NodeIndexes:
         engine = self._engine
         yield  # the calling command must end before another session runs commands
         session = applying_session(engine)  # for replication, keyspace events and client tracking
-        session.database = index.database
+        session.database = index.place.node_database
+        key_prefix = prefix_of(index.place.number) if index.place.whole else b""
         # Like a proxy's FLUSHDB, it spares the other databases that the proxy stores in database 0.
-        spares = (
-            process_with(engine).cluster is not None and not index.database and b"" in index.schema.prefixes
-        )
+        is_shared = process_with(engine).cluster is not None and index.place == Place(0, whole=False)
+        spares = is_shared and b"" in index.schema.prefixes
         spared, layout = 0, engine.database_layout.for_flush(engine.database_layout)
         while True:
             count = min(KEYS_PER_SEARCH, QUERIES.limit_bytes // ROOM_PER_KEY_BYTES or KEYS_PER_SEARCH)
@@ -120,9 +139,9 @@ class NodeIndexes:
                 hits = found.hits[at : at + KEYS_PER_STEP]
                 keys = [hit[0] for hit in hits if not (spares and layout.is_of_whole(hit[0]))]
                 spared += len(hits) - len(keys)
-                self._check_deletion(index, keys)
+                self._check_deletion(index, [key_prefix + key for key in keys])
                 keys = [key for key in keys if index.has_type(key)]  # a client may have replaced it since
-                session.feed(b"".join(encode_command(b"UNLINK", key) for key in keys))
+                session.feed(b"".join(encode_command(b"UNLINK", key_prefix + key) for key in keys))
                 self.hold_replies()
                 if session.closing:
                     raise CommandError(f"ERR cannot delete the keys: {session.applied_failure}")
@@ -130,9 +149,11 @@ class NodeIndexes:
                 return
 
     def _check_deletion(self, index: LocalIndex, keys: list[bytes]) -> None:
-        engine = self._engine
-        if self.built.get((index.database, index.schema.name)) is not index:  # the names mean other keys
+        engine, database = self._engine, index.place.number
+        if self.built.get((database, index.schema.name)) is not index:  # the names mean other keys
             raise CommandError("ERR the index was dropped or moved before all keys were deleted")
+        if database in engine.changing_databases:  # their copies would stay
+            raise CommandError(f"TRYAGAIN spread-databases is being changed for database {database}")
         if engine.write_refusal is not None:
             raise CommandError(engine.write_refusal)
         # Below -1, a slot is being handed over, and its next owner would miss the deletion.

@@ -5,7 +5,8 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final
 
-from node.engine.requests.databases import hides
+from node.engine.data.whole_databases import may_begin_stored_name
+from node.engine.requests.databases import hides, layout_for
 from node.engine.requests.reply import CommandError
 from node.search.words import quoted, unescape
 
@@ -30,8 +31,7 @@ def permits(session: Session, args: list[bytes], schema: Schema, access: int = R
     assert command is not None
     return any(
         _has_command(selector, command.number, schema.name)
-        and all(selector.reaches(session.database, prefix) for prefix in schema.prefixes)
-        and all(_covers(selector, prefix, access) for prefix in schema.prefixes)
+        and all(_has_prefix(session, selector, prefix, access) for prefix in schema.prefixes)
         for selector in session.user.selectors
     )
 
@@ -54,6 +54,20 @@ def _has_command(selector: Selector, number: int, index: bytes) -> bool:
         selector.all_commands
         or bool(int.from_bytes(selector.commands, "little") >> number & 1)
         or index.lower() in selector.first_words.get(number, ())
+    )
+
+
+def _has_prefix(session: Session, selector: Selector, prefix: bytes, access: int) -> bool:
+    """Key patterns apply to stored names. Where databases are isolated, they also apply to the client's."""
+    stored = session.prefix + prefix
+    if not selector.reaches(session.database_number, stored):
+        return False
+    if _covers(selector, stored, access):
+        return True
+    return (
+        layout_for(session).isolated
+        and not may_begin_stored_name(prefix)
+        and _covers(selector, prefix, access)
     )
 
 

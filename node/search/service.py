@@ -2,6 +2,7 @@
 
 Without cluster mode, index definitions are data: they are replicated, saved and flushed with the keys.
 In cluster mode the voters decide them (cluster_catalog.py), and queries go to all shards (fan_out.py).
+Those of a whole database go to the shard that has it.
 """
 
 from __future__ import annotations
@@ -17,22 +18,27 @@ from msgspec.structs import replace
 
 from gossip.register import ChangeRefused, NoMajority
 from node.context import node_with
+from node.engine.data.whole_databases import prefix_of
+from node.engine.memory.checkpoints import is_halted
+from node.engine.requests.databases import read_refusal
 from node.engine.requests.reply import OK, CommandError, Reply
 from node.replication.link import SEARCH_CAPABILITIES
 from node.search.catalog import (
     Catalog,
     CatalogChange,
     Definition,
+    IndexKey,
     altering,
     creating,
     decode,
     dropping,
+    overlaid,
     restoring,
     swapped,
 )
 from node.search.cluster_catalog import ClusterCatalog
 from node.search.cursors import Cursors
-from node.search.gathering import Gathering, ShardRequest
+from node.search.gathering import Action, Gathering, ShardRequest
 from node.search.local_index import check_schema
 from node.search.merging import Steps
 from node.search.node_indexes import NodeIndexes, within
@@ -49,6 +55,11 @@ if TYPE_CHECKING:
 log = logging.getLogger("grapevine.search")
 
 STATS_TIMEOUT_MS: Final = 5_000
+_ALL: Final = Query()
+_OTHER_PREFIX: Final = (
+    b"ERR search indexes work under no key prefix but that of a database which is whole at the nodes"
+    b" (spread-databases)"
+)
 
 
 def current_service(engine: Engine) -> SearchService:
@@ -56,15 +67,18 @@ def current_service(engine: Engine) -> SearchService:
     if engine.search is None:
         engine.search = SearchService(engine)
     service: SearchService = engine.search
-    if service.cluster is not None:
+    if service.cluster is not None and not is_halted():
         service.cluster.observe()
+        service.indexes.follow_layout()
     return service
 
 
 def service_of(session: Session) -> SearchService:
-    """Raises CommandError in a whole database."""
-    if session.prefix or session.engine.database_layout.is_whole(session.database):
-        raise CommandError("ERR search indexes need a spread database (spread-databases)")
+    """Raises CommandError unless the session is where the cluster keeps the keys of a database."""
+    number = session.database_number
+    is_whole = session.engine.database_layout.is_whole(number)
+    if (session.database, session.prefix) != ((0, prefix_of(number)) if is_whole else (number, b"")):
+        raise CommandError(read_refusal(session) or _OTHER_PREFIX)
     return current_service(session.engine)
 
 
@@ -85,7 +99,7 @@ class SearchService:
 
     def schema(self, session: Session, name: bytes) -> Schema | None:
         """The index with this name or alias."""
-        definition = self.indexes.catalog.get((session.database, name))
+        definition = self.indexes.catalog.get((session.database_number, name))
         return self.aliased(session, name) if definition is None else self.indexes.index_of(definition).schema
 
     def aliased(self, session: Session, alias: bytes) -> Schema | None:
@@ -93,7 +107,7 @@ class SearchService:
 
     def schemas(self, session: Session) -> list[Schema]:
         built = self.indexes.built
-        return [built[key].schema for key in sorted(built) if key[0] == session.database]
+        return [built[key].schema for key in sorted(built) if key[0] == session.database_number]
 
     def create(self, session: Session, schema: Schema) -> Reply:
         """The index gets the newest version that all members know, if that has all its options."""
@@ -104,14 +118,14 @@ class SearchService:
                 _require(levels, 2, "these options")
             lowest = min(levels.values(), default=SEARCH_LEVEL)
             encoded = encode_schema(replace(schema, version=_VERSION_OF_LEVEL.get(lowest, schema.version)))
-            return creating(Definition(session.database, schema.name, encoded, secrets.token_bytes(8)))
+            return creating(Definition(session.database_number, schema.name, encoded, secrets.token_bytes(8)))
 
         return self._change(session, change)
 
     def alter(self, session: Session, schema: Schema) -> Reply:
         """Replaces the index of this name, which is then built again."""
         check_schema(schema)
-        old = self.indexes.catalog[session.database, schema.name]
+        old = self.indexes.catalog[session.database_number, schema.name]
         new = replace(old, schema=encode_schema(schema), id=secrets.token_bytes(8))
         level = 4 if schema.version == 3 else schema.version
         return self.change(session, altering(old, new), level, f"indexes of version {schema.version}")
@@ -134,8 +148,27 @@ class SearchService:
             except ChangeRefused as refusal:
                 raise CommandError(f"ERR {refusal}") from None
 
+        if session.prefix:
+            cluster.check_versions()
+            return self._decide(session, cluster, change({}))
+
         async def job() -> Reply:
             await cluster.change(change(await cluster.check_members()))
+            return OK
+
+        return cluster.jobs.start(session, job)
+
+    def _decide(self, session: Session, cluster: ClusterCatalog, change: CatalogChange) -> Reply:
+        """Replies after the vote. A transaction or script in a whole database cannot wait for that."""
+        if not session.may_block and cluster.leads(session.database_number):
+            try:
+                cluster.change_at_once(change)
+            except ChangeRefused as refusal:
+                raise CommandError(f"ERR {refusal}") from None
+            return OK
+
+        async def job() -> Reply:
+            await cluster.change(change)
             return OK
 
         return cluster.jobs.start(session, job)
@@ -156,17 +189,20 @@ class SearchService:
 
     def drop(self, session: Session, name: bytes, delete_keys: bool) -> Reply:
         """The index must exist. It is dropped after its keys, so a command that failed can be repeated."""
-        definition, cluster = self.indexes.catalog[session.database, name], self.cluster
+        definition, cluster = self.indexes.catalog[session.database_number, name], self.cluster
         if session.apply_stream or (cluster is None and not delete_keys):
             return self._commit(session, dropping(definition)(self.indexes.catalog))
+        if cluster is not None and not delete_keys:
+            return self._decide(session, cluster, dropping(definition))
+        if not session.may_block:
+            raise CommandError("ERR FT.DROPINDEX with DD cannot run inside MULTI or a script")
         if cluster is None:
-            if not session.may_block:
-                raise CommandError("ERR FT.DROPINDEX with DD cannot run inside MULTI or a script")
             return session.reply_in_steps(self._drop_with_keys(definition))
 
+        request = self._request("delete", definition.key)
+
         async def job() -> Reply:
-            if delete_keys:
-                await cluster.fan_out.gather(ShardRequest("delete", *definition.key, definition.id))
+            await cluster.fan_out.gather(request)
             await cluster.change(dropping(definition))
             return OK
 
@@ -209,7 +245,7 @@ class SearchService:
 
         `timeout_ms`: 0 means no limit. `partial`: leave out shards that fail, and keys not indexed yet.
         """
-        key = session.database, schema.name
+        key = session.database_number, schema.name
         if self._engine.gate.closed:
             finish = functools.partial(self._finish_as_primary, finish)
         if self.cluster is None:
@@ -230,9 +266,14 @@ class SearchService:
                 results.append((yield from gathering.results()))
             return (yield from within(timeout_ms, finish(*results)))
 
-        index_id = self.indexes.catalog[key].id
-        requests = [ShardRequest(action, *key, index_id, query, timeout_ms, partial) for query in queries]
+        requests = [self._request(action, key, query, timeout_ms, partial) for query in queries]
         return self.cluster.fan_out.reply(session, requests, merge)
+
+    def _request(
+        self, action: Action, key: IndexKey, query: Query = _ALL, timeout_ms: int = 0, partial: bool = False
+    ) -> ShardRequest:
+        is_whole = self._engine.database_layout.is_whole(key[0])
+        return ShardRequest(action, *key, self.indexes.catalog[key].id, query, timeout_ms, partial, is_whole)
 
     def _finish_as_primary(
         self, finish: Callable[..., Steps[Reply]], *results: list[ShardResult]
@@ -252,7 +293,7 @@ class SearchService:
         partial: bool = False,
     ) -> Reply:
         """`local`: the figures of this node instead of all shards."""
-        key = session.database, schema.name
+        key = session.database_number, schema.name
         if local or self.cluster is None:
             return finish([self.indexes.built[key].stats()])
 
@@ -260,8 +301,7 @@ class SearchService:
             yield from ()
             return finish([answer.stats for answer in gatherings[0].answers])
 
-        index_id = self.indexes.catalog[key].id
-        request = ShardRequest("stats", *key, index_id, timeout_ms=STATS_TIMEOUT_MS, partial=partial)
+        request = self._request("stats", key, timeout_ms=STATS_TIMEOUT_MS, partial=partial)
         return self.cluster.fan_out.reply(session, [request], merge)
 
     # -- snapshots, streams and backups
@@ -293,20 +333,17 @@ class SearchService:
         elif self.cluster is None or not self.cluster.revision:
             self._install(catalog)
 
-    def databases_in(self, catalogs: Iterable[bytes]) -> set[int]:
-        """The databases that have indexes in a backup's files."""
-        try:
-            return {each.database for data in catalogs for each in decode(data).values()}
-        except ChangeRefused as error:
-            raise CommandError(f"ERR {error}") from None
-
     def restore(
-        self, session: Session, catalogs: Iterable[bytes], databases: set[int], commit: Callable[[], Reply]
+        self,
+        session: Session,
+        catalogs: Iterable[bytes],
+        covers: Callable[[int], bool],
+        commit: Callable[[], Reply],
     ) -> Reply:
-        """Adds a backup's indexes of these databases, and then replies with `commit()`."""
+        """Adds a backup's indexes of the databases that `covers` accepts, and replies with `commit()`."""
         try:
             saved = {key: each for data in catalogs for key, each in decode(data).items()}
-            change = restoring({key: each for key, each in saved.items() if each.database in databases})
+            change = restoring({key: each for key, each in saved.items() if covers(each.database)})
             restored = change(self.indexes.catalog)
         except ChangeRefused as error:
             raise CommandError(f"ERR {error}") from None
@@ -326,12 +363,27 @@ class SearchService:
 
     # -- events of the node
 
-    def on_flush(self, database: int) -> None:
-        """FLUSHDB, or FLUSHALL for -1. In cluster mode it concerns one shard, so the indexes stay."""
-        catalog = self.indexes.catalog
+    def on_flush(self, database: int, whole: int = -1) -> None:
+        """Drops the indexes of a flushed database, unless it is spread: other shards still have its keys.
+
+        Args:
+            database: the node's database, or -1 for FLUSHALL.
+            whole: only the whole database with this number was flushed.
+        """
+        catalog, cluster = self.indexes.catalog, self.cluster
         self.indexes.unsent |= bool(catalog)  # a reader of our stream may run in the other mode
-        if self.cluster is None:
-            self._install({key: each for key, each in catalog.items() if database not in (-1, key[0])})
+        if cluster is None:
+            if whole < 0:
+                self._install({key: each for key, each in catalog.items() if database not in (-1, key[0])})
+            return
+
+        # A flush from a stream or a log may be older than the indexes that the voters have decided since.
+        if self._engine.keyspace.applying or self._engine.loading:
+            return
+        cluster.observe()
+        flushed = [key for key in self.indexes.catalog if database < 0 or key[0] == whole]
+        if dropped := dict.fromkeys(key for key in flushed if cluster.leads(key[0])):
+            cluster.change_at_once(lambda catalog: overlaid(catalog, dropped))
 
     def on_swap(self, left: int, right: int) -> None:
         """SWAPDB: indexes move with their keys, and are rebuilt."""

@@ -9,7 +9,7 @@ import msgspec
 from client.resp import BULK_BYTES_MAX
 from node.engine.data.hidden_databases import ARRIVED, ARRIVING
 from node.engine.requests.reply import CommandError, Reply
-from node.search.gathering import ShardAnswer, ShardRequest, pack
+from node.search.gathering import ShardAnswer, ShardRequest, decode_request, pack
 from node.search.merging import Steps
 from node.search.node_indexes import NodeIndexes, within
 from node.slot_databases import used_databases
@@ -19,7 +19,6 @@ if TYPE_CHECKING:
     from node.cluster.shard_role import ShardRole
     from node.engine.requests.session import Session
 
-_REQUEST: Final = msgspec.msgpack.Decoder(ShardRequest)
 _PUBLIC_COMMANDS: Final = {
     "search": "ft.search",
     "stats": "ft.info",
@@ -46,7 +45,7 @@ class Shard:
     def serve(self, session: Session, data: bytes) -> Reply:
         """FT._SHARD request. The asking node has checked its client, so this user needs all keys."""
         try:
-            request = _REQUEST.decode(data)
+            request = decode_request(data)
         except (msgspec.DecodeError, ValueError, RecursionError) as error:
             raise CommandError(f"ERR this node cannot read the search request: {error}") from None
         name, user = _PUBLIC_COMMANDS[request.action], session.user
@@ -69,10 +68,11 @@ class Shard:
 
     def answer(self, request: ShardRequest, *, as_replica: bool = False) -> Steps[ShardAnswer]:
         """Raises CommandError. After TRYAGAIN or CLUSTERDOWN, another attempt may succeed."""
-        answer = ShardAnswer(self._served_ranges(as_replica))
+        answer = ShardAnswer(self._served_ranges(request, as_replica))
         definition = self._indexes.catalog.get((request.database, request.name))
         if definition is None or definition.id != request.id:
             raise CommandError("TRYAGAIN it does not have this index")
+        self._indexes.follow_layout()
         index = self._indexes.index_of(definition)
         if request.action in ("search", "tags"):
             run = index.search if request.action == "search" else index.tag_values
@@ -85,22 +85,34 @@ class Shard:
             answer.stats = index.stats()
         else:
             yield from self._indexes.delete_keys(index)
-        if self._served_ranges(as_replica) != answer.ranges:
+        if self._served_ranges(request, as_replica) != answer.ranges:
             raise CommandError("TRYAGAIN its slots have changed")
-        if migrating := self._role.routes.migrating:
+        if receivers := self._receivers(request):
             topology = self._role.topology
-            targets = {shard_id_of(topology, member_id) for member_id in {*migrating.values()}}
+            targets = {shard_id_of(topology, member_id) for member_id in receivers}
             answer.targets = tuple(sorted(targets.intersection(topology.shards)))
         return answer
 
-    def _served_ranges(self, as_replica: bool) -> tuple[tuple[int, int], ...]:
+    def has_all_keys(self, request: ShardRequest) -> bool:
+        """Whether no other shard has keys of the request's index."""
+        slots, own_ranges = request.slots, request.concerned(self._role.routes.own_ranges)
+        return own_ranges == ((slots[0], slots[-1]),) and not self._receivers(request)
+
+    def _receivers(self, request: ShardRequest) -> set[str]:
+        """The members to which this shard is moving single keys of the request's slots."""
+        slots = request.slots
+        return {member_id for slot, member_id in self._role.routes.migrating.items() if slot in slots}
+
+    def _served_ranges(self, request: ShardRequest, as_replica: bool) -> tuple[tuple[int, int], ...]:
         role, engine = self._role, self._engine
+        if engine.database_layout.is_whole(request.database) != request.whole:
+            raise CommandError(f"TRYAGAIN the nodes differ in the kind of database {request.database}")
         if not engine.serving and not engine.reads_when_down:
             raise CommandError(b"CLUSTERDOWN " + engine.not_serving_reason)
         leads = role.election.leads and (role.has_lease or engine.reads_when_down)
         if engine.loading or not (leads or (as_replica and self.replica_can_answer)):
             raise CommandError("TRYAGAIN it has no serving primary")
-        ranges = role.topology.ranges_of(role.election.shard.id)
-        if ranges != role.routes.own_ranges:
+        ranges = request.concerned(role.topology.ranges_of(role.election.shard.id))
+        if ranges != request.concerned(role.routes.own_ranges):
             raise CommandError("TRYAGAIN its slots are changing")
         return ranges

@@ -43,14 +43,14 @@ class SavedIndexes(Protocol):
         """
         ...
 
-    def databases_in(self, catalogs: Iterable[bytes]) -> set[int]:
-        """The databases that have indexes in a backup's files."""
-        ...
-
     def restore(
-        self, session: Session, catalogs: Iterable[bytes], databases: set[int], commit: Callable[[], Reply]
+        self,
+        session: Session,
+        catalogs: Iterable[bytes],
+        covers: Callable[[int], bool],
+        commit: Callable[[], Reply],
     ) -> Reply:
-        """Adds a backup's indexes of these databases, and then replies with `commit()`."""
+        """Adds a backup's indexes of the databases that `covers` accepts, and replies with `commit()`."""
         ...
 
     def resend(self) -> None:

@@ -1,5 +1,7 @@
 """Forwards FT commands to one primary, which answers for all shards.
 
+In a whole database that is the owner of its slot, so no other shard is involved.
+
 Each command borrows a connection: on a shared one, a long search would delay other clients' requests.
 """
 
@@ -9,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from client.resp import encode_command
 from node.commands import all_commands
+from node.engine.data.whole_databases import home_of
 from node.engine.proxy.backends import UNSENT
 from router.proxy.attempts import Attempts
 from router.proxy.dedicated_connections import send_and_watch
@@ -38,15 +41,18 @@ async def forward(
         LoginRefused: see NodeConnections.borrow.
     """
     request, writes = encode_command(*words), name in WRITES
-    for slot in links.routes.slots if writes else ():
-        client.wrote_to(slot)
+    home = home_of(links.identity.database) if links.identity.whole and name in COMMANDS else None
+    if writes:
+        for slot in links.routes.slots if home is None else (home,):
+            client.wrote_to(slot)
     attempts, turn = Attempts(links, timeout_ms), client.id + client.command_count
     refusal = b"-CLUSTERDOWN no node has taken the request for %d ms\r\n" % timeout_ms
     asked: set[Address] = set()
     while True:
         turn += 1
         if links.owners:
-            address = links.owners[turn % len(links.owners)]
+            owner = None if home is None or asked else links.owner(home)
+            address = owner or links.owners[turn % len(links.owners)]
             reply = await _ask(pump, links, address, request)
             if reply.startswith(NO_CURSOR):
                 asked.add(address)

@@ -238,7 +238,6 @@ def test_database_0_is_served_and_neither_sees_nor_harms_the_second_copy(cluster
     change(cluster, "spread", 1)
     change(cluster, "spread", 0)
     assert ask(port, "FT.CREATE i SCHEMA 7 TAG|NAMESPACE SET small DB 0 MAXMEMORY 100kb") == ["OK", "OK"]
-    assert_refused(cluster, "whole 0", "FT.DROPINDEX")
     change(cluster, "whole", 1, securing=use_database_0)
     ask(port, "FT.DROPINDEX i|NAMESPACE DEL small")
     assert contents(cluster) == before

@@ -137,7 +137,7 @@ def test_plain_and_cluster_clients_see_all_shards(indexed: LocalCluster) -> None
                 "c",
             ]
             assert client.execute_command(*groups)[1:] == [[b"t", b"x", b"c", b"100"]]
-    assert "need a spread database" in raw(indexed.router_port, "SELECT 1", "FT._LIST")[1]
+    assert "not found in database 1" in raw(indexed.router_port, "SELECT 1", "FT.INFO i")[1]
 
 
 def test_json_documents_of_all_shards_are_found(indexed: LocalCluster) -> None:

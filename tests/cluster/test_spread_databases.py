@@ -132,10 +132,9 @@ def test_database_0_reaches_no_other_database(cluster):
     assert last(plain, "AUTH three pw|SELECT 2|SET {db3}:x 1").startswith("NOPERM")
 
 
-def test_an_index_covers_the_keys_of_its_database_and_keeps_that_spread(cluster):
+def test_an_index_covers_the_keys_of_its_database_only(cluster):
     plain = cluster.proxy_port
     assert last(plain, "FT.CREATE i ON HASH SCHEMA t TAG") == "OK"
-    assert "FT.DROPINDEX" in last(plain, "CONFIG SET spread-databases 1")
     ask(plain, "HSET {db42}:row t x|HSET {db0}:row t x|SELECT 1|HSET row t x")
     assert sorted(last(plain, "FT.SEARCH i @t:{x} NOCONTENT")[1:]) == ["{db0}:row", "{db42}:row"]
     assert ask(plain, "FT.DROPINDEX i DD|DBSIZE|SELECT 1|DBSIZE") == ["OK", 0, "OK", 1]

@@ -37,7 +37,7 @@ from node.engine.requests.registry cimport (
     KeyRun,
 )
 
-from node.engine.data.whole_databases import may_begin_stored_name
+from node.engine.data.whole_databases import database_of, may_begin_stored_name
 
 # Most patterns are a literal prefix and a star, and need no glob matcher. The pattern's kind is stored in its access bits.
 cdef enum:
@@ -301,7 +301,7 @@ cdef class Selector:
 
     def reaches(self, int database, bytes beginning not None):
         """Whether the rules for databases allow every key of `database` whose name starts with `beginning`."""
-        if self.guards_prefixes and database == 0 and may_begin_stored_name(beginning):
+        if self.guards_prefixes and database == 0 and may_begin_stored_name(beginning) and database_of(beginning) != 0:
             return False
         return self._has_database(database)
 

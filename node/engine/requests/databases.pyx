@@ -101,6 +101,11 @@ def layout_for(Call call not None):
     return layout_of(call)
 
 
+def read_refusal(Call call not None):
+    """The error for a read in the session's database, if that is closed; otherwise None."""
+    return closed_refusal(call, 0)
+
+
 def hides(Call call not None, bytes name not None):
     """Whether this stored name, or any name that begins with it, belongs to another database than the session's."""
     return is_foreign(call, span_of(<const char *> name, len(name)))

@@ -291,6 +291,8 @@ cdef int _queue(Session session, Command command, uint32_t flags) except -1:
     if session._queues():
         if session.engine.cluster and session.first_key_index > 0:
             session.transaction.note_slot(<int> session.first_key.slot)
+        elif session.engine.cluster and session.key_prefix is not None and command.spec.group == "search":
+            session.transaction.note_slot(<int> session.key_prefix.slot)  # only the owner of a whole database can search it at once
         session.transaction.queue(session.arguments(), flags)
     if command.databases == DATABASES_SELECT:
         session.transaction.note_select(session.argv[1], session.engine.usable_databases)

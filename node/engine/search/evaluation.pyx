@@ -526,7 +526,8 @@ cdef class Search(Ordering):
                 value = hit.number
             else:
                 value = span_bytes(hit.text)
-            self.hits.append((name, hit.distance, value, figures + (self.content(hit.name, name) if self.load_all or self.load else ())))
+            content = self.content(hit.name, name) if self.load_all or self.load else ()
+            self.hits.append((name[len(self.index.key_prefix):], hit.distance, value, figures + content))
         free(hit)
         (<Hit **> self.heap.data)[self.position] = NULL
         self.position += 1

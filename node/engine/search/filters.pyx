@@ -397,7 +397,7 @@ cdef class Filter:
         _add_with_needle(self, _clause(self, CLAUSE_PRESENT, field), b"")
 
     def add_key(self, bytes name not None):
-        _add_with_needle(self, _clause(self, CLAUSE_KEY, 0), name)
+        _add_with_needle(self, _clause(self, CLAUSE_KEY, 0), self.index.key_prefix + name)
         _last_clause(self).estimate = 1
 
     def add_tag_pattern(self, int field, bytes pattern not None):

@@ -13,10 +13,12 @@ cdef class Index:
     cdef Engine engine
     cdef Keyspace keyspace
     cdef Index next  # the next index of the same keyspace
-    cdef int database
+    cdef int database  # the node's, so 0 for a whole database
+    cdef bytes key_prefix  # what a stored name has before the client's name; empty unless the database is whole
+    cdef int home  # the slot of a whole database; otherwise -1
     cdef int key_type  # TYPE_*
     cdef tuple fields
-    cdef tuple prefixes
+    cdef tuple prefixes  # of stored names
     cdef frozenset stop_words
     cdef object stem
     cdef Buf prefix_spans  # a Span for each of `prefixes`

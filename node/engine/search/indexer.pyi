@@ -5,13 +5,17 @@ from node.engine.search.documents import Field
 from node.engine.search.graphs import HeldPiece
 
 class Index:
-    """Indexes the hashes or JSON keys of a database that start with one of `prefixes`, until `drop`."""
+    """Indexes the hashes or JSON keys of a database that start with one of `prefixes`, until `drop`.
+
+    If the database is `whole`, the prefixes and all other names of keys are those that its clients use.
+    """
 
     dropped: bool
     def __init__(
         self,
         engine: Engine,
         database: int,
+        whole: bool,
         json: bool,
         prefixes: tuple[bytes, ...],
         fields: tuple[Field, ...],

@@ -13,6 +13,9 @@ until it can go on, searches report that the index is incomplete. With compressi
 In cluster mode an index also covers the hidden stages of its database (data/hidden_databases.py). Arriving slots are therefore indexed
 before they are served, and shifting a slot between stages costs nothing. A name has one document: that of the served key, else of
 the arrived one, else of the arriving one.
+
+The index of a whole database is one of the node's database 0, within that database's key prefix (data/whole_databases.pyx). Documents
+have the stored names, and queries and hits have the clients' names.
 """
 
 from libc.stdint cimport INT64_MAX, uint8_t, uint64_t
@@ -55,6 +58,7 @@ from node.engine.vectors.graph cimport VECTOR_NONE, VectorIndex
 from node.engine.vectors.index cimport vector_is_behind, vector_is_finite, vector_work
 
 from node.engine.data.entries import SilentDisk, UnreadableValue
+from node.engine.data.whole_databases import home_of, prefix_of
 from node.engine.requests.reply import CommandError
 
 cdef enum:
@@ -457,7 +461,10 @@ cdef bint _backfill(Index index, int64_t *budget_ns) except -1:
             return True
         if budget_ns[0] <= 0:
             break
-        if index.backfill_slot % GROUP_SLOTS == 0 and _is_group_empty(index, index.backfill_slot // GROUP_SLOTS):
+        if 0 <= index.home != <int> index.backfill_slot:  # no other slot has keys of a whole database
+            index.backfill_slot = index.home if <int> index.backfill_slot < index.home else SLOT_COUNT
+            continue
+        if index.home < 0 and index.backfill_slot % GROUP_SLOTS == 0 and _is_group_empty(index, index.backfill_slot // GROUP_SLOTS):
             index.backfill_slot, index.backfill_stage, index.backfill_position = index.backfill_slot + GROUP_SLOTS, 0, 0
             continue
         number = _stage_number(index, index.backfill_stage)
@@ -471,6 +478,13 @@ cdef bint _backfill(Index index, int64_t *budget_ns) except -1:
             index.backfill_stage = (index.backfill_stage + 1) % _stage_count(index)
             index.backfill_slot += index.backfill_stage == 0
     return False
+
+
+# From 0 to 1. A whole database has only one slot, so its progress is the part of that slot's keys that has documents.
+cdef double _backfill_progress(Index index) noexcept:
+    if index.home < 0 or index.backfill_slot == SLOT_COUNT:
+        return <double> index.backfill_slot / SLOT_COUNT
+    return min(<double> index.documents.count / (index.keyspace.count_in_slot(0, index.home) + 1), 0.99)
 
 
 # Returns the bytes by which maxmemory is exceeded. A replica ignores the limit, as it does for keys. But if the backfill may make
@@ -746,22 +760,32 @@ cdef tuple _with_orders(tuple fields):
 
 cdef class Index:
     def __cinit__(
-        self, Engine engine not None, int database, bint json, tuple prefixes not None, tuple fields not None, frozenset stop_words, stem
+        self,
+        Engine engine not None,
+        int database,
+        bint whole,
+        bint json,
+        tuple prefixes not None,
+        tuple fields not None,
+        frozenset stop_words,
+        stem,
     ):
         cdef _Indexer indexer = engine.keyspace.indexer
         cdef Span span
-        if not 0 <= database < engine.keyspace.shown_count:
+        if not whole and not 0 <= database < engine.keyspace.shown_count:
             raise CommandError("ERR DB index is out of range")
         self.engine = engine
         self.keyspace = engine.keyspace
-        self.database = database
+        self.database = 0 if whole else database
+        self.key_prefix = prefix_of(database) if whole else b""
+        self.home = home_of(database) if whole else -1
         self.key_type = TYPE_JSON if json else TYPE_HASH
         self.fields = _with_orders(fields)
-        self.prefixes = prefixes
+        self.prefixes = tuple([self.key_prefix + prefix for prefix in prefixes])
         self.stop_words = stop_words
         self.stem = stem
         self.graph_loaders = []
-        for prefix in prefixes:
+        for prefix in self.prefixes:
             span = _span(prefix)
             buf_append(&self.prefix_spans, &span, sizeof(Span))
         require_open()
@@ -798,6 +822,7 @@ cdef class Index:
         self.next = None
 
     def has_type(self, bytes name not None):
+        name = self.key_prefix + name
         return _stored(self, self.database, _span(name)) != NULL
 
     def backfill_some(self):
@@ -839,7 +864,7 @@ cdef class Index:
             documents.value_count,
             self.failures,
             documents.used_bytes(),
-            <double> self.backfill_slot / SLOT_COUNT,
+            _backfill_progress(self),
             _pending_count(documents),
             0 if documents.vocabulary is None else documents.vocabulary.term_count,
         )

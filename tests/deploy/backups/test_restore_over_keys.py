@@ -111,14 +111,21 @@ async def test_a_replica_learns_what_an_abandoned_restore_has_deleted(nursery, t
 
 
 @pytest.mark.extended
-async def test_the_index_of_a_database_that_becomes_whole_is_named(nursery, tmp_path):
-    _, old = await start_node(nursery, tmp_path)
-    await pipeline(old, "FT.CREATE kept SCHEMA t TAG", "SELECT 1", "FT.CREATE lost SCHEMA t TAG")
-    await save(old, tmp_path / "saved", Mock())
-    ours, reporter = await start_layout(nursery, tmp_path, UNSET, shards=1), Mock()
-    assert await trio.to_thread.run_sync(restore, ours.address, [tmp_path / "saved"], None, reporter) == 0
-    reporter.note.assert_any_call("left out the search indexes of database 1, which is whole here")
-    assert await call(ours.address, "FT._LIST") == [b"kept"]
+async def test_an_index_is_restored_into_either_kind_of_database(nursery, tmp_path):
+    _, address = await start_node(nursery, tmp_path)
+    for number in (0, 1):
+        await pipeline(address, f"SELECT {number}", "FT.CREATE i SCHEMA t TAG", f"HSET key:{number} t x")
+
+    for layout, ways_in in (
+        (UNSET, ("SELECT 0", "CLIENT PREFIX {db1}:")),
+        ("1", ("CLIENT PREFIX {db0}:", "SELECT 1")),
+    ):
+        await save(address, tmp_path / layout, Mock())
+        address = (await start_layout(nursery, tmp_path, layout)).address
+        assert await failure_of(address, tmp_path / layout, RestoreOrder()) == ""
+        for number, way_in in enumerate(ways_in):
+            found = await pipeline(address, way_in, "FT.SEARCH i * NOCONTENT")
+            assert found == [b"OK", [1, b"key:%d" % number]], layout
 
 
 async def test_a_database_that_may_not_fit_is_announced_and_evicts_no_other(nursery, tmp_path):

@@ -9,14 +9,17 @@ import pytest
 import trio
 
 from client.call import connect
+from client.resp import encode_command
 from client.topology import Address
 from deploy.backups.backup_files import files_with, find_source
 from deploy.backups.restore import fill
 from gossip.slots import slot_of
+from node.engine.data.whole_databases import home_of
+from node.engine.requests.followed_stream import applying_session
 from node.engine.requests.reply import CommandError
 from node.monitoring.metrics import metrics
 from node.search.catalog import Definition
-from node.search.gathering import ShardRequest
+from node.search.gathering import ShardRequest, encode_request
 from node.search_hooks import search_service
 from node.server import Node
 from tests.node.follow.clusters import Peer, ask, refusal, run, start_ours
@@ -29,6 +32,7 @@ CREATE = "FT.CREATE i SCHEMA n NUMERIC"
 WRITES = ("HSET a n 1", "HSET b n 2", "HSET c n 3")  # in slots 15495, 3300 and 7365
 SEARCH = "FT.SEARCH i * NOCONTENT SORTBY n"
 ALL = [3, b"a", b"b", b"c"]
+IN_WHOLE = "CLIENT PREFIX {db1}:"
 
 
 async def until_reply(address: Address, line: str, wanted: object) -> None:
@@ -272,6 +276,46 @@ async def test_a_follower_copies_the_definitions_of_its_source(nursery, tmp_path
     await run(source.address, "FLUSHALL")
     await follower.caught_up()
     await until_reply(follower.addresses[1], "FT._LIST", [] if from_group else [b"j"])
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("from_group", [False, True])
+async def test_a_follower_searches_a_database_that_is_whole_on_one_side(
+    nursery, tmp_path, from_group
+) -> None:
+    cluster = await start_ours(nursery, tmp_path, 2)
+    group = await start_ours(nursery, tmp_path, 1, group=True)
+    sides = [(group.address, "SELECT 1"), (cluster.addresses[home_of(1) // 8192], IN_WHOLE)]
+    (source, at_source), (follower, at_follower) = sides if from_group else sides[::-1]
+    assert await pipeline(source, at_source, CREATE, *WRITES) == [b"OK", b"OK", 1, 1, 1]
+    await run(follower, f"FOLLOW START {source}")
+
+    async def finds_all() -> bool:
+        return await pipeline(follower, at_follower, SEARCH) == [b"OK", ALL]
+
+    await until(finds_all)
+
+
+async def test_only_the_primarys_own_flush_drops_the_index_of_a_whole_database(nursery, tmp_path) -> None:
+    ours = await start_ours(nursery, tmp_path, 1, replica=True)
+    assert (await pipeline(ours.address, IN_WHOLE, CREATE, *WRITES, SEARCH))[-1] == ALL
+    for node in ours.nodes:
+        applying_session(node.engine).feed(encode_command("FLUSHALL"))
+        assert list(search_service(node.engine).indexes.catalog) == [(1, b"i")]
+
+    await run(ours.address, "FLUSHALL")
+    await until(lambda: not any(node.service.topology.search.catalog for node in ours.nodes))
+    assert await pipeline(ours.addresses[1], IN_WHOLE, "FT._LIST") == [b"OK", []]
+
+
+async def test_an_older_node_prevents_an_index_in_a_whole_database(nursery, tmp_path, monkeypatch) -> None:
+    ours = await start_ours(nursery, tmp_path, 1)
+    monkeypatch.setattr("node.search.cluster_catalog.WHOLE_SINCE", (99, 0))
+    assert "upgrade it first" in (await pipeline(ours.address, IN_WHOLE, CREATE))[-1].text
+    with pytest.raises(msgspec.DecodeError):  # as version 0.10 reads a request
+        msgspec.msgpack.decode(
+            encode_request(ShardRequest("stats", 1, b"i", b"", whole=True)), type=ShardRequest
+        )
 
 
 async def test_an_older_replica_prevents_an_index_in_a_group(nursery, tmp_path, monkeypatch) -> None:
