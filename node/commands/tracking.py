@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 from node.commands.arguments import NOT_AN_INTEGER, SYNTAX_ERROR, integer, on_or_off, shown
 from node.context import process_of
 from node.engine.requests.reply import OK, CommandError, Reply, SetReply
+from node.engine.requests.tracking import tracked_prefix
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session
@@ -48,11 +49,12 @@ def tracking(session: Session, args: list[bytes]) -> Reply:
     if not on_or_off(args[2]):
         table.end(session)
     else:
-        prefixes = [session.prefix + each for each in prefixes]
+        hidden = tracked_prefix(session)
+        prefixes = [hidden + each for each in prefixes]
         _check(session, options, prefixes)
         table.start(
             session,
-            prefixes=prefixes or [session.prefix] if b"bcast" in options else None,
+            prefixes=prefixes or [hidden] if b"bcast" in options else None,
             redirect=redirect,
             opt_in=b"optin" in options,
             opt_out=b"optout" in options,
@@ -98,7 +100,7 @@ def _check(session: Session, options: set[bytes], prefixes: list[bytes]) -> None
         for others, which in ((known, "an existing"), (prefixes[number + 1 :], "another provided")):
             for other in others:
                 if other.startswith(prefix) or prefix.startswith(other):
-                    one, two = (shown(each.removeprefix(session.prefix)) for each in (prefix, other))
+                    one, two = (shown(each.removeprefix(tracked_prefix(session))) for each in (prefix, other))
                     raise CommandError(
                         f"ERR Prefix '{one}' overlaps with {which} prefix '{two}'. {_NO_OVERLAP}"
                     )
@@ -168,7 +170,7 @@ def trackinginfo(session: Session, _args: list[bytes]) -> Reply:
     return {
         b"flags": SetReply([b"on", *tracker.describe()]),
         b"redirect": tracker.redirect_id,
-        b"prefixes": [each.removeprefix(session.prefix) for each in tracker.prefixes or []],
+        b"prefixes": [each.removeprefix(tracked_prefix(session)) for each in tracker.prefixes or []],
     }
 
 

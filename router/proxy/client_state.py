@@ -153,6 +153,21 @@ class ClientStates:
                 if old.invalidates:  # the new receiver is told: the old target of REDIRECT may have gone
                     self.of(client).forget_copies()
 
+    async def select(self, client: Client, identity: Identity) -> None:
+        """`move` to another database. A tracking client keeps its connections, and so its tracked keys."""
+        links = self.of(client)
+        is_forbidden = links.forbidden is not None or links.forbids(identity) is not None
+        if not identity.owner or identity == links.identity or is_forbidden or client.node_watch is not None:
+            self.move(client, identity)
+            return
+
+        if self._joinable.get(links.identity) is links:
+            del self._joinable[links.identity]
+        self._joinable[identity] = links
+        _describe(links.pool, identity)
+        client.enter(links.pool)
+        await links.change_database(identity)
+
     def change(self, client: Client, **changes: object) -> None:
         """`move` to the client's identity with other values for these attributes."""
         before, step = client.pool, tuple(changes.items())

@@ -57,7 +57,7 @@ class ConnectionCommands:
         if identity.database and not identity.whole:
             await self._states.check_greeting(links, identity)
         before = self._states.of(client)  # the login or the layout may have changed meanwhile
-        self._states.move(client, self._selected(before.identity, word))
+        await self._states.select(client, self._selected(before.identity, word))
         self._states.remember_step(before.pool, word, client.pool)
         return b"+OK\r\n"
 

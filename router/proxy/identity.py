@@ -85,12 +85,24 @@ class Identity:
                 if at is None
                 else encode_command(*words[:at], connection, *words[at + 1 :])
             )
+        return commands + self._introduction(shared=shared)
+
+    def _introduction(self, *, shared: bool) -> list[bytes]:
         claim = ("SETNAME", SHARED_NAME) if shared else ()
-        commands.append(encode_command("HELLO", self.resp, *claim, "SETNAME", ROUTER_NAME))
+        naming = encode_command("HELLO", self.resp, *claim, "SETNAME", ROUTER_NAME)
         if (layout := self.layout) is None:
-            return [*commands, encode_command("HELLO"), encode_command("HELLO")]
+            return [naming, encode_command("HELLO"), encode_command("HELLO")]
         told = ("DATABASES", layout.count, len(layout.spread), int(layout.isolated), int(layout.zero_is_own))
-        return [*commands, encode_command("HELLO", "ROUTER", *told), encode_command("HELLO")]
+        return [naming, encode_command("HELLO", "ROUTER", *told), encode_command("HELLO")]
+
+    def change_from(self, before: Identity) -> list[bytes]:
+        """The commands that bring a connection from another database. They end as the greeting does."""
+        commands = []
+        if before.whole:
+            commands.append(encode_command("CLIENT", "PREFIX", ""))
+        elif before.database and self.whole:
+            commands.append(encode_command("SELECT", 0))
+        return [*commands, encode_command(*self.selection), *self._introduction(shared=False)]
 
     @property
     def user(self) -> bytes:

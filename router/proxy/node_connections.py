@@ -65,6 +65,7 @@ RETIRED_MS: Final = 250  # how long a failed primary may take to answer pending 
 THROTTLED_MS: Final = 10_000  # how long a node counts as throttling after its last notice
 FENCES_FIELD: Final = b"$6\r\nfences\r\n:1\r\n"  # in a node's reply to HELLO
 RECALLS_FIELD: Final = b"$7\r\nrecalls\r\n:1\r\n"
+TRACKS_NAMES_FIELD: Final = b"$12\r\ntracks_names\r\n:1\r\n"
 STUCK_MS: Final = 200  # no connection is stuck after a shorter silence
 TOKEN_NOTE: Final = "token"  # in Session.notes: the secret with which a connection is recalled
 
@@ -219,6 +220,29 @@ class NodeConnections:
         finally:
             self._is_beginning = False
 
+    async def change_database(self, identity: Identity) -> None:
+        """Takes a tracking client's connections into another database, so that the nodes go on tracking.
+
+        A connection that does not follow is closed, which invalidates the cache. That includes those to
+        nodes of 0.10, which track the stored names of one whole database.
+        """
+        commands = identity.change_from(self.identity)
+        self.identity = identity
+        backends = (*self._shared.values(), *self._others)
+        behind = {each for each in backends if not isinstance(each, ListeningBackend) and not each.closing}
+
+        async def change(backend: Backend) -> None:
+            replies = await send_and_wait(backend, b"".join(commands), len(commands))
+            if TRACKS_NAMES_FIELD in replies[-3] and not any(each.startswith(b"-") for each in replies):
+                behind.remove(backend)
+
+        with trio.move_on_after(DIAL_S):
+            async with trio.open_nursery() as nursery:
+                for backend in behind:
+                    nursery.start_soon(change, backend)
+        for backend in behind:
+            self._pump.close(backend, "it has not changed its database")
+
     async def wait_changed(self, within_s: float) -> None:
         """Waits for new routes or connections, for at most this time."""
         with trio.move_on_after(within_s):
@@ -278,9 +302,10 @@ class NodeConnections:
         With `router-database`, a client is in a database without having asked for it, even before its login.
         Connecting anyway would only fill the nodes' ACL LOG.
         """
-        return self._forbids(self.identity)
+        return self.forbids(self.identity)
 
-    def _forbids(self, identity: Identity) -> bytes | None:
+    def forbids(self, identity: Identity) -> bytes | None:
+        """`forbidden`, for any identity."""
         engine = self.pool.engine
         if identity.database and (not identity.whole or engine.database_layout.isolated):
             name, words = "select", [b"SELECT", b"%d" % identity.database]
@@ -421,9 +446,12 @@ class NodeConnections:
             own = self.identity
             tried = own if identity is None else replace(identity, name=own.name, password=own.password)
             try:
-                if (forbidden := self._forbids(tried)) is not None:
+                if (forbidden := self.forbids(tried)) is not None:
                     raise LoginRefused(b"-%b\r\n" % forbidden)
-                return await self._open_as(tried, address, reading=reading, shared=shared, listens=listens)
+                backend = await self._open_as(tried, address, reading=reading, shared=shared, listens=listens)
+                if backend is None or not tried.owner or own is self.identity:
+                    return backend
+                self._pump.close(backend, "its client may have changed its database meanwhile")
             except LoginRefused as error:
                 is_wrong = error.reply.startswith(WRONG_LOGIN)
                 if own.password is None:

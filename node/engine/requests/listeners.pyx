@@ -67,11 +67,25 @@ cdef inline bint _has_subscribers(Listeners listeners) noexcept:
     return listeners.pubsub.subscription_count > 0 or _routers_listen(listeners)
 
 
-cdef int _publish_event(Listeners listeners, bytes channel, bytes payload) except -1:
-    publish_notification(listeners.pubsub, channel, payload)
-    if _routers_listen(listeners):
-        publish_notification(listeners.pubsub.of_routers, channel, payload)
+cdef int _publish_event(PubSub pubsub, str letters, bytes event, bytes key, int database, list fields) except -1:
+    if "K" in letters:
+        publish_notification(pubsub, b"__keyspace@%d__:%b" % (database, key), event)
+    if "E" in letters:
+        publish_notification(pubsub, b"__keyevent@%d__:%b" % (database, event), key)
+    if fields is not None and not FIELD_CHANNELS.isdisjoint(letters):
+        for channel, message in field_messages(letters, event, key, database, fields):
+            publish_notification(pubsub, channel, message)
     return 0
+
+
+# The database and the name by which a proxy's clients know a stored key.
+cdef tuple _as_at_proxy(Engine engine, int database, bytes key):
+    cdef int whole = named_database(span_of(<const char *> key, len(key)))
+    if whole >= 0 and database == 0:
+        layout = engine.database_layout
+        if layout.is_whole(whole) if layout.isolated else whole > 0:  # without the setting, only routers know
+            return whole, key.removeprefix(prefix_of(whole))
+    return database, key
 
 
 cdef class Listeners(HotKeys):
@@ -191,12 +205,11 @@ cdef class Listeners(HotKeys):
 
     cdef int _remember(self, Session session) except -1:
         cdef Command command = session.command
-        cdef Tracker tracker = session.tracking
         if command.first_key > 0 and command.first_key == command.last_key:
-            return self.tracking.remember(tracker, span_bytes(session.argv[command.first_key]))
+            return self.tracking.remember(session, span_bytes(session.argv[command.first_key]))
         words = session.arguments()
         for index in command.spec.key_positions(words):
-            self.tracking.remember(tracker, words[index])
+            self.tracking.remember(session, words[index])
             checkpoint_quietly(2 * LOOKUP_WORK)
         return _free_in_steps(words)
 
@@ -225,7 +238,7 @@ cdef class Listeners(HotKeys):
         if call is not None:  # collected for `wrote`, which runs after the command has reported all its keys
             self._keys.append((database, key, changed))
         elif changed and self.tracking.trackers:
-            self.tracking.invalidate(key, None)
+            self.tracking.invalidate(database, key, None)
             self.due = True
         return 0
 
@@ -266,10 +279,10 @@ cdef class Listeners(HotKeys):
         written, words = keys, []
         keys = events_of_write(command.spec.event, keys, removed)
         if self.tracking.trackers:
-            for _database, key, changed in keys:
+            for database, key, changed in keys:
                 if changed:
                     self.due = True
-                    self.tracking.invalidate(key, session.tracking)
+                    self.tracking.invalidate(database, key, session.tracking)
                     checkpoint_quietly(2 * LOOKUP_WORK)
             self.due = True
         if self._classes and _has_subscribers(self):
@@ -340,23 +353,18 @@ cdef class Listeners(HotKeys):
         return 0
 
     cdef int _notify(self, str kind, bytes event, bytes key, int database, list fields=None) except -1:
-        cdef int whole
         if kind not in self._classes or not _has_subscribers(self):
             return 0
         if database >= self.engine.keyspace.shown_count:  # a hidden database, with the keys of a moving slot
             return 0
-        whole = named_database(span_of(<const char *> key, len(key)))
         if self.engine.database_layout.reserved is not None and self.engine.database_layout.is_surplus(database, key):
             return 0
-        if whole >= 0 and database == 0 and self.engine.cluster:
-            layout = self.engine.database_layout
-            if layout.is_whole(whole) if layout.isolated else whole > 0:  # without the setting, only routers know
-                database, key = whole, key.removeprefix(prefix_of(whole))
-        if "K" in self.notified:
-            _publish_event(self, b"__keyspace@%d__:%b" % (database, key), event)
-        if "E" in self.notified:
-            _publish_event(self, b"__keyevent@%d__:%b" % (database, event), key)
-        if fields is not None and not FIELD_CHANNELS.isdisjoint(self.notified):
-            for channel, message in field_messages(self.notified, event, key, database, fields):
-                _publish_event(self, channel, message)
+
+        number, name = _as_at_proxy(self.engine, database, key)
+        if self.engine.cluster:  # a replication group has whole databases only at its proxy
+            database, key = number, name
+        if self.pubsub.subscription_count > 0:
+            _publish_event(self.pubsub, self.notified, event, key, database, fields)
+        if _routers_listen(self):
+            _publish_event(self.pubsub.of_routers, self.notified, event, name, number, fields)
         return 0

@@ -25,11 +25,11 @@ cdef class Tracking:
     cdef dict broadcasts  # prefix -> dict of Trackers, sorted by prefix
     cdef readonly int64_t item_count  # (key, tracker) pairs in `readers`
     cdef public int64_t key_count_max  # 0: no limit
-    cdef dict changed  # keys that await a broadcast -> the Tracker of the last client to change the key, or None
+    cdef dict changed  # (name, whole database, is stored name) that await a broadcast -> the Tracker of the last changer, or None
     cdef Buf message  # owned
 
-    cdef int remember(self, Tracker tracker, bytes key) except -1
-    cdef int invalidate(self, bytes key, Tracker changer) except -1
+    cdef int remember(self, Session reader, bytes key) except -1
+    cdef int invalidate(self, int database, bytes key, Tracker changer) except -1
     cdef int _call_back(self, bytes key, Tracker changer) except -1
     cdef int broadcast(self) except -1
     cdef int clear(self) except -1

@@ -1,5 +1,7 @@
 from node.engine.requests.session import Session
 
+def tracked_prefix(session: Session) -> bytes: ...
+
 class Tracker:
     """The tracking state of one client."""
 

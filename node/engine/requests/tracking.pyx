@@ -3,6 +3,9 @@
     key -> clients that have read it       removed at the invalidation, until a client reads the key again
     prefix -> clients in BCAST mode        needs no memory per key
 
+As in Redis, the table has names without their databases. A key of a whole database has two: `a` for that database's clients, and
+the stored name `{db1}:a`. A change invalidates both, and a BCAST client hears of those that it can use.
+
 Above tracking-table-max-keys, the oldest keys are invalidated, 1 % of the limit at a time. That is always correct, and costs
 their readers one more read.
 
@@ -18,9 +21,10 @@ from operator import itemgetter
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport int64_t
 
+from node.engine.data.whole_databases cimport NO_DATABASE, named_database
 from node.engine.memory.buf cimport buf_append, buf_free
-from node.engine.memory.span cimport Span, span_of
-from node.engine.requests.key_prefix cimport KeyPrefix
+from node.engine.memory.span cimport span_of
+from node.engine.requests.databases cimport layout_of, whole_database
 from node.engine.requests.resp cimport resp_bulk, resp_prefixed
 from node.engine.requests.session cimport Session
 
@@ -28,6 +32,52 @@ from node.engine.requests.session cimport Session
 cdef enum:
     BROADCAST_KEYS_MAX = 8192  # in one turn
     KEPT_BYTES = 65536  # buffers up to this size are kept for the next message
+
+
+# The client's name for a key of a whole database.
+cdef inline bytes _own_name(bytes stored_name):
+    return stored_name[stored_name.index(b":") + 1 :]
+
+
+# Whether the session's CLIENT PREFIX is that of a whole database, and nothing more.
+cdef inline bint _is_in_whole(Session session) except -1:
+    return whole_database(session) >= 0 and not _own_name(session.key_prefix.text)
+
+
+# Whether the session takes the keys with this database's prefix for those of a whole database.
+cdef bint _knows_whole(Session session, int number) except -1:
+    if session.engine.cluster or session.proxy_layout is not None:
+        if layout_of(session).is_prefixed(number):
+            return True
+    return whole_database(session) == number and _is_in_whole(session)
+
+
+# Whether a BCAST client is told of this name for a key that has the prefix of database `whole`.
+cdef bint _hears(Session session, int whole, bint is_stored_name) except -1:
+    if not _knows_whole(session, whole):
+        return is_stored_name
+    if not is_stored_name:
+        return True
+    return not _is_in_whole(session) and (session.key_prefix is not None or not layout_of(session).isolated)
+
+
+# The names among the entries of `Tracking.changed` that this client is told of, each once.
+cdef list _names_for(Tracker tracker, list entries, dict changed):
+    cdef dict names = {}
+    cdef dict is_heard = {(NO_DATABASE, False): True}
+    cdef tuple entry
+    for entry in entries:
+        origin = entry[1:]
+        if origin not in is_heard:
+            is_heard[origin] = _hears(tracker.session, origin[0], origin[1])
+        if is_heard[origin] and not (tracker.no_loop and changed[entry] is tracker):
+            names[entry[0]] = None
+    return list(names)
+
+
+cpdef bytes tracked_prefix(Session session):
+    """What the table has before the names of this client: its CLIENT PREFIX, unless that only selects a whole database."""
+    return b"" if session.key_prefix is None or _is_in_whole(session) else session.key_prefix.text
 
 
 cdef class Tracker:
@@ -128,8 +178,11 @@ cdef class Tracking:
 
     # ------------------------------------------------------------------------------------------- invalidations
 
-    cdef int remember(self, Tracker tracker, bytes key) except -1:
-        """Records that the client has read this key."""
+    cdef int remember(self, Session reader, bytes key) except -1:
+        """Records that a tracked client, or its script, has read the key with this stored name."""
+        cdef Tracker tracker = reader.tracking
+        if _is_in_whole(reader):
+            key = key.removeprefix(reader.key_prefix.text)
         known = self.readers.get(key)
         if known is tracker:
             return 0
@@ -153,15 +206,29 @@ cdef class Tracking:
             self.item_count += 1
         return 0
 
-    cdef int invalidate(self, bytes key, Tracker changer) except -1:
-        """Invalidates a key that has changed.
+    cdef int invalidate(self, int database, bytes key, Tracker changer) except -1:
+        """Invalidates a key of the node's `database` that has changed.
 
         Args:
             changer: the Tracker of the client that changed the key; None if there is no such client or it is not tracked.
         """
+        cdef Tracker tracker
+        cdef int whole = named_database(span_of(PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))) if database == 0 else NO_DATABASE
         if self.broadcasts:
-            self.changed[key] = changer
-        return self._call_back(key, changer) if self.readers else 0
+            self.changed[key, whole, whole != NO_DATABASE] = changer
+        if self.readers:
+            self._call_back(key, changer)
+        if whole == NO_DATABASE:
+            return 0
+
+        name = _own_name(key)
+        if self.broadcasts:
+            self.changed[name, whole, False] = changer
+        known = self.readers.get(name, ())
+        for tracker in (known,) if isinstance(known, Tracker) else known:
+            if tracker.session is None or _knows_whole(tracker.session, whole):
+                return self._call_back(name, changer)
+        return 0
 
     cdef int _call_back(self, bytes key, Tracker changer) except -1:
         """Sends an invalidation to the key's readers, and removes the key from the table."""
@@ -183,6 +250,8 @@ cdef class Tracking:
         An invalidation of `key` may have overtaken the reply, and the client would cache that reply forever.
         """
         cdef Tracker tracker = session.tracking
+        if _is_in_whole(session):
+            key = key.removeprefix(session.key_prefix.text)
         known = self.readers.get(key)
         if tracker.prefixes is not None:
             overtaken = key.startswith(tuple(tracker.prefixes))
@@ -195,28 +264,25 @@ cdef class Tracking:
         """Sends the changed keys to the BCAST clients. Keys beyond one batch stay in `changed` for the next turn."""
         cdef Tracker tracker
         cdef dict changed = self.changed
-        cdef list keys, others
+        cdef list entries, matching, names
         if not changed:
             return 0
         if len(changed) <= BROADCAST_KEYS_MAX:
             self.changed = {}
         else:
             changed = {key: self.changed.pop(key) for key in list(islice(changed, BROADCAST_KEYS_MAX))}
-        names = sorted(changed)
+        entries = sorted(changed)
         for prefix, trackers in list(self.broadcasts.items()):
-            first = end = bisect_left(names, prefix)
-            while end < len(names) and names[end].startswith(prefix):
+            first = end = bisect_left(entries, (prefix,))
+            while end < len(entries) and entries[end][0].startswith(prefix):
                 end += 1
-            keys = names[first:end]
-            if not keys:
+            matching = entries[first:end]
+            if not matching:
                 continue
             for tracker in list(trackers):
-                if tracker.no_loop:
-                    others = [key for key in keys if changed[key] is not tracker]
-                    if others:
-                        self._invalidate_at(tracker, others)
-                else:
-                    self._invalidate_at(tracker, keys)
+                names = _names_for(tracker, matching, changed)
+                if names:
+                    self._invalidate_at(tracker, names)
         return 0
 
     cdef int clear(self) except -1:
@@ -243,8 +309,7 @@ cdef class Tracking:
     cdef int _invalidate_at(self, Tracker tracker, list keys) except -1:
         """Sends one client an invalidation for these keys; None: for all keys."""
         cdef Session session = tracker.session
-        cdef KeyPrefix prefix = session.key_prefix
-        cdef Span name
+        cdef bytes prefix = tracked_prefix(session)
         cdef bytes key
         self.message.used_bytes = 0
         if tracker.redirect_id:
@@ -275,10 +340,9 @@ cdef class Tracking:
         else:
             resp_prefixed(&self.message, 42, len(keys))
             for key in keys:
-                name = span_of(PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
-                if prefix is not None:
-                    prefix.shows(&name)
-                resp_bulk(&self.message, name)
+                if prefix:
+                    key = key.removeprefix(prefix)
+                resp_bulk(&self.message, span_of(PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key)))
         session.push(span_of(self.message.data, self.message.used_bytes))
         if self.message.cap_bytes > KEPT_BYTES:
             buf_free(&self.message)
