@@ -1,7 +1,7 @@
 """Relays pub/sub messages over direct links between members, so that they reach all subscribers.
 
     PUBLISH   -> clients here, and a link to each other node
-    SPUBLISH  -> clients here, and a link to each other member of our shard
+    SPUBLISH  -> clients here, and a link to each other member of our shard (all, for a foreign channel)
 
 A link is an ordinary connection to the other member's client port, opened for the first message. It carries
 RELAY commands with replies turned off, so a slow or dead member blocks no publisher. Messages that such a
@@ -177,7 +177,8 @@ class MessageLinks:
 def _for_routers(relays: bytes) -> bytes:
     """The same RELAY commands, for the receiver's shared subscriptions."""
     commands = cast("list[list[bytes]]", ReplyParser().feed(relays))
-    return b"".join(encode_command("RELAY", "ROUTERS", *words[2:]) for words in commands)
+    published = (words[2:] for words in commands if words[1] == b"PUBLISH")
+    return b"".join(encode_command("RELAY", "ROUTERS", *words) for words in published)
 
 
 def _served(engine: Engine, topology: Topology, member_id: str) -> Callable[[bytes], bool]:

@@ -2,6 +2,7 @@
 
 from libc.stdint cimport int64_t
 
+from node.engine.memory.hashing cimport slot_of_span
 from node.engine.memory.span cimport span_is
 from node.engine.structures.effects cimport NOBODY_READS, READER_FEEDS, READER_LOG
 from node.engine.requests.call cimport EFFECTS_PENDING
@@ -22,7 +23,8 @@ cdef int _pass_on(Session s, PubSub pubsub, bint in_shard) except -1:
     cdef int index
     if engine.cluster:
         engine.observer.due = True
-        return pubsub.relay(s.argv[1], s.argv[2], in_shard)
+        is_ours = in_shard and engine.slot_owner[slot_of_span(s.argv[1])] == engine.self_owner
+        return pubsub.relay(s.argv[1], s.argv[2], in_shard, not is_ours)
     if s.apply_stream or s.keyspace.replica_mode:
         return 0
     # A replica that is away gets the message from the backlog. The AOF does not need it.
@@ -102,11 +104,11 @@ cdef int _relay(Session s) except -1:
         return _note_age(s, pubsub)
     if s.argc != 4:
         return s.reply_syntax_error()
+    skips = s.notes is not None and s.notes.get(SKIPS_NOTE)
     if span_is(s.argv[1], "PUBLISH"):
-        skips = s.notes is not None and s.notes.get(SKIPS_NOTE)
         return s.reply_int64(0 if skips else pubsub.publish(s.argv[2], s.argv[3]))
     if span_is(s.argv[1], "SPUBLISH"):
-        return s.reply_int64(pubsub.publish_in_shard(s.argv[2], s.argv[3]))
+        return s.reply_int64(0 if skips else pubsub.publish_in_shard(s.argv[2], s.argv[3]))
     if span_is(s.argv[1], "ROUTERS"):  # from a removed node, where no router listens
         return s.reply_int64(_publish_to_routers(s, pubsub, 2))
     return s.reply_syntax_error()

@@ -56,6 +56,8 @@ cdef int queue(Pipeline client, Command command) except -1:
     if client._queues():
         if slot != NO_SLOT:
             client.transaction.note_slot(slot)
+        if client.home >= 0 and (client.transaction.slot == SEVERAL_SLOTS or client.node_watch is not None):
+            client.transaction.slot = client.home  # the other slots are those of shard channels
         client.transaction.queue(client.arguments(), command.flags)
     client.reply_simple("QUEUED")
     client.mute(mark)

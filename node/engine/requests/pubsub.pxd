@@ -51,8 +51,8 @@ cdef class PubSub:
     # Sends to clients of this process; returns how many got it.
     cdef int64_t publish(self, Span channel, Span payload) except -1
     cdef int64_t publish_in_shard(self, Span channel, Span payload) except -1
-    # Queues the message for the other members.
-    cdef int relay(self, Span channel, Span payload, bint in_shard) except -1
+    # Queues the message for all other members, or only for those of our shard.
+    cdef int relay(self, Span channel, Span payload, bint in_shard, bint to_all) except -1
     cdef int forget(self, Session session) except -1
     cdef int _check_room(self, Py_ssize_t count) except -1
     cdef int _add(self, Session session, int kind, bytes name, object client_count) except -1

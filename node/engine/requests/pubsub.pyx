@@ -415,8 +415,8 @@ cdef class PubSub:
 
     # -------------------------------------------------------------------------------------- other members
 
-    cdef int relay(self, Span channel, Span payload, bint in_shard) except -1:
-        cdef Buf *out = &self.for_shard if in_shard else &self.for_members
+    cdef int relay(self, Span channel, Span payload, bint in_shard, bint to_all) except -1:
+        cdef Buf *out = &self.for_members if to_all else &self.for_shard
         if self.on_outgoing is None:
             return 0
         buf_append(out, b"*4\r\n$5\r\nRELAY\r\n", 15)

@@ -7,7 +7,7 @@ Source: https://redis.io/docs/latest/operate/oss_and_stack/reference/cluster-spe
 from libc.stdint cimport int64_t, uint32_t
 
 from node.engine.requests.call cimport ROUTE_ASKING, ROUTE_READONLY, Call
-from node.engine.requests.databases cimport closed_refusal, database_refusal
+from node.engine.requests.databases cimport closed_refusal, database_refusal, whole_database
 from node.engine.requests.engine cimport HOLDS_ALL, HOLDS_WRITES, LEAVING, Engine
 from node.engine.data.keyspace cimport Key
 from node.engine.data.whole_databases cimport may_name_database, named_database
@@ -38,6 +38,13 @@ cdef inline bint _may_leave_database(Call call, bint has_several_keys) noexcept:
     return has_several_keys or call.engine.closed_spread[call.database & 1023] or named_database(call.first_key.name) >= 0
 
 
+# In a whole database, a transaction or script may use any shard channel beside its keys. The message is relayed to its shard.
+cdef bint _publishes_anywhere(Call call, Command command) except -1:
+    if whole_database(call) < 0 or command.name != "spublish":
+        return False
+    return call.running_script_or_multi or getattr(call, "in_transaction", False)
+
+
 cdef bytes route_command(Call call, Command command, int modes):
     cdef KeyPositions keys
     cdef int index
@@ -48,7 +55,8 @@ cdef bytes route_command(Call call, Command command, int modes):
     if not find_keys(command, call.argv, call.argc, &keys):
         indices = listed_keys(command, call.argv, call.argc)
         keys.first = indices[0] if indices else 0
-    if keys.first == 0:  # no keys, or a malformed command that its handler will refuse
+    # A malformed command has no keys either. Its handler will refuse it.
+    if keys.first == 0 or (command.flags & FLAG_PUBSUB and _publishes_anywhere(call, command)):
         call.first_key_index = 0
         return None
     if call.first_key_index != keys.first:
