@@ -11,7 +11,7 @@ from typing import Final
 import trio
 
 from chaos.lifecycle.clock import CLOCK
-from chaos.lifecycle.kinds import KINDS
+from chaos.lifecycle.kinds import KINDS, NO_WHOLE_INDEXES, SEARCHED_DATABASE, SEARCHED_PREFIX
 from chaos.lifecycle.model import Failure, Item, Model, Write
 from chaos.lifecycle.region import APP, PATIENCE_S, POLL_S, Region, until
 from client.connection import REFUSALS, Connection, ConnectionLost, NotConnected, WriteOutcome
@@ -25,7 +25,7 @@ WRITERS: Final = 4
 REST_S: Final = 0.01
 TEMPORARY: Final = REFUSALS - {"WRONGTYPE", "CROSSSLOT", "NOPERM", "NOAUTH"}
 ALREADY_DONE: Final = ("already exists", "not found", "no such index", "unknown index", "does not exist")
-TOO_RECENT: Final = ("unknown command", "unknown subcommand", "upgrade it first")
+TOO_RECENT: Final = ("unknown command", "unknown subcommand", "upgrade it first", NO_WHOLE_INDEXES)
 
 
 async def memcached(region: Region, request: bytes, end: bytes = b"\r\n") -> bytes:
@@ -148,7 +148,9 @@ class Client:
         connection = self._connections.get((address, database))
         if connection is None or not connection.usable:
             connection = await region.connect(address, APP)
-            if isinstance(refusal := await connection.request("SELECT", database), ErrorReply):
+            is_whole = database == SEARCHED_DATABASE
+            selection = ("CLIENT", "PREFIX", SEARCHED_PREFIX) if is_whole else ("SELECT", str(database))
+            if isinstance(refusal := await connection.request(*selection), ErrorReply):
                 connection.abandon()
                 raise NotConnected(refusal.text)
             self._connections[address, database] = connection

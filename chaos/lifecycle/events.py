@@ -31,6 +31,7 @@ from chaos.lifecycle.interruption import Interruption, faults_of
 from chaos.lifecycle.kinds import (
     HOURS_MS,
     KINDS,
+    SEARCHED_PREFIX,
     TAGS,
     Accounts,
     ExpiringFields,
@@ -38,6 +39,8 @@ from chaos.lifecycle.kinds import (
     String,
     Tagged,
     User,
+    WholeDocument,
+    WholeIndex,
     expire,
     items_of,
 )
@@ -558,6 +561,8 @@ class Refused(Event):
                 await region.send_to(region.primaries, "FUNCTION", "FLUSH")
                 world.model.remove(item for item in items_of("key") if owns(emptied, item.name.encode()))
                 world.model.remove(item for item in items_of("shard") if item.kind == "function")
+                if owns(emptied, SEARCHED_PREFIX.encode()):
+                    world.model.remove(WholeIndex().items())
             rewrites = await _field(region, emptied, "aof_rewrites")
             for words in (
                 ("restore", *region.access, "--from", target),
@@ -667,7 +672,7 @@ class Flush(Event):
     async def happen(self, world: World, rng: Random) -> None:
         async with world.writers.held():
             await world.region.send_to(world.region.primaries, "FLUSHALL")
-            world.model.remove(items_of("key"))
+            world.model.remove([*items_of("key"), *WholeIndex().items()])
             await world.check()
         await world.fill(rng, "key")
 
@@ -695,7 +700,8 @@ class ClearCache(Event):
         first, *others = rng.sample((at_nodes, at_proxy, as_memcached), 3)
         async with world.writers.held():
             await until(first)
-            world.model.remove(item for item in items_of("key") if item.database == 0)
+            in_first = (item for item in items_of("key") if item.database == 0)
+            world.model.remove(item for item in in_first if item.kind != WholeDocument.name)
             await world.check()
             for way in others:
                 await until(way)

@@ -19,10 +19,13 @@ from chaos.lifecycle.clock import CLOCK
 from chaos.lifecycle.model import Failure, Item, Model, State, Value, Words, Write, with_fields
 from client.resp import ErrorReply
 
-DATABASES: Final = 3
+DATABASES: Final = 3  # the spread ones
+SEARCHED_DATABASE: Final = DATABASES + 1  # a whole one
+SEARCHED_PREFIX: Final = f"{{db{SEARCHED_DATABASE}}}:"
 HOURS_MS: Final = 9_000_000  # outlives every run
 LARGE_COUNT: Final = 900  # elements; beyond every compact encoding
 TAGS: Final = 4
+NO_WHOLE_INDEXES: Final = "indexes need a spread database"  # the refusal of version 0.10
 
 Change = tuple[Words, Callable[[Any], Any]]
 """A command, and the content after it as a function of the content before (None: no key)."""
@@ -480,6 +483,15 @@ class Document(MemcachedItem):
         return [("HGET", item.name, "color")]
 
 
+class WholeDocument(Document):
+    """A document of a whole database. It is written and read by its stored name."""
+
+    name, count = "whole-document", 12
+
+    def items(self) -> list[Item]:
+        return [Item(self.name, f"{SEARCHED_PREFIX}document:{at}") for at in range(self.count)]
+
+
 class Point(MemcachedItem):
     """A hash with a vector. All are on one shard, where they are too many for a search without the graph."""
 
@@ -517,6 +529,7 @@ class Index(Kind):
     ALIASED: Final = Value("finds the right keys, also by its alias")
     SCHEMA: Final = "color TAG text TEXT place VECTOR HNSW 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2"
     NEAREST: Final = 10
+    documents: ClassVar[Document] = Document()
 
     def write(self, rng: Random, item: Item) -> Write:
         roll, alias, recent = rng.random(), f"alias:{item.name}", partial(Write, idempotent=True, recent=True)
@@ -553,9 +566,10 @@ class Index(Kind):
             return Value("has left its alias behind") if isinstance(by_alias, list) else None
         if not all(isinstance(each, list) for each in (info, *found)):
             return Value(f"answers {found}")
-        red = [each.name.encode() for each in Document().items() if Value(b"red") in model.states[each]]
+        stored = (each.name for each in self.documents.items() if Value(b"red") in model.states[each])
+        red = [name.removeprefix(SEARCHED_PREFIX).encode() for name in stored]
         stems = dict(zip(info[::2], info[1::2], strict=True)).get(b"index_version", 1) > 1
-        line = Point().in_order(model)
+        line = self.points(model)
         keys = [sorted(found[0][1:]), *(each[1:] for each in found[1:])]
         wanted = [sorted(red), red if stems else [], line[: self.NEAREST], line[::-1][: self.NEAREST]]
         for seen, expected in zip(keys, wanted, strict=True):
@@ -564,6 +578,37 @@ class Index(Kind):
         if not isinstance(by_alias, list):
             return self.RIGHT
         return self.ALIASED if sorted(by_alias[1:]) == sorted(red) else Value(f"its alias finds {by_alias}")
+
+    def points(self, model: Model) -> list[bytes]:
+        """The keys with a vector, along their line."""
+        return Point().in_order(model)
+
+
+class WholeIndex(Index):
+    """An index of a whole database. It has the name and the prefixes of one in database 0."""
+
+    name, count = "whole-index", 1
+    documents = WholeDocument()
+
+    def items(self) -> list[Item]:
+        return [Item(self.name, f"{Index.name}:0", SEARCHED_DATABASE)]
+
+    def write(self, rng: Random, item: Item) -> Write:
+        return replace(super().write(rng, item), recent=True)
+
+    def drop(self, item: Item) -> Write:
+        return replace(super().drop(item), recent=True)
+
+    def reads(self, item: Item) -> list[Words]:
+        return [("CLIENT", "PREFIX", SEARCHED_PREFIX), *super().reads(item), ("CLIENT", "PREFIX", "")]
+
+    def parse(self, item: Item, replies: list[Any], model: Model) -> State:
+        if NO_WHOLE_INDEXES in repr(replies[1]):
+            return None
+        return super().parse(item, replies[1:-1], model)
+
+    def points(self, _model: Model) -> list[bytes]:
+        return []
 
 
 class Function(Kind):
@@ -659,7 +704,7 @@ KINDS: Final[dict[str, Kind]] = {
         Accounts(),
         String(), Counter(), HyperLogLog(), List(), Set(), SortedSet(), Hash(), ExpiringFields(), Stream(),
         ConsumerGroup(), Json(), BloomFilter(), VectorSet(), MemcachedItem(), Tagged(), Document(), Point(),
-        Index(), Function(), User(), Setting(), Namespace(),
+        WholeDocument(), Index(), WholeIndex(), Function(), User(), Setting(), Namespace(),
     )
 }  # fmt: skip
 

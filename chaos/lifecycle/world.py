@@ -12,7 +12,7 @@ from chaos.lifecycle import hosting
 from chaos.lifecycle.application.terms import Harm
 from chaos.lifecycle.check import BALLAST, check
 from chaos.lifecycle.clients import Writers
-from chaos.lifecycle.kinds import HOURS_MS, KINDS, TAGS, Index, Namespace, Tagged, items_of
+from chaos.lifecycle.kinds import HOURS_MS, KINDS, TAGS, Index, Namespace, Tagged, WholeIndex, items_of
 from chaos.lifecycle.model import Failure, Model, States
 from chaos.lifecycle.region import Region, owns
 from client.resp import encode_command
@@ -127,7 +127,7 @@ class World:
     async def empty(self) -> None:
         """During `held`: removes all that a backup holds. The invalidations must not outlive a restore."""
         await self.writers.write(Tagged().invalidate(tag) for tag in range(TAGS))
-        await self.writers.write(Index().drop(item) for item in Index().items())
+        await self.writers.write(kind.drop(item) for kind in (Index(), WholeIndex()) for item in kind.items())
         await self.region.send_to(self.region.primaries, "FLUSHALL")
         await self.region.send_to(self.region.primaries, "FUNCTION", "FLUSH")
 
