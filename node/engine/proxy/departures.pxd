@@ -17,7 +17,7 @@ cdef class Departures:
     cdef Pump _pump
     cdef readonly uint64_t count  # of all leavers so far
     cdef dict leavers  # client -> Leaver, the earliest first
-    cdef dict _by_name  # a key's name, or None for all keys -> the leavers that write it, the earliest first
+    cdef dict _by_name  # an item of RequestKeys.names -> the leavers that write it, the earliest first
     cdef int64_t _failed_ms[16384]  # when each slot's primary was last replaced without a handover
 
     cdef bint add(self, Pipeline client) except -1
@@ -28,6 +28,7 @@ cdef class Departures:
     cdef int note_out_of_reach(self, object ranges) except -1
     cdef bint has_met_failure(self, Pipeline client, RequestKeys writes) except -1
     cdef int review(self) except -1
+    cdef list _names_in_common(self, RequestKeys keys)
     cdef Leaver _last_ahead(self, Pipeline client, RequestKeys keys, uint64_t last_number, bint is_shared)
 
 

@@ -2,7 +2,8 @@
 
 A *leaver* is a client that has closed with requests under way. It may have timed out, and may write again on another connection. So:
 
-    1. A later request for a key that a leaver writes waits for that leaver, unless it follows on the same node connection.
+    1. A later request for a key that a leaver writes, in the same database, waits for that leaver, unless it follows on the same node
+       connection.
     2. A leaver is dropped if the primary of one of its writes has failed since the write arrived. Its client may have gone on at
        another router, and a dying server would have dropped the write too.
     3. Nothing more of a leaver is sent if the primary of one of its writes is out of reach, unless it has asked for no reply. Its client
@@ -14,6 +15,7 @@ A leaver waits only for earlier leavers, so the waits form no cycle.
 from node.engine.memory.span cimport span_of
 from node.engine.proxy.backends cimport Backend
 from node.engine.proxy.pipeline cimport ANSWERED, Request, whole_request
+from node.engine.proxy.request_keys cimport EVERY_DATABASE
 from node.engine.sockets.leaving cimport begins_with_pop, outlasts_close, wants_no_reply
 from node.engine.sockets.poller cimport EPOLLOUT
 
@@ -53,7 +55,7 @@ cdef bint _must_follow(Pipeline client, Leaver leaver, bint is_shared) except -1
     cdef Pipeline ahead = leaver.client
     if ahead.user is not client.user and ahead.user.rate_limit is not None:  # its limit must not slow other users
         return False
-    if ahead.user is not client.user and ahead.user.limited and leaver.writes.has_all:  # nor a flush that it may not send
+    if ahead.user is not client.user and ahead.user.limited and leaver.writes.flushes:  # nor a flush that it may not send
         return False
     if _is_slow_reader(ahead):
         return False
@@ -65,10 +67,6 @@ cdef int _wake_followers(Leaver leaver) except -1:
     for wake in followers:
         wake()
     return 0
-
-
-cdef object _names_of(Leaver leaver):
-    return (None,) if leaver.writes.has_all else leaver.writes.names
 
 
 # The quiet forms of memcached's meta and binary commands have a reply if they fail, so they are not muted.
@@ -94,7 +92,7 @@ cdef bint _may_repeat_in(Leaver leaver, object ranges) except -1:
         if request.state != ANSWERED and not request.reads:
             slots.add(request.slot)
 
-    is_concerned = leaver.writes.has_all or any([first <= slot <= last for slot in slots for first, last in ranges])
+    is_concerned = leaver.writes.has_all_slots or any([first <= slot <= last for slot in slots for first, last in ranges])
     return is_concerned and not wants_no_reply(client)
 
 
@@ -126,7 +124,7 @@ cdef class Departures:
 
         self.count += 1
         self.leavers[client] = leaver
-        for name in _names_of(leaver):
+        for name in leaver.writes.names:
             self._by_name.setdefault(name, []).append(leaver)
         return client.leave()
 
@@ -136,7 +134,7 @@ cdef class Departures:
         cdef list writers
         if leaver is None:
             return 0
-        for name in _names_of(leaver):
+        for name in leaver.writes.names:
             writers = self._by_name[name]
             writers.remove(leaver)
             if not writers:
@@ -197,14 +195,22 @@ cdef class Departures:
             ahead.followers.append(wake)
         return ahead is not None
 
+    # The items of `_by_name` that may stand for one of these keys.
+    cdef list _names_in_common(self, RequestKeys keys):
+        cdef set flushed = {database for database, name in keys.names if name is None}
+        cdef list names = [*keys.names, *{(database, None) for database, _name in keys.names}, (EVERY_DATABASE, None)]
+        if flushed:
+            names += [each for each in self._by_name if EVERY_DATABASE in flushed or each[0] in flushed]
+        return names
+
     # Each waits for the last one, so that the end of a leaver wakes only the next in line.
     cdef Leaver _last_ahead(self, Pipeline client, RequestKeys keys, uint64_t last_number, bint is_shared):
         cdef Leaver leaver = self.leavers.get(client)
-        if not keys.names and not keys.has_all:
+        if not keys.names:
             return None
         if leaver is not None:
             last_number = min(last_number, leaver.number - 1)
-        for name in self._by_name if keys.has_all else (*keys.names, None):
+        for name in self._names_in_common(keys):
             for leaver in reversed(self._by_name.get(name, ())):
                 if leaver.number <= last_number and _must_follow(client, leaver, is_shared):
                     return leaver
@@ -239,7 +245,7 @@ cdef class Departures:
         cdef int64_t arrived_ms = client.read_ms or client.engine.monotonic_ms
         cdef int slot
         arrived_ms = min(arrived_ms, client.waits_ms or arrived_ms, client.retry_ms or arrived_ms)
-        for slot in range(16384) if writes.has_all else writes.slots:
+        for slot in range(16384) if writes.has_all_slots else writes.slots:
             if self._failed_ms[slot] >= arrived_ms:
                 return True
         return False

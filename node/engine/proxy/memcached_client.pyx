@@ -82,7 +82,8 @@ cdef inline bint _only_reads(Line *line) noexcept:
 # Adds the keys of the request that `own` has just framed.
 cdef int _add_keys(RequestKeys keys, MemcachedSession own, Line *line) except -1:
     cdef int index
-    keys.has_all |= line.verb == VERB_FLUSH_ALL
+    if line.verb == VERB_FLUSH_ALL:
+        keys.add_flush(own.database)
     if VERB_GET <= line.verb <= VERB_META_DEBUG:
         for index in range(_first_key_of(own, line), line.argc if line.verb <= VERB_GATS else min(line.argc, 2)):
             keys.add_name(span_bytes(own.parser.argv[index]))
@@ -186,7 +187,7 @@ cdef class MemcachedClient(Client):
         if _only_reads(line) and self.pool.bypasses is not None:
             return False
         _add_keys(keys, self.own, line)
-        return (<Departures> self.departures).holds(self, keys, not keys.has_all)
+        return (<Departures> self.departures).holds(self, keys, not keys.flushes)
 
     def pending_writes(self):
         """The keys of all its writes that have arrived, and are not answered yet."""
@@ -248,7 +249,7 @@ cdef class MemcachedClient(Client):
         self.engine.counters.commands += 1
         self.engine.python_calls += 1
         self.blocked = True
-        self.in_python = [[b"FLUSHALL"]] if line.verb == VERB_FLUSH_ALL else None
+        self.in_python = [[b"FLUSHDB"]] if line.verb == VERB_FLUSH_ALL else None
         self.asks_for_value = line.verb <= VERB_GETS
         words = text_words(line, self.argv) if binary and not self.asks_for_value else self.arguments()
         self.pool.handle_in_python(self, "memcached", words)

@@ -6,10 +6,20 @@ from libc.stdlib cimport calloc, free
 from libc.string cimport memset
 
 from node.engine.memory.hashing cimport slot_of_span
-from node.engine.memory.span cimport span_bytes, span_of, span_to_int64
+from node.engine.memory.span cimport span_bytes, span_is, span_of, span_to_int64
 from node.engine.proxy.pipeline cimport ANSWERED, Request, whole_request
+from node.engine.requests.databases cimport layout_of
 from node.engine.requests.key_positions cimport listed_keys
-from node.engine.requests.registry cimport FLAG_BLOCKING, FLAG_MAY_REPLICATE, FLAG_PUBSUB, FLAG_WRITE
+from node.engine.requests.registry cimport (
+    DATABASES_COPY,
+    DATABASES_MOVE,
+    DATABASES_SELECT,
+    FLAG_BLOCKING,
+    FLAG_MAY_REPLICATE,
+    FLAG_PUBSUB,
+    FLAG_WHOLE_DATABASE,
+    FLAG_WRITE,
+)
 from node.engine.requests.resp cimport PARSE_DONE, PARSE_EMPTY, parser_free, parser_restart, parser_step
 
 from node.engine.data.whole_databases import home_of
@@ -25,30 +35,62 @@ cdef class RequestKeys:
         Args:
             only_writes: leaves out reads, and pops that may block.
         """
-        self._client, self._only_writes, self._home = client, only_writes, client.home
-        self.names, self.slots = set(), set()
+        self._client = client
+        self._only_writes = only_writes
+        self._home = client.home
+        self._database = client.database_number
+        self.names = set()
+        self.slots = set()
+
+    cdef int add_flush(self, int database) except -1:
+        self.names.add((database, None))
+        self.flushes = True
+        if database == EVERY_DATABASE or self._home < 0 or self._has_selected:
+            self.has_all_slots = True
+        else:
+            self.slots.add(self._home)
+        return 0
 
     cpdef add_name(self, bytes name):
-        self.names.add(name)
+        self.names.add((self._database, name))
         if self._home >= 0:
             self.slots.add(self._home)
         if self._home < 0 or self._has_selected:
             self.slots.add(slot_of_span(_span(name)))
 
     cdef int add_request(self, Command command, const Span *argv, int argc) except -1:
-        cdef int64_t database = 0
-        if command.name == "select" and argc == 2 and span_to_int64(argv[1], &database) and database == <int> database:
-            self._home, self._has_selected = home_of(database), True
+        if command.databases == DATABASES_SELECT:
+            self._select(argv[1])
         elif self._only_writes and (not command.flags & (FLAG_WRITE | FLAG_MAY_REPLICATE) or command.flags & FLAG_BLOCKING):
             pass
         elif command.flags & FLAG_PUBSUB:
             if command.flags & FLAG_MAY_REPLICATE and argc > 1:
-                self.names.add(span_bytes(argv[1]))  # the messages of a channel keep their order too
+                self.names.add((self._database, span_bytes(argv[1])))  # the messages of a channel keep their order too
         elif command.flags & FLAG_WRITE and command.first_key == 0 and command.spec.follow == "all_keys":
-            self.has_all = True
+            self.add_flush(self._database if command.flags & FLAG_WHOLE_DATABASE else EVERY_DATABASE)
         else:
             for place in listed_keys(command, argv, argc):
                 self.add_name(span_bytes(argv[<int> place]))
+            if command.databases == DATABASES_MOVE or command.databases == DATABASES_COPY:
+                self._add_target(command, argv, argc)
+        return 0
+
+    cdef int _select(self, Span word) except -1:
+        cdef int64_t database = 0
+        if span_to_int64(word, &database) and 0 <= database < layout_of(self._client).count:
+            self._database = <int> database
+            self._home = home_of(database)
+            self._has_selected = True
+        return 0
+
+    # MOVE and COPY may write into another database.
+    cdef int _add_target(self, Command command, const Span *argv, int argc) except -1:
+        cdef bint moves = command.databases == DATABASES_MOVE
+        cdef int64_t database = 0
+        cdef int index
+        for index in range(2, argc):
+            if (moves or (index > 3 and span_is(argv[index - 1], "DB"))) and span_to_int64(argv[index], &database):
+                self.names.add((database, span_bytes(argv[1 if moves else 2])))
         return 0
 
     cdef int _add_parsed(self, const Span *argv, int argc) except -1:

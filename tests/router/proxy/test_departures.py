@@ -15,6 +15,7 @@ import pytest
 import trio
 
 from client.ports import free_port
+from client.resp import encode_command
 from node.engine.proxy.forwarding import Client
 from tests.router.proxy.scripted_nodes import Cluster
 from tests.support.waiting import until
@@ -28,7 +29,7 @@ WRITES = {
     "batch": "MULTI|SET k v|SET j v|EXEC",
     "behind a read": "GET k|MULTI|SET k v|EXEC",
     "watched": "WATCH k|MULTI|SET k v|EXEC",
-    "behind SELECT": "GET j|SELECT 1|SET k v",
+    "behind SELECT": "GET j|SELECT 0|SET k v",
     "script": "EVAL return 1 k",
     "pop": "BRPOP k 0",
     "for all primaries": "FLUSHALL",
@@ -173,6 +174,34 @@ async def test_closed_clients_keep_their_order_and_hold_up_no_other_key(cluster)
     cluster.promote("b", by_plan=True)
     await until(lambda: len(cluster.commands["b"]) == len(names))
     assert cluster.commands["b"] == names
+
+
+@pytest.mark.parametrize(
+    ("left", "later", "waits"),
+    [
+        ("SELECT 1|FLUSHDB", "SELECT 0|APPEND k later", False),
+        ("SELECT 1|SET k v", "SELECT 2|APPEND k later", False),
+        ("SET k v", "SELECT 1|FLUSHDB", False),
+        ("SELECT 1|FLUSHDB", "SELECT 1|APPEND k later", True),
+        ("SELECT 1|SET k v", "SELECT 1|FLUSHDB", True),
+        ("SELECT 99|SET k v", "SELECT 0|FLUSHDB", True),
+        ("SELECT 1|FLUSHALL", "SELECT 2|APPEND k later", True),
+        ("SELECT 1|SET k v", "SELECT 2|FLUSHALL", True),
+    ],
+)
+async def test_a_closed_client_holds_up_only_its_own_database(cluster, monkeypatch, left, later, waits):
+    monkeypatch.setitem(WRITES, "left", left)
+    selects, write = later.split("|")
+    await cluster.send(selects)
+    assert await cluster.outcome() == b"OK"
+
+    async with held(cluster, "left", refusing, close) as session:
+        follower = next(each for each in cluster.router.pump.sessions.values() if isinstance(each, Client))
+        encoded_write = encode_command(*write.split())
+        departures = cluster.router.pump.departures
+        assert departures.holds_resend(follower, encoded_write, departures.count, lambda: None) == waits
+        cluster.promote("b", by_plan=True)
+        await until(lambda: session.fd < 0)
 
 
 async def test_a_refused_pop_of_a_closed_client_takes_nothing(cluster):
