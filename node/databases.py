@@ -14,8 +14,8 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from node.config.config import StartError
-from node.engine.commands.keys import count_whole_keys
 from node.engine.data.database_layout import DatabaseLayout, Place
+from node.engine.data.survey import count_wholes
 from node.engine.data.whole_databases import home_of, prefix_of
 from node.engine.memory.checkpoints import is_halted
 from node.kinds.change import KindChange, Stage
@@ -32,7 +32,7 @@ SNAPSHOT_FIELD: Final = b"spread-databases"  # the setting, in snapshots and bac
 COUNT_FIELD: Final = b"database-count"  # there too, unless it is the usual one
 DATABASES_MAX: Final = 16_384
 USUAL_COUNT: Final = 16  # as in a new cluster, so that a node which is started by hand fits in
-_SAMPLED_KEYS: Final = 4_096  # for all whole databases together
+_SAMPLED_TTLS: Final = 256  # keys of a whole database, for their mean TTL
 _AT_A_ROUTER: Final = b"connect to a router's port for them (router-proxy-port)"
 
 
@@ -148,12 +148,10 @@ class MemberDatabases:
 def used_places(session: Session, count: int) -> set[Place]:
     """The places in which this node has keys, exactly. `count`: the number of databases."""
     keyspace = session.engine.keyspace
-    prefixed = [number for number in range(count) if count_whole_keys(session, [number], 1)]
-    used = {Place(number, whole=True) for number in prefixed}
+    sizes = {number: keys for number, (keys, _, _) in count_wholes(keyspace, 0).items() if number < count}
+    used = {Place(number, whole=True) for number in sizes}
     used |= {Place(number, whole=False) for number in range(1, keyspace.shown_count) if keyspace.size(number)}
-    size = keyspace.size(0)
-    at_homes = sum(keyspace.slot_size(0, slot) for slot in set(map(home_of, prefixed)))
-    if size > at_homes or size > count_whole_keys(session, prefixed, size):
+    if keyspace.size(0) > sum(sizes.values()):
         used.add(Place(0, whole=False))
     return used
 
@@ -170,34 +168,38 @@ def snapshot_facts(engine: Engine) -> dict[bytes, bytes]:
 class _Whole(NamedTuple):
     keys: int
     expires: int
-    average_ttl_ms: int
+    expiring_hashes: int
     bytes: int
 
 
-def _wholes(engine: Engine, now_ms: int) -> dict[int, _Whole]:
-    """The figures of the keys that have a database's prefix. Those of a large slot come from a sample."""
+def _wholes(engine: Engine) -> dict[int, _Whole]:
+    """The figures of the keys that have a database's prefix. They share their slot's bytes by their count."""
     keyspace, layout = engine.keyspace, engine.database_layout
+    numbers = range(0 if layout.is_prefixed(0) else 1, layout.count)
+
     found = {}
-    for number in range(0 if layout.is_prefixed(0) else 1, layout.count if keyspace.size(0) else 0):
-        slot, prefix = home_of(number), prefix_of(number)
-        if not (size := keyspace.slot_size(0, slot)):
-            continue
-        sample = keyspace.keys_in_slot(0, slot, max(1, _SAMPLED_KEYS // layout.count))
-        if expiries := [keyspace.expiry_ms(0, name) for name in sample if name.startswith(prefix)]:
-            ttls_ms = [max(0, each - now_ms) for each in expiries if each != -1]
-            keys, expires = (size * len(each) // len(sample) for each in (expiries, ttls_ms))
-            if keys == keyspace.size(0) or expires > keyspace.expiring(0):
-                expires = keyspace.expiring(0)
-            size_bytes = keyspace.slot_bytes(0, slot) * keys // size
-            found[number] = _Whole(keys, expires, sum(ttls_ms) // (len(ttls_ms) or 1), size_bytes)
+    for number, (keys, expires, expiring_hashes) in count_wholes(keyspace, 0).items():
+        if number in numbers:
+            slot = home_of(number)
+            size_bytes = keyspace.slot_bytes(0, slot) * keys // keyspace.slot_size(0, slot)
+            found[number] = _Whole(keys, expires, expiring_hashes, size_bytes)
     return found
+
+
+def _average_ttl_ms(engine: Engine, number: int, now_ms: int) -> int:
+    """An estimate for a whole database, as in Redis."""
+    keyspace, prefix = engine.keyspace, prefix_of(number)
+    sample = keyspace.keys_in_slot(0, home_of(number), _SAMPLED_TTLS)
+    expiries_ms = [keyspace.expiry_ms(0, name) for name in sample if name.startswith(prefix)]
+    ttls_ms = [max(0, each - now_ms) for each in expiries_ms if each != -1]
+    return sum(ttls_ms) // (len(ttls_ms) or 1)
 
 
 def bytes_by_database(engine: Engine) -> dict[int, int]:
     """The memory of this node's keys, by the database in which clients see them."""
     keyspace = engine.keyspace
     sizes = Counter({number: keyspace.database_bytes(number) for number in range(keyspace.shown_count)})
-    for number, each in _wholes(engine, engine.now_ms).items() if engine.cluster else ():
+    for number, each in _wholes(engine).items() if engine.cluster else ():
         sizes[0] -= each.bytes
         sizes[number] += each.bytes
     return sizes
@@ -205,16 +207,18 @@ def bytes_by_database(engine: Engine) -> dict[int, int]:
 
 def prefix_fields(engine: Engine, now_ms: int) -> Iterator[tuple[str, object]]:
     """The section `prefixes` of INFO, from which a proxy tells the whole databases from database 0."""
-    for number, each in _wholes(engine, now_ms).items() if engine.cluster and not is_halted() else ():
-        yield f"prefix_db{number}", f"keys={each.keys},expires={each.expires},avg_ttl={each.average_ttl_ms}"
+    for number, each in _wholes(engine).items() if not is_halted() else ():
+        average_ttl_ms = _average_ttl_ms(engine, number, now_ms) if each.expires else 0
+        figures = f"keys={each.keys},expires={each.expires},avg_ttl={average_ttl_ms}"
+        yield f"prefix_db{number}", f"{figures},subexpiry={each.expiring_hashes}"
 
 
-def database_fields(engine: Engine, now_ms: int) -> Iterator[tuple[str, object]]:
+def database_fields(engine: Engine) -> Iterator[tuple[str, object]]:
     """The section `databases` of INFO: each database with keys here, and the keys that no client reaches."""
     if not engine.cluster or is_halted():
         return
     keyspace, layout = engine.keyspace, engine.database_layout
-    wholes = _wholes(engine, now_ms)
+    wholes = _wholes(engine)
     if layout.isolated:  # otherwise a router with router-prefix-databases may have stored them
         wholes = {number: each for number, each in wholes.items() if layout.is_prefixed(number)}
     for number, each in wholes.items():

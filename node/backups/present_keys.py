@@ -2,20 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from functools import partial
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from node.config.compression_parameters import COMPRESSION_FACTOR_MAX
 from node.databases import bytes_by_database, used_places
-from node.engine.data.whole_databases import database_of, home_of
-from node.engine.memory.checkpoints import with_checkpoints
+from node.engine.data.database_layout import FlushScope
+from node.engine.data.flushing import flush
 from node.engine.requests.reply import CommandError
 from node.engine.scripts.functions import library_codes
 
 if TYPE_CHECKING:
     from node.backups.restore_order import RestoreOrder
-    from node.engine.data.keyspace import Keyspace
     from node.engine.requests.engine import Engine
     from node.engine.requests.session import Session
 
@@ -79,33 +77,11 @@ def room_bytes_max(engine: Engine, order: RestoreOrder) -> int:
 
 def delete_databases(engine: Engine, numbers: Iterable[int]) -> None:
     """Deletes this node's keys of these databases. Neither replicas nor the AOF learn of it."""
-    keyspace = engine.keyspace
+    keyspace, layout = engine.keyspace, engine.database_layout
     for number in numbers:
-        if engine.database_layout.is_whole(number):
-            _delete_in_slot(keyspace, home_of(number), spared=partial(_is_outside, number))
+        if layout.is_whole(number):
+            flush(keyspace, 0, FlushScope.of_whole(number))
         elif engine.cluster and number == 0:
-            _delete_spread_zero(engine)
+            flush(keyspace, 0, FlushScope(frozenset(layout.prefixed), spares=True))
         else:
             keyspace.clear(number)
-
-
-def _is_outside(number: int, name: bytes) -> bool:
-    return database_of(name) != number
-
-
-def _delete_spread_zero(engine: Engine) -> None:
-    """Slots without a whole database go in one step each, by way of a hidden database."""
-    keyspace, layout = engine.keyspace, engine.database_layout
-    homes = set(map(home_of, layout.whole))
-    for slot in with_checkpoints(keyspace.filled_slots(0)):
-        if slot in homes:
-            _delete_in_slot(keyspace, slot, spared=layout.is_of_whole)
-        else:
-            keyspace.shift_slot(0, keyspace.shown_count, slot)
-    keyspace.clear(keyspace.shown_count)
-
-
-def _delete_in_slot(keyspace: Keyspace, slot: int, *, spared: Callable[[bytes], bool]) -> None:
-    for name in with_checkpoints(keyspace.keys_in_slot(0, slot, keyspace.slot_size(0, slot), ended=True)):
-        if not spared(name):
-            keyspace.delete(0, name, ended=True)

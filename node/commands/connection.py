@@ -16,10 +16,8 @@ from node.commands.client import check_name
 from node.commands.monitor import MODULE_LIST
 from node.commands.secret_arguments import after_keywords, all_from
 from node.context import process_of
-from node.engine.commands.keys import count_whole_keys
 from node.engine.data.database_layout import DatabaseLayout
 from node.engine.memory.resident import is_above_limit
-from node.engine.requests.databases import layout_for
 from node.engine.requests.reply import OK, POLL_NAME, ROUTER_NAME, CommandError, Reply, Status
 from node.engine.requests.routers import resume
 from node.engine.scripts import shard_scripts
@@ -95,7 +93,7 @@ def _from_router(session: Session, words: list[bytes]) -> Reply:
     SUBSCRIBERS ON-DEMAND, SUBSCRIBERS TOLD, SUBSCRIBERS COMPLETE
         the first prepares it too. See engine/requests/withheld_channels.pyx.
     FLUSH-COST
-        about how many keys FLUSHDB of database 0 would have to delete one by one.
+        0, so that a router before 0.11 sends FLUSHDB without first deleting keys in steps.
     EPOCH
         see `_standing`.
     SCRIPT digest
@@ -136,9 +134,7 @@ def _from_router(session: Session, words: list[bytes]) -> Reply:
         case [b"OFFER", mark, shard_scripts.KEPT | shard_scripts.EVALED as kind, text]:
             return _take_script(session, integer(mark), kind, text)
         case [b"FLUSH-COST"]:
-            spared = layout_for(session).for_flush(session.engine.database_layout)
-            shares = count_whole_keys(session, spared.prefixed, 1)
-            return session.engine.keyspace.size(0) if shares else 0
+            return 0
         case _:
             return _about_shared(session, words)
     return OK

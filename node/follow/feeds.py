@@ -100,7 +100,8 @@ class _Feed:
         decision = self._replication.history.decide(
             position.id, position.offset, self._replication.feeder.ring()
         )
-        self._resumes = isinstance(decision, Continue)
+        self._flushes = self._replication.feeder.flushes
+        self._resumes = isinstance(decision, Continue) and position.offset >= self._flushes.last_end
         self._offset = position.offset if self._resumes else self._effects.offset
         self._sent_ms = self._received_ms = manager.now_ms()
         self._received_bytes = 0
@@ -114,7 +115,8 @@ class _Feed:
     @property
     def is_current(self) -> bool:
         same = self._history == (self._replication.history.id, self._effects.breaks)
-        return same and self._effects.can_continue_from(self._offset) and not self._replication.is_replica
+        is_readable = self._effects.can_continue_from(self._offset) and self._offset >= self._flushes.last_end
+        return same and is_readable and not self._replication.is_replica
 
     def close(self, reason: str) -> None:
         if self.connected:

@@ -12,10 +12,9 @@ from functools import partial
 from itertools import pairwise
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from node.engine.commands.keys import count_whole_keys
+from node.engine.data.survey import count_wholes
 from node.engine.data.whole_databases import home_of
 from node.engine.requests.followed_stream import CannotFollow, StreamFilter
-from node.engine.requests.session import Session
 from node.engine.structures.foreign_types import is_command_of, type_of_payload
 from node.follow.names import UNCHANGED, Names
 from node.follow.slot_set import CLUSTER_WIDE_SLOT, SlotSet, contains, from_ranges
@@ -148,7 +147,7 @@ class FollowedStream:
             return contains(self.slots, home_of(database))
         # The filter may hold keys that are not applied yet.
         return database == 0 and (
-            self.filter.has_renamed or count_whole_keys(Session(self._engine), list(whole), 1) > 0
+            self.filter.has_renamed or not whole.isdisjoint(count_wholes(self._engine.keyspace, 0))
         )
 
     def _without_left_behind(self, spec: CommandSpec, words: list[bytes], database: int) -> Commands:

@@ -347,7 +347,7 @@ _SECTIONS: Final[dict[str, tuple[str, Callable[[ProcessContext], Section]]]] = {
     "users": ("Users", lambda node: user_fields(figures_by_user(node))),
     "hitratio": ("Hitratio", _hitratio),
     "prefixes": ("Prefixes", lambda node: prefix_fields(node.engine, node.clock_us() // 1000)),
-    "databases": ("Databases", lambda node: database_fields(node.engine, node.clock_us() // 1000)),
+    "databases": ("Databases", lambda node: database_fields(node.engine)),
     "keyspace": ("Keyspace", _keyspace),
 }
 # Redis lacks these sections.

@@ -57,6 +57,7 @@ from node.replication.replica_databases import ReplicaDatabases
 from node.replication.replicator import STREAM_DATABASE
 from node.replication.sessions import Sessions
 from node.replication.settings import ReplicationSettings
+from node.replication.shared_flushes import SharedFlushes
 from node.replication.source import Replica, ReplicaAction, ReplicaEvent, Source, SyncStage
 from node.replication.write_throttle import Lag
 from node.snapshots.paced_snapshot import PacedSnapshot
@@ -167,6 +168,7 @@ class Feeder:
         self.listener = ReplicationListener()
         self.is_replica: Callable[[], bool] = lambda: False  # the manager sets it
         self.kept_for: dict[object, int] = {}
+        self.flushes = SharedFlushes(engine.effects, pump, self.source, self.kept_for)
         self._absent: dict[str, Replica] = {}  # the members that a cut has disconnected, by id
         self._round: _Round | None = None
         self._waiters: list[Waiter] = []
@@ -504,7 +506,7 @@ class Feeder:
         Raises CommandError if a key uses a feature that the replica lacks.
         """
         capabilities = self._capabilities(replica)
-        plain_from = 0
+        plain_from = self.flushes.readable_from(replica)
         for feature, (find_key, _) in _FEATURES.items():
             if capabilities.supports(feature):
                 continue

@@ -46,6 +46,7 @@ RDB_13_CAPABILITY = "rdb-13"  # for a Grapevine primary; other servers ignore it
 SEARCH_CAPABILITIES = ("search-1", "search-2", "search-3", "search-4")
 RANKING_CAPABILITY = SEARCH_CAPABILITIES[1]
 END_CAPABILITY = "stream-end"  # ours: +CONTINUE also names the offset at which the stream ends
+FLUSH_CAPABILITY = "flush-1"  # ours: it knows the FLUSHDB that spares other databases
 COMPRESSION_CAPABILITY = "compression-2"  # ours: it can compress hashes, JSON documents and long strings
 LINE_BYTES_MAX = 8 << 10  # handshake replies have about a hundred bytes, but errors may quote input
 OFFSET_MAX = (1 << 63) - 1
@@ -301,7 +302,13 @@ class Link:
         if self._myself.announced_host:
             commands.append((b"REPLCONF", b"ip-address", as_bytes(self._myself.announced_host)))
             self._awaited.append("REPLCONF")
-        names = (RDB_13_CAPABILITY, *SEARCH_CAPABILITIES, END_CAPABILITY, COMPRESSION_CAPABILITY)
+        names = (
+            RDB_13_CAPABILITY,
+            *SEARCH_CAPABILITIES,
+            END_CAPABILITY,
+            COMPRESSION_CAPABILITY,
+            FLUSH_CAPABILITY,
+        )
         ours = [word for name in names for word in (b"capa", name.encode())]
         commands.append((b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", *ours))
         self._awaited.append("REPLCONF")

@@ -348,7 +348,7 @@ class SlotExport:
         if self._offset != effects.offset or self._breaks != effects.breaks:
             raise MigrationAborted("the stream of changes does not go on from where it was; try again")
         if self._changes.cleared:
-            raise MigrationAborted("all keys were deleted meanwhile (FLUSHALL); try again")
+            raise MigrationAborted("a database was flushed meanwhile; try again")
 
     async def _send_changes(self) -> None:
         """Sends the changes that are queued now. `_lag` may queue more meanwhile."""

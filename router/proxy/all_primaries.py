@@ -19,7 +19,7 @@ from node.engine.sockets.pump import Pump
 from router.proxy import config_set, fan_out, namespaces, search
 from router.proxy.attempts import timed_out
 from router.proxy.client_state import ClientStates
-from router.proxy.databases import WITHIN, check_flush, flush_first, flush_whole
+from router.proxy.databases import WITHIN, check_flush, flush_whole
 from router.proxy.dedicated_connections import DedicatedConnections
 from router.proxy.hidden_cluster import hides_cluster
 from router.proxy.identity import Identity
@@ -75,8 +75,8 @@ class AllPrimaries:
         if "write" in commands_by_name()[name].flags:
             for slot in links.routes.slots:
                 client.wrote_to(slot)
-        if name in WITHIN and (name == "flushdb" or links.identity.whole):
-            return await self._ask_database(links, name, words)
+        if name in WITHIN and links.identity.whole:
+            return await self._ask_whole(links, name, words)
         if name not in self._data_commands:
             links = self._states.for_no_database(links)
         return await self._ask_cluster(client, links, name, words)
@@ -161,17 +161,12 @@ class AllPrimaries:
             await config_set.follow(process_of(client), links.identity, words)
         return reply
 
-    async def _ask_database(self, links: NodeConnections, name: str, words: list[bytes]) -> bytes:
-        """Runs a command that applies to all keys of the client's database."""
-        identity, request = links.identity, encode_command(*words)
-        if identity.whole and name == "flushdb":
+    async def _ask_whole(self, links: NodeConnections, name: str, words: list[bytes]) -> bytes:
+        """Runs a command that applies to all keys of the client's whole database."""
+        request = encode_command(*words)
+        if name == "flushdb":
             return await flush_whole(self._retries, links, request)
-        if identity.whole:
-            return await self._retries.ask(links, home_of(identity.database), request)
-        if identity.database == 0 and links.routes.slots:
-            spared = self._states.layout_of(identity).for_flush(links.pool.engine.database_layout)
-            return await flush_first(self._retries, links, spared, request)
-        return await self._ask_everybody(links, words)
+        return await self._retries.ask(links, home_of(links.identity.database), request)
 
     async def _ask_everybody(self, links: NodeConnections, words: list[bytes]) -> bytes:
         """Sends the command to all primaries, or to one if any can answer it."""

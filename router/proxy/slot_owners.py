@@ -6,7 +6,6 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from client.topology import Address
-from node.cluster.spread_databases import SINCE
 from node.network.endpoints import member_address
 from node.version import is_at_least
 from router.node_identity import cluster_named_in, is_stranger
@@ -31,7 +30,6 @@ class SlotOwners:
         slots: for each owner, one of its slots.
         ranges: (first slot, last slot, owner index).
         relieved: the former primaries that have handed over by plan, and so will answer what they got.
-        has_older_nodes: a node's FLUSHDB would not spare the whole databases.
         nodes: all that live, also replicas and those without slots.
         shares_subscriptions: they all know HELLO ROUTER SUBSCRIBERS.
         cluster_id: '' before the first topology.
@@ -45,7 +43,6 @@ class SlotOwners:
     replicas: tuple[tuple[Address, ...], ...] = ()
     slots: tuple[int, ...] = ()
     ranges: tuple[tuple[int, int, int], ...] = ()
-    has_older_nodes: bool = False
     nodes: frozenset[Address] = frozenset()
     shares_subscriptions: bool = True
     cluster_id: str = ""
@@ -99,7 +96,6 @@ def routes_of(topology: Topology, zone: str, *, helped: bool = False) -> SlotOwn
         tuple(best_copies),
         tuple(slots[each] for each in range(len(owners))),
         ranges,
-        not all(is_at_least(each.version, SINCE) for each in topology.members.values() if each.shard_id),
         cluster_id=topology.cluster_id,
         nodes=frozenset(map(member_address, nodes)),
         slotless=frozenset(member_address(each) for each in nodes if each.shard_id not in owners),

@@ -10,7 +10,6 @@ from node.engine.proxy.borrowed import NodeWatch
 from node.engine.requests.reply import CommandError
 from router.proxy.attempts import Attempts, timed_out
 from router.proxy.crossslot import CROSSSLOT
-from router.proxy.databases import are_wholes_used
 from router.proxy.dedicated_connections import borrow, keys_of, send_and_watch, slot_for
 from router.proxy.identity import Identity
 from router.proxy.node_connections import BROKEN, NodeConnections
@@ -88,20 +87,6 @@ class Transactions:
     async def _send(self, links: NodeConnections, backend: Backend, commands: list[bytes]) -> list[bytes]:
         return await send_and_watch(self._pump, links, backend, b"".join(commands), len(commands))
 
-    async def _check_flush(self, links: NodeConnections, queued: list[list[bytes]]) -> None:
-        """At a node of 0.7, FLUSHDB of database 0 would empty the whole databases too."""
-        layout = links.identity.layout
-        if layout is None or links.identity.database or not links.routes.has_older_nodes:
-            return
-        flushes = any(words[0].lower() == b"flushdb" for words in queued)
-        if flushes and await are_wholes_used(
-            self._retries, links, layout.for_flush(links.pool.engine.database_layout)
-        ):
-            raise CommandError(
-                "EXECABORT Transaction discarded because of: FLUSHDB inside MULTI would also empty the other"
-                " databases; send it on its own"
-            )
-
     async def execute(self, client: Client, links: NodeConnections) -> bytes:
         """EXEC."""
         if not client.in_transaction:
@@ -118,7 +103,6 @@ class Transactions:
             if watch is not None:
                 _check_database(watch, links.identity)
             queued = [_without_select(words, links.identity) for words in queued]
-            await self._check_flush(links, queued)
             is_elsewhere = links.owner(max(slot, 0) if watch is None else watch.slot) != links.owner(0)
             if is_elsewhere and any(words[0].lower() == b"pubsub" for words in queued):
                 raise CommandError(

@@ -12,7 +12,7 @@ import pytest
 import redis
 
 from client.ports import free_ports
-from router.proxy.databases import AT_ONCE
+from node.engine.data.flushing import FEW_KEYS
 from tests.cluster.access import PASSWORD, open_socket
 from tests.cluster.asking import ask, last, until
 from tests.cluster.local import grapevine, process, running_cluster
@@ -175,14 +175,14 @@ def test_without_the_setting_each_router_keeps_its_own_layout(tmp_path):
             assert (last(port, "GET job"), last(made.port, "GET {db0}:x")) == ("1", "1")
 
 
-@pytest.mark.parametrize(("number", "rules"), [(0, ""), (1, ""), (0, "-unlink"), (1, "-scan")])
-def test_flushdb_of_a_large_database_spares_the_others(cluster, number, rules):
+@pytest.mark.parametrize("number", [0, 1])
+def test_flushdb_of_a_large_database_spares_the_others(cluster, number):
     plain = cluster.proxy_port
-    assert last(plain, f"ACL SETUSER flusher reset on >pw{number}{rules} ~* +@all {rules}") == "OK"
-    fill = "for i = 0, ARGV[1] do redis.call('set', '{b}' .. i, i) end"
-    cluster.node(plain, db=number, socket_timeout=60).eval(fill, 1, "b", AT_ONCE)
-    ask(plain, "SELECT 2|SET a 1|SELECT 3|SET a 1")
-    until(plain, f"AUTH flusher pw{number}{rules}|SELECT {number}|FLUSHDB|DBSIZE", ["OK", "OK", "OK", 0])
+    assert last(plain, f"ACL SETUSER flusher reset on >pw{number} +flushdb +select +dbsize") == "OK"
+    fill = "for i = 0, ARGV[1] do redis.call('set', '{db2}' .. i, i) end"
+    cluster.node(plain, db=number, socket_timeout=60).eval(fill, 1, "{db2}", FEW_KEYS)
+    ask(plain, "SELECT 2|SET a 1 EX 900|SELECT 3|SET a 1")
+    until(plain, f"AUTH flusher pw{number}|SELECT {number}|FLUSHDB|DBSIZE", ["OK", "OK", "OK", 0])
     assert ask(plain, "SELECT 2|GET a|SELECT 3|GET a")[1::2] == ["1", "1"]
 
 

@@ -1,13 +1,12 @@
 """The commands on keys of any type: deleting, expiring, renaming, scanning and inspecting them."""
 
-from node.engine.data.hidden_databases import ARRIVED
 from functools import partial
 
 from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint8_t, uint32_t, uint64_t
 
 from node.engine.commands.common cimport effect_delete, read_key
 from node.engine.commands.field_expiry cimport begin_effects
-from node.engine.memory.checkpoints cimport CHECK_WORK, ITEM_WORK, LOOKUP_WORK, checkpoint, progress
+from node.engine.memory.checkpoints cimport CHECK_WORK, ITEM_WORK, LOOKUP_WORK, checkpoint, checkpoint_quietly, progress
 from node.engine.memory.entry cimport (
     ENCODING_INT,
     ENCODING_ITEM,
@@ -33,19 +32,20 @@ from node.engine.memory.glob cimport glob_matches_long, glob_matches_within
 from node.engine.memory.hashing cimport SLOT_COUNT
 from node.engine.structures.recency cimport HEAT_FREQUENCY, HEAT_QUEUE, USE_READ, heat_frequency, heat_idle
 from node.engine.data.entries cimport note_use
-from node.engine.requests.engine cimport LEAVING
 from node.engine.data.keyspace cimport EXPIRY_NONE, Key
 from node.engine.data.tag_metadata cimport attach_tag_meta, is_word, tag_meta_text
 from node.engine.data.lists cimport list_is_quicklist
 from node.engine.data.whole_databases cimport named_database
-from node.engine.requests.databases cimport closed_refusal, is_foreign, layout_of, whole_database
+from node.engine.requests.databases cimport closed_refusal, is_foreign, layout_of, shares_database, whole_database, whole_scope
 from node.engine.requests.registry cimport FLAG_WRITE, Registry
 from node.engine.commands.scan cimport SCANS_KEYS, Scan, scan_begin_keys, scan_cursor, scan_keys, scan_options, scan_reply
 from node.engine.requests.session cimport Session
 from node.engine.memory.span cimport Span, span_bytes, span_equal, span_is, span_of, span_to_int64
 from node.engine.memory.table cimport GATHER_MAX, __builtin_prefetch
 
-from node.engine.data.whole_databases import home_of
+from node.engine.data.database_layout import FlushScope
+from node.engine.data.flushing import count_of, random_name
+from node.engine.data.survey import count_wholes
 from node.engine.memory.checkpoints import in_steps
 from node.engine.requests.databases import is_listed, is_own_number
 from node.engine.requests.reply import BLOCKED, Failure
@@ -61,6 +61,7 @@ cdef enum:
 cdef enum:
     EMBEDDED_BYTES_MAX = 44  # Redis reports strings up to this length as embstr
     DELETED_TOGETHER = 1000  # keys per replicated DEL
+    EXPIRED_TRIES_MAX = 100  # then RANDOMKEY returns an expired key that this node may not delete, as Redis does
 
 cdef list TYPE_WORDS = [TYPE_NAMES.get(number) for number in range(16)]
 
@@ -114,18 +115,23 @@ cdef int _type(Session s) except -1:
     return s.reply_simple(b"none" if entry == NULL else <bytes> TYPE_WORDS[entry_type(entry)])
 
 
-# Whether whole databases may lie within the node database that this session has selected.
-cdef inline bint _shares_database(Session s) noexcept:
-    return s.database == 0 and (s.engine.cluster or s.proxy_layout is not None)
+# The FlushScope of the session's keys. None: it sees all of its node database, or has a prefix that is no database's.
+cdef object _scope_of(Session s):
+    if s.key_prefix is not None:
+        return whole_scope(s)
+    if not shares_database(s):
+        return None
+    hidden = frozenset(filter(layout_of(s).is_prefixed, count_wholes(s.keyspace, 0)))
+    return FlushScope(hidden, True) if hidden else None
 
 
 cdef int _dbsize(Session s) except -1:
+    scope = _scope_of(s)
+    if scope is not None:
+        return s.reply_int64(count_of(s.keyspace, s.database, scope))
     if s.key_prefix is not None:
-        return s.reply_int64(_own_count(s))
-    count = s.keyspace.count(s.database)
-    if count and _shares_database(s):
-        count -= _whole_count(s, layout_of(s).prefixed, INT64_MAX)
-    return s.reply_int64(count)
+        return s.reply_int64(sum(map(len, own_names(s))))
+    return s.reply_int64(s.keyspace.count(s.database))
 
 
 # --- expiring --------------------------------------------------------------------------------------------
@@ -459,133 +465,6 @@ cdef int _swapdb(Session s) except -1:
     return s.reply_ok()
 
 
-cdef int _flush(Session s, int database, bint own) except -1:
-    cdef int number
-    if s.argc > 2 or (s.argc == 2 and not span_is(s.argv[1], "ASYNC") and not span_is(s.argv[1], "SYNC")):
-        return s.reply_syntax_error()
-    if own and s.engine.cluster and not s.apply_stream and _is_handing_over(s):
-        return s.reply_error("TRYAGAIN Slots of this database are being given to another shard: the voters are asked")
-    if s.engine.leases is not None:
-        s.engine.leases.end_all(database, s.key_prefix.text if own and s.key_prefix is not None else b"")
-    if own:
-        if s.keyspace.compressor is not None:
-            s.keyspace.compressor.database_changes(database, -1 if s.key_prefix is None else s.key_prefix.database)
-        return _delete_own(s)
-    # SYNC and ASYNC behave alike: the keys disappear at once and are freed in the background.
-    s.engine.touch_cleared(database)
-    if database < 0 and s.engine.cluster:  # keep the hidden databases, which hold slots that are still being imported
-        for number in range(s.keyspace.shown_count):
-            s.keyspace.clear(number)
-    else:
-        s.keyspace.clear(database)
-    if s.engine.search is not None:
-        s.engine.search.on_flush(database)
-    s.changed(1)
-    persistence = getattr(s.engine.context, "persistence", None)
-    if persistence is not None and persistence.flushed(s, database):
-        s.blocked = True
-        return 0
-    return s.reply_ok()
-
-
-# Whether another shard has a final copy of some of the client's keys, or we have one of theirs. Deleting key by key would miss that copy.
-cdef bint _is_handing_over(Session s) except -1:
-    cdef int slot
-    if s.key_prefix is not None:
-        return s.engine.migrating_to[s.key_prefix.slot] <= LEAVING
-    for slot in range(SLOT_COUNT):
-        if s.engine.migrating_to[slot] <= LEAVING:
-            return True
-    return not s.engine.saving_slots.issuperset(s.keyspace.filled_slots(ARRIVED * s.keyspace.shown_count + s.database))
-
-
-cdef int _flushdb(Session s) except -1:
-    refusal = None if s.apply_stream else closed_refusal(s, FLAG_WRITE)
-    if refusal is not None:
-        return s.reply_error_bytes(refusal)
-    if s.key_prefix is not None or s.apply_stream or not _shares_database(s):
-        return _flush(s, s.database, s.key_prefix is not None)
-    # One step, so that no write to another database comes in between.
-    return _flush(s, 0, _whole_count(s, layout_of(s).for_flush(s.engine.database_layout).prefixed, 1) > 0)
-
-
-# Counts the keys of these whole databases on this node, and may stop at `enough`.
-cdef int64_t _whole_count(Session s, list numbers, int64_t enough) except -1:
-    cdef set wanted = set(numbers)
-    cdef Entry *found[GATHER_MAX]
-    cdef uint64_t cursor, slot
-    cdef uint32_t index
-    cdef int number
-    cdef int64_t count = 0
-    for slot in {home_of(each) for each in numbers} if s.engine.cluster else (0,):
-        cursor = slot << 32
-        if s.engine.cluster and not s.keyspace.slot_size(0, slot):
-            continue
-        while count < enough:
-            for index in range(s.keyspace.walk(0, &cursor, found)):
-                number = named_database(entry_key(found[index]))
-                count += number >= 0 and number in wanted
-            checkpoint(LOOKUP_WORK)
-            if cursor == 0 or (s.engine.cluster and cursor >> 32 != slot):
-                break
-    return count
-
-
-cdef int _flushall(Session s) except -1:
-    if s.engine.changing_databases and not s.apply_stream:  # keys that are on their way would survive it
-        return s.reply_error("TRYAGAIN spread-databases is being changed")
-    return _flush(s, -1, False)
-
-
-# FLUSHDB for a client that shares its node database with others: deletes its keys one by one.
-# In a cluster, each replicated DEL keeps to one slot, because a slot move forwards a command by its first key.
-cdef int _delete_own(Session s) except -1:
-    cdef Entry *found[GATHER_MAX]
-    cdef uint64_t cursor = 0, slot
-    cdef uint32_t index
-    cdef int64_t count = 0
-    cdef list names = []
-    cdef Span name
-    layout = layout_of(s).for_flush(s.engine.database_layout) if s.key_prefix is None else None
-    while True:
-        slot = cursor >> 32
-        for index in range(_walk(s, &cursor, found)):
-            name = entry_key(found[index])
-            if _is_own(s, &name) if layout is None else named_database(name) < 0 or not layout.is_prefixed(named_database(name)):
-                names.append(span_bytes(entry_key(found[index])))
-        checkpoint(LOOKUP_WORK)
-        ends_slot = s.engine.cluster and s.key_prefix is None and cursor >> 32 != slot
-        if names and (cursor == 0 or ends_slot or len(names) >= DELETED_TOGETHER):
-            if cursor != 0 and count == 0:
-                begin_effects(s)
-            count += _delete_names(s, names)
-            names = []
-        if cursor == 0:
-            break
-    s.changed(count)
-    return s.reply_ok()
-
-
-cdef int64_t _delete_names(Session s, list names) except -1:
-    cdef bytes name
-    cdef Key key
-    checkpoint(LOOKUP_WORK * len(names))
-    for name in names:
-        key = s.keyspace.locate(span_of(<const char *> name, len(name)))
-        s.keyspace.remove(s.database, &key)
-        s.touched_elsewhere(s.database, key.name)
-    s.effect(1 + <int> len(names))
-    s.effect_arg_word("DEL")
-    for name in names:
-        s.effect_arg(span_of(<const char *> name, len(name)))
-    return len(names)
-
-
-def count_whole_keys(Session s not None, list numbers not None, int64_t enough):
-    """Counts this node's keys that have the prefix of one of these databases. It may stop at `enough`."""
-    return _whole_count(s, numbers, enough)
-
-
 def propagate_deletions(Session s not None, dict names not None):
     """Lets a Python handler replicate that it deleted keys: as one DEL, or as a transaction of several.
 
@@ -608,11 +487,11 @@ def propagate_deletions(Session s not None, dict names not None):
 
 # --- walking ---------------------------------------------------------------------------------------------
 
-# Like Keyspace.walk. For a cluster client with a key prefix, it walks only the one slot that holds the client's keys.
+# Like Keyspace.walk. If one slot holds all keys with the client's prefix, it walks only that.
 cdef uint32_t _walk(Session s, uint64_t *cursor, Entry **found) except? 0xFFFFFFFF:
     cdef uint32_t count
     cdef uint64_t slot
-    if s.key_prefix is None or not s.engine.cluster:
+    if s.key_prefix is None or not (s.engine.cluster or s.key_prefix.database >= 0):
         return s.keyspace.walk(s.database, cursor, found)
     slot = s.key_prefix.slot
     if cursor[0] >> 32 != slot:
@@ -638,20 +517,25 @@ cdef bint _shown(Session s, Entry *entry, Span *name, const Span *pattern=NULL) 
     return _is_own(s, name, pattern) and not s.keyspace.is_over(s.keyspace.databases[s.database], entry)
 
 
-# Counts the keys of a client with a prefix. Expired keys count until they are deleted.
-cdef int64_t _own_count(Session s) except -1:
+def own_names(Session s not None):
+    """Yields the stored names of the keys of a session with a prefix, in lists of about 1,000. Expired keys are among them."""
     cdef Entry *found[GATHER_MAX]
     cdef uint64_t cursor = 0
     cdef uint32_t index
-    cdef int64_t count = 0
     cdef Span name
+    cdef list names = []
     while True:
         for index in range(_walk(s, &cursor, found)):
             name = entry_key(found[index])
-            count += _is_own(s, &name)
-        if cursor == 0:
-            return count
+            if _is_own(s, &name):
+                names.append(span_bytes(entry_key(found[index])))
         checkpoint(LOOKUP_WORK)
+
+        if names and (cursor == 0 or len(names) >= DELETED_TOGETHER):
+            yield names
+            names = []
+        if cursor == 0:
+            return
 
 
 # Adds the names that match. `pattern` and `type` may be NULL. A step of KEYS ends at a checkpoint, so the
@@ -769,14 +653,14 @@ cdef int _scan(Session s) except -1:
     return _write_names(s, names)
 
 
-# RANDOMKEY for a client that sees a part of its node database: walks from a random position to the end, and then from the beginning.
+# RANDOMKEY with a prefix that is no database's: walks from a random position to the end, and then from the beginning.
 cdef int _random_own(Session s) except -1:
     cdef Entry *found[GATHER_MAX]
     cdef uint64_t cursor = s.keyspace.random() % (<uint64_t> SLOT_COUNT << 32)
     cdef uint32_t index, count, first
     cdef int _round
     cdef Span name
-    if s.engine.cluster and s.key_prefix is not None:
+    if s.engine.cluster or s.key_prefix.database >= 0:
         cursor = <uint64_t> s.key_prefix.slot << 32 | cursor & 0xFFFFFFFF
     for _round in range(2):
         while True:
@@ -791,16 +675,33 @@ cdef int _random_own(Session s) except -1:
     return s.reply_null()
 
 
+cdef int _random_in_scope(Session s, object scope) except -1:
+    cdef bint deletes_expired = not (s.keyspace.replica_mode or s.keyspace.keeps_expired)
+    cdef int tries = 0
+    cdef bytes name
+    cdef Key key
+    while True:
+        name = random_name(s.keyspace, s.database, scope)
+        if name is None:
+            return s.reply_null()
+
+        key = s.keyspace.locate(span_of(<const char *> name, len(name)))
+        tries += not deletes_expired
+        if s.keyspace.find_key(s.database, &key) != NULL or tries == EXPIRED_TRIES_MAX:
+            _is_own(s, &key.name)
+            return s.reply_bulk(key.name)
+        checkpoint_quietly(16 * LOOKUP_WORK)  # millions of keys may have expired together
+
+
 cdef int _randomkey(Session s) except -1:
-    cdef Span name
-    cdef Entry *entry
+    scope = _scope_of(s)
+    if scope is not None:
+        return _random_in_scope(s, scope)
     if s.key_prefix is not None:
         return _random_own(s)
-    entry = s.keyspace.random_entry(s.database)
-    if entry == NULL:
-        return s.reply_null()
-    name = entry_key(entry)
-    return s.reply_bulk(name) if _is_own(s, &name) else _random_own(s)
+
+    cdef Entry *entry = s.keyspace.random_entry(s.database)
+    return s.reply_null() if entry == NULL else s.reply_bulk(entry_key(entry))
 
 
 # --- inspecting values -------------------------------------------------------------------------------------
@@ -916,8 +817,6 @@ def install(Registry registry not None):
     registry.add_compiled(b"copy", <void *> _copy)
     registry.add_compiled(b"move", <void *> _move)
     registry.add_compiled(b"swapdb", <void *> _swapdb)
-    registry.add_compiled(b"flushdb", <void *> _flushdb)
-    registry.add_compiled(b"flushall", <void *> _flushall)
     registry.add_compiled(b"keys", <void *> _keys)
     registry.add_compiled(b"scan", <void *> _scan)
     registry.add_compiled(b"randomkey", <void *> _randomkey)

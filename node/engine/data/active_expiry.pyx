@@ -27,7 +27,9 @@ from node.engine.memory.table cimport (
     word_entry,
     word_has_expiry,
 )
-from node.engine.structures.database cimport GROUP_SLOTS, Database, database_count_expiries, database_forget_fields
+from node.engine.structures.database cimport (
+    GROUP_SLOTS, Database, database_count_expiries, database_count_key, database_forget_fields, database_has_parts,
+)
 from node.engine.structures.reclaim cimport reclaim_entry
 
 
@@ -64,6 +66,8 @@ cdef int64_t _expire_segment(Keyspace keyspace, Database *database, uint32_t slo
             database.count -= 1
             database.group_count[slot // GROUP_SLOTS] -= 1
             database_forget_fields(&keyspace.store, database, entry)
+            if database_has_parts(database):
+                database_count_key(&keyspace.store, database, slot, entry, NULL)
             if entry.flags & ENTRY_TAGGED:
                 keyspace.remove_tag_meta(database, entry)
             if keyspace.namespaces is not None:

@@ -11,10 +11,13 @@ never verifies them. This module checks that:
 - no entry expires before the bounds that let active expiry skip it, and no hash field expires before the
   scheduled check of its hash;
 - every bucket's overflow count matches the entries that probed past it, unless the count is saturated;
+- each whole database counts its keys, and lists its neighbours;
 - the tallies of the namespaces, the sums of the forecast, and the bytes and values on disk are those of the keys.
 
 A segment with impossible counts is reported but not entered, because reading it would be unsafe.
 """
+
+from collections import Counter
 
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free
@@ -54,7 +57,9 @@ from node.engine.memory.entry cimport (
     is_module_type,
 )
 from node.engine.data.keyspace cimport GROUP_COUNT, GROUP_SLOTS, Database, Key, Keyspace
+from node.engine.data.whole_databases cimport WHOLE_DATABASES_MAX, named_database
 from node.engine.structures.compressed cimport CompressedCounts, count_compressed
+from node.engine.structures.database cimport Part, database_part
 from node.engine.structures.large cimport object_held_bytes
 from node.engine.memory.lines cimport heap_lines_bytes
 from node.engine.structures.members cimport Members, members_count, members_find, members_held_bytes, members_walk
@@ -106,8 +111,7 @@ cdef class _Audit:
     # Totals of the current table.
     cdef uint64_t table_bytes
     cdef int64_t table_expiries
-    cdef int64_t idempotent  # streams with idempotency data in the database
-    cdef int64_t tagged  # entries with tag metadata in the database
+    cdef object part_counts  # a Counter for the current database, by (Part.whole, what is counted)
     # The total that the heap should have allocated.
     cdef uint64_t heap_bytes
     cdef uint64_t cold_bytes
@@ -125,8 +129,7 @@ cdef class _Audit:
         cdef int64_t group_entries, group_expiries
         cdef uint32_t group
         self.database = database
-        self.tagged = 0
-        self.idempotent = 0
+        self.part_counts = Counter()
         for group in range(GROUP_COUNT):
             group_entries = group_expiries = 0
             for self.slot in range(group * GROUP_SLOTS, (group + 1) * GROUP_SLOTS):
@@ -143,20 +146,64 @@ cdef class _Audit:
             if group_entries != database.group_count[group]:
                 self.report(f"its group counts {database.group_count[group]} entries, its tables {group_entries}")
             count += group_entries
-        if database.hashes_with_expiry != NULL:
-            self.heap_bytes += members_held_bytes(&self.keyspace.store, database.hashes_with_expiry, sizeof(Members))
-        if database.idempotent != NULL:
-            self.heap_bytes += members_held_bytes(&self.keyspace.store, database.idempotent, sizeof(Members))
-        if self.idempotent < (0 if database.idempotent == NULL else members_count(database.idempotent)):
-            self.report(f"{self.idempotent} streams have idempotency data, and more are listed")
-        if database.tag_metadata != NULL:
-            self.heap_bytes += members_held_bytes(&self.keyspace.store, database.tag_metadata, sizeof(Members))
-        if self.tagged != (0 if database.tag_metadata == NULL else members_count(database.tag_metadata)):
-            self.report(f"{self.tagged} entries are tagged, but the table of tag metadata has another count")
+
+        cdef Part *part = &database.plain
+        while part != NULL:
+            self.check_part(part)
+            part = part.next
+
         if count != database.count:
             self.report(f"the database counts {database.count} entries, its tables {count}")
         if expiries != database.expiry_count:
             self.report(f"the database counts {database.expiry_count} expiries, there are {expiries}")
+        return 0
+
+    cdef int check_part(self, Part *part) except -1:
+        cdef int64_t idempotent = self.count_names(part.idempotent)
+        cdef int64_t tagged = self.count_names(part.tag_metadata)
+        cdef int64_t neighbours = self.count_names(part.neighbours)
+        self.count_names(part.hashes_with_expiry)
+
+        counts = self.part_counts
+        if counts[part.whole, "idempotent"] < idempotent:
+            self.report(f"{counts[part.whole, 'idempotent']} streams have idempotency data, and more are listed")
+        if counts[part.whole, "tagged"] != tagged:
+            self.report(f"{counts[part.whole, 'tagged']} entries are tagged, but the table of tag metadata has another count")
+        if part.whole < 0:
+            return 0
+
+        found = (counts[part.whole, "keys"], counts[part.whole, "expiries"], counts[part.whole, "neighbours"])
+        if found != (part.count, part.expiry_count, neighbours):
+            self.report(
+                f"whole database {part.whole} counts {part.count} keys, {part.expiry_count} expiries and {neighbours} neighbours;"
+                f" there are {found}"
+            )
+        return 0
+
+    cdef int64_t count_names(self, Members *names) noexcept:
+        if names == NULL:
+            return 0
+        self.heap_bytes += members_held_bytes(&self.keyspace.store, names, sizeof(Members))
+        return members_count(names)
+
+    cdef inline bint lists(self, Members *names, Entry *entry) noexcept:
+        return names != NULL and members_find(&self.keyspace.store, names, entry_key(entry)) != NULL
+
+    cdef int count_in_part(self, Part *part, Entry *entry) except -1:
+        if part.whole >= 0:
+            self.part_counts[part.whole, "keys"] += 1
+            self.part_counts[part.whole, "expiries"] += entry.flags & ENTRY_HAS_EXPIRY != 0
+            return 0
+        if 0 <= named_database(entry_key(entry)) < WHOLE_DATABASES_MAX:
+            return self.report("a key of a whole database that has no part")
+
+        part = self.database.slot_parts[self.slot]
+        while part != NULL:
+            if self.lists(part.neighbours, entry):
+                self.part_counts[part.whole, "neighbours"] += 1
+            elif not part.is_crowded:
+                self.report(f"whole database {part.whole} does not list a neighbour")
+            part = part.next_in_slot
         return 0
 
     cdef int check_table(self, Table *table) except -1:
@@ -241,8 +288,10 @@ cdef class _Audit:
         cdef Entry *entry = word_entry(word[0])
         cdef Key key = self.keyspace.locate(entry_key(entry))
         cdef uint64_t block_bytes = heap_block_bytes(entry, entry_bytes(entry))
+        cdef Part *part = database_part(self.database, key.name)
         cdef int64_t bound
         cdef Object *value
+        self.count_in_part(part, entry)
         if entry_encoding(entry) == ENCODING_OBJECT:
             value = <Object *> entry_object(entry)
             if value.type != entry_type(entry):
@@ -255,7 +304,7 @@ cdef class _Audit:
             block_bytes += value.used_bytes
             if value.type == TYPE_HASH:
                 self.check_fields(key.name, <Members *> value)
-            self.idempotent += value.type == TYPE_STREAM and (<Stream *> value).idempotency != NULL
+            self.part_counts[part.whole, "idempotent"] += value.type == TYPE_STREAM and (<Stream *> value).idempotency != NULL
         elif entry_encoding(entry) == ENCODING_LARGE:
             block_bytes += value_held_bytes(entry_value(entry))
             if not entry_value(entry).stored or entry_value(entry).len_bytes > entry_value(entry).room_bytes:
@@ -280,10 +329,8 @@ cdef class _Audit:
         if word[0] & 0xFFFFFFFFFFFFULL != entry_bits(entry):
             self.report("a word and its entry disagree about an expiry or a pointer")
         if entry.flags & ENTRY_TAGGED:
-            self.tagged += 1
-            if self.database.tag_metadata == NULL or members_find(
-                &self.keyspace.store, self.database.tag_metadata, entry_key(entry)
-            ) == NULL:
+            self.part_counts[part.whole, "tagged"] += 1
+            if not self.lists(part.tag_metadata, entry):
                 self.report("an entry whose tag metadata is missing")
         if entry.flags & ENTRY_HAS_EXPIRY:
             self.table_expiries += 1
@@ -297,12 +344,13 @@ cdef class _Audit:
                     self.report(f"an entry expires at {bound}, before {kept}, when something is first to expire")
         return 0
 
-    # Checks a large hash's field expiries against its counters, its bound and Database.hashes_with_expiry.
+    # Checks a large hash's field expiries against its counters, its bound and Part.hashes_with_expiry.
     cdef int check_fields(self, Span name, Members *members) except -1:
         cdef Entry *found[GATHER_MAX]
         cdef uint64_t cursor = 0
         cdef uint32_t count, index
         cdef int64_t expiries = 0, first_ms = 0, bound
+        cdef Members *hashes = database_part(self.database, name).hashes_with_expiry
         cdef Entry *noted = NULL
         while True:
             count = members_walk(members, &cursor, found)
@@ -319,8 +367,8 @@ cdef class _Audit:
             return 0
         if members.table.root.next_expiry_ms == 0 or members.table.root.next_expiry_ms > first_ms:
             self.report(f"a field expires at {first_ms}, before {members.table.root.next_expiry_ms}, when the first is to")
-        if self.database.hashes_with_expiry != NULL:
-            noted = members_find(&self.keyspace.store, self.database.hashes_with_expiry, name)
+        if hashes != NULL:
+            noted = members_find(&self.keyspace.store, hashes, name)
         if noted == NULL or entry_expiry_ms(noted) > first_ms:
             self.report(f"a field expires at {first_ms}, and nobody will look at its hash then")
         return 0

@@ -10,7 +10,9 @@ from libc.stdint cimport uint8_t
 from libc.string cimport memcpy, memmove
 
 from node.engine.memory.alloc cimport BLOCK_BYTES_MAX, SMALL_BYTES_MAX, heap_block_bytes, heap_give, heap_resize, heap_take
-from node.engine.structures.database cimport SWEEP_SOON, database_forget_fields, database_note_fields, database_note_stream
+from node.engine.structures.database cimport (
+    SWEEP_SOON, database_forget_fields, database_note_fields, database_note_stream, database_open_part,
+)
 from node.engine.data.entries cimport EXPIRY_KEEP, EXPIRY_NONE, begun_anew, count_edit, lift_guard, note_use, require_fit
 from node.engine.data.tag_metadata cimport attach_tag_meta, tag_meta_text
 from node.engine.memory.entry cimport (
@@ -92,6 +94,7 @@ cdef int _require_room(Collections keyspace, Database *source, Entry *entry, Dat
     if trial == NULL:
         raise keyspace.no_memory(need, False)
     try:
+        database_open_part(store, target, key.name)
         if table_find(table, key.hash, key.name) == NULL:
             entry_write(trial, entry_type(entry), entry_encoding(entry), key.name, EXPIRY_NONE, len_bytes)
             word = table_insert(store, table, key.hash, trial)

@@ -28,6 +28,7 @@ from node.engine.memory.moves cimport VISIT_NS, Mover, Progress, mark_some, move
 from node.engine.memory.table cimport __builtin_prefetch, table_compact, word_entry, word_replace
 from node.engine.memory.value cimport value_move
 from node.engine.structures.large cimport object_compact
+from node.engine.structures.database cimport Part
 from node.engine.structures.members cimport Members, members_compact
 from node.engine.structures.object cimport Object
 
@@ -66,7 +67,7 @@ cdef class _Walk:
     cdef Keyspace keyspace
     cdef Mover mover
     cdef int place  # in Keyspace.databases, which includes those that are set aside
-    cdef uint32_t slot  # values from SLOT_COUNT on select the database's three metadata tables
+    cdef uint32_t slot  # values from SLOT_COUNT on select the tables of names, four for each part
     cdef Progress table
     cdef Object *unfinished  # only compared: it may have been freed
     cdef Progress object
@@ -102,13 +103,8 @@ cdef class _Walk:
         return False
 
     cdef bint step_database(self, Database *database) noexcept:
-        cdef Members **names[3]
-        names[0], names[1], names[2] = &database.hashes_with_expiry, &database.idempotent, &database.tag_metadata
-        while self.slot < SLOT_COUNT + 3:
-            if self.slot >= SLOT_COUNT:
-                if names[self.slot - SLOT_COUNT][0] != NULL and members_compact(&self.mover, names[self.slot - SLOT_COUNT], &self.table):
-                    return True
-            elif self.slot % GROUP_SLOTS == 0 and database.group_count[self.slot // GROUP_SLOTS] == 0:
+        while self.slot < SLOT_COUNT:
+            if self.slot % GROUP_SLOTS == 0 and database.group_count[self.slot // GROUP_SLOTS] == 0:
                 self.slot += GROUP_SLOTS - 1
             elif database.table[self.slot].root.count > 0:
                 if self.slot + 2 < SLOT_COUNT:
@@ -118,6 +114,24 @@ cdef class _Walk:
                 self.key_count += database.table[self.slot].root.count
             self.slot += 1
             memset(&self.table, 0, sizeof(Progress))
+
+        cdef Part *part = &database.plain
+        while part != NULL:
+            if self.step_part(part):
+                return True
+            part = part.next
+        return False
+
+    cdef bint step_part(self, Part *part) noexcept:
+        cdef Members **names[4]
+        cdef uint32_t index, first = SLOT_COUNT + 4 * <uint32_t> (part.whole + 1)
+        names[:] = [&part.hashes_with_expiry, &part.idempotent, &part.tag_metadata, &part.neighbours]
+        for index in range(4):
+            if self.slot < first + index:
+                self.slot = first + index
+                memset(&self.table, 0, sizeof(Progress))
+            if self.slot == first + index and names[index][0] != NULL and members_compact(&self.mover, names[index], &self.table):
+                return True
         return False
 
     cdef bint visit(self, uint64_t *word) noexcept:

@@ -37,6 +37,30 @@ class Place(NamedTuple):
         return f"grapevine database {self.kind} {self.number}"
 
 
+class FlushScope(NamedTuple):
+    """One database among those that share a node database.
+
+    Attributes:
+        wholes: the numbers of whole databases.
+        spares: it has all keys except theirs. Otherwise it has only theirs.
+    """
+
+    wholes: frozenset[int]
+    spares: bool
+
+    @classmethod
+    def of_whole(cls, number: int) -> FlushScope:
+        return cls(frozenset({number}), spares=False)
+
+    def covers(self, whole: int) -> bool:
+        """Whether it has the keys with this database's prefix. -1 stands for the keys without one."""
+        return (whole in self.wholes) != self.spares
+
+    def has(self, name: bytes) -> bool:
+        """Whether it has the key with this stored name."""
+        return self.covers(database_of(name))
+
+
 @dataclass(frozen=True, slots=True)
 class DatabaseLayout:
     """

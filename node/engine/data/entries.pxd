@@ -17,7 +17,7 @@ from node.engine.memory.moves cimport Mover, Progress
 cdef struct Key:
     Span name  # borrowed from the caller
     uint64_t hash  # keyed per process
-    uint32_t slot  # CRC16 slot in cluster mode, bits of the hash otherwise
+    uint32_t slot  # CRC16 slot in cluster mode and in a whole database, bits of the hash otherwise
 
 
 # Special values for the expire_ms argument of put_*.
@@ -30,6 +30,8 @@ cdef class EntryObserver:
     cdef uint8_t epoch
     # Must not raise its own errors, because a failed snapshot must not fail a client's write.
     cdef int entry_changes(self, Database *database, uint32_t slot, Entry *entry) except -1
+    # A flush has moved the keys of a FlushScope from `database` to `flushed`, which is about to be freed.
+    cdef int keys_flushed(self, Database *database, Database *flushed, object scope) except -1
 
 
 # Keeps search indexes up to date (search/indexer.pyx). It never fails a write.
@@ -40,6 +42,7 @@ cdef class KeyIndexer:
     cdef void key_changes(self, Database *database, uint32_t slot, Entry *entry) noexcept
     # This database is about to be flushed, swapped or replaced.
     cdef void database_changes(self, int number) noexcept
+    cdef int keys_flushed(self, int number, object scope) except -1  # as that, for the keys of a FlushScope
     cdef void slot_shifted(self, int source, int target, uint32_t slot) noexcept
     # Indexes some of the changed keys. Only between commands, when all values are complete. 1: it had work to do.
     # may_throttle: the writer's turn can end here, so it may be made to link vectors.
@@ -216,6 +219,7 @@ cdef class Entries:
     cdef uint64_t tag_sweep_done
     cdef uint64_t tag_sweep_target
     cdef int tag_sweep_database
+    cdef int tag_sweep_whole  # the part of that database
     cdef uint64_t tag_sweep_cursor
     cdef int64_t tag_sweep_begun_ms
     cdef int64_t tag_sweep_due_ms

@@ -26,7 +26,16 @@ from cpython.bytes cimport PyBytes_AS_STRING
 from node.engine.memory.checkpoints cimport require_open
 from node.engine.memory.alloc cimport SMALL_BYTES_MAX, Heap, heap_block_bytes, heap_delete, heap_give, heap_new, heap_resize, heap_take
 from node.engine.structures.compressed cimport compressed_plain_bytes, count_compressed
-from node.engine.structures.database cimport GROUP_SLOTS, database_count_expiries, database_forget_fields, database_new
+from node.engine.data.whole_databases cimport NO_DATABASE, may_name_database, named_database
+from node.engine.structures.database cimport (
+    GROUP_SLOTS,
+    database_count_expiries,
+    database_count_key,
+    database_forget_fields,
+    database_has_parts,
+    database_new,
+    database_open_part,
+)
 from node.engine.memory.entry cimport (
     ENCODING_INT,
     ENCODING_ITEM,
@@ -139,6 +148,9 @@ cdef class EntryObserver:
     cdef int entry_changes(self, Database *database, uint32_t slot, Entry *entry) except -1:
         raise NotImplementedError("an observer says what it does with an entry that changes")
 
+    cdef int keys_flushed(self, Database *database, Database *flushed, object scope) except -1:
+        raise NotImplementedError("an observer says what it does with flushed keys")
+
 
 cdef class KeyIndexer:
     """The interface, with the behaviour of an indexer that has no index."""
@@ -154,6 +166,9 @@ cdef class KeyIndexer:
 
     cdef void database_changes(self, int number) noexcept:
         pass
+
+    cdef int keys_flushed(self, int number, object scope) except -1:
+        return 0
 
     cdef void slot_shifted(self, int source, int target, uint32_t slot) noexcept:
         pass
@@ -343,6 +358,16 @@ cdef inline Entry *_live_entry(Entries entries, int database, Key *key) except? 
     return entry
 
 
+# On failure, it frees the entry that was to go there.
+cdef int _open_part(Entries entries, Database *database, Span name, Entry *fresh) except -1:
+    try:
+        database_open_part(&entries.store, database, name)
+    except MemoryError:
+        reclaim_entry(&entries.reclaim, fresh)
+        raise
+    return 0
+
+
 # Counts a hit or a miss.
 cdef inline Entry *_counted(Entries entries, int database, Key *key, Entry *entry, bint touches) except? NULL:
     if is_reported(entries, key):
@@ -425,7 +450,10 @@ cdef class Entries:
         cdef Key key
         key.name = name
         key.hash = hash_span(&self.store.hash_key, name)
-        key.slot = slot_of_span(name) if self.cluster else <uint32_t> (key.hash & (SLOT_COUNT - 1))
+        if self.cluster or (may_name_database(name) and named_database(name) != NO_DATABASE):
+            key.slot = slot_of_span(name)
+        else:
+            key.slot = <uint32_t> (key.hash & (SLOT_COUNT - 1))
         return key
 
     cdef bint is_expired(self, Entry *entry) noexcept:
@@ -540,6 +568,8 @@ cdef class Entries:
         if why == GONE_DELETED:  # an expiry is no change of the write that has met it
             lift_guard(self)
         database_forget_fields(&self.store, database, entry)
+        if database_has_parts(database):
+            database_count_key(&self.store, database, key.slot, entry, NULL)
         table.used_bytes -= self.entry_held_bytes(entry)
         table_take_out(&self.store, table, key.hash, word)
         database.count -= 1
@@ -584,12 +614,16 @@ cdef class Entries:
             if _forbids_changes(self):
                 reclaim_entry(&self.reclaim, fresh)
                 _refuse("add")
+            if may_name_database(key.name):
+                _open_part(self, database, key.name, fresh)
             if table_insert(&self.store, table, key.hash, fresh) == NULL:
                 reclaim_entry(&self.reclaim, fresh)
                 raise MemoryError("no memory to grow a slot's table")
             self.changes += 1
             database.count += 1
             database.group_count[key.slot // GROUP_SLOTS] += 1
+            if database_has_parts(database):
+                database_count_key(&self.store, database, key.slot, NULL, fresh)
             heat_begin(&self.heat, fresh, key.hash, database.count)
             self.used_hash = key.hash
             if is_reported(self, key):
@@ -616,6 +650,8 @@ cdef class Entries:
             if is_reported(self, key):
                 self.report_replaced(database, key, old, fresh, why)
             database_forget_fields(&self.store, database, old)
+            if database_has_parts(database):
+                database_count_key(&self.store, database, key.slot, old, fresh)
             table.used_bytes -= self.entry_held_bytes(old)
             reclaim_entry(&self.reclaim, old)
         table.used_bytes += self.entry_held_bytes(fresh)

@@ -1,7 +1,7 @@
 """Deletes expired hash fields.
 
-Commands treat an expired field as missing, and this module frees it in bounded steps. Each database lists its large hashes with
-expiring fields in a table (Database.hashes_with_expiry). The expiry of a name in that table is a lower bound on the hash's earliest field
+Commands treat an expired field as missing, and this module frees it in bounded steps. Each part of a database lists its large hashes
+with expiring fields in a table (Part.hashes_with_expiry). The expiry of a name in that table is a lower bound on the hash's earliest field
 expiry, and is corrected when it is reached. So hashes with nothing due cost nothing, and the same code (due.pyx) finds both due
 hashes and due fields.
 
@@ -14,7 +14,7 @@ from libc.stdint cimport int64_t, uint32_t, uint64_t
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 
-from node.engine.structures.database cimport Database, database_note_fields
+from node.engine.structures.database cimport Database, Part, database_first_part, database_note_fields, database_part
 from node.engine.structures.due cimport due_any, due_bound, due_gather
 from node.engine.memory.entry cimport (
     ENCODING_OBJECT,
@@ -52,11 +52,12 @@ cdef int _announce(Keyspace keyspace, int database, Span key, Entry **fields, ui
 cdef int lapse_note(Keyspace keyspace, int database, Key *key, Entry *entry) except -1:
     cdef Database *opened = keyspace.open_database(database)
     cdef int64_t when_ms = due_bound(<Members *> entry_object(entry))
+    cdef Members *hashes = database_part(opened, key.name).hashes_with_expiry
     cdef Entry *noted = NULL
     if keyspace.on_field_expiry is not None:
         keyspace.on_field_expiry()
-    if opened.hashes_with_expiry != NULL:
-        noted = members_find(&keyspace.store, opened.hashes_with_expiry, key.name)
+    if hashes != NULL:
+        noted = members_find(&keyspace.store, hashes, key.name)
     # A check that is scheduled too early does no harm.
     if when_ms == 0 or (noted != NULL and entry_expiry_ms(noted) <= when_ms):
         return 0
@@ -102,25 +103,28 @@ cdef int64_t _expire_hash(Keyspace keyspace, Database *database, bytes name, int
 def expire_fields(Keyspace keyspace not None, int64_t budget_fields):
     """Deletes about budget_fields expired fields. Returns True if the budget ran out."""
     cdef Entry *due[TOGETHER]
-    cdef Database *database
+    cdef Part *part
     cdef uint32_t count, index
     cdef int number
     if keyspace.replica_mode or keyspace.keeps_expired:
         return False
     for number in range(keyspace.shown_count):
-        database = keyspace.databases[number]
-        while database != NULL and database.hashes_with_expiry != NULL and due_any(database.hashes_with_expiry, keyspace.now_ms):
+        part = database_first_part(keyspace.databases[number])
+        while part != NULL:
+            if part.hashes_with_expiry == NULL or not due_any(part.hashes_with_expiry, keyspace.now_ms):
+                part = part.next
+                continue
             if budget_fields <= 0:
                 return True
-            count = due_gather(database.hashes_with_expiry, keyspace.now_ms, due, TOGETHER)
+            count = due_gather(part.hashes_with_expiry, keyspace.now_ms, due, TOGETHER)
             names = [span_bytes(entry_key(due[index])) for index in range(count)]
             for name in names:
                 # Visit every hash even without budget, so that each one is rescheduled.
-                budget_fields -= _expire_hash(keyspace, database, name, budget_fields)
+                budget_fields -= _expire_hash(keyspace, keyspace.databases[number], name, budget_fields)
     return False
 
 
-# Whether the named hash still has an expiring field. HPERSIST does not remove it from Database.hashes_with_expiry.
+# Whether the named hash still has an expiring field. HPERSIST does not remove it from Part.hashes_with_expiry.
 cdef bint _lapses(Keyspace keyspace, Database *database, Span name) noexcept:
     cdef Key key = keyspace.locate(name)
     cdef uint64_t *word = table_find(&database.table[key.slot], key.hash, key.name)
@@ -130,26 +134,32 @@ cdef bint _lapses(Keyspace keyspace, Database *database, Span name) noexcept:
     return (<Members *> entry_object(entry)).expiry_count > 0
 
 
+# The name of a hash in this part that has an expiring field, or None. It forgets the other hashes that it meets.
+cdef bytes _expiring_hash_of(Keyspace keyspace, Database *database, Part *part):
+    cdef Entry *found[GATHER_MAX]
+    cdef uint64_t cursor = 0
+    cdef uint32_t count, index
+    cdef bytes name
+    while part.hashes_with_expiry != NULL:
+        count = members_walk(part.hashes_with_expiry, &cursor, found)
+        for name in [span_bytes(entry_key(found[index])) for index in range(count)]:
+            if _lapses(keyspace, database, span_of(PyBytes_AS_STRING(name), PyBytes_GET_SIZE(name))):
+                return name
+            database_note_fields(&keyspace.store, database, span_of(PyBytes_AS_STRING(name), PyBytes_GET_SIZE(name)), 0)
+        if cursor == 0:
+            break
+    return None
+
+
 def expiring_hash(Keyspace keyspace not None):
     """Returns (database, name) of a hash with an expiring field, or None."""
-    cdef Entry *found[GATHER_MAX]
-    cdef Database *database
-    cdef uint64_t cursor
-    cdef uint32_t count, index
+    cdef Part *part
     cdef int number
-    cdef bytes name
     for number in range(keyspace.database_count):
-        database = keyspace.databases[number]
-        cursor = 0
-        while database != NULL and database.hashes_with_expiry != NULL:
-            count = members_walk(database.hashes_with_expiry, &cursor, found)
-            names = [span_bytes(entry_key(found[index])) for index in range(count)]
-            for name in names:
-                if _lapses(keyspace, database, span_of(PyBytes_AS_STRING(name), PyBytes_GET_SIZE(name))):
-                    return number, name
-                database_note_fields(
-                    &keyspace.store, database, span_of(PyBytes_AS_STRING(name), PyBytes_GET_SIZE(name)), 0
-                )
-            if cursor == 0:
-                break
+        part = database_first_part(keyspace.databases[number])
+        while part != NULL:
+            name = _expiring_hash_of(keyspace, keyspace.databases[number], part)
+            if name is not None:
+                return number, name
+            part = part.next
     return None

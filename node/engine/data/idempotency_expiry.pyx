@@ -1,6 +1,6 @@
 """Frees expired idempotent ids in the background.
 
-Database.idempotent names the streams with idempotency data. The expiry of a name is the time of that stream's next sweep.
+Part.idempotent names the streams with idempotency data. The expiry of a name is the time of that stream's next sweep.
 
 XADD ignores an expired record, and replicated commands do not depend on records. A sweep is therefore not a write: each node
 sweeps by its own clock, and snapshots need not see the stream first.
@@ -13,7 +13,7 @@ from node.engine.data.keyspace cimport Key, Keyspace
 from node.engine.memory.entry cimport Entry, entry_key, entry_object
 from node.engine.memory.span cimport span_bytes, span_of
 from node.engine.memory.table cimport Table, table_find, word_entry
-from node.engine.structures.database cimport SWEEP_NEVER, SWEEP_SOON, Database, database_note_stream
+from node.engine.structures.database cimport SWEEP_NEVER, SWEEP_SOON, Database, Part, database_first_part, database_note_stream
 from node.engine.structures.due cimport due_any, due_gather
 from node.engine.structures.members cimport members_count, members_random
 from node.engine.structures.stream cimport Stream
@@ -42,26 +42,31 @@ cdef int _sweep(Keyspace keyspace, Database *database, bytes name, int64_t *budg
 def expire_idempotent_ids(Keyspace keyspace not None, int64_t budget_records):
     """Frees about `budget_records` expired records. Returns whether there may be more."""
     cdef Entry *due[TOGETHER]
-    cdef Database *database
+    cdef Part *part
     cdef uint32_t count, index
     cdef int number
     for number in range(keyspace.shown_count):
-        database = keyspace.databases[number]
-        while database != NULL and database.idempotent != NULL and due_any(database.idempotent, keyspace.now_ms):
+        part = database_first_part(keyspace.databases[number])
+        while part != NULL:
+            if part.idempotent == NULL or not due_any(part.idempotent, keyspace.now_ms):
+                part = part.next
+                continue
             if budget_records <= 0:
                 return True
-            count = due_gather(database.idempotent, keyspace.now_ms, due, TOGETHER)
+            count = due_gather(part.idempotent, keyspace.now_ms, due, TOGETHER)
             for name in [span_bytes(entry_key(due[index])) for index in range(count)]:
-                _sweep(keyspace, database, name, &budget_records)
+                _sweep(keyspace, keyspace.databases[number], name, &budget_records)
     return False
 
 
 def idempotent_stream(Keyspace keyspace not None):
     """(database, name) of a stream with idempotency data; None if there is none."""
-    cdef Database *database
+    cdef Part *part
     cdef int number
     for number in range(keyspace.database_count):
-        database = keyspace.databases[number]
-        if database != NULL and database.idempotent != NULL and members_count(database.idempotent) > 0:
-            return number, span_bytes(entry_key(members_random(database.idempotent, 0)))
+        part = database_first_part(keyspace.databases[number])
+        while part != NULL:
+            if part.idempotent != NULL and members_count(part.idempotent) > 0:
+                return number, span_bytes(entry_key(members_random(part.idempotent, 0)))
+            part = part.next
     return None

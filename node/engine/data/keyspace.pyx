@@ -7,7 +7,6 @@ aside during a load, and restored if the load never completes.
 """
 
 from libc.stdint cimport UINT64_MAX
-from libc.string cimport memset
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 
@@ -17,10 +16,13 @@ from node.engine.memory.alloc cimport DIRTY_ARENAS_KEPT, heap_trim
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly, require_open
 from node.engine.structures.database cimport (
     SWEEP_SOON,
-    database_count_expiries,
+    Part,
     database_forget_fields,
+    database_move_slot,
     database_note_fields,
     database_note_stream,
+    database_part,
+    database_plain_count,
 )
 from node.engine.structures.due cimport due_bound
 from node.engine.memory.entry cimport (
@@ -43,7 +45,6 @@ from node.engine.structures.stream cimport Stream
 from node.engine.memory.span cimport span_bytes, span_of
 from node.engine.memory.table cimport (
     GATHER_MAX,
-    Table,
     table_find,
     table_gather,
     table_random,
@@ -72,6 +73,17 @@ cdef void _report_database(Keyspace keyspace, int number) noexcept:
         keyspace.forecast.database_changes(number)
     if keyspace.compressor is not None and number < keyspace.shown_count:
         keyspace.compressor.database_changes(number, EVERY_WHOLE_DATABASE)
+
+
+cdef inline bint _has_notes(const Part *part) noexcept:
+    return part.hashes_with_expiry != NULL or part.idempotent != NULL or part.tag_metadata != NULL
+
+
+cdef bint _has_tagged_whole(const Database *database, uint32_t slot) noexcept:
+    cdef const Part *part = database.slot_parts[slot]
+    while part != NULL and part.tag_metadata == NULL:
+        part = part.next_in_slot
+    return part != NULL
 
 
 cdef class Keyspace(Collections):
@@ -482,9 +494,7 @@ cdef class Keyspace(Collections):
     def shift_slot(self, int source, int target, uint32_t slot):
         cdef Database *here
         cdef Database *there
-        cdef Table *table
-        cdef uint32_t count, group = slot // GROUP_SLOTS
-        cdef int64_t due
+        cdef uint32_t count
         require_open()
         self.check_database(source)
         self.check_database(target)
@@ -495,21 +505,14 @@ cdef class Keyspace(Collections):
         there = self.open_database(target)
         if there.table[slot].root.count > 0:
             raise ValueError(f"slot {slot} has entries in database {target} already")
-        if len(self.observers) > 0 or here.hashes_with_expiry != NULL or here.tag_metadata != NULL or here.idempotent != NULL:
+
+        if len(self.observers) > 0 or (_has_notes(&here.plain) and database_plain_count(here, slot) > 0):
             self._shift_notes(here, there, slot)
-        table = &there.table[slot]
-        table[0] = here.table[slot]
-        memset(&here.table[slot], 0, sizeof(Table))
-        count = table.root.count
-        here.count -= count
-        here.group_count[group] -= count
-        there.count += count
-        there.group_count[group] += count
-        database_count_expiries(there, slot, here.slot_expiry_count[slot])
-        database_count_expiries(here, slot, -<int64_t> here.slot_expiry_count[slot])
-        due = table.root.next_expiry_ms
-        if due != 0 and (there.group_expiry_ms[group] == 0 or due < there.group_expiry_ms[group]):
-            there.group_expiry_ms[group] = due
+        if _has_tagged_whole(here, slot):
+            self.tag_sweep_target = 0  # restart, because its keys may now be behind the cursor
+        count = here.table[slot].root.count
+        database_move_slot(here, there, slot)
+
         if self.sweeping:
             self.begin_sweep()  # restart, because unswept entries may now be behind the cursor
         if self.indexer is not None:
@@ -522,7 +525,7 @@ cdef class Keyspace(Collections):
         return count
 
     cdef int _shift_notes(self, Database *here, Database *there, uint32_t slot) except -1:
-        """Moves a slot's per-database metadata, and delivers its entries to the snapshots that still need them."""
+        """Moves the metadata of a slot's plain keys, and delivers all its entries to the snapshots that still need them."""
         cdef Entry *found[GATHER_MAX]
         cdef uint64_t cursor = <uint64_t> slot << 32
         cdef uint32_t count, index
@@ -533,6 +536,8 @@ cdef class Keyspace(Collections):
             for index in range(count):
                 if len(self.observers) > 0:
                     self.before_change(here, slot, found[index])
+                if database_part(here, entry_key(found[index])) != &here.plain:  # its part moves with the slot
+                    continue
                 if found[index].flags & ENTRY_TAGGED and tag_meta_find(&self.store, here, entry_key(found[index]), &tag_meta):
                     renew_as_swept(self, &tag_meta)
                     tag_meta_put(&self.store, there, entry_key(found[index]), &tag_meta)

@@ -106,6 +106,7 @@ cdef class Snapshot(EntryObserver):
     cdef Database **pinned  # owned array; each holds a pin
     cdef int *pinned_number  # owned array; their numbers at that moment
     cdef int pinned_count
+    cdef set flushes  # (position in `pinned`, FlushScope) of the keys that were flushed since the start
     cdef int at_database
     cdef uint32_t at_slot
     cdef uint32_t at_position
@@ -117,6 +118,7 @@ cdef class Snapshot(EntryObserver):
     cpdef int close(self) except -1
 
     cdef bint chooses(self, uint32_t slot) noexcept
+    cdef bint pin(self, Database *database, int number) noexcept
     cdef int release(self) noexcept
     cdef int hand_over(self, Database *database, int number, uint32_t slot, Entry *entry) except -1
     cdef int deliver(self, int number, uint32_t slot, Entry *entry, bytes tag_meta) except -1

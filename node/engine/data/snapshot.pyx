@@ -23,7 +23,8 @@ Values on disk are read in the background, and delivered when they arrive (tieri
 
 Position. The walk's cursor is a slot and a position in hash order, which stays valid when tables are resized (table.pyx).
 Databases are held by pointer, and keep their original numbers in the snapshot after a SWAPDB. After a FLUSHALL, a pinned database
-is freed only when the last snapshot that reads it has ended.
+is freed only when the last snapshot that reads it has ended. A flush of a part moves its keys to a database of their own
+(flushing.pyx), which the snapshot pins and walks too.
 
 Epochs run out at 255. No new snapshot begins until the running ones have ended and a sweep (Keyspace.sweep_some, in bounded
 steps) has reset every entry to 0. `Keyspace.snapshot_ready` reports this. Wider epochs would permanently cost every entry a byte
@@ -31,7 +32,7 @@ or more, whereas the sweep costs about 5 ns per entry every 255 snapshots.
 """
 
 from libc.stdint cimport uint64_t
-from libc.stdlib cimport calloc, free, malloc
+from libc.stdlib cimport free, malloc, realloc
 from libc.string cimport memcpy
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
@@ -450,6 +451,7 @@ cdef class Snapshot(EntryObserver):
         self.keyspace = keyspace
         self.sink = sink
         self.larges = []
+        self.flushes = set()
         self.all_slots = slots is None
         if slots is not None:
             for slot in slots:
@@ -467,16 +469,10 @@ cdef class Snapshot(EntryObserver):
             )
         if keyspace.tier is not None:
             self.cold = keyspace.tier.cold_values(keyspace, self.all_slots)
-        self.pinned = <Database **> calloc(keyspace.database_count, sizeof(Database *))
-        self.pinned_number = <int *> calloc(keyspace.database_count, sizeof(int))
-        if self.pinned == NULL or self.pinned_number == NULL:
-            raise MemoryError("no memory to begin a snapshot")
         for number in numbers:
-            if keyspace.databases[number] != NULL:
-                self.pinned[self.pinned_count] = keyspace.databases[number]
-                self.pinned_number[self.pinned_count] = number
-                self.pinned_count += 1
-                keyspace.databases[number].pins += 1
+            if keyspace.databases[number] != NULL and not self.pin(keyspace.databases[number], number):
+                self.release()
+                raise MemoryError("no memory to begin a snapshot")
         keyspace.epoch += 1
         self.epoch = keyspace.epoch
         keyspace.observers = [*keyspace.observers, self]
@@ -489,6 +485,24 @@ cdef class Snapshot(EntryObserver):
 
     cdef bint chooses(self, uint32_t slot) noexcept:
         return self.all_slots or (self.chosen[slot >> 3] >> (slot & 7)) & 1
+
+    # Adds a database to the end of the walk. 0: no memory.
+    cdef bint pin(self, Database *database, int number) noexcept:
+        cdef void *grown = realloc(self.pinned, (self.pinned_count + 1) * sizeof(Database *))
+        if grown == NULL:
+            return False
+        self.pinned = <Database **> grown
+
+        grown = realloc(self.pinned_number, (self.pinned_count + 1) * sizeof(int))
+        if grown == NULL:
+            return False
+        self.pinned_number = <int *> grown
+
+        self.pinned[self.pinned_count] = database
+        self.pinned_number[self.pinned_count] = number
+        self.pinned_count += 1
+        database.pins += 1
+        return True
 
     cdef int release(self) noexcept:
         cdef int index
@@ -526,6 +540,22 @@ cdef class Snapshot(EntryObserver):
                     self.failure = trouble
                     self.close()
                 return 0
+        return 0
+
+    cdef int keys_flushed(self, Database *database, Database *flushed, object scope) except -1:
+        cdef uint32_t slot = 0
+        cdef int index = 0
+        while index < self.pinned_count and self.pinned[index] != database:
+            index += 1
+        if index == self.pinned_count or (index, scope) in self.flushes:  # a second flush finds only keys that are newer
+            return 0
+
+        while slot < SLOT_COUNT and not (self.chooses(slot) and flushed.table[slot].root.count > 0):
+            slot += 1
+        if slot < SLOT_COUNT and not self.pin(flushed, self.pinned_number[index]):
+            self.failure = MemoryError("no memory to keep flushed keys for a snapshot")
+            self.close()
+        self.flushes.add((index, scope))
         return 0
 
     # Delivers an entry, or marks it when it is a large collection.

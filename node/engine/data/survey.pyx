@@ -6,7 +6,7 @@ The mean TTL and the share of expired keys come from a sample of the keys with a
 from libc.stdint cimport int64_t
 
 from node.engine.memory.checkpoints cimport progress
-from node.engine.structures.database cimport Database
+from node.engine.structures.database cimport Database, Part, database_first_part
 from node.engine.memory.entry cimport entry_expiry_ms
 from node.engine.data.key_sampler cimport KeySampler
 from node.engine.data.keyspace cimport Keyspace
@@ -53,8 +53,28 @@ def stale_share(Keyspace keyspace not None):
 def expiring_hashes(Keyspace keyspace not None, int number):
     """The number of hashes with expiring fields. A deleted hash may be counted until its earliest field expiry."""
     keyspace.check_database(number)
-    cdef Database *database = keyspace.databases[number]
-    return 0 if database == NULL or database.hashes_with_expiry == NULL else members_count(database.hashes_with_expiry)
+    cdef Part *part = database_first_part(keyspace.databases[number])
+    cdef int64_t count = 0
+    while part != NULL:
+        count += _expiring_hashes_of(part)
+        part = part.next
+    return count
+
+
+cdef inline int64_t _expiring_hashes_of(const Part *part) noexcept:
+    return 0 if part.hashes_with_expiry == NULL else members_count(part.hashes_with_expiry)
+
+
+def count_wholes(Keyspace keyspace not None, int number):
+    """As `count_keys`, for each whole database whose prefix some keys of this node database have."""
+    keyspace.check_database(number)
+    cdef Part *part = database_first_part(keyspace.databases[number])
+    cdef dict counts = {}
+    while part != NULL:
+        if part.count > 0:
+            counts[part.whole] = (part.count, part.expiry_count, _expiring_hashes_of(part))
+        part = part.next
+    return counts
 
 
 def count_keys(Keyspace keyspace not None):

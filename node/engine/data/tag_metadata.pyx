@@ -21,9 +21,11 @@ from libc.string cimport memcmp, memcpy, strlen
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 
+from node.engine.data.whole_databases cimport NO_DATABASE
 from node.engine.memory.entry cimport ENTRY_TAGGED, entry_key, entry_mutable_bytes, entry_run
 from node.engine.memory.span cimport span_bytes, span_of
 from node.engine.memory.table cimport GATHER_MAX, table_find, word_entry
+from node.engine.structures.database cimport Part, database_first_part
 from node.engine.structures.members cimport members_count, members_walk
 from node.engine.structures.tags cimport (
     GENERATION_TAGS,
@@ -233,8 +235,12 @@ cdef bytes _all_of(const Generation *generation):
 
 
 cdef inline int64_t _tagged_count(Entries entries, int number) noexcept:
-    cdef Database *database = entries.databases[number]
-    return 0 if database == NULL or database.tag_metadata == NULL else members_count(database.tag_metadata)
+    cdef Part *part = database_first_part(entries.databases[number])
+    cdef int64_t key_count = 0
+    while part != NULL:
+        key_count += 0 if part.tag_metadata == NULL else members_count(part.tag_metadata)
+        part = part.next
+    return key_count
 
 
 # Includes the hidden keys of slots that are being imported.
@@ -366,7 +372,27 @@ cdef void _begin_sweep(Entries entries) noexcept:
     entries.tag_sweep_begun_ms = entries.now_ms
     entries.tag_sweep_target = entries.tags.version
     entries.tag_sweep_database = 0
+    entries.tag_sweep_whole = NO_DATABASE
     entries.tag_sweep_cursor = 0
+
+
+# Moves the sweep's position to the next part with tagged keys, unless it is in one. NULL: there is none.
+cdef Part *_part_to_sweep(Entries entries) noexcept:
+    cdef Part *part
+    while entries.tag_sweep_database < entries.database_count:
+        part = database_first_part(entries.databases[entries.tag_sweep_database])
+        while part != NULL:
+            if part.whole >= entries.tag_sweep_whole and part.tag_metadata != NULL and members_count(part.tag_metadata) > 0:
+                if part.whole > entries.tag_sweep_whole:
+                    entries.tag_sweep_whole = part.whole
+                    entries.tag_sweep_cursor = 0
+                return part
+            part = part.next
+
+        entries.tag_sweep_database += 1
+        entries.tag_sweep_whole = NO_DATABASE
+        entries.tag_sweep_cursor = 0
+    return NULL
 
 
 # Begins or continues a sweep. Returns 1 if the budget ran out.
@@ -376,20 +402,20 @@ cdef bint _sweep(Entries entries, int64_t budget_keys, bint deletes) except -1:
     cdef uint32_t count, index
     if entries.tag_sweep_target == 0:
         _begin_sweep(entries)
-    while entries.tag_sweep_database < entries.database_count:
+
+    cdef Part *part = _part_to_sweep(entries)
+    while part != NULL:
+        if budget_keys <= 0:
+            return True
         database = entries.databases[entries.tag_sweep_database]
-        if _tagged_count(entries, entries.tag_sweep_database) > 0:
-            if budget_keys <= 0:
-                return True
-            count = members_walk(database.tag_metadata, &entries.tag_sweep_cursor, found)
-            for index in range(count):
-                # Keys of slots being imported are deleted by the sending shard.
-                _visit(entries, database, found[index], deletes and database.number < entries.shown_count)
-            budget_keys -= count + 1
-        else:
-            entries.tag_sweep_cursor = 0
-        if entries.tag_sweep_cursor == 0:
-            entries.tag_sweep_database += 1
+        count = members_walk(part.tag_metadata, &entries.tag_sweep_cursor, found)
+        for index in range(count):
+            # Keys of slots being imported are deleted by the sending shard.
+            _visit(entries, database, found[index], deletes and database.number < entries.shown_count)
+        budget_keys -= count + 1
+        entries.tag_sweep_whole += entries.tag_sweep_cursor == 0
+        part = _part_to_sweep(entries)
+
     entries.tag_sweep_done = entries.tag_sweep_target
     entries.tag_sweep_target = 0
     entries.tag_sweep_due_ms = entries.now_ms + RESTS * (entries.now_ms - entries.tag_sweep_begun_ms)

@@ -11,6 +11,13 @@ cdef inline int whole_database(Call call) noexcept:
     return -1 if call.key_prefix is None or call.database != 0 else call.key_prefix.database
 
 
+# Whether whole databases may lie within the node database that the session has selected.
+cdef inline bint shares_database(Call call) noexcept:
+    return call.database == 0 and (call.engine.cluster or call.proxy_layout is not None)
+
+
+# The FlushScope of a session whose prefix is exactly a whole database's; otherwise None.
+cdef object whole_scope(Call call)
 # The DatabaseLayout that applies to this session.
 cdef object layout_of(Call call)
 # Whether some keys of the selected node database belong to another database, and are hidden from this session.

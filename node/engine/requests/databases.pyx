@@ -10,15 +10,22 @@ their stored names, unless the layout is isolated.
 
 from dataclasses import replace
 
-from node.engine.data.whole_databases cimport named_database
+from node.engine.data.whole_databases cimport WHOLE_DATABASES_MAX, named_database
 from node.engine.memory.span cimport span_of
 from node.engine.requests.call cimport SessionKind
 from node.engine.requests.key_positions cimport listed_keys
 from node.engine.requests.registry cimport FLAG_ASKING, FLAG_MAY_REPLICATE, FLAG_MOVABLEKEYS, FLAG_PUBSUB, FLAG_WRITE
 
-from node.engine.data.whole_databases import seeks_stored_names
+from node.engine.data.database_layout import FlushScope
+from node.engine.data.whole_databases import prefix_of, seeks_stored_names
 
 cdef bytes RESERVED = b"ERR this key name is reserved for database %d: select that database, or choose another name"
+
+
+cdef object whole_scope(Call call):
+    cdef int number = -1 if call.key_prefix is None else call.key_prefix.database
+    is_exact = 0 <= number < WHOLE_DATABASES_MAX and call.key_prefix.text == prefix_of(number)
+    return FlushScope.of_whole(number) if is_exact else None
 
 
 cdef object layout_of(Call call):

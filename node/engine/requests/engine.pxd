@@ -199,6 +199,6 @@ cdef class Engine:
     cdef int touch_watched(self, int database, bytes key, bint changed) except -1
     cdef int install_removal_callback(self) except -1
     cdef int touch_all_watched(self, int database) except -1
-    cdef int touch_cleared(self, int database) except -1
+    cdef int touch_cleared(self, int database, object scope) except -1
     cdef int touch_swapped(self, int left, int right) except -1
     cdef int serve_waiters(self) except -1

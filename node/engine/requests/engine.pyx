@@ -398,12 +398,13 @@ cdef class Engine:
                     watch.broken = True
         return 0
 
-    cdef int touch_cleared(self, int database) except -1:
-        """Called before a database (-1: all) is flushed. Only watches on existing keys break."""
+    cdef int touch_cleared(self, int database, object scope) except -1:
+        """Called before a database (-1: all) is flushed, or with a FlushScope a part of it. Only watches on existing keys break."""
         if self.keys_observed:
             self.observer.cleared(database)
         for (watched_database, key), watches in self.watched.items():
-            if (database < 0 or watched_database == database) and self.keyspace.exists(watched_database, key):
+            is_flushed = (database < 0 or watched_database == database) and (scope is None or scope.has(key))
+            if is_flushed and self.keyspace.exists(watched_database, key):
                 for watch in watches:
                     watch.broken = True
         return 0

@@ -78,11 +78,11 @@ cdef class Leases:
     def _end_on_missing(self, int database, bytes key):
         self.end(database, key)
 
-    def end_all(self, int database, bytes prefix=b""):
-        """Ends the leases of a database (-1: all) whose keys begin with `prefix`."""
+    def end_all(self, int database, is_flushed=None):
+        """Ends the leases of a database (-1: all), or only those whose key `is_flushed` returns True for."""
         cdef Lease lease
         for (number, key), lease in self.held.items():
-            if (database < 0 or number == database) and key.startswith(prefix):
+            if (database < 0 or number == database) and (is_flushed is None or is_flushed(key)):
                 lease.watch.broken = True  # `_tidy` drops it
 
     cdef int _tidy(self) except -1:

@@ -22,6 +22,8 @@ from node.engine.requests.resp cimport (
     PARSE_BROKEN, PARSE_MORE, Parser, ParserLimits, parser_free, parser_restart, parser_step, resp_bulk, resp_prefixed,
 )
 
+from node.engine.data.whole_databases import home_of
+
 cdef ParserLimits STREAM_LIMITS = ParserLimits(UINT32_MAX, INT32_MAX, 65536)
 
 
@@ -99,6 +101,14 @@ cdef class SlotChanges:
     cdef bint _is_note(self) noexcept:
         return self._parser.argc == 2 and span_is(self._parser.argv[0], "PING") and is_note(self._parser.argv[1])
 
+    # Whether this flush is that of a whole database which does not move (commands/flush.pyx).
+    cdef bint _flushes_other_slot(self, const Span *words, int count) except -1:
+        cdef int64_t whole = 0
+        if count != 4 or not span_is(words[2], "ONLY") or not span_to_int64(words[3], &whole):
+            return False
+        cdef uint32_t slot = home_of(whole)
+        return not (self._chosen[slot >> 3] >> (slot & 7)) & 1
+
     cdef bint _concerns(self) except -1:
         cdef const Span *words = self._parser.argv
         cdef int count = <int> self._parser.argc
@@ -115,7 +125,7 @@ cdef class SlotChanges:
         if self._database >= self._databases:
             return False
         if span_is(words[0], "FLUSHALL") or span_is(words[0], "FLUSHDB"):
-            self.cleared = True
+            self.cleared |= not self._flushes_other_slot(words, count)
             return False
         found = self._registry.find(words[0])
         if found == NULL:

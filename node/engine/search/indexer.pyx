@@ -370,6 +370,20 @@ cdef bint _covers(Index index, Entry *entry) noexcept:
     return False
 
 
+# Whether `_covers` can hold for a key of this FlushScope.
+cdef bint _may_cover(Index index, object scope) except -1:
+    cdef Span *prefixes = <Span *> index.prefix_spans.data
+    cdef size_t at
+    for at in range(<size_t> index.prefix_spans.used_bytes // sizeof(Span)):
+        if scope.covers(named_database(prefixes[at])):
+            return True
+        if named_database(prefixes[at]) == NO_DATABASE:
+            for whole in scope.wholes:
+                if index.database or not index.keyspace.cluster or not _is_whole(index.engine, whole):
+                    return True
+    return False
+
+
 cdef void _backfill_from(Index index, uint32_t slot) noexcept:
     if slot <= index.backfill_slot:
         index.backfill_slot, index.backfill_stage, index.backfill_position = slot, 0, 0
@@ -611,6 +625,14 @@ cdef class _Indexer(KeyIndexer):
             if _indexes_database(index, number):
                 self.condemn(index)
             index = index.next
+
+    cdef int keys_flushed(self, int number, object scope) except -1:
+        cdef Index index = self.first
+        while index is not None:
+            if _indexes_database(index, number) and _may_cover(index, scope):
+                self.condemn(index)
+            index = index.next
+        return 0
 
     cdef void slot_shifted(self, int source, int target, uint32_t slot) noexcept:
         cdef Index index = self.first

@@ -21,7 +21,7 @@ from libc.stdint cimport uint32_t
 from node.engine.memory.alloc cimport block_arena, heap_give
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly
 from node.engine.structures.compressed cimport count_compressed
-from node.engine.structures.database cimport GROUP_SLOTS, database_free
+from node.engine.structures.database cimport GROUP_SLOTS, Part, database_free
 from node.engine.memory.entry cimport (
     ENCODING_LARGE, ENCODING_OBJECT, entry_bytes, entry_cold, entry_encoding, entry_object, entry_value, is_cold, is_ready,
 )
@@ -137,6 +137,20 @@ cdef bint _free_names(Store *store, Members **names, int64_t *budget) noexcept n
     return names[0] != NULL
 
 
+cdef bint _free_parts(Store *store, Database *database, int64_t *budget) noexcept nogil:
+    cdef Part *part = &database.plain
+    while part != NULL:
+        if (
+            _free_names(store, &part.hashes_with_expiry, budget)
+            or _free_names(store, &part.idempotent, budget)
+            or _free_names(store, &part.tag_metadata, budget)
+            or _free_names(store, &part.neighbours, budget)
+        ):
+            return True
+        part = part.next
+    return False
+
+
 # Frees about budget_entries of the first cleared database that no snapshot reads.
 cdef bint _free_cleared(Reclaim *reclaim, int64_t *budget_entries) noexcept nogil:
     cdef Database **link = &reclaim.cleared
@@ -172,13 +186,7 @@ cdef bint _free_cleared(Reclaim *reclaim, int64_t *budget_entries) noexcept nogi
         if following == 0:
             table_dismantle(reclaim.store, table)
             database.free_slot += 1
-    if database.free_slot < SLOT_COUNT:
-        return True
-    if (
-        _free_names(reclaim.store, &database.hashes_with_expiry, budget_entries)
-        or _free_names(reclaim.store, &database.idempotent, budget_entries)
-        or _free_names(reclaim.store, &database.tag_metadata, budget_entries)
-    ):
+    if database.free_slot < SLOT_COUNT or _free_parts(reclaim.store, database, budget_entries):
         return True
     link[0] = database.next_cleared
     database_free(database)

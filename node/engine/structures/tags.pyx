@@ -7,7 +7,7 @@ Invalidation does not visit the keys. A tag records the version at which it was 
 was written, and each access to the key compares the two. So a million keys cost as much as one. Their memory is freed in the background
 (data/tag_metadata.pyx).
 
-Storage. Each database has a table of tag metadata by key name, and a bit in the key's entry marks that it has metadata. Other keys
+Storage. Each part of a database has a table of tag metadata by key name, and a bit in the key's entry marks that it has metadata. Other keys
 pay nothing. A tag is stored as a 64-bit fingerprint. It is the same in every process and release, because metadata is saved and
 replicated. If two tags collided, invalidating one would also invalidate the other's keys, which costs a cache only a few misses.
 
@@ -24,6 +24,7 @@ from libc.string cimport memcpy, memset
 
 from node.engine.memory.entry cimport ENCODING_FIELD, TYPE_HASH, Entry, entry_run
 from node.engine.memory.hashing cimport HashKey, hash_span
+from node.engine.structures.database cimport Part, database_open_part, database_part
 from node.engine.structures.members cimport Members, members_find, members_new, members_put, members_remove
 
 cdef enum:
@@ -139,20 +140,23 @@ cdef bint tag_meta_read(Span text, TagMetadata *into) noexcept nogil:
 
 
 cdef bint tag_meta_find(Store *store, Database *database, Span name, TagMetadata *into) noexcept nogil:
-    cdef Entry *found = NULL if database.tag_metadata == NULL else members_find(store, database.tag_metadata, name)
+    cdef Members *table = database_part(database, name).tag_metadata
+    cdef Entry *found = NULL if table == NULL else members_find(store, table, name)
     return found != NULL and tag_meta_read(entry_run(found), into)
 
 
 cdef int tag_meta_put(Store *store, Database *database, Span name, const TagMetadata *tag_meta) except -1:
-    if database.tag_metadata == NULL:
-        database.tag_metadata = members_new(store, TYPE_HASH, sizeof(Members))
-        if database.tag_metadata == NULL:
+    cdef Part *part = database_open_part(store, database, name)
+    if part.tag_metadata == NULL:
+        part.tag_metadata = members_new(store, TYPE_HASH, sizeof(Members))
+        if part.tag_metadata == NULL:
             raise MemoryError("no memory for the tag metadata of keys")
-    if members_put(store, database.tag_metadata, name, ENCODING_FIELD, tag_meta_bytes(tag_meta), 0, -1) == NULL:
+    if members_put(store, part.tag_metadata, name, ENCODING_FIELD, tag_meta_bytes(tag_meta), 0, -1) == NULL:
         raise MemoryError(f"no memory for the tag metadata of a key of {name.len_bytes} bytes")
     return 0
 
 
 cdef void tag_meta_remove(Store *store, Database *database, Span name) noexcept nogil:
-    if database.tag_metadata != NULL:
-        members_remove(store, database.tag_metadata, name)
+    cdef Members *table = database_part(database, name).tag_metadata
+    if table != NULL:
+        members_remove(store, table, name)

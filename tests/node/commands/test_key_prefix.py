@@ -75,9 +75,9 @@ def test_a_prefix_needs_a_hash_tag(ours: Ours) -> None:
 
 def test_replicas_are_told_the_whole_names(ours: Ours) -> None:
     ours.engine.effects.activate()
-    ours.call(b"CLIENT", b"PREFIX", PREFIX)
+    ours.call(b"CLIENT", b"PREFIX", b"{app}:")
     begin = ours.engine.effects.offset
     ours.pipeline([[b"SET", b"a", b"1"], [b"FLUSHDB"]])
     reported = ours.engine.effects.read(begin, 1 << 16)
-    assert reported.count(b"{db1}:a") == 2
+    assert reported.count(b"{app}:a") == 2
     assert b"FLUSHDB" not in reported

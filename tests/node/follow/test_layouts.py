@@ -76,6 +76,26 @@ async def test_commands_on_whole_databases_leave_the_others_alone(nursery, tmp_p
 
 
 @pytest.mark.extended
+@pytest.mark.parametrize("names_max", [0, 1000])
+async def test_a_follower_gets_the_names_of_flushed_keys_or_a_full_sync(
+    nursery, tmp_path, monkeypatch, names_max
+):
+    monkeypatch.setattr("node.follow.source_link.RETRY_MS_MAX", 50)
+    monkeypatch.setattr("node.replication.shared_flushes.NAMES_MAX", names_max)
+    cluster = await start_layout(nursery, tmp_path, UNSET, shards=1)
+    group = await start_layout(nursery, tmp_path, GROUP)
+    await pipeline(cluster.address, "SET a 1", "SET {db1}:a 1", "SET {db2}:a 1")
+    await run(group.address, f"FOLLOW START {cluster.address}")
+    await assert_copied(cluster, group)
+
+    full_sync_count = group.full_syncs()
+    await pipeline(cluster.address, "FLUSHDB", "CLIENT PREFIX {db1}:", "FLUSHDB")
+    await assert_copied(cluster, group)
+    assert len(await contents(group)) == 1
+    assert (group.full_syncs() == full_sync_count) == (names_max > 0)
+
+
+@pytest.mark.extended
 @pytest.mark.parametrize("pair", PAIRS, ids=str)
 async def test_a_dump_a_backup_and_an_export_lead_back_to_redis(nursery, tmp_path, pair):
     with Peer("redis-7.0") as redis:

@@ -14,6 +14,7 @@ from gossip.register import ChangeRefused
 from gossip.topology import SLOTS_REGISTER
 from node.cluster.shard_role import ShardRole
 from node.engine.data.snapshot import SnapshotBusy
+from node.engine.data.whole_databases import home_of
 from node.engine.requests.reply import CommandError
 from node.network.background_jobs import JOBS_MAX
 from node.slots import slot_export
@@ -241,6 +242,27 @@ async def test_a_flush_of_a_prefix_moves_with_its_slot_or_is_refused(shards, aut
     await move(shards)
     assert replies[0].startswith(b"+OK" if step == "DATA" else b"-TRYAGAIN")
     assert shards.target.call("EXISTS {k}own") == (":0" if step == "DATA" else ":1")
+
+
+@pytest.mark.parametrize(("names_max", "moved", "is_repeated"), [(9, 1, False), (0, 1, True), (0, 2, False)])
+async def test_the_flush_of_a_whole_database_reaches_the_target_or_ends_the_move(
+    shards, autojump_clock, monkeypatch, names_max, moved, is_repeated
+):
+    monkeypatch.setattr("node.replication.shared_flushes.NAMES_MAX", names_max)
+    shards.source.node.replication = shards.source.replication
+    client = shards.source.node.connect()
+    assert client.feed(b"SET {db2}:own 1\r\nCLIENT PREFIX {db1}:\r\nSET own 1\r\n") == b"+OK\r\n" * 3
+    replies = []
+    shards.at("DATA", lambda: replies.append(client.feed(b"FLUSHDB\r\n")))
+
+    shards.source.migrations.begin([("move", ((home_of(moved), home_of(moved)),), "b")])
+    await trio.sleep(100)
+    assert replies == [b"+OK\r\n"]
+    assert ("flushed meanwhile" in shards.source.migrations.history[-1].message) == is_repeated
+    assert not any(
+        each.node.engine.keyspace.exists(0, b"{db1}:own") for each in (shards.source, shards.target)
+    )
+    assert shards.target.node.engine.keyspace.exists(0, b"{db2}:own") == (moved == 2)
 
 
 async def test_a_member_that_is_too_old_stops_a_move_whenever_it_comes(shards, autojump_clock):

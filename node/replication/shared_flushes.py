@@ -1,0 +1,69 @@
+"""Decides how the flush of a database that shares its node database reaches the readers of the stream.
+
+It is one command (node/engine/commands/flush.pyx), which Redis, a following cluster, a slot migration and
+members before 0.11 cannot apply. While there is such a reader, the stream gets the names of the keys instead.
+Too many names would hold the thread and overrun the backlog. Then the stream gets the one command, and those
+readers start again: a replica or follower takes a full sync, and a migration is repeated.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sized
+from typing import TYPE_CHECKING, Final
+
+from node.replication.link import FLUSH_CAPABILITY
+
+if TYPE_CHECKING:
+    from node.engine.structures.effects import Effects
+    from node.replication.sessions import Sessions
+    from node.replication.source import Replica, Source
+
+SINCE: Final = (0, 11)
+NAMES_MAX: Final = 250_000  # about 0.1 s
+
+
+def _lacks_command(replica: Replica) -> bool:
+    return not replica.rdb_only and FLUSH_CAPABILITY not in replica.capabilities
+
+
+class SharedFlushes:
+    """
+    Args:
+        other_readers: the followers and slot migrations that read the stream now.
+
+    Attributes:
+        has_older_members: whether the cluster has a member before SINCE. It may be a replica that is away.
+    """
+
+    def __init__(self, effects: Effects, pump: Sessions, source: Source, other_readers: Sized) -> None:
+        self.has_older_members: Callable[[], bool] = lambda: False
+        self._effects = effects
+        self._pump = pump
+        self._source = source
+        self._other_readers = other_readers
+        self._last_end = 0
+        self._last_breaks = effects.breaks  # `_last_end` counts only until the stream's next break
+
+    @property
+    def last_end(self) -> int:
+        """The offset after the last such command, or 0. A reader that lacks it cannot continue before."""
+        return self._last_end if self._last_breaks == self._effects.breaks else 0
+
+    def readable_from(self, replica: Replica) -> int:
+        """The lowest offset from which this replica may continue."""
+        return self.last_end if _lacks_command(replica) else 0
+
+    def need_names(self, key_count: int) -> bool:
+        """Whether the stream must get the names for a flush of so many keys."""
+        has_older_replicas = any(map(_lacks_command, self._source.attached()))
+        is_needed = has_older_replicas or len(self._other_readers) > 0 or self.has_older_members()
+        return is_needed and key_count <= NAMES_MAX
+
+    def note_replicated(self) -> None:
+        """Call it when the stream has got the one command, from this node or from its primary."""
+        self._last_end = self._effects.offset
+        self._last_breaks = self._effects.breaks
+
+        for replica in filter(_lacks_command, list(self._source.attached())):
+            if (session := self._pump.sessions.get(replica.session_id)) is not None:
+                self._pump.close(session, "it cannot apply a FLUSHDB that spares other databases")
