@@ -122,10 +122,11 @@ class FanOut:
     async def _gather(self, request: ShardRequest, as_replica: bool) -> Gathering:
         deadline_s = trio.current_time() + (request.timeout_ms / 1000 or float("inf"))
         retry_until_s = deadline_s
+        slots = request.slots
         gathering, errors = Gathering(), dict[str, CommandError]()
         while True:
             ranges = self._role.topology.ranges()
-            owners = {owner for first, last, owner in ranges if request.concerned([(first, last)])}
+            owners = {owner for first, last, owner in ranges if first <= slots[-1] and slots[0] <= last}
             if not owners:
                 raise CommandError("CLUSTERDOWN Hash slot not served")
             while shards := [each for each in gathering.unanswered(owners) if each not in errors]:

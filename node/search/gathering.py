@@ -51,15 +51,17 @@ class ShardRequest(msgspec.Struct, frozen=True):
     @property
     def slots(self) -> range:
         """The slots that can have keys of the index."""
-        if self.whole:
-            return range(home_of(self.database), home_of(self.database) + 1)
-        return range(SLOT_COUNT)
+        if not self.whole:
+            return range(SLOT_COUNT)
+        home = home_of(self.database)
+        return range(home, home + 1)
 
     def concerned(self, ranges: Iterable[tuple[int, int]]) -> tuple[tuple[int, int], ...]:
         """The parts of these ranges that are in `slots`."""
-        slots = self.slots
-        parts = ((max(first, slots[0]), min(last, slots[-1])) for first, last in ranges)
-        return tuple((first, last) for first, last in parts if first <= last)
+        if not self.whole:
+            return tuple(ranges)
+        home = home_of(self.database)
+        return tuple((home, home) for first, last in ranges if first <= home <= last)
 
 
 class ShardAnswer(msgspec.Struct):

@@ -61,6 +61,13 @@ def test_clients_start_in_the_database_of_the_router(cluster: LocalCluster) -> N
     assert all("errorstat_NOAUTH" not in cluster.node(port).info("errorstats") for port in cluster.ports)
 
 
+def test_the_database_of_the_router_has_its_own_indexes(cluster: LocalCluster) -> None:
+    with talking(cluster.router_port) as say:
+        assert [say("FT.CREATE i SCHEMA t TAG"), say("HSET a t x")] == [OK, b":1\r\n"]
+        assert say("FT.SEARCH i * NOCONTENT") == b"*2\r\n:1\r\n$1\r\na\r\n"
+        assert [say("SELECT 0"), say("FT._LIST")] == [OK, b"*0\r\n"]
+
+
 def test_info_adds_up_the_primaries(cluster: LocalCluster) -> None:
     add_user(cluster, "monitor", "resetdbs +info +config|get")
     with talking(cluster.router_port) as say:

@@ -352,6 +352,12 @@ def test_indexes_are_described_and_queried(
     assert outsider.ask("indexes")["indexes"] == []
     outsider.ask("query", {"index": "items"}, status=403)
 
+    whole = running[0].node(running[0].proxy_port, db=3)
+    whole.execute_command("FT.CREATE", "items", "SCHEMA", "price", "NUMERIC")
+    whole.hset("own", "price", 1)
+    (row,) = page.ask("query", {"index": "items", "db": 3})["rows"]
+    assert (row["key"]["text"], page.ask("indexes?db=3")["indexes"][0]["keys"]) == ("own", 1)
+
 
 def test_a_prefix_leads_to_exactly_its_keys(client: redis.Redis, page: Page) -> None:
     client.mset({b"a*\xff[:1": "x" * 900, b"a*\xff[:2": "x", b"ab\xff[:1": "x"})

@@ -352,7 +352,9 @@ cdef inline bint _indexes_database(Index index, int number) noexcept:
 
 
 cdef inline bint _is_whole(Engine engine, int number) noexcept:
-    return <size_t> number < sizeof(engine.closed_spread) and engine.closed_spread[number] == CLOSED_AS_WHOLE
+    if <size_t> number >= sizeof(engine.closed_spread):  # so high a database cannot be spread
+        return number < <int> engine.database_layout.count
+    return engine.closed_spread[number] == CLOSED_AS_WHOLE
 
 
 cdef bint _covers(Index index, Entry *entry) noexcept:

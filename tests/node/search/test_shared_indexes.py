@@ -2,6 +2,7 @@
 
 import base64
 from pathlib import Path
+from random import Random
 from types import SimpleNamespace
 
 import msgspec
@@ -306,6 +307,52 @@ async def test_only_the_primarys_own_flush_drops_the_index_of_a_whole_database(n
     await run(ours.address, "FLUSHALL")
     await until(lambda: not any(node.service.topology.search.catalog for node in ours.nodes))
     assert await pipeline(ours.addresses[1], IN_WHOLE, "FT._LIST") == [b"OK", []]
+
+
+async def test_changes_ahead_of_the_voters_keep_their_order_with_the_others(nursery, tmp_path) -> None:
+    ours = await start_ours(nursery, tmp_path, 1, replica=True)
+    rng, names = Random(1), set()
+    async with connect(ours.address) as connection:
+        await connection.request(*IN_WHOLE.split())
+        for _ in range(100):
+            name = rng.choice((b"i", b"j"))
+            words = ("FT.DROPINDEX", name) if name in names else ("FT.CREATE", name, "SCHEMA", "n", "TAG")
+            names ^= {name}
+            if rng.random() < 0.2:
+                assert await connection.request(*words) == b"OK"
+            else:
+                assert await connection.request("EVAL", "return redis.call(unpack(ARGV))", 0, *words) == b"OK"
+            assert await connection.request("FT._LIST") == sorted(names)
+
+    indexes = [search_service(node.engine).indexes for node in ours.nodes]
+    await until(lambda: indexes[0].catalog == indexes[1].catalog)
+    assert {name for _, name in indexes[1].catalog} == names
+
+
+async def test_database_0_finds_no_key_of_a_whole_database_with_any_number(nursery, tmp_path) -> None:
+    ours = await start_ours(nursery, tmp_path, 1, "databases=2000")
+    await run(ours.address, CREATE, *(f"HSET {{db{number}}}:a n 1" for number in (1, 1999, 2000)))
+    assert await call(ours.address, SEARCH) == [1, b"{db2000}:a"]
+    assert (await pipeline(ours.address, "CLIENT PREFIX {db1999}:", CREATE, SEARCH))[-1] == [1, b"a"]
+
+
+async def test_a_whole_database_is_searched_while_it_moves_key_by_key(nursery, tmp_path) -> None:
+    ours = await start_ours(nursery, tmp_path, 2)
+    slot = home_of(1)
+    sides = [(address, node.service.id) for address, node in zip(ours.addresses, ours.nodes, strict=True)]
+    (source, source_id), (target, target_id) = sides if slot < 8192 else sides[::-1]
+    await pipeline(source, IN_WHOLE, CREATE, *WRITES)
+
+    for address, line in (
+        (target, f"CLUSTER SETSLOT {slot} IMPORTING {source_id}"),
+        (source, f"CLUSTER SETSLOT {slot} MIGRATING {target_id}"),
+        (source, f"MIGRATE 127.0.0.1 {target.port} {{db1}}:b 0 5000"),
+        (source, f"MIGRATE 127.0.0.1 {target.port} {{db1}}:a 0 5000"),
+        (source, f"MIGRATE 127.0.0.1 {target.port} {{db1}}:c 0 5000"),
+        (target, f"CLUSTER SETSLOT {slot} NODE {target_id}"),
+    ):
+        await run(address, line)
+        assert [await pipeline(each, IN_WHOLE, SEARCH) for each in ours.addresses] == [[b"OK", ALL]] * 2, line
 
 
 async def test_an_older_node_prevents_an_index_in_a_whole_database(nursery, tmp_path, monkeypatch) -> None:
