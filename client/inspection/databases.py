@@ -23,7 +23,7 @@ _FIELD: Final = re.compile(r"(spread|whole|hidden)_db(\d+)")
 
 @dataclass(frozen=True, slots=True, order=True)
 class Database:
-    """A database that has keys. A sample separates large whole databases from database 0.
+    """A database that has keys.
 
     Attributes:
         kind: `spread`, `whole`, or `hidden` for keys that were stored as spread under a number that is whole.

@@ -7,7 +7,7 @@ Invalidation does not visit the keys. A tag records the version at which it was 
 was written, and each access to the key compares the two. So a million keys cost as much as one. Their memory is freed in the background
 (data/tag_metadata.pyx).
 
-Storage. Each part of a database has a table of tag metadata by key name, and a bit in the key's entry marks that it has metadata. Other keys
+Storage. Each part of a database has a table of tag metadata by key name, and a bit in the entry marks a key that has some. Other keys
 pay nothing. A tag is stored as a 64-bit fingerprint. It is the same in every process and release, because metadata is saved and
 replicated. If two tags collided, invalidating one would also invalidate the other's keys, which costs a cache only a few misses.
 
