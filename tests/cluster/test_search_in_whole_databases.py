@@ -36,6 +36,8 @@ SESSION = (
     "EVAL redis.call('FT.DROPINDEX','j')return(redis.call('FT.SEARCH','i','@n>5')) 0|FT._LIST",
     "FT.DROPINDEX h DD|EXISTS doc:1 doc:2|DBSIZE",
     f"FLUSHALL|FT._LIST|{CREATE}|HSET a n 1|{SEARCH}",
+    f"FLUSHDB|FT._LIST|{CREATE}|FLUSHDB ASYNC|{CREATE}|{SEARCH}",
+    f"MULTI|HSET a n 1|FLUSHDB|FT._LIST|{CREATE}|HSET b n 1|EXEC|{SEARCH}",
 )
 
 
@@ -91,6 +93,15 @@ def test_each_database_has_its_own_index_and_keys(cluster):
 
     assert ask(port, "SELECT 2|FT.DROPINDEX i DD|DBSIZE") == ["OK", "OK", 0]
     assert last(port, f"SELECT 1|{SEARCH}") == [1, "key:1"]
+
+
+def test_a_flush_drops_the_indexes_of_its_whole_databases_only(cluster):
+    port = cluster.router_port
+    for number in (0, 1, 2):
+        ask(port, f"SELECT {number}|HSET a n 1|{CREATE}")
+
+    assert ask(port, f"SELECT 2|FLUSHDB|FT._LIST|SELECT 0|{SEARCH}")[2:] == [[], "OK", [1, "a"]]
+    assert ask(port, f"FLUSHDB|{SEARCH}|SELECT 1|{SEARCH}") == ["OK", [0], "OK", [1, "a"]]
     assert ask(port, "FLUSHALL|FT._LIST|SELECT 1|FT._LIST") == ["OK", ["i"], "OK", []]
 
 
