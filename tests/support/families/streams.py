@@ -173,7 +173,9 @@ def _command(chooser: Chooser) -> Command:
         case 13:
             return [b"XTRIM", key, *_trim(chooser)]
         case 14:
-            return [b"XREAD", *_count(chooser), *_streams(chooser, b"$")]
+            # Redis 7.0 lacks the id `+`, which reads the last entry.
+            words = [b"XREAD", *_count(chooser), *_streams(chooser, b"$")]
+            return [b"$" if word == b"+" else word for word in words]
         case 15:
             more = [b"ENTRIESADDED", integer(chooser)] if chooser.number(0, 2) == 0 else []
             more += [b"MAXDELETEDID", _id(chooser)] if chooser.number(0, 3) == 0 else []
