@@ -1,23 +1,29 @@
-"""The commands that go to every primary. fan_out.py merges their replies."""
+"""The commands that go to every primary. fan_out.py merges their replies.
+
+A transaction runs at one primary. Its commands for all primaries reach the others before EXEC is answered.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
+from typing import NamedTuple
 
 import trio
 
-from client.resp import encode_command
+from client.resp import encode_array, encode_command
 from client.topology import Address
-from node.commands import commands_by_name
+from node.commands import commands_by_name, find_command
 from node.context import process_of
 from node.engine.data.whole_databases import home_of
 from node.engine.proxy.forwarding import Client
+from node.engine.requests.reply import CommandError
 from node.engine.scripts.shard_scripts import KEPT
 from node.engine.sockets.pump import Pump
 from router.proxy import config_set, fan_out, namespaces, search
 from router.proxy.attempts import timed_out
+from router.proxy.batches import items_of
 from router.proxy.client_state import ClientStates
 from router.proxy.databases import WITHIN, check_flush, flush_whole
 from router.proxy.dedicated_connections import DedicatedConnections
@@ -30,6 +36,13 @@ from router.proxy.scripts import Script, Scripts
 from router.proxy.server_config import followed_conf, rewrite_conf, stand_alone_config
 from router.siblings.clients import tell_siblings
 from router.siblings.links import SiblingLinks, raise_if_silent
+
+
+class FirstReply(NamedTuple):
+    """The encoded reply of the owner of `slot`, which has run the command in a transaction."""
+
+    slot: int
+    reply: bytes
 
 
 class AllPrimaries:
@@ -61,7 +74,7 @@ class AllPrimaries:
             siblings.on_unpause = self._end_own_pause
         self.changers: set[Client] = set()
 
-    async def reply(self, request: Request) -> bytes:
+    async def reply(self, request: Request, first: FirstReply | None = None) -> bytes:
         """The encoded reply to a command with the rule `all_primaries`. Raises CommandError or Broken."""
         client, links, name, words = request
         if name in ("script|kill", "function|kill", "function|stats"):
@@ -69,7 +82,7 @@ class AllPrimaries:
             login = Identity(links.identity.name, links.identity.password, resp=links.identity.resp)
             return await self._dedicated.tell_all(self._states.links_for(login), words)
         if name.startswith("script|"):
-            return await self._ask_of_scripts(links, name, words)
+            return await self._ask_of_scripts(links, name, words, first)
         if name in ("flushall", "flushdb"):
             check_flush(words)
         if "write" in commands_by_name()[name].flags:
@@ -79,15 +92,36 @@ class AllPrimaries:
             return await self._ask_whole(links, name, words)
         if name not in self._data_commands:
             links = self._states.for_no_database(links)
-        return await self._ask_cluster(client, links, name, words)
+        return await self._ask_cluster(client, links, name, words, first)
 
-    async def _ask_of_scripts(self, links: NodeConnections, name: str, words: list[bytes]) -> bytes:
+    async def complete(
+        self, client: Client, links: NodeConnections, slot: int, queued: list[list[bytes]], reply: bytes
+    ) -> bytes:
+        """Completes a transaction that the owner of `slot` has answered with `reply`. Raises Broken."""
+        unfinished = {at: name for at, words in enumerate(queued) if (name := _name_if_unfinished(words))}
+        if not unfinished or not reply.startswith(b"*%d\r\n" % len(queued)):
+            return reply
+
+        replies = list(items_of(reply))
+        for at, name in unfinished.items():
+            request = Request(client, links, name, queued[at])
+            try:
+                replies[at] = await self.reply(request, FirstReply(slot, replies[at]))
+            except CommandError as error:
+                replies[at] = b"-%b\r\n" % error.failure.text
+            except LoginRefused as error:
+                replies[at] = error.reply
+        return encode_array(replies)
+
+    async def _ask_of_scripts(
+        self, links: NodeConnections, name: str, words: list[bytes], first: FirstReply | None
+    ) -> bytes:
         """A subcommand of SCRIPT, and what it means for the router's copies."""
         scripts: Scripts = links.pool.scripts
         if name in ("script|exists", "script|show"):
             scripts.doubt(words[2:])
         flush_count = scripts.flush_count
-        reply = await self._ask_everybody(links, words)
+        reply = await self._ask_everybody(links, words, first)
         if name == "script|load" and reply.startswith(b"$") and flush_count == scripts.flush_count:
             scripts.add(reply.split()[1], Script(words[2], KEPT))
         elif name == "script|flush" and reply.startswith(b"+"):
@@ -105,7 +139,7 @@ class AllPrimaries:
                     self._pump.close(backend, "its node's scripts were flushed")
 
     async def _ask_cluster(
-        self, client: Client, links: NodeConnections, name: str, words: list[bytes]
+        self, client: Client, links: NodeConnections, name: str, words: list[bytes], first: FirstReply | None
     ) -> bytes:
         """Runs the command at the primaries, and the router's part of it."""
         if name in namespaces.CHANGES:
@@ -131,8 +165,8 @@ class AllPrimaries:
             case "config|rewrite" if hides_cluster(client) and followed_conf(process_of(client).config):
                 return await rewrite_conf(process_of(client).config)
             case "config|set":
-                return await self._configure(client, links, words)
-        reply = await self._ask_everybody(links, words)
+                return await self._configure(client, links, words, first)
+        reply = await self._ask_everybody(links, words, first)
         if reply.startswith(b"-"):
             return reply
         if name == "config|resetstat":
@@ -146,7 +180,9 @@ class AllPrimaries:
             with suppress(LoginRefused):  # the sibling tells the primaries too, and reports their errors
                 await self._dedicated.tell_all(self._states.links_for(pauser), [b"CLIENT", b"UNPAUSE"])
 
-    async def _configure(self, client: Client, links: NodeConnections, words: list[bytes]) -> bytes:
+    async def _configure(
+        self, client: Client, links: NodeConnections, words: list[bytes], first: FirstReply | None
+    ) -> bytes:
         if config_set.sets_databases(words):
             self.changers.add(client)
             try:
@@ -156,7 +192,7 @@ class AllPrimaries:
             return b"+OK\r\n"
         if refusal := await config_set.objection(process_of(client), words):
             return refusal
-        reply = await self._ask_everybody(links, words)
+        reply = await self._ask_everybody(links, words, first)
         if reply == b"+OK\r\n":
             await config_set.follow(process_of(client), links.identity, words)
         return reply
@@ -168,17 +204,34 @@ class AllPrimaries:
             return await flush_whole(self._retries, links, request)
         return await self._retries.ask(links, home_of(links.identity.database), request)
 
-    async def _ask_everybody(self, links: NodeConnections, words: list[bytes]) -> bytes:
+    async def _ask_everybody(
+        self, links: NodeConnections, words: list[bytes], first: FirstReply | None = None
+    ) -> bytes:
         """Sends the command to all primaries, or to one if any can answer it."""
         request = encode_command(*words)
         join = fan_out.join_of(words)
         if join is None and links.routes.slots:
             return await self._retries.ask(links, links.routes.slots[0], request)
-        return await self.ask_all(links, request, join or fan_out.all_succeeded)
+        return await self.ask_all(links, request, join or fan_out.all_succeeded, first)
 
-    async def ask_all(self, links: NodeConnections, request: bytes, join: fan_out.Join) -> bytes:
-        """Sends the request to all primaries, and merges their replies with `join`."""
+    async def ask_all(
+        self, links: NodeConnections, request: bytes, join: fan_out.Join, first: FirstReply | None = None
+    ) -> bytes:
+        """Sends the request to all primaries that have not run it, and merges their replies with `join`."""
         slots = links.routes.slots
         if not slots:
             return timed_out(0, 0)
-        return join(await self._retries.ask_each(links, [(slot, request) for slot in slots]))
+
+        requests = [
+            (slot, request) for slot in slots if not first or links.owner(slot) != links.owner(first.slot)
+        ]
+        replies = await self._retries.ask_each(links, requests)
+        return join([first.reply, *replies] if first else replies)
+
+
+def _name_if_unfinished(words: list[bytes]) -> str:
+    """The name of a queued command's row, if the other primaries must run the command too; else ''."""
+    spec = find_command(words)
+    if spec is None or spec.fan_out in (None, "any_primary", "running_function"):
+        return ""
+    return "" if "whole_database" in spec.internal_flags else spec.name  # its database has no other shard

@@ -137,11 +137,16 @@ def _results(reply: bytes, count: int) -> Iterator[bytes]:
     elif reply.startswith(b"-"):  # EXECABORT would tell the client that nothing has run
         yield from [b"-" + reply[1:].removeprefix(DISCARDED)] * count
     else:
-        start = reply.index(b"\n") + 1
-        for _ in range(count):
-            end = _end_of_reply(reply, start)
-            yield reply[start:end]
-            start = end
+        yield from items_of(reply)
+
+
+def items_of(array: bytes) -> Iterator[bytes]:
+    """The encoded items of an encoded array."""
+    start = array.index(b"\n") + 1
+    while start < len(array):
+        end = _end_of_reply(array, start)
+        yield array[start:end]
+        start = end
 
 
 def _end_of_reply(data: bytes, at: int) -> int:

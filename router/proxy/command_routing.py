@@ -71,21 +71,18 @@ def routings_of(registry: Registry, specs: Iterable[CommandSpec]) -> bytes:
     return bytes(routings)
 
 
-def needs_all_shards(words: Sequence[bytes]) -> bool:
-    """Whether one of several shards could run only a part of this command, as it would in a transaction."""
+def needs_all_shards(words: Sequence[bytes], is_whole: bool) -> bool:
+    """Whether a transaction on one of several shards cannot run this command.
+
+    Args:
+        is_whole: the client's database is whole, so one shard has all its keys and requests.
+    """
     spec = find_command(words)
     if spec is None:
         return False
-    if spec.group == "pubsub":  # a transaction without keys runs at the node of the proxy's subscribers
-        return spec.name.startswith("pubsub|shard")
-    if spec.name in ("script|exists", "script|load", "script|show"):  # scripts.py loads them where needed
+    if spec.proxy == "named_slot":
+        return True
+    if is_whole:
         return False
-    if spec.name == "function|stats":  # every primary has the same libraries
-        return False
-    if spec.name == "config|set":  # the proxy sends it to the others after EXEC
-        return False
-    return (
-        spec.fan_out not in (None, "any_primary", "running_function")
-        or spec.report is not None
-        or spec.proxy == "named_slot"
-    )
+    is_flush = "all_databases" in spec.internal_flags and spec.fan_out == "all_succeeded"
+    return is_flush or "whole_database" in spec.internal_flags or spec.report is not None

@@ -125,7 +125,6 @@ class Proxy:
         timeout_ms = partial(config.integer, "router-timeout-ms")
         self._retries = Retries(pump, self._begin_task, timeout_ms)
         self._batches = Batches(config, self._retries)
-        self._transactions = Transactions(pump, self._retries, self._batches)
         self.on_client: Callable[[Client], None] = lambda _: None
         self.hot = Hot()
         self._scripts = Scripts()
@@ -151,6 +150,7 @@ class Proxy:
             on_statistics_reset=self._monitoring.reset_statistics,
             siblings=siblings,
         )
+        self._transactions = Transactions(pump, self._retries, self._batches, self._primaries)
         self._dump = DumpCommands.of(process_with(engine), self._primaries.reply, self._begin_task)
         if self._dump is not None:
             self._monitoring.dump_fields = self._dump.persistence_fields
@@ -461,17 +461,9 @@ class Proxy:
         return await self._memcached.answer(client, links, words)
 
     async def _execute(self, request: Request) -> bytes:
-        """EXEC. A CONFIG SET in the transaction has changed one primary, so it follows for all members."""
         client, links, _, _ = request
         check_transaction(client)
-        queued = client.queued
-        reply = await self._transactions.execute(client, links)
-        for words in queued if reply.startswith(b"*") and reply != b"*-1\r\n" else ():
-            if words[0].lower() == b"config" and words[1].lower() == b"set":
-                spread = await self._primaries.reply(Request(client, links, "config|set", words))
-                if spread not in reply:  # the transaction has the same OK or the same error
-                    return b"-ERR the transaction has run, but its CONFIG SET failed elsewhere: " + spread[1:]
-        return reply
+        return await self._transactions.execute(client, links)
 
 
 class ProxyPort:

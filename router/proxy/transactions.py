@@ -28,6 +28,7 @@ from router.proxy.suspect_requests import suspect_error
 if TYPE_CHECKING:
     from node.engine.proxy.forwarding import Client
     from node.engine.sockets.pump import Pump
+    from router.proxy.all_primaries import AllPrimaries
     from router.proxy.batches import Batches
 
 NO_SLOT, SEVERAL_SLOTS = -1, -2  # as Client.take_transaction returns them
@@ -36,8 +37,8 @@ NO_SLOT, SEVERAL_SLOTS = -1, -2  # as Client.take_transaction returns them
 class Transactions:
     """Each public method returns the encoded reply, and raises CommandError or Broken."""
 
-    def __init__(self, pump: Pump, retries: Retries, batches: Batches) -> None:
-        self._pump, self._retries, self._batches = pump, retries, batches
+    def __init__(self, pump: Pump, retries: Retries, batches: Batches, primaries: AllPrimaries) -> None:
+        self._pump, self._retries, self._batches, self._primaries = pump, retries, batches, primaries
 
     async def watch(self, request: Request) -> bytes:
         """WATCH, on a connection of its own until EXEC, DISCARD or UNWATCH."""
@@ -98,25 +99,23 @@ class Transactions:
             slot, queued = client.take_transaction()
             if watch is None and slot == SEVERAL_SLOTS:
                 return await self._batches.run(client, links, queued)
-            if watch is not None and slot not in (NO_SLOT, watch.slot):
-                raise CommandError(CROSSSLOT)
             if watch is not None:
                 _check_database(watch, links.identity)
+            if watch is not None and slot not in (NO_SLOT, watch.slot):
+                raise CommandError(CROSSSLOT)
             queued = [_without_select(words, links.identity) for words in queued]
-            is_elsewhere = links.owner(max(slot, 0) if watch is None else watch.slot) != links.owner(0)
-            if is_elsewhere and any(words[0].lower() == b"pubsub" for words in queued):
-                raise CommandError(
-                    "EXECABORT Transaction discarded because of: the shard of its keys does not have the"
-                    " router's subscribers; send PUBSUB on its own"
-                )
             commands = _encoded(client, queued)
             tried, since_ms = ([], 0) if first is None else (first.replies, first.sent_ms)
             if watch is not None:
                 tried = tried or await self._send_watched(links, watch, queued, commands)
-                return _watched_reply(client, links, watch, queued, tried)
-            return await self._retries.ask(
-                links, max(slot, 0), b"".join(commands), len(commands), tried=tried, since_ms=since_ms
-            )
+                slot = watch.slot
+                reply = _watched_reply(client, links, watch, queued, tried)
+            else:
+                slot = max(slot, 0)
+                reply = await self._retries.ask(
+                    links, slot, b"".join(commands), len(commands), tried=tried, since_ms=since_ms
+                )
+            return await self._primaries.complete(client, links, slot, queued, reply)
         finally:
             client.unwatch()
 

@@ -155,14 +155,12 @@ def test_a_script_may_match_the_tag_of_its_keys(say):
         assert all(say("EVAL", script, "1", "a", each).startswith(b"-") for each in ("{b}*", "*{a}", "{a*}"))
 
 
-def test_a_transaction_refuses_what_one_shard_cannot_do(say):
+def test_a_transaction_in_a_spread_database_refuses_what_one_shard_cannot_do(say):
     for spec in rows():
-        if (
-            spec.fan_out == "all_succeeded" and spec.name not in ("script|load", "config|set")
-        ) or spec.report:
+        if spec.report:
             replies = say.wire.pipeline([[b"MULTI"], sample(spec), [b"EXEC"]])
             assert replies[-1].startswith(b"-EXECABORT"), spec.name
-    for line in ("CLUSTER FLUSHSLOT 15495", "PUBSUB SHARDCHANNELS", "PUBSUB NUMPAT", "CLIENT LIST"):
+    for line in ("CLUSTER FLUSHSLOT 15495", "FLUSHDB", "FLUSHALL", "CLIENT LIST"):
         assert [say(each) for each in ("MULTI", "GET a", line, "EXEC")][-1].startswith(b"-EXECABORT"), line
 
 

@@ -60,7 +60,7 @@ class Pool:
     on_retry: Callable[[Client], None]
     handle_in_python: Callable[[Client, str, list[bytes]], None]
     on_failed_attempt: Callable[[Client, str, list[bytes]], None]
-    needs_all_shards: Callable[[list[bytes]], bool] | None
+    needs_all_shards: Callable[[list[bytes], bool], bool] | None
     on_lanes_busy: Callable[[Backend], None]
     on_throttle_notice: Callable[[Backend], None]
     on_no_lease: Callable[[Backend], None]

@@ -21,7 +21,7 @@ from node.engine.proxy.pipeline cimport (
     Pipeline,
     routing_of,
 )
-from node.engine.requests.registry cimport FLAG_NEEDS_ROUTER, FLAG_NO_MULTI, FLAG_WHOLE_DATABASE, Command
+from node.engine.requests.registry cimport FLAG_NEEDS_ROUTER, FLAG_NO_MULTI, Command
 from node.engine.requests.resp cimport resp_bulk, resp_prefixed
 from node.engine.requests.transaction cimport NO_SLOT, SEVERAL_SLOTS, Transaction
 
@@ -78,9 +78,7 @@ cdef bint _needs_the_router(Pipeline client, Command command) except -1:
         return True
     if len(client.pool.backends) <= 1 or command.first_key > 0 or command.name == "publish":
         return False
-    if command.flags & FLAG_WHOLE_DATABASE:
-        return client.home < 0
-    return client.pool.needs_all_shards is not None and client.pool.needs_all_shards(client.arguments())
+    return client.pool.needs_all_shards is not None and client.pool.needs_all_shards(client.arguments(), client.home >= 0)
 
 
 # ------------------------------------------------------------------------------------------------ EXEC

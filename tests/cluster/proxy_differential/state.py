@@ -304,16 +304,16 @@ class Scenes:
             run, exists = f"EVALSHA {digest} 1 {key}", f"SCRIPT EXISTS {digest}"
             lines = (f"SCRIPT LOAD {text}", f"EVAL {text} 1 {key}", "SCRIPT FLUSH", exists, run)
             [line] = chance.choices(lines, (1, 2, 1, 2, 8))
-            sent = [*opening, line, "EXEC"] if opening and line not in (exists, "SCRIPT FLUSH") else [line]
+            sent = [*opening, line, "EXEC"] if opening else [line]
             client.send(*sent)
-            reply = [client.frame() for _ in sent][-1].removeprefix(b"*1\r\n")
+            reply = [client.frame() for _ in sent][-1].removeprefix(b"*1\r\n" * bool(opening))
             history.append((clients.index(client), sent, reply))
             if reply in (b"*-1\r\n", b"_\r\n"):  # the watched key's slot has moved
                 continue
             if line == run:
                 assert reply.startswith(b":%d" % number if number in cached else b"-NOSCRIPT"), history
             elif line == exists:
-                assert reply == b":%d\r\n" % (number in cached), history
+                assert reply == b"*1\r\n:%d\r\n" % (number in cached), history
             else:
                 assert not reply.startswith(b"-"), history
                 cached = set() if line == "SCRIPT FLUSH" else {*cached, number}
