@@ -47,13 +47,13 @@ def _names(session: Session, kind: int, pattern: bytes | None = None) -> list[by
     return pubsub.names(kind, pattern) + [
         name
         for name in with_checkpoints(pubsub.of_routers.names(kind, pattern))
-        if reports_shared(session.engine, kind, name) and not pubsub.receiver_count(kind, name)
+        if reports_shared(session, kind, name) and not pubsub.receiver_count(kind, name)
     ]
 
 
 def _subscriber_count(session: Session, kind: int, name: bytes) -> int:
     pubsub = session.engine.observer.pubsub
-    shared = pubsub.of_routers.receiver_count(kind, name) if reports_shared(session.engine, kind, name) else 0
+    shared = pubsub.of_routers.receiver_count(kind, name) if reports_shared(session, kind, name) else 0
     return pubsub.receiver_count(kind, name) + shared
 
 

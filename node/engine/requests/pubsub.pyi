@@ -1,6 +1,5 @@
 from collections.abc import Callable, Iterable
 
-from node.engine.requests.engine import Engine
 from node.engine.requests.session import Session
 from node.engine.requests.withheld_channels import WithheldChannels
 
@@ -18,7 +17,7 @@ class Subscriptions:
 
 def announce_handover(sessions: Iterable[Session]) -> None: ...
 def announce_takeover(sessions: Iterable[Session], rank: int) -> None: ...
-def reports_shared(engine: Engine, kind: int, name: bytes) -> bool: ...
+def reports_shared(session: Session, kind: int, name: bytes) -> bool: ...
 
 class PubSub:
     """Pub/sub subscriptions. See pubsub.pyx."""

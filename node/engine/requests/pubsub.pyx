@@ -183,10 +183,15 @@ cdef int _begin_listening(PubSub pubsub) except -1:
     return 0
 
 
-def reports_shared(Engine engine not None, int kind, bytes name not None):
-    """Whether PUBSUB shows this shared subscription here. All nodes have it, and a sum over them must count it once."""
+def reports_shared(Session session not None, int kind, bytes name not None):
+    """Whether PUBSUB shows this shared subscription here.
+
+    All nodes have it, and a sum over them must count it once. Nobody adds up what the script of a proxy's client gets.
+    """
+    cdef Engine engine = session.engine
     cdef int slot = <int> slot_of_span(_span(name)) if kind == SHARD_CHANNELS else 0
-    return not repeats_primary(engine) and (not engine.cluster or engine.slot_owner[slot] == engine.self_owner)
+    cdef bint is_alone = not engine.cluster or (session.id < 0 and session.proxy_layout is not None)
+    return not repeats_primary(engine) and (is_alone or engine.slot_owner[slot] == engine.self_owner)
 
 
 cdef class PubSub:

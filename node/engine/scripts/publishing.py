@@ -1,6 +1,7 @@
 """Tells from a script's text, before it runs, that it will not publish (requests/withheld_channels.pyx).
 
 That holds if it spells out the name of each command that it calls, and none is PUBLISH. In doubt, it may.
+PUBSUB counts as publishing, because it needs the same channels.
 """
 
 import re
@@ -16,7 +17,7 @@ _COMMENT_OR_STRING: Final = re.compile(
        | '(?:\\.|[^\\'])*+'?""",
     re.DOTALL | re.VERBOSE,
 )
-_OTHER_COMMAND: Final = re.compile(rb"""(['"])(?!publish\1)[\w.|-]+\1""", re.IGNORECASE)
+_OTHER_COMMAND: Final = re.compile(rb"""(['"])(?!(?:publish|pubsub)\1)[\w.|-]+\1""", re.IGNORECASE)
 _UNCLEAR: Final = re.compile(
     rb"""[.:]\s*+p?call\b(?!\s*+\(\s*+'other'\s*+[,)])  # a call of another name, or an alias of the function
        | \b(?:redis|server|_G)\b(?!\s*+\.\s*+\w)        # a table that leads to the function

@@ -310,7 +310,9 @@ cdef class Scripts:
         cdef Py_ssize_t mark = caller.out.used_bytes
         cdef bytes refusal = None
         cdef int status
-        if script.flags != SCRIPT_PLAIN or self.machine.running:
+        if script.flags & SCRIPT_NO_CLUSTER and self.engine.cluster and caller.key_prefix is None:  # a prefix has all keys in one slot
+            refusal = b"ERR Can not run script on cluster, 'no-cluster' flag is set."
+        elif script.flags != SCRIPT_PLAIN or self.machine.running:
             refusal = self._refusal(script, read_only)
             if refusal is not None:
                 return caller.reply_error_bytes(refusal)
@@ -482,8 +484,6 @@ cdef class Scripts:
         cdef int flags = script.flags
         if self.machine.running:
             return b"ERR a script is running"
-        if flags & SCRIPT_NO_CLUSTER and engine.cluster:
-            return b"ERR Can not run script on cluster, 'no-cluster' flag is set."
         if engine.stale and not flags & SCRIPT_ALLOW_STALE:
             return NO_DATA
         if not flags & SCRIPT_NO_WRITES:

@@ -63,6 +63,10 @@ def test_whatever_publishes_may_publish(ours):
         assert scripts_in(ours.engine).may_publish("eval", text), text  # now it is cached
 
 
+def test_pubsub_needs_the_same_channels():
+    assert text_may_publish(b"return redis.call('PubSub', 'numsub', 'news')")
+
+
 @pytest.mark.parametrize("text", HARMLESS)
 def test_a_script_that_spells_out_other_commands_does_not(text):
     assert not text_may_publish(text.encode())
