@@ -324,6 +324,19 @@ cdef bint _database_at(Session s, int index, const char *not_integer, int *datab
     return True
 
 
+cdef bytes STAYS_IN_WHOLE = b"ERR keys cannot move or be copied into or out of a whole database"
+
+
+# Replies with the error for a target other than the client's own whole database. Returns whether it has.
+cdef bint _refused_as_leaving(Session s, int index) except -1:
+    cdef int64_t number = 0
+    span_to_int64(s.argv[index], &number)
+    if is_own_number(s, number):
+        return False
+    s.reply_error_bytes(STAYS_IN_WHOLE if 0 <= number < layout_of(s).count else b"ERR DB index is out of range")
+    return True
+
+
 cdef bint _has_one_database(Session s) except -1:
     if s.apply_stream:
         return s.engine.cluster and s.keyspace.shown_count == 1
@@ -345,7 +358,7 @@ cdef bint _refused_as_target(Session s, int database, Span name) except -1:
     try:
         refusal = closed_refusal(s, FLAG_WRITE) if database in s.engine.changing_databases else None
         if refusal is None and (database not in _layout_for_moves(s).spread or is_foreign(s, name)):
-            refusal = b"ERR keys cannot move or be copied between a spread database and a whole one"
+            refusal = STAYS_IN_WHOLE
     finally:
         s.database = selected
     if refusal is not None:
@@ -369,7 +382,6 @@ cdef int _copy(Session s) except -1:
     cdef int index = 3
     cdef Entry *entry
     cdef bytes tag_meta
-    cdef int64_t number = 0
     cdef int whole = whole_database(s) if s.engine.cluster or s.proxy_layout is not None else -1
     while index < s.argc:
         if span_is(s.argv[index], "REPLACE"):
@@ -378,8 +390,10 @@ cdef int _copy(Session s) except -1:
             index += 1
             if not _database_at(s, index, NULL, &database):
                 return 0
-            if whole >= 0:  # its own number means the node database that it is stored in
-                database = s.database if span_to_int64(s.argv[index], &number) and is_own_number(s, number) else -1
+            if whole >= 0:
+                if _refused_as_leaving(s, index):
+                    return 0
+                database = s.database  # its own number means the node database that it is stored in
             if database < 0 and not _has_one_database(s):  # with one database, the check below refuses any other number
                 return s.reply_error("ERR DB index is out of range")
         else:
@@ -423,6 +437,10 @@ cdef int _move(Session s) except -1:
     cdef Key key = s.key_at(1)
     cdef int database = 0
     cdef Entry *entry
+    if whole_database(s) >= 0 and (s.engine.cluster or s.proxy_layout is not None):
+        if _database_at(s, 2, NULL, &database) and not _refused_as_leaving(s, 2):
+            s.reply_error("ERR source and destination objects are the same")
+        return 0
     if _has_one_database(s):
         return s.reply_error("ERR MOVE is not allowed in cluster mode")
     if _refused_as_moving(s, key.slot) or not _database_at(s, 2, NULL, &database):

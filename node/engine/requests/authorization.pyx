@@ -110,7 +110,13 @@ def selected_database(Call call not None, Command command not None):
 
 
 cdef bytes _refused_word(Call call, int refusal, int where):
-    return b"" if refusal == DENIED_COMMAND or where == 0 else span_bytes(call.argv[where])
+    cdef Span word
+    if refusal == DENIED_COMMAND or where == 0:
+        return b""
+    word = call.argv[where]
+    if refusal == DENIED_KEY and whole_database(call) >= 0 and layout_of(call).isolated:  # rules may use the client's names
+        call.key_prefix.shows(&word)
+    return span_bytes(word)
 
 
 cdef bytes _reason(Call call, Command command, int refusal):

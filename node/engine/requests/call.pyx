@@ -125,6 +125,8 @@ cdef list _logged_words(Call call, Command command, bint in_argv):
             words.append(b"... (%d more arguments)" % (call.argc - SLOW_WORDS_MAX + 1))
             break
         word = call.argv[index]
+        if call.key_prefix is not None and call.key_prefix.database >= 0:  # the client of a whole database knows no prefix
+            call.key_prefix.shows(&word)
         if word.len_bytes > SLOW_WORD_BYTES_MAX:
             more = b"... (%d more bytes)" % (word.len_bytes - SLOW_WORD_BYTES_MAX)
             words.append(span_bytes(span_of(word.at, SLOW_WORD_BYTES_MAX)) + more)

@@ -4,7 +4,7 @@
 
 A router uses this to give whole databases to clients without cluster support (data/whole_databases.pyx). The prefix has a
 hash tag, so all these keys are in one slot and can be combined in MULTI, scripts or SINTERSTORE. The prefix is added before a
-command is checked, so routing, ACL rules, replicas and MONITOR see the full names. Commands that a script calls are prefixed too,
+command is checked, so routing, ACL rules and replicas see the full names. Commands that a script calls are prefixed too,
 so key names that the script builds itself work.
 
 Rejected: adding the prefix in the router. It would have to find key names in replies, and could not handle scripts.

@@ -10,6 +10,7 @@ from node.engine.data.entries cimport GONE_EVICTED
 from node.engine.data.whole_databases cimport named_database
 from node.engine.memory.checkpoints cimport ITEM_WORK, LOOKUP_WORK, checkpoint_quietly
 from node.engine.memory.span cimport span_bytes, span_of
+from node.engine.requests.databases cimport whole_database
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.hot_keys cimport HotKeys
 from node.engine.requests.pubsub cimport PubSub, repeats_primary
@@ -57,6 +58,16 @@ cdef int _append_quoted(bytearray line, bytes word) except -1:
         checkpoint_quietly(LOOKUP_WORK + ITEM_WORK * len(part))
     line += b'"'
     return 0
+
+
+# The running command with the key names that its client uses.
+cdef list _own_words(Session session):
+    cdef list words = session.arguments()
+    cdef Py_ssize_t index
+    for index in range(len(words) if whole_database(session) >= 0 else 0):
+        words[index] = words[index].removeprefix(session.key_prefix.text)
+        checkpoint_quietly(LOOKUP_WORK)
+    return words
 
 
 cdef inline bint _routers_listen(Listeners listeners) noexcept:
@@ -217,7 +228,7 @@ cdef class Listeners(HotKeys):
         cdef Session monitor
         cdef Command command = session.command
         cdef bytearray line
-        words = command.spec.redacted(session.arguments())
+        words = command.spec.redacted(_own_words(session))
         context = self.engine.context
         now_us = self.engine.keyspace.now_ms * 1000 if context is None else context.clock_us()
         source = session.address.encode("utf-8", "surrogateescape") if session.id >= 0 else b"lua"

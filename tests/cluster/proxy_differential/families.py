@@ -23,8 +23,8 @@ LEFT_OUT = re.compile(
 )
 REFUSALS = re.compile(
     rb"CROSSSLOT|through a router|in cluster mode|denied in Cluster mode|one shard only"
-    rb"|Script attempted to access|SELECT cannot|spread database and a whole one"
-    rb"|'no-cluster' flag|send PUBSUB on its own"
+    rb"|Script attempted to access|SELECT cannot|out of a whole database"
+    rb"|'no-cluster' flag"
     rb"|need a spread database|needs other nodes cannot run inside|changes the cluster cannot run inside"
 )
 
