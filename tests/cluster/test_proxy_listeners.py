@@ -208,8 +208,7 @@ def test_a_user_without_database_zero_loses_its_cache_but_not_its_way(connect, p
 
 
 @pytest.mark.parametrize("options", ["", "BCAST PREFIX none"])
-@pytest.mark.parametrize("flushed", [2])
-@pytest.mark.parametrize("layout", ["mixed, three shards"], indirect=True)
+@pytest.mark.parametrize("flushed", [0, 1, 2])
 def test_a_flush_of_any_database_invalidates_everything(connect, port, layout, flushed, options):
     """Each shard that flushes says so, because the client may refill its cache from one that has yet to."""
     client, writer = connect(port), connect(port)
@@ -217,7 +216,7 @@ def test_a_flush_of_any_database_invalidates_everything(connect, port, layout, f
         assert not client(line).startswith(b"-")
     assert [writer(f"SELECT {flushed}"), writer("FLUSHDB")] == [b"+OK\r\n"] * 2
 
-    count = 3 if LAYOUTS[layout][0] == 3 and flushed == 2 else 1
+    count = 3 if LAYOUTS[layout][0] == 3 and flushed != 1 else 1
     assert client.take_pushes(count) == [b">2\r\n$10\r\ninvalidate\r\n_\r\n"] * count
 
 
@@ -231,6 +230,10 @@ def test_events_reach_a_subscriber_in_any_database(play, database):
         *in_each_database("SET k 1", "SET {k}a 1", "RENAME {k}a {k}b", "EXPIRE k 100", "DEL k"),
         "writer: SET {db1}:k 1",
     )
+
+
+def test_a_flush_sends_no_events(play):
+    play("listener: PSUBSCRIBE __key*", *in_each_database("SET k 1", "FLUSHDB", "SET k 2", "FLUSHDB ASYNC"))
 
 
 def test_channels_ignore_the_database(play):
