@@ -32,11 +32,10 @@ from typing import Final
 from chaos.lifecycle.machine import private
 from tests.frameworks import hiccups
 from tests.frameworks.applications.__main__ import APPLICATIONS
+from tests.frameworks.applications.search_stacks import STACKS
 from tests.frameworks.languages import INSTALLED, LANGUAGES, prepare
 from tests.frameworks.servers import MODES, empty, serving
 
-# Search needs a spread database.
-SEARCHING: Final = ("python_search", "python_llama_index", "python_mem0", "node_search")
 JOB_LIMIT_S: Final = 180
 APPLICATION_LIMIT_S: Final = 600
 
@@ -60,9 +59,9 @@ class Job:
 
     def runs(self, mode: str) -> bool:
         if self.is_application:
-            return mode in ("drop-in", "peer")
+            return mode == "drop-in" or (mode == "peer" and self.program not in STACKS)
         if mode == "drop-in":
-            return self.runs("proxy") and self.language not in SEARCHING
+            return self.runs("proxy")
         if self.secure or mode == "secure":
             return self.secure and mode == "secure"
         if self.memcached or mode.startswith("memcached"):
@@ -118,6 +117,7 @@ JOBS: Final = {
     "django-memcached": Job("python", "django_memcached.py", memcached=True),
     "php-memcached": Job("php", "memcached.php", memcached=True),
     **{name: Job(f"app_{name}", name, is_application=True) for name in APPLICATIONS},
+    **{f"{name}-app": Job(folder, name, is_application=True) for name, (folder, _) in STACKS.items()},
 }
 
 
@@ -137,6 +137,7 @@ def run(job: Job, place: Path, mode: str, port: int) -> str:
         "REDIS_MODE": {"cluster": "cluster", "memcached-peer": "peer"}.get(mode, "single"),
         "REDIS_FULL": "yes" if is_full else "no",  # ballast counts in DBSIZE
         "REDIS_PROXY": "yes" if mode in ("proxy", "spread", "drop-in") else "no",
+        "REDIS_SPREAD": "yes" if mode in ("proxy", "spread") else "no",  # of database 0 at a proxy
         "REDIS_DATABASE": "1" if mode == "proxy" else "0",  # there any keys go together
         "LANGSMITH_TRACING": "false",
     }

@@ -13,6 +13,7 @@ import sys
 import tempfile
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor, wait
+from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import Final
@@ -25,6 +26,7 @@ from tests.frameworks.applications.gitea import Gitea
 from tests.frameworks.applications.mediawiki import MediaWiki
 from tests.frameworks.applications.ray import Ray
 from tests.frameworks.applications.rspamd import Rspamd
+from tests.frameworks.applications.search_stacks import STACKS, SearchStack
 from tests.frameworks.applications.synapse import Synapse
 from tests.support.waiting import wait_until
 
@@ -120,7 +122,8 @@ def main(name: str, installed: str, mode: str) -> None:
     if os.getppid() != 1:
         raise SystemExit(f"this needs namespaces of its own: run make frameworks ARGS={name}")
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as home:
-        application = APPLICATIONS[name](Path(installed), Path(home))
+        make = partial(SearchStack, STACKS[name][1]) if name in STACKS else APPLICATIONS[name]
+        application = make(Path(installed), Path(home))
         story = on_peer if mode == "peer" else on_drop_in
         try:
             story(application, User(application))

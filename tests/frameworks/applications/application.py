@@ -66,12 +66,16 @@ class Application(ABC):
             raise Refused(f"{words}: {done.stdout[-1000:]}{done.stderr[-1000:]}")
         return done.stdout
 
-    def serve(self, port: int, *words: str | Path) -> subprocess.Popen[bytes]:
-        """Starts a server, and waits until it listens."""
-        with (self.home / f"{port}.log").open("ab") as log:
-            server = subprocess.Popen(
+    def spawn(self, log_name: str, *words: str | Path) -> subprocess.Popen[bytes]:
+        """Starts a process in the background."""
+        with (self.home / f"{log_name}.log").open("ab") as log:
+            return subprocess.Popen(
                 words, env=self.environment, cwd=self.home, stdout=log, stderr=log, start_new_session=True
             )
+
+    def serve(self, port: int, *words: str | Path) -> subprocess.Popen[bytes]:
+        """Starts a server, and waits until it listens."""
+        server = self.spawn(str(port), *words)
         wait_until(lambda: listens(port) or server.poll() is not None, f"port {port}", within_s=LIMIT_S)
         assert server.returncode is None, f"{words} has ended"
         return server

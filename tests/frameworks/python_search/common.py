@@ -9,6 +9,7 @@ from redis.cluster import RedisCluster
 PORT = int(os.environ["REDIS_PORT"])
 URL = f"redis://127.0.0.1:{PORT}"
 CLUSTER = os.environ["REDIS_MODE"] == "cluster"
+ALL = 10_000  # the most results that a search returns
 FRUITS = [
     ("red apple", "tree", 3),
     ("yellow banana", "palm", 1),

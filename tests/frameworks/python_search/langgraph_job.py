@@ -16,8 +16,8 @@ class State(TypedDict):
 
 with connect(protocol=2) as client:
     saver = RedisSaver(redis_client=client)
-    # The proxy looks like one server, but like a cluster it refuses transactions that span slots.
-    cluster_mode = True if os.environ["REDIS_PROXY"] == "yes" else None
+    # The proxy looks like one server, but a spread database refuses transactions that span slots.
+    cluster_mode = True if os.environ["REDIS_SPREAD"] == "yes" else None
     saver.cluster_mode = cluster_mode
     saver.setup()
     builder = StateGraph(State).add_node("step", lambda _: {"steps": ["done"]}).add_edge(START, "step")

@@ -1,0 +1,8 @@
+// Runs the `add` and `find` of a stack's program for search_stacks.py.
+import { createInterface } from "node:readline";
+
+const stack = await import(process.argv[2]);
+for await (const name of createInterface({ input: process.stdin })) {
+  if (name) await stack.add(name);
+  console.log(JSON.stringify(await stack.find()));
+}
