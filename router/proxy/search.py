@@ -29,6 +29,7 @@ WRITES: Final = COMMANDS.intersection(spec.name for spec in all_commands() if "w
 # After CLUSTERDOWN, the voters may still decide the change.
 NOT_WRITTEN: Final = tuple(each for each in REFUSALS if each != b"-CLUSTERDOWN ")
 NO_CURSOR: Final = b"-ERR Cursor not found"  # one node has the cursor, so the others are asked too
+NO_INDEX: Final = b"-ERR Index with name "  # they learn of an index from a transaction only after the vote
 
 
 async def forward(
@@ -47,17 +48,18 @@ async def forward(
             client.wrote_to(slot)
     attempts, turn = Attempts(links, timeout_ms), client.id + client.command_count
     refusal = b"-CLUSTERDOWN no node has taken the request for %d ms\r\n" % timeout_ms
-    asked: set[Address] = set()
+    asked: dict[Address, bytes] = {}  # the replies of those that lack the cursor
     while True:
         turn += 1
         if links.owners:
             owner = None if home is None or asked else links.owner(home)
             address = owner or links.owners[turn % len(links.owners)]
             reply = await _ask(pump, links, address, request)
-            if reply.startswith(NO_CURSOR):
-                asked.add(address)
-                if not asked.issuperset(links.owners):
-                    continue
+            if reply.startswith(NO_CURSOR) or (asked and reply.startswith(NO_INDEX)):
+                asked[address] = reply
+                if asked.keys() >= set(links.owners):
+                    return next(iter(asked.values()))
+                continue
             if reply in BROKEN:
                 if reply != UNSENT and (error := suspect_error([words])):
                     return error
