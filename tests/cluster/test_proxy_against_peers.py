@@ -1,14 +1,19 @@
-"""Random requests give the same replies and data through the proxy as in Redis and memcached."""
+"""Random requests give the same replies and data through the proxy as in Redis, memcached and a node."""
 
+import re
 import shutil
 from fnmatch import filter as matching
+from pathlib import Path
 
 import pytest
 
 from bench.harness.samples import rows
-from tests.cluster.proxy_differential.faults import CHANGES, FAMILIES, MOVES, arena, group_arena
+from tests.cluster.proxy_differential.faults import CHANGES, FAMILIES, MOVES, arena, group_arena, whole_arena
+from tests.cluster.proxy_differential.refusals import REFUSALS
+from tests.cluster.proxy_differential.search import REQUESTS as SEARCHES
 from tests.cluster.proxy_differential.state import SCENES
 from tests.cluster.proxy_differential.table import LEFT_OUT, PARTS, REDIS, ROWS
+from tests.cluster.proxy_differential.whole import NEVER_SUCCEEDS
 from tests.support.peers import needs
 from tests.support.seeds import one_seed, seeds
 
@@ -56,7 +61,36 @@ def test_logins_and_changes_of_users(playing, seed):
 
 def test_each_reason_to_leave_out_a_command_is_needed():
     names = [spec.name for spec in rows()]
-    assert all(matching(names, pattern) for patterns in LEFT_OUT.values() for pattern in patterns.split())
+    lists = (*LEFT_OUT.values(), *NEVER_SUCCEEDS.values(), *(each.rows for each in REFUSALS))
+    assert all(matching(names, pattern) for patterns in lists for pattern in patterns.split())
+
+
+def test_each_search_command_has_requests():
+    assert SEARCHES.keys() == {spec.name for spec in rows() if spec.group == "search"}
+
+
+def test_the_manual_lists_the_refusals_of_a_whole_database():
+    page = (Path(__file__).parents[2] / "docs/reference/databases.md").read_text()
+    section = page.partition("## What a whole database refuses")[2].partition("\n## ")[0]
+    _heading, *requests = re.findall(r"^\| (.+?) \|", section, re.MULTILINE)
+    assert requests == [each.request for each in REFUSALS]
+
+
+def test_whole_databases_on_three_shards_equal_a_node(tmp_path):
+    with whole_arena(tmp_path, shards=3) as three:
+        three.play(one_seed(0))
+    assert {each for *_, each in three.refusals.met} == set(REFUSALS)
+    assert all(three.counts[each] for each in ("messages", "invalidations", "monitored", "ran ft.search"))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("spread", [set(), {0}], ids=["drop-in", "beside a spread database"])
+def test_whole_databases_are_the_same_on_one_shard_and_on_three(tmp_path, spread):
+    with whole_arena(tmp_path / "one", shards=1) as one, whole_arena(tmp_path / "three", shards=3) as three:
+        for each in (one, three):
+            each.set_spread(spread)
+        seed = one_seed(1 + len(spread))
+        assert one.play(seed) == three.play(seed)
 
 
 @pytest.mark.extended

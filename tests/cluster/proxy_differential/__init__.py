@@ -7,6 +7,11 @@ clients   Sends each batch to both sides, and compares.
 databases One client that sees whole databases, and changes which are spread.
 families  The node's random commands of each data type, one at a time.
 table     Every row of the command table: alone, in a transaction and in a script.
+whole     The same rows in a drop-in's whole databases, beside a stand-alone node, with one shard and three.
+refusals  What those databases may refuse.
+audience  Who listens meanwhile: to events and channels, to invalidations, and with MONITOR.
+search    FT commands in whole databases with equal names, beside that node.
+caches    Tracking clients in several databases, whose caches must never stay stale.
 logins    One client changes its user, and the users their rules.
 setting   What a seed draws: endpoint, database, protocol, user, hot keys and faults.
 state     Tracking, subscriptions, watches and logins.

@@ -15,6 +15,8 @@ from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, nullcontext, suppress
+from functools import cached_property
+from itertools import count
 from pathlib import Path
 from random import Random
 from typing import NamedTuple
@@ -30,11 +32,16 @@ from node.engine.requests.reply import POLL_NAME
 from tests.cluster.group import running_group
 from tests.cluster.local import HERE, LocalCluster, running_cluster
 from tests.cluster.proxy_differential import families, logins, table
+from tests.cluster.proxy_differential.audience import MARK, Audience
+from tests.cluster.proxy_differential.caches import Caches
 from tests.cluster.proxy_differential.clients import DEADLINE_S, Client
 from tests.cluster.proxy_differential.databases import Explorer
 from tests.cluster.proxy_differential.dialects import DATABASES, SCRIPT, TAGS, USER, Binary, Resp, Text
+from tests.cluster.proxy_differential.refusals import Refusals
+from tests.cluster.proxy_differential.search import Searches
 from tests.cluster.proxy_differential.setting import Setting
 from tests.cluster.proxy_differential.state import Scenes
+from tests.cluster.proxy_differential.whole import LIMITED, WholeSequence
 from tests.cluster.slot_moves import until_over
 from tests.cluster.units import listens
 from tests.support import collections_oracle
@@ -47,6 +54,9 @@ MOVES = ("move_by_key", "move_at_once")
 BREAKS = ("cut_request", "cut_reply", "hand_over", "crash")
 CHANGES = (*MOVES, "hand_over", "stall_replica")  # between a client's requests
 SETTINGS = ("write-durability=quorum", "appendonly=no")
+DROP_IN = ("router-mode=proxy", "router-hide-cluster=yes", "spread-databases=none", "appendonly=no")
+POPULATE = "for\tat=1,ARGV[1]+0\tdo\tredis.call('set',at,1)end"
+ALL_EVENTS = "Anmoc"
 SLOTS = [*(slot_of(tag.encode()) for tag in TAGS), *map(home_of, DATABASES)]
 
 # A router whose connections to the nodes lead through the wires.
@@ -163,8 +173,15 @@ class Endpoints:
         self.counts: Counter[str] = Counter()
         self._chance = Random()
         self.spread: set[int] = set()
-        with self._wire(peers.newest_redis, ["HELLO 3"]) as wire:
-            self._lacking = table.lacking_options(wire)
+
+    @cached_property
+    def _lacking(self) -> dict[str, set[bytes]]:
+        with self._wire(self._peers.newest_redis, ["HELLO 3"]) as wire:
+            return table.lacking_options(wire)
+
+    def tested_databases(self) -> tuple[int, ...]:
+        """A seed draws one of these."""
+        return *DATABASES, *self.spread
 
     def close_clients(self) -> None:
         """Ends the connections that faults have opened."""
@@ -206,7 +223,7 @@ class Endpoints:
     @contextmanager
     def _wire(self, port: int, lines: list[str]) -> Iterator[Wire]:
         with socket.create_connection(("127.0.0.1", port), DEADLINE_S) as link, closing(Wire(link)) as wire:
-            replies = wire.pipeline([line.encode().split() for line in lines])
+            replies = wire.pipeline([line.encode().split(b" ") for line in lines])
             assert not any(each.startswith(b"-") for each in replies), replies
             yield wire
 
@@ -264,6 +281,95 @@ class GroupEndpoints(Endpoints):
     """A replication group. Its endpoints close their connections at a failover, so it gets no faults."""
 
     is_proxy = False
+
+
+class WholeArena(Endpoints):
+    """A drop-in's whole databases. Their only peer is a stand-alone node, which has all their commands."""
+
+    def __init__(self, cluster: LocalCluster, node_port: int) -> None:
+        port = cluster.router_port
+        super().__init__((port, port, port), [*cluster.ports, port], Peers(0, 0, node_port))
+        self._cluster, self._sides = cluster, (port, node_port)
+        self.refusals = Refusals(cluster.shards)
+        self.set_rules("limited", LIMITED)
+        self._tell_both(f"ACL SETUSER limited {LIMITED}")
+
+    def tested_databases(self) -> tuple[int, ...]:
+        return tuple(each for each in DATABASES if each not in self.spread)
+
+    def _tell_both(self, *lines: str) -> None:
+        for port in self._sides:
+            with self._wire(port, list(lines)):
+                pass
+
+    def set_spread(self, spread: set[int]) -> None:
+        """Empties all databases, and makes these spread."""
+        self._clean_up(self._peers.node)
+        assert self._cluster.node(self.port).config_set(
+            "spread-databases", " ".join(map(str, spread)) or "none"
+        )
+        self.spread = spread
+
+    def _mark_keys(self) -> dict[int, list[bytes]]:
+        """For each database: a key on each of its shards."""
+        ranges = self._cluster.node(self._cluster.port).execute_command("CLUSTER SLOTS")
+        found = {}
+        for number in DATABASES:
+            names = (b"%b%d:%d" % (MARK, number, serial) for serial in count())
+            shards = ranges if number in self.spread else ranges[:1]
+            found[number] = [
+                next(name for name in names if row[0] <= slot_of(name) <= row[1]) for row in shards
+            ]
+        return found
+
+    def play_table(self, seed: int, faults: tuple[str, ...] = ()) -> None:
+        """A share of the command table's rows in all forms, before an audience."""
+        with self._drawn(seed, faults) as setting, ExitStack() as stack:
+            chance = setting.chance
+            classes = chance.choice((*[ALL_EVENTS] * 3, "".join(chance.sample("g$lshzxetdnmoc", 5))))
+            events = chance.choice(("K", "E", "KE", "KESTIV")) + classes
+            self._clean_up(self._peers.node)
+            size = chance.choice((1, 1_000, 30_000))
+            self._tell_both(f"SELECT {setting.database}", f"EVAL {POPULATE} 0 {size}")
+            self._tell_both(f"CONFIG SET notify-keyspace-events {events}")
+
+            def connect(*logins: list[str]) -> tuple[Wire, ...]:
+                sides = zip(self._sides, logins, strict=True)
+                return tuple(
+                    stack.enter_context(self._wire(port, login + setting.opening)) for port, login in sides
+                )
+
+            listening = {"database": chance.choice(DATABASES), "protocol": chance.choice((2, 3))}
+            audiences = tuple(
+                stack.enter_context(closing(Audience(port, self._mark_keys(), **listening)))
+                for port in self._sides
+            )
+            wires, limited = connect(setting.login, []), connect(*[["AUTH limited secret"]] * 2)
+            sequence = WholeSequence(setting, self.refusals, wires, limited, audiences)
+            sequence.play()
+        self.counts += sequence.counts
+
+    def play_search(self, seed: int, *, steps: int = 300) -> None:
+        with self._drawn(seed) as setting, ExitStack() as stack:
+            self._clean_up(self._peers.node)
+            ours, node = (stack.enter_context(self._wire(port, setting.opening)) for port in self._sides)
+            searches = Searches(setting, self.refusals, ours, node)
+            searches.play(steps)
+        self.counts += searches.counts
+
+    def play(self, seed: int) -> list[object]:
+        """One round, with every row. Returns the refusals that must not depend on the number of shards."""
+        self.refusals.met.clear()
+        for number in range(table.PARTS):
+            self.play_table(table.PARTS * seed + number)
+        self.play_search(seed)
+        self.play_caches(seed)
+        return [each for each in self.refusals.met if not each[-1].needs_shards]
+
+    def play_caches(self, seed: int, *, steps: int = 60) -> None:
+        for port in reversed(self._sides):
+            Caches(seed, port, self.spread).play(steps)
+        self.counts["caches"] += 1
 
 
 class Arena(Endpoints):
@@ -511,6 +617,17 @@ def _start_routers(
         log = directory / f"router-{number}.log"
         started[log] = stack.enter_context(ServerProcess("the router", [*command, *words], log, cwd=HERE))
     return started
+
+
+@contextmanager
+def whole_arena(directory: Path, shards: int) -> Iterator[WholeArena]:
+    shape = {"shards": shards, "replicas": 0, "secured": False}
+    with (
+        running_cluster(directory, settings=(*DROP_IN, "enable-debug-command=yes"), **shape) as cluster,
+        NodeServer() as node,
+    ):
+        yield WholeArena(cluster, node.port)
+        assert "Traceback" not in cluster.logs(lines=10_000)
 
 
 @contextmanager

@@ -5,8 +5,6 @@ from __future__ import annotations
 from random import Random
 from typing import TYPE_CHECKING
 
-from tests.cluster.proxy_differential.dialects import DATABASES
-
 if TYPE_CHECKING:
     from tests.cluster.proxy_differential.faults import Endpoints
 
@@ -26,7 +24,7 @@ class Setting:
         self.chance = chance = Random(seed)
         self.read_port = chance.choice((arena.port, arena.port, arena.reader_port))
         self.port = self.read_port if arena.is_proxy else arena.port
-        self.database = chance.choice((*DATABASES, *arena.spread))
+        self.database = chance.choice(arena.tested_databases())
         self.protocol = chance.choice((2, 3))
         self.hot_key_ms = chance.choice((0, 100)) if arena.is_proxy else 0
         self.has_user = chance.random() < 0.3
@@ -36,6 +34,9 @@ class Setting:
     def __repr__(self) -> str:
         shown = {name: value for name, value in vars(self).items() if name not in ("arena", "chance")}
         return f"{shown}, proxy {self.arena.is_proxy}, spread {self.arena.spread}"
+
+    def differs(self, *story: object) -> None:
+        raise AssertionError((self, *story))
 
     def begin(self) -> None:
         self.arena.set_hot_keys(self.hot_key_ms)

@@ -54,9 +54,11 @@ PARTS = 6  # so many seeds in a row use every row
 
 SCRIPT = b"return redis.call(unpack(ARGV))"
 SHORT_SCRIPT = b"return {#KEYS, #ARGV}"
+SHORT_DIGEST = hashlib.sha1(SHORT_SCRIPT).hexdigest()
 LIBRARY = (
     b"#!lua name=lib\n"
     b"redis.register_function{function_name='f', callback=function(k) return #k end, flags={'no-writes'}}"
+    b" redis.register_function('call', function(_, words) return redis.call(unpack(words)) end)"
 )
 # For each kind of key: how the names of its commands begin, how it is made and how it is read.
 KINDS = {
@@ -92,7 +94,7 @@ WORDS = {
     "value vector": [b"1", b"0"],
     "json": [b"1", b'"x"'],
     "script": [SHORT_SCRIPT],
-    "sha1": [hashlib.sha1(SHORT_SCRIPT).hexdigest().encode()],
+    "sha1": [SHORT_DIGEST.encode()],
     "function": [b"f"],
     "function-code": [LIBRARY],
     "library-name": [b"lib"],
@@ -103,15 +105,19 @@ LIFETIMES = (b"100000", b"100000000")
 _WORDS = {name: words for names, words in WORDS.items() for name in names.split()}
 
 
-def _is_among(name: str, patterns: str) -> bool:
+def is_among(name: str, patterns: str) -> bool:
     return any(fnmatchcase(name, each) for each in patterns.split())
 
 
-ROWS = [spec for spec in rows() if not _is_among(spec.name, " ".join(LEFT_OUT.values()))]
+ROWS = [spec for spec in rows() if not is_among(spec.name, " ".join(LEFT_OUT.values()))]
 
 
-def _lines(text: str, key: bytes = b"") -> list[list[bytes]]:
+def lines(text: str, key: bytes = b"") -> list[list[bytes]]:
     return [[key if word == b"@" else word for word in line.encode().split()] for line in text.split("|")]
+
+
+def keys_of(spec: CommandSpec, words: list[bytes]) -> list[bytes]:
+    return [words[at] for at in spec.key_positions(words) if at < len(words)]
 
 
 def lacking_options(redis: Wire) -> dict[str, set[bytes]]:
@@ -142,6 +148,8 @@ class Sequence:
     Attributes:
         counts: by outcome, and by `ran NAME` for a row that has run without an error.
     """
+
+    has_index = True
 
     def __init__(
         self,
@@ -182,7 +190,7 @@ class Sequence:
     def _oracle_for(self, spec: CommandSpec, words: list[bytes]) -> Wire:
         is_ours = (
             spec.name not in self._lacking
-            or _is_among(spec.name, ABOUT_US)
+            or is_among(spec.name, ABOUT_US)
             or not self._lacking[spec.name].isdisjoint(word.upper() for word in words)
             or any(word.decode().endswith(MODULE_KINDS) for word in words)
         )
@@ -194,12 +202,13 @@ class Sequence:
 
     def _fill(self) -> None:
         has_modules = self._theirs is self._node
-        commands = _lines("FLUSHALL|FUNCTION FLUSH|FT.DROPINDEX a|FT.DROPINDEX b")
-        commands += _lines("FT.CREATE a SCHEMA a NUMERIC") * has_modules
+        commands = lines("FLUSHALL|FUNCTION FLUSH")
+        commands += lines("FT.DROPINDEX a|FT.DROPINDEX b") * self.has_index
+        commands += lines("FT.CREATE a SCHEMA a NUMERIC") * (has_modules and self.has_index)
         commands += [[b"FUNCTION", b"LOAD", LIBRARY], [b"SCRIPT", b"LOAD", SHORT_SCRIPT]]
         for kind, (_, making, _) in KINDS.items():
             if has_modules or kind not in MODULE_KINDS:
-                commands += [each for tag in "ab" for each in _lines(making, f"{{{tag}}}{kind}".encode())]
+                commands += [each for tag in "ab" for each in lines(making, f"{{{tag}}}{kind}".encode())]
         self._both(commands)
 
     def _undo_state(self, spec: CommandSpec) -> None:
@@ -210,7 +219,7 @@ class Sequence:
             self._compare_data()
             self._fill()
         elif spec.name in ("select", "watch", "client|no-touch"):
-            self._both(_lines(f"UNWATCH|CLIENT NO-TOUCH OFF|SELECT {self._setting.database}"))
+            self._both(lines(f"UNWATCH|CLIENT NO-TOUCH OFF|SELECT {self._setting.database}"))
 
     def _request(self, spec: CommandSpec) -> list[bytes]:
         chance, tags = self._chance, self._chance.choice(("a", "b", "a", "ab"))
@@ -266,7 +275,7 @@ class Sequence:
             assert own[2][:10] == its[2][:10], (self._setting, words, own, its)
 
     def _in_script(self, spec: CommandSpec, words: list[bytes]) -> None:
-        keys = [words[at] for at in spec.key_positions(words) if at < len(words)]
+        keys = keys_of(spec, words)
         script = [b"EVAL", SCRIPT, b"%d" % len(keys), *keys, *words]
         own = self._ours.call(*script)
         if not self._is_refused(own):
@@ -274,11 +283,15 @@ class Sequence:
 
     def _judge(self, spec: CommandSpec, words: list[bytes], form: str, own: bytes, its: bytes) -> None:
         has_token = b"LEASE" in words and own[:1] == b"*"  # each server draws its own
-        if has_token or _is_among(spec.name, OWN_REPLIES):
+        if has_token or is_among(spec.name, OWN_REPLIES):
             is_same = own[:1] == its[:1] or (
                 b"-" not in (own[:1], its[:1]) and None in map(decoded, (own, its))
             )
-        elif spec.group == "search" or spec.name in ("function|list", "acl|cat"):
+        elif (
+            spec.group == "search"
+            or spec.name in ("function|list", "acl|cat")
+            or spec.name.endswith("channels")
+        ):
             is_same = LOOSE[b"keys"](own, its)  # in any order
         else:
             is_same = same(words, own, its)
@@ -288,14 +301,14 @@ class Sequence:
             self.counts[f"stated: {reason.text}"] += 1
             if reason.ends_sequence(words):
                 self._fill()
-        assert is_same, (self._setting, form, words, own[:400], its[:400], self._history[-8:])
+        if not is_same or (b"{db" in own and b"{db" not in its):
+            self._setting.differs(form, words, own[:400], its[:400], self._history[-8:])
         self.counts["rows beside Redis" if self._theirs is self._redis else "rows beside a node"] += 1
         self.counts[f"ran {spec.name}"] += not own.startswith(b"-")
 
     def _stated_difference(self, words: list[bytes], own: bytes, its: bytes) -> Reason | None:
-        """An error may have another text than Redis's, but it never shows a whole database's prefix."""
-        is_possible = self._theirs is self._redis and b"{db" not in own
-        return known_reason(REDIS, words, own, its) if is_possible else None
+        """An error may have another text than Redis's."""
+        return known_reason(REDIS, words, own, its) if self._theirs is self._redis else None
 
     def _compare_data(self) -> None:
         ours, theirs = map(self._contents, (self._ours, self._theirs))
@@ -311,7 +324,7 @@ class Sequence:
             keys = decoded(side.pipeline([[b"SELECT", b"%d" % number], [b"KEYS", b"*"]])[1])
             types = [each[1:-2] for each in side.pipeline([[b"TYPE", key] for key in keys])]
             kinds = [TYPES.get(each, each.decode()) for each in types]
-            reads = [_lines(KINDS[kind][2], key)[0] for key, kind in zip(keys, kinds, strict=True)]
+            reads = [lines(KINDS[kind][2], key)[0] for key, kind in zip(keys, kinds, strict=True)]
             values, ttls = side.pipeline(reads), side.pipeline([[b"TTL", key] for key in keys])
             for key, read, value, ttl in zip(keys, reads, values, ttls, strict=True):
                 found[number, key] = read, CACHED_COUNT.sub(b"HYLL", value), ttl == b":-1\r\n"
