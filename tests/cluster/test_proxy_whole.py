@@ -139,8 +139,8 @@ def test_one_wrong_part_refuses_json_mset(say, second):
 )
 def test_a_script_does_not_take_one_shard_for_the_database(cluster, say, connect, call):
     script = f"return redis.call({call})"
-    assert b"a whole database" in say("EVAL", script, "0")
-    assert b"a whole database" in say("EVAL", script, "1", "a")
+    assert b"one shard only" in say("EVAL", script, "0")
+    assert (b"use a whole database" in say("EVAL", script, "1", "a")) == ("FLUSHALL" not in call)
     assert say.value("EXISTS a b {db1}:a") == 3
     assert say("SELECT 1") == OK
     assert say("EVAL", script, "0").startswith(b"-") == ("FLUSHALL" in call)

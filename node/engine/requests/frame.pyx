@@ -16,6 +16,7 @@ from cpython.object cimport PyObject
 from libc.stdint cimport int64_t, uint32_t
 
 from node.engine.memory.buf cimport buf_free
+from node.engine.memory.hashing cimport slot_of_span
 from node.engine.requests.admission cimport cannot_serve, memory_refusal
 from node.engine.requests.placement cimport FROM_SCRIPT
 from node.engine.requests.authorization cimport forbids
@@ -25,17 +26,23 @@ from node.engine.requests.registry cimport (
     FLAG_DENYOOM,
     FLAG_MAY_REPLICATE,
     FLAG_NOSCRIPT,
+    FLAG_WHOLE_DATABASE,
     FLAG_WRITE,
     Command,
 )
 from node.engine.requests.room cimport overdraws_node
-from node.engine.requests.routers cimport partial_refusal
+from node.engine.requests.routers cimport is_router
 from node.engine.requests.leases cimport with_lease
-from node.engine.memory.span cimport Span, span_bytes, span_to_int64
+from node.engine.memory.span cimport Span, span_bytes, span_is, span_of, span_to_int64
+
+from node.engine.data.whole_databases import home_of
 
 cdef enum:
     NOBODY = -1  # the id of a session without a client
     KEPT_BYTES = 65536  # a reply buffer up to this size is kept for the next caller
+
+cdef bytes ONE_SHARD_ONLY = b"ERR '%b' in a script would reach one shard only: send it to the router on its own"
+cdef bytes OTHER_WAYS = b", match a hash tag of the script's keys, or use a whole database (spread-databases)"
 
 
 cdef int64_t reader_int64(Span digits) noexcept nogil:
@@ -59,6 +66,41 @@ cdef bytes _first_write_refusal(Frame frame, Command command):
     if refusal is None and command.flags & FLAG_DENYOOM:
         return session.keyspace.namespaces.declared_refusal(frame.caller)
     return refusal
+
+
+# The error for a script's command that would take this shard for the whole database; otherwise None.
+cdef bytes _partial_refusal(Session caller, Session session, Command command):
+    cdef int slot
+    if not command.databases or not is_router(caller):
+        return None
+    if command.name != "flushall":
+        if session.key_prefix is not None or not command.flags & FLAG_WHOLE_DATABASE:
+            return None
+        slot = _slot_of_pattern(session, command)
+        if slot >= 0 and session.engine.slot_owner[slot] == session.engine.self_owner and session.engine.migrating_to[slot] < 0:
+            return None
+    for slot in range(16384):
+        if 0 <= session.engine.slot_owner[slot] != session.engine.self_owner:
+            return ONE_SHARD_ONLY % command.name.encode() + (OTHER_WAYS if command.flags & FLAG_WHOLE_DATABASE else b"")
+    if command.name == "flushdb" and session.database == 0 and caller.proxy_layout is None:  # a router of 0.7 or older
+        for number in range(1, session.engine.database_layout.count):
+            if session.keyspace.slot_size(0, home_of(number)):
+                return b"ERR 'flushdb' in a script might also empty the other databases: send it to the router on its own"
+    return None
+
+
+# The slot of all keys that the pattern of KEYS or SCAN can match; -1 if they may be in any.
+cdef int _slot_of_pattern(Session session, Command command) except -2:
+    cdef bytes pattern = span_bytes(session.argv[1]) if command.name == "keys" else b""
+    cdef int index
+    if command.name == "scan":
+        for index in range(2, session.argc - 1, 2):
+            if span_is(session.argv[index], "MATCH"):
+                pattern = span_bytes(session.argv[index + 1])
+    head, closed, _rest = pattern.partition(b"}")
+    if not closed or not head.partition(b"{")[2] or len(head.translate(None, b"*?[\\")) != len(head):
+        return -1
+    return <int> slot_of_span(span_of(<const char *> pattern, len(pattern)))
 
 
 cdef class Frame:
@@ -217,7 +259,7 @@ cdef class Frame:
     cdef bytes _slot_refusal(self, Command command):
         cdef Session session = self.session
         if session.first_key_index == 0:
-            return partial_refusal(self.caller, session, command)
+            return _partial_refusal(self.caller, session, command)
         if not self.any_slots:
             if self.slot == ANY_SLOT:
                 self.slot = <int> session.first_key.slot

@@ -1,9 +1,7 @@
 # What a node and a proxy agree on. routers.pyx describes it.
 from libc.string cimport memcmp
 
-from node.engine.memory.hashing cimport slot_of_span
-from node.engine.memory.span cimport Span, span_bytes, span_is, span_of
-from node.engine.requests.registry cimport FLAG_WHOLE_DATABASE, Command
+from node.engine.memory.span cimport Span, span_bytes, span_of
 from node.engine.requests.resp cimport resp_line
 from node.engine.requests.session cimport Session
 
@@ -77,43 +75,3 @@ cdef inline bytes fence_refusal(Session session):
     if slots is None or session.first_key.slot not in slots:
         return None
     return b"TRYAGAIN An earlier request for this slot was refused"
-
-
-# The error for a script's command that would take this shard for the whole database; otherwise None.
-cdef inline bytes partial_refusal(Session caller, Session session, Command command):
-    cdef int slot
-    if not command.databases or not is_router(caller):
-        return None
-    if command.name != "flushall":
-        if session.key_prefix is not None or not command.flags & FLAG_WHOLE_DATABASE:
-            return None
-        slot = _slot_of_pattern(session, command)
-        if slot >= 0 and session.engine.slot_owner[slot] == session.engine.self_owner and session.engine.migrating_to[slot] < 0:
-            return None
-    for slot in range(16384):
-        if 0 <= session.engine.slot_owner[slot] != session.engine.self_owner:
-            return (
-                b"ERR '%b' in a script would reach one shard only: send it to the router on its own, match a hash tag of the"
-                b" script's keys, or use a whole database (spread-databases)" % command.name.encode()
-            )
-    if command.name == "flushdb" and session.database == 0 and caller.proxy_layout is None:  # a router of 0.7 or older
-        from node.engine.data.whole_databases import home_of  # a .pxd cannot import it at its top
-
-        for number in range(1, session.engine.database_layout.count):
-            if session.keyspace.slot_size(0, home_of(number)):
-                return b"ERR 'flushdb' in a script might also empty the other databases: send it to the router on its own"
-    return None
-
-
-# The slot of all keys that the pattern of KEYS or SCAN can match; -1 if they may be in any.
-cdef inline int _slot_of_pattern(Session session, Command command) except -2:
-    cdef bytes pattern = span_bytes(session.argv[1]) if command.name == "keys" else b""
-    cdef int index
-    if command.name == "scan":
-        for index in range(2, session.argc - 1, 2):
-            if span_is(session.argv[index], "MATCH"):
-                pattern = span_bytes(session.argv[index + 1])
-    head, closed, _rest = pattern.partition(b"}")
-    if not closed or not head.partition(b"{")[2] or len(head.translate(None, b"*?[\\")) != len(head):
-        return -1
-    return <int> slot_of_span(span_of(<const char *> pattern, len(pattern)))
