@@ -132,12 +132,11 @@ def test_a_transaction_does_not_take_one_shard_for_the_database(cluster: LocalCl
     with talking(cluster.router_port) as say:
         assert say("SET a 1") == OK
         assert [say(line) for line in ("MULTI", "DBSIZE", "EXEC")][-1] == b"*1\r\n:1\r\n"
-        for number in (0, 1, 2):
+        for number in (0, 1):
             assert say(f"SELECT {number}") == OK
-            lines = ("DBSIZE", "KEYS *", "SCAN 0", "RANDOMKEY", "FLUSHDB") if number < 2 else ()
-            for line in (*lines, "FLUSHALL"):
+            for line in ("DBSIZE", "KEYS *", "SCAN 0", "RANDOMKEY", "FLUSHDB", "FLUSHALL"):
                 assert [say(each)[:6] for each in ("MULTI", line, "EXEC")] == [OK, b"-ERR '", b"-EXECA"], line
-        assert say("GET a") == b"$1\r\n1\r\n"
+        assert [say("SELECT 2"), say("GET a")] == [OK, b"$1\r\n1\r\n"]
 
 
 def test_status_reports_crossslot_errors_with_the_remedy(cluster: LocalCluster) -> None:

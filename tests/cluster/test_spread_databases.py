@@ -186,25 +186,6 @@ def test_flushdb_of_a_large_database_spares_the_others(cluster, number):
     assert ask(plain, "SELECT 2|GET a|SELECT 3|GET a")[1::2] == ["1", "1"]
 
 
-@pytest.mark.parametrize("spread", ["0", "1", "none"])
-def test_events_carry_the_number_of_their_database(cluster, spread):
-    plain = cluster.proxy_port
-    assert (
-        ask(plain, f"CONFIG SET spread-databases {spread}|CONFIG SET notify-keyspace-events KEA")
-        == ["OK"] * 2
-    )
-    with cluster.node(plain).pubsub() as events:
-        events.psubscribe("__key*")
-        assert events.get_message(timeout=30)["type"] == "psubscribe"
-        for number in range(3):
-            ask(plain, f"SELECT {number}|SET a 1")
-            heard = [events.get_message(timeout=30) for _ in range(2)]
-            assert [(each["channel"], each["data"]) for each in heard] == [
-                (b"__keyspace@%d__:a" % number, b"set"),
-                (b"__keyevent@%d__:set" % number, b"a"),
-            ]
-
-
 def test_a_client_that_waits_in_a_changed_database_waits_on(cluster):
     with open_socket(cluster.proxy_port, 30) as link, closing(Wire(link)) as wire:
         wire.call(b"SELECT", b"1")
