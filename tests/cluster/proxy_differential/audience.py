@@ -55,24 +55,25 @@ class Audience:
     def close(self) -> None:
         self._stack.close()
 
-    def heard(self) -> Heard:
-        """What each has heard since the last call."""
+    def heard(self, ignored: bytes) -> Heard:
+        """What each has heard since the last call, without the events whose names contain `ignored`."""
         lines = []
         for number in DATABASES:
             lines.append(f"SELECT {number}")
             lines += [f"EVAL {MARKING} 1 {key.decode()}" for key in self._mark_keys[number]]
         self._marker(*lines)
 
-        return Heard(self._messages(), self._invalidations(), self._monitored())
+        return Heard(self._messages(ignored), self._invalidations(), self._monitored())
 
-    def _messages(self) -> dict[object, list[object]]:
+    def _messages(self, ignored: bytes) -> dict[object, list[object]]:
         """The order counts within the events of one database, and within one channel."""
         found = defaultdict(list)
         awaited = set(self._marks)
         while awaited:
             *subscription, channel, message = self._subscriber.reply(LATE_S)
             awaited.discard(channel)
-            if MARK not in channel + message:
+            text = channel + message
+            if MARK not in text and not (ignored and ignored in text):
                 event = EVENT.match(channel)
                 found[int(event[1]) if event else (*subscription, channel)].append((channel, message))
         return found

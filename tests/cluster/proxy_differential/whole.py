@@ -108,7 +108,7 @@ class WholeSequence(table.Sequence):
                 self._play_row(spec)
             self._compare_data()
             self._flush(self._chance.choice(DATABASES))
-            self._compare_audiences()
+            self._compare_audiences(ignored=b"expired")  # each server removes expired keys at its own pace
 
         self._lose_keys()
         self._compare_audiences()
@@ -145,6 +145,9 @@ class WholeSequence(table.Sequence):
 
     def _play_row(self, spec: CommandSpec) -> None:
         """A row of table.LEFT_OUT is only sent where it cannot run, unless it has REQUESTS."""
+        if spec.name == "dbsize":  # it counts the expired keys too
+            self._compare_data()
+            self._fill()
         if spec.report == "newest_calls":  # it needs an entry with a key
             self._both(table.lines(f"{SLOW} 0|GET {{a}}string|{SLOW} -1"))
 
@@ -247,8 +250,8 @@ class WholeSequence(table.Sequence):
         if any(own != its for own, its in pairs):
             self._setting.differs(form, words, pairs)
 
-    def _compare_audiences(self) -> None:
-        ours, theirs = (each.heard() for each in self._audiences)
+    def _compare_audiences(self, ignored: bytes = b"") -> None:
+        ours, theirs = (each.heard(ignored) for each in self._audiences)
         differs, recent = self._setting.differs, self._history[-100:]
 
         for subject in ours.messages.keys() | theirs.messages.keys():
