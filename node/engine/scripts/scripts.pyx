@@ -314,8 +314,9 @@ cdef class Scripts:
             refusal = b"ERR Can not run script on cluster, 'no-cluster' flag is set."
         elif script.flags != SCRIPT_PLAIN or self.machine.running:
             refusal = self._refusal(script, read_only)
-            if refusal is not None:
-                return caller.reply_error_bytes(refusal)
+        if refusal is not None:
+            return caller.reply_error_bytes(refusal)
+
         frame.enter(caller)
         frame.read_only = read_only or (script.flags & SCRIPT_NO_WRITES)
         frame.allow_past_limit = script.flags & SCRIPT_ALLOW_OOM
