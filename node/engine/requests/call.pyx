@@ -116,6 +116,8 @@ cdef list _logged_words(Call call, Command command, bint in_argv):
     cdef int index
     cdef int kept = min(call.argc, SLOW_WORDS_MAX)
     cdef Span word
+    cdef bint is_whole = call.key_prefix is not None and call.key_prefix.database >= 0  # its client knows no prefix
+    prefixed = call.key_prefix.prefixed_indexes() if is_whole else ()
     words = []
     if call.closing or not in_argv:  # the input buffer may have been freed
         words.append(command.name.replace("|", " ").encode("ascii"))
@@ -125,7 +127,7 @@ cdef list _logged_words(Call call, Command command, bint in_argv):
             words.append(b"... (%d more arguments)" % (call.argc - SLOW_WORDS_MAX + 1))
             break
         word = call.argv[index]
-        if call.key_prefix is not None and call.key_prefix.database >= 0:  # the client of a whole database knows no prefix
+        if index in prefixed:
             call.key_prefix.shows(&word)
         if word.len_bytes > SLOW_WORD_BYTES_MAX:
             more = b"... (%d more bytes)" % (word.len_bytes - SLOW_WORD_BYTES_MAX)

@@ -64,8 +64,9 @@ cdef int _append_quoted(bytearray line, bytes word) except -1:
 cdef list _own_words(Session session):
     cdef list words = session.arguments()
     cdef Py_ssize_t index
-    for index in range(len(words) if whole_database(session) >= 0 else 0):
-        words[index] = words[index].removeprefix(session.key_prefix.text)
+    for index in session.key_prefix.prefixed_indexes() if whole_database(session) >= 0 else ():
+        if index < len(words):
+            words[index] = words[index].removeprefix(session.key_prefix.text)
         checkpoint_quietly(LOOKUP_WORK)
     return words
 

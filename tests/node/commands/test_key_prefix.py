@@ -8,7 +8,8 @@ import pytest
 
 from tests.support.collections_oracle import Pair, Rolled, Script, difference, families, script, smaller
 from tests.support.held_clock import HeldClock
-from tests.support.oracle import Ours, RedisServer
+from tests.support.oracle import NodeServer, Ours, RedisServer
+from tests.support.protocol import request
 from tests.support.seeds import seeds
 
 PREFIX = b"{db1}:"
@@ -66,6 +67,34 @@ def test_scripts_find_keys_whose_names_they_make(ours: Ours) -> None:
     body = b"redis.call('SET', KEYS[1] .. ':made', 1) return {KEYS[1], redis.call('KEYS', '*')}"
     assert ours.value(b"EVAL", body, b"1", b"k") == [b"k", [b"k:made"]]
     assert ours.value(b"GET", b"k:made") == b"1"
+
+
+def test_only_a_prefix_lets_a_cluster_run_a_script_with_no_cluster() -> None:
+    ours = Ours("cluster-enabled=yes")
+    ours.engine.set_owners([b"primary:1"])
+    ours.engine.set_slot_range(0, 16383, 0)
+    ours.engine.set_self_owner(0, True)
+    script = b"#!lua flags=no-cluster\nreturn 1"
+    assert b"'no-cluster' flag" in ours.call(b"EVAL", script, b"0")
+
+    ours.call(b"CLIENT", b"PREFIX", PREFIX)
+    assert ours.value(b"EVAL", script, b"0") == 1
+    assert ours.call(b"EVAL_RO", script, b"0").startswith(b"-ERR Can not execute a script with write flag")
+
+
+@pytest.mark.slow
+def test_logs_drop_the_prefix_of_keys_and_not_that_of_values() -> None:
+    with (
+        NodeServer("--set=slowlog-log-slower-than=0") as node,
+        node.connect() as client,
+        node.connect() as monitor,
+    ):
+        client.call(b"CLIENT", b"PREFIX", PREFIX)
+        monitor.call(b"MONITOR")
+        client.call(b"SET", b"k", PREFIX + b"v")
+
+        assert b'"SET" "k" "{db1}:v"' in monitor.receive()
+        assert request([b"SET", b"k", PREFIX + b"v"]) in client.call(b"SLOWLOG", b"GET")
 
 
 def test_a_prefix_needs_a_hash_tag(ours: Ours) -> None:
