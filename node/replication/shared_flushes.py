@@ -23,7 +23,8 @@ NAMES_MAX: Final = 250_000  # about 0.1 s
 
 
 def _lacks_command(replica: Replica) -> bool:
-    return not replica.rdb_only and FLUSH_CAPABILITY not in replica.capabilities
+    is_follower = replica.port == 0  # it takes only some slots, and may rename their keys
+    return not replica.rdb_only and (is_follower or FLUSH_CAPABILITY not in replica.capabilities)
 
 
 class SharedFlushes:

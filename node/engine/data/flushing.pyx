@@ -6,8 +6,8 @@ flushed one (structures/reclaim.pyx). Only the neighbours of whole databases (st
     a whole database     its slot's table moves. The neighbours stay, in a new table
     the spread one       the tables of all other slots move. The neighbours are deleted
 
-A few keys are simply deleted, because namespaces and indexes would have to read all others again. So are the keys of a slot
-that two whole databases share, or that has too many neighbours.
+A few keys are simply deleted, which is as quick. So are the keys of a slot that two whole databases share, or that has
+too many neighbours.
 """
 
 from libc.stdint cimport int64_t, uint32_t, uint64_t
@@ -211,20 +211,15 @@ cdef uint32_t _slot_of_rank(Database *database, object scope, int64_t rank) exce
 
 # --- flushing ------------------------------------------------------------------------------------------------
 
-def flush(Keyspace keyspace not None, int number, scope, int64_t few_keys=FEW_KEYS):
-    """Deletes the keys of a FlushScope from a node database. It tells no client, replica or AOF.
-
-    Args:
-        few_keys: up to so many keys are deleted one by one.
-    """
+def flush(Keyspace keyspace not None, int number, scope):
+    """Deletes the keys of a FlushScope from a node database. It tells no client, replica or AOF."""
     require_open()
     if keyspace.compressor is not None and number < keyspace.shown_count:
         for whole in (NO_DATABASE,) if scope.spares else scope.wholes:
             keyspace.compressor.database_changes(number, whole)
 
-    if count_of(keyspace, number, scope) <= few_keys or not _detach(keyspace, number, scope):
+    if count_of(keyspace, number, scope) <= FEW_KEYS or not _detach(keyspace, number, scope):
         _delete(keyspace, number, names_of(keyspace, number, scope))
-    keyspace.changes += 1
 
 
 cdef int _delete(Keyspace keyspace, int number, object lists) except -1:
@@ -260,12 +255,13 @@ cdef bint _detach(Keyspace keyspace, int number, object scope) except -1:
         for observer in keyspace.observers:
             observer.keys_flushed(database, flushed, scope)
     finally:
+        keyspace.changes += flushed.count  # the `save` rules count keys
         reclaim_database(&keyspace.reclaim, flushed)
 
     if keyspace.indexer is not None:
         keyspace.indexer.keys_flushed(number, scope)
     if keyspace.namespaces is not None and number < keyspace.shown_count:
-        keyspace.namespaces.database_changes(number)
+        (<object> keyspace.namespaces).keys_flushed(number, scope)
     if keyspace.forecast is not None and number < keyspace.shown_count:
         if part == NULL:
             keyspace.forecast.database_changes(number)

@@ -103,6 +103,8 @@ cdef class Keyspace(Collections):
         if opened == NULL:
             return 0
         _report_database(self, number)
+        if number < self.shown_count:
+            self.changes += opened.count  # the `save` rules count keys
         self.databases[number] = NULL
         reclaim_database(&self.reclaim, opened)
         return 1

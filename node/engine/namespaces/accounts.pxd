@@ -15,6 +15,12 @@ cdef struct Tally:
     int64_t expiring
     int64_t used_bytes
 
+# What some keys add to an account.
+cdef struct Share:
+    Tally tally
+    int64_t saved_bytes
+    int64_t list_count
+
 cdef struct Events:
     int64_t hits
     int64_t misses
@@ -47,6 +53,9 @@ cdef class Account:
     cdef int64_t index_bytes  # the part of tally.used_bytes that is in search indexes
     cdef int64_t saved_bytes  # the part of tally.used_bytes that compression saves
     cdef int64_t list_count
+    cdef Share *shares  # owned; of the keys with a whole database's prefix, by its number
+    cdef int share_count
+    cdef bint lacks_shares  # there was no memory for one
     cdef Events events
     cdef bint is_listed  # in Accounts.over
     # These exist only once keys are evicted (quotas.pyx).

@@ -6,14 +6,18 @@ of its keys.
 
 Keys that exist already are counted by a walk in steps. A change counts only if the walk has passed the key, so the tallies are
 exact at the end of the walk, and too low before. Only the clients' databases count: a slot joins when it is handed over.
+
+An account also knows what each whole database adds to it. So the flush of one needs no walk, and the other quotas stay in force.
 """
 
 cimport cython
 from cpython.list cimport PyList_GET_ITEM, PyList_GET_SIZE
 from libc.stdint cimport INT64_MAX, uint32_t
-from libc.stdlib cimport calloc, free
+from libc.stdlib cimport calloc, free, realloc
+from libc.string cimport memset
 
 from node.engine.data.entries cimport GONE_EVICTED, GONE_EXPIRED, KeyIndexer
+from node.engine.data.whole_databases cimport NO_DATABASE, WHOLE_DATABASES_MAX, may_name_database, named_database
 from node.engine.memory.entry cimport ENTRY_HAS_EXPIRY, TYPE_LIST, Entry, entry_key, entry_recency, entry_type, is_compressed
 from node.engine.memory.hashing cimport hash_span
 from node.engine.memory.table cimport GATHER_MAX, __builtin_prefetch
@@ -33,6 +37,7 @@ cdef class Account:
 
     def __dealloc__(self):
         key_set_free(&self.key_set)
+        free(self.shares)
         if self.ghosts != NULL:
             heat_free(self.ghosts)
             free(self.ghosts)
@@ -59,11 +64,68 @@ cdef inline void _add_saved(Accounts accounts, Account account, int64_t saved_by
         accounts.unprotected_saved_bytes += saved_bytes
 
 
+cdef inline void _add_to_share(Share *total, const Share *more, int64_t sign) noexcept:
+    total.tally.keys += sign * more.tally.keys
+    total.tally.expiring += sign * more.tally.expiring
+    total.tally.used_bytes += sign * more.tally.used_bytes
+    total.saved_bytes += sign * more.saved_bytes
+    total.list_count += sign * more.list_count
+
+
+cdef inline void _add_to_account(Accounts accounts, Account account, const Share *more, int64_t sign) noexcept:
+    account.list_count += sign * more.list_count
+    if more.saved_bytes != 0:
+        _add_saved(accounts, account, sign * more.saved_bytes)
+    _add(accounts, account, sign * more.tally.keys, sign * more.tally.expiring, sign * more.tally.used_bytes)
+
+
+# Adds to the share of the key's whole database, if it has one.
+cdef void _add_to_whole(Account account, Span name, const Share *more, int64_t sign) noexcept:
+    cdef int whole = named_database(name)
+    cdef Share *grown
+    if not 0 <= whole < WHOLE_DATABASES_MAX:
+        return
+
+    if whole >= account.share_count:
+        grown = <Share *> realloc(account.shares, (whole + 1) * sizeof(Share))
+        if grown == NULL:
+            account.lacks_shares = True
+            return
+        memset(grown + account.share_count, 0, (whole + 1 - account.share_count) * sizeof(Share))
+        account.shares = grown
+        account.share_count = whole + 1
+    _add_to_share(&account.shares[whole], more, sign)
+
+
 cdef inline void _add_entry(Accounts accounts, Account account, Entry *entry, int64_t sign) noexcept:
-    account.list_count += sign if entry_type(entry) == TYPE_LIST else 0
-    if is_compressed(entry):
-        _add_saved(accounts, account, sign * compressed_saved_bytes(entry))
-    _add(accounts, account, sign, sign if entry.flags & ENTRY_HAS_EXPIRY else 0, sign * _size_bytes(accounts, entry))
+    cdef Share share
+    share.tally = Tally(1, entry.flags & ENTRY_HAS_EXPIRY != 0, _size_bytes(accounts, entry))
+    share.saved_bytes = compressed_saved_bytes(entry) if is_compressed(entry) else 0
+    share.list_count = entry_type(entry) == TYPE_LIST
+
+    _add_to_account(accounts, account, &share, sign)
+    if may_name_database(entry_key(entry)):
+        _add_to_whole(account, entry_key(entry), &share, sign)
+
+
+# Takes the keys of a FlushScope out of an account.
+cdef int _subtract_flushed(Accounts accounts, Account account, object scope) except -1:
+    cdef Share plain = Share(account.tally, account.saved_bytes, account.list_count)
+    cdef int64_t key_count = account.tally.keys
+    cdef int whole
+    plain.tally.used_bytes -= account.index_bytes
+
+    for whole in range(account.share_count):
+        _add_to_share(&plain, &account.shares[whole], -1)
+        if account.shares[whole].tally.keys != 0 and scope.covers(whole):
+            _add_to_account(accounts, account, &account.shares[whole], -1)
+            memset(&account.shares[whole], 0, sizeof(Share))
+    if scope.covers(NO_DATABASE):
+        _add_to_account(accounts, account, &plain, -1)
+
+    if account.tally.keys != key_count:
+        key_set_free(&account.key_set)
+    return 0
 
 
 cdef inline bint _is_passed(Accounts accounts, int database, const Key *key) noexcept:
@@ -173,8 +235,25 @@ cdef class Accounts(BaseNamespaces):
                 heat_join(heat, fresh, True)
 
     cdef void resized(self, int database, const Key *key, int64_t grown_bytes) noexcept:
-        if _is_passed(self, database, key):
-            _add(self, <Account> account_of(self, database, key), 0, 0, grown_bytes)
+        cdef Share growth
+        if not _is_passed(self, database, key):
+            return
+
+        _add(self, <Account> account_of(self, database, key), 0, 0, grown_bytes)
+        if may_name_database(key.name):
+            growth = Share(Tally(0, 0, grown_bytes), 0, 0)
+            _add_to_whole(<Account> account_of(self, database, key), key.name, &growth, 1)
+
+    def keys_flushed(self, int number, scope):
+        """The keys of a FlushScope have left this database, without a report for each."""
+        cdef Account account
+        accounts = [account for account in self.accounts if account.database == number]
+        if any([account.lacks_shares for account in accounts]):
+            self.database_changes(number)
+            return
+
+        for account in accounts:
+            _subtract_flushed(self, account, scope)
 
     cdef void database_changes(self, int number) noexcept:
         cdef Account account
@@ -185,7 +264,8 @@ cdef class Accounts(BaseNamespaces):
                 _add(self, account, -account.tally.keys, -account.tally.expiring, -account.tally.used_bytes)
                 _add_saved(self, account, -account.saved_bytes)
                 key_set_free(&account.key_set)
-                account.index_bytes = account.list_count = 0
+                account.index_bytes = account.list_count = account.share_count = 0
+                account.lacks_shares = False
         self._indexed_bytes = -1
         self.uncounted_count += self.scopes[number].counted_cursor == ALL_COUNTED
         self.scopes[number].counted_cursor = 0
@@ -307,7 +387,7 @@ cdef class Accounts(BaseNamespaces):
         cdef Account account
         cdef uint64_t total = sum([tree.held_bytes for tree in self.trees])
         for account in self.accounts:
-            total += account.key_set.room * sizeof(uint64_t)
+            total += account.key_set.room * sizeof(uint64_t) + account.share_count * sizeof(Share)
             if account.ghosts != NULL:
                 total += sizeof(Heat) + account.ghosts.ghost_sets * 4 * sizeof(uint32_t)
         return total

@@ -183,19 +183,18 @@ cdef int64_t database_plain_count(const Database *database, uint32_t slot) noexc
     return count
 
 
+cdef inline int64_t _listed_count(const Part *part) noexcept nogil:
+    return 0 if part.neighbours == NULL else members_count(part.neighbours)
+
+
+# A name that finds no room is left out, and the part is then crowded until that key is deleted.
 cdef void _add_neighbour(Store *store, Part *part, Span name) noexcept nogil:
     cdef uint64_t used_bytes_max = store.heap.used_bytes_max
-    if part.is_crowded:
-        return
-
     store.heap.used_bytes_max = 0  # the guard of the running write is meant for its value
     if part.neighbours == NULL:
         part.neighbours = members_new(store, TYPE_SET, sizeof(Members))
-    part.is_crowded = (
-        part.neighbours == NULL
-        or members_count(part.neighbours) >= NEIGHBOURS_MAX
-        or members_put(store, part.neighbours, name, ENCODING_NONE, span_of(NULL, 0), 0, -1) == NULL
-    )
+    if part.neighbours != NULL and _listed_count(part) < NEIGHBOURS_MAX:
+        members_put(store, part.neighbours, name, ENCODING_NONE, span_of(NULL, 0), 0, -1)
     store.heap.used_bytes_max = used_bytes_max
 
 
@@ -205,16 +204,15 @@ cdef void _list_neighbours(Store *store, Database *database, Part *part) noexcep
     cdef int64_t plain_count = database_plain_count(database, part.slot)
     cdef Span name
 
-    # The keys of another whole database could make the walk long.
-    part.is_crowded = plain_count > 0 and database.table[part.slot].root.count > NEIGHBOURS_MAX
-    while plain_count > 0 and not part.is_crowded:
+    while plain_count > 0 and database.table[part.slot].root.count <= NEIGHBOURS_MAX:  # a longer walk would hold the thread
         count = table_gather(&database.table[part.slot], position, words, GATHER_MAX, &position)
         for index in range(min(count, <uint32_t> GATHER_MAX)):
             name = entry_key(word_entry(words[index]))
             if _whole_of(name) == NO_DATABASE:
                 _add_neighbour(store, part, name)
         if position == 0:
-            return
+            break
+    part.is_crowded = _listed_count(part) != plain_count
 
 
 cdef inline int _has_expiry(const Entry *entry) noexcept nogil:
@@ -234,14 +232,13 @@ cdef void database_count_key(Store *store, Database *database, uint32_t slot, En
         part.expiry_count += _has_expiry(fresh) - _has_expiry(old)
         return
 
+    cdef int64_t plain_count = database_plain_count(database, slot) - (fresh == NULL)
     while part != NULL:
         if old == NULL:
             _add_neighbour(store, part, name)
-        elif fresh == NULL:
-            if part.neighbours != NULL:
-                members_remove(store, part.neighbours, name)
-            if part.is_crowded and database_plain_count(database, slot) == 1:  # the last one leaves
-                part.is_crowded = False
+        elif fresh == NULL and part.neighbours != NULL:
+            members_remove(store, part.neighbours, name)
+        part.is_crowded = _listed_count(part) != plain_count
         part = part.next_in_slot
 
 

@@ -20,6 +20,8 @@ from node.engine.data.idempotency_expiry import expire_idempotent_ids
 from node.engine.data.survey import count_wholes, pending_objects
 from node.engine.data.tag_metadata import sweep_tag_metadata
 from node.engine.data.whole_databases import home_of, prefix_of
+from node.engine.namespaces.limits import Limits
+from node.engine.namespaces.namespaces import set_namespaces
 from node.engine.requests.reply import NULL_ARRAY
 from tests.node.engine.data.running_snapshot import Running
 from tests.support.oracle import Ours
@@ -29,6 +31,10 @@ from tests.support.seeds import seeds
 DATABASES = (0, 1, 2, 97, 520)  # the last two share a slot
 # In database 0, most of these are neighbours of whole databases.
 NAMES = [b"%b%d" % (tag, number) for tag in (b"", b"{db1}", b"{db97}") for number in range(3)]
+NAMESPACES = (
+    Limits("in one", 0, (b"{db1}:k",)),
+    Limits("in several", 0, (b"{db1}:{", b"{db2}:", b"k1", b"{db9")),
+)
 FIELDS = " ".join(f"f{number} v" for number in range(600))
 WRITES = (
     "SET @ v",
@@ -36,6 +42,7 @@ WRITES = (
     "SET @ v EX 9000 TAGS 1 t",
     "SET @ v TAGS 1 u",
     "PERSIST @",
+    "DEL @|RPUSH @ a|RPUSH @ longer-than-the-first-element",
     "PEXPIRE @ 80",
     "DEL @",
     "DEL @|XADD @ IDMP p i * f v",
@@ -85,6 +92,8 @@ class Trial:
         self.replica = Shared(self.clock, cluster=self.rng.random() < 0.8)
         self.snapshots = []
 
+        if self.rng.random() < 0.7:
+            set_namespaces(self.ours.engine, NAMESPACES)
         self.ours.engine.effects.activate()
         self.replica.keyspace.replica_mode = True
         self.link = self.replica.node.connect()
@@ -214,7 +223,7 @@ def shared():
 
 
 @pytest.mark.parametrize(("number", "effect"), [(0, b"EXCEPT 1"), (1, b"ONLY 1")])
-def test_a_flush_touches_no_key_and_is_one_step_in_the_stream(shared, number, effect):
+def test_a_flush_frees_later_and_is_one_step_in_the_stream(shared, number, effect):
     for each in (0, 1):
         shared.fill(each, 5_000)
     listener = shared.node.connect()
@@ -224,7 +233,7 @@ def test_a_flush_touches_no_key_and_is_one_step_in_the_stream(shared, number, ef
 
     shared.ask(number, b"FLUSHDB")
     assert shared.engine.effects.read(offset, 1 << 20) == request([b"FLUSHDB", b"ASYNC", *effect.split()])
-    assert shared.keyspace.changes - changes < 10
+    assert shared.keyspace.changes - changes == 5_000  # for the `save` rules
     assert pending_objects(shared.keyspace) > 4_990
     assert listener.feed(b"PING\r\n") == request([b"pong", b""])
     assert [shared.ask(each, b"DBSIZE") for each in (number, 1 - number)] == [0, 5_000]
@@ -241,6 +250,19 @@ def test_a_flush_fails_only_the_watches_of_its_database(shared, key_count):
     flusher.prefix = prefix_of(1)
     assert flusher.feed(b"FLUSHDB\r\n") == b"+OK\r\n"
     assert [shared.ask(number, b"EXEC") for number in (0, 1, 2)] == [[], NULL_ARRAY, []]
+
+
+@pytest.mark.parametrize("number", [0, 1])
+def test_a_flush_leaves_the_other_quotas_in_force(shared, number):
+    set_namespaces(shared.engine, [Limits("queue", 0, (prefix_of(2),), 1000, False)])
+    for each in (0, 1):
+        shared.fill(each, FEW_KEYS + 1)
+    shared.fill(2, 100)
+
+    shared.ask(number, b"FLUSHDB")
+    assert shared.ask(2, b"SET", b"more", b"v").text.startswith(b"OOM")
+    default = shared.keyspace.namespaces.statistics()["default"]
+    assert (default["keys"], default["counting"]) == (FEW_KEYS + 1, 0)
 
 
 def test_a_snapshot_keeps_only_the_first_flushed_keys(shared):
