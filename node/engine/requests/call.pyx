@@ -29,7 +29,8 @@ from node.engine.requests.held cimport Hold
 from node.engine.requests.key_positions cimport listed_keys
 from node.engine.requests.metering cimport count_failure, count_work
 from node.engine.requests.registry cimport (
-    FLAG_DENYOOM, FLAG_HASHES, FLAG_MAY_REPLICATE, FLAG_MOVABLEKEYS, FLAG_PUBSUB, FLAG_READONLY, FLAG_REPLACES, FLAG_WRITE, Command,
+    FLAG_DENYOOM, FLAG_HASHES, FLAG_KEY_PATTERNS, FLAG_MAY_REPLICATE, FLAG_MOVABLEKEYS, FLAG_PUBSUB, FLAG_READONLY, FLAG_REPLACES,
+    FLAG_WRITE, Command,
 )
 from node.engine.memory.span cimport Span, span_bytes, span_of, span_to_int64
 
@@ -116,12 +117,12 @@ cdef list _logged_words(Call call, Command command, bint in_argv):
     cdef int index
     cdef int kept = min(call.argc, SLOW_WORDS_MAX)
     cdef Span word
-    cdef bint is_whole = call.key_prefix is not None and call.key_prefix.database >= 0  # its client knows no prefix
-    prefixed = call.key_prefix.prefixed_indexes() if is_whole else ()
     words = []
     if call.closing or not in_argv:  # the input buffer may have been freed
         words.append(command.name.replace("|", " ").encode("ascii"))
         kept = 0
+
+    prefixed = call.stored_name_indexes(command) if kept else ()
     for index in range(kept):
         if index == SLOW_WORDS_MAX - 1 and call.argc > SLOW_WORDS_MAX:
             words.append(b"... (%d more arguments)" % (call.argc - SLOW_WORDS_MAX + 1))
@@ -699,6 +700,12 @@ cdef class Call(HeldReplies):
                 engine.effects.arg(self.argv[index])
         engine.gate.written = engine.effects.offset
         return 0
+
+    def stored_name_indexes(self, Command command not None):
+        """The indexes of the running command's arguments that have a whole database's prefix, which its client does not know."""
+        if self.key_prefix is None or self.key_prefix.database < 0 or command.flags & FLAG_PUBSUB:
+            return ()
+        return range(self.argc) if command.flags & FLAG_KEY_PATTERNS else listed_keys(command, self.argv, self.argc)
 
     def propagate(self, list args, *, bint changes_keys=True):
         """Lets a Python handler send an effect to the replicas in place of the command itself.

@@ -91,11 +91,6 @@ cdef class KeyPrefix:
             words[places[index]] = span_of(self.names.data + at, self.names.used_bytes - at)
         return words
 
-    def prefixed_indexes(self):
-        """The indexes of the arguments that the last `put` has prefixed."""
-        cdef const int *places = <const int *> self.places.data
-        return {places[index] for index in range(self.places.used_bytes // sizeof(int))}
-
     cdef int _note(self, int index, int argc) except -1:
         return buf_append(&self.places, &index, sizeof(int)) if 0 < index < argc else 0
 

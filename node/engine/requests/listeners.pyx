@@ -10,7 +10,6 @@ from node.engine.data.entries cimport GONE_EVICTED
 from node.engine.data.whole_databases cimport named_database
 from node.engine.memory.checkpoints cimport ITEM_WORK, LOOKUP_WORK, checkpoint_quietly
 from node.engine.memory.span cimport span_bytes, span_of
-from node.engine.requests.databases cimport whole_database
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.hot_keys cimport HotKeys
 from node.engine.requests.pubsub cimport PubSub, repeats_primary
@@ -64,9 +63,8 @@ cdef int _append_quoted(bytearray line, bytes word) except -1:
 cdef list _own_words(Session session):
     cdef list words = session.arguments()
     cdef Py_ssize_t index
-    for index in session.key_prefix.prefixed_indexes() if whole_database(session) >= 0 else ():
-        if index < len(words):
-            words[index] = words[index].removeprefix(session.key_prefix.text)
+    for index in session.stored_name_indexes(session.command):
+        words[index] = words[index].removeprefix(session.key_prefix.text)
         checkpoint_quietly(LOOKUP_WORK)
     return words
 
