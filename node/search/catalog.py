@@ -168,11 +168,14 @@ def swapped(catalog: Catalog, left: int, right: int) -> Catalog:
 
 
 def in_register(change: CatalogChange, initial: Catalog) -> Change:
-    """The same change for the cluster's register. `initial` applies if the register was never written."""
+    """The same change for the cluster's register. `initial` applies if the register was never written.
+
+    The result raises ChangeRefused at a limit, because no member could read such a catalog.
+    """
 
     def apply(data: Plain) -> Plain:
         old = SearchIndexes.from_data(data)
-        catalog = encode(change(decode(old.catalog) if old.revision else initial))
+        catalog = encode(_limited(change(decode(old.catalog) if old.revision else initial)))
         if old.revision and catalog == old.catalog:
             return data
         return SearchIndexes(old.revision + 1, catalog).to_data()

@@ -6,13 +6,15 @@ Until the register is first written, a node keeps the indexes of its files or it
 proposes them. So they survive when a stand-alone server or a replication group becomes a cluster.
 
 A flush, a transaction and a script cannot wait for a vote. In a whole database they need not, because one
-primary answers all its searches: that primary makes the change at once, and proposes it afterwards.
+primary answers all its searches: that primary makes the change at once, and proposes it afterwards. It
+proposes only under its lease, and hands over no slot whose changes the other nodes lack.
 """
 
 from __future__ import annotations
 
 import contextlib
 import logging
+from collections.abc import Container
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -53,6 +55,7 @@ class ClusterCatalog:
         self._service, self._role, self._indexes = member.service, member.shard_role, indexes
         self._decided = NO_INDEXES
         self._undecided: Edits = {}  # what `change_at_once` has installed ahead of the voters
+        self._spreading: list[Edits] = []  # such edits that are decided, until the other nodes have them
         self._is_installed = True
         self._followed: Catalog | None = None  # the source's catalog, until it is decided here
         self._proposing = False
@@ -96,13 +99,22 @@ class ClusterCatalog:
             ChangeRefused, NoMajority: as Service.propose.
         """
         async with self._changing:
-            earlier = self._undecided
+            earlier = self._undecided if self._role.has_lease else {}
             both = in_register(lambda catalog: change(overlaid(catalog, earlier)), self._indexes.catalog)
             data = await self._service.propose(SEARCH_REGISTER, both)
             self._forget(earlier)
+
+        self._spreading.append(earlier)
+        try:
+            await self._spread(SearchIndexes.from_data(data).revision)
+        finally:
+            self._spreading.remove(earlier)
+
+    async def _spread(self, revision: int) -> None:
+        """Installs this revision, and waits until the nodes that answer have it."""
         self.observe()
         self._indexes.send()
-        revision, others = SearchIndexes.from_data(data).revision, self._other_nodes()
+        others = self._other_nodes()
         self._service.notify(SEARCH_REGISTER, [each.id for each in others])
 
         async def wait_for(member: MemberView) -> None:
@@ -129,6 +141,11 @@ class ClusterCatalog:
         """Leaves these indexes to the voters again, unless they were edited since."""
         self._undecided = dict(self._undecided.items() - edits.items())
         self._is_installed = False
+
+    def is_settled(self, slots: Container[int]) -> bool:
+        """Whether the other nodes know all changes to the indexes of these slots' whole databases."""
+        databases = {key[0] for edits in (self._undecided, *self._spreading) for key in edits}
+        return not any(home_of(each) in slots for each in databases)
 
     def leads(self, database: int) -> bool:
         """Whether this database is whole, and this node is the primary of its slot."""
@@ -193,12 +210,18 @@ class ClusterCatalog:
         self.connections.keep({member_address(each) for each in self._other_nodes()})
         if not self.follows and not self._proposing:
             self._followed = None
+        if deposed := {key: each for key, each in self._undecided.items() if not self.leads(key[0])}:
+            self._forget(deposed)  # they could undo what the clients of the new primary have done
         self._start_proposal()
+
+    @property
+    def _has_edits_to_propose(self) -> bool:
+        return bool(self._undecided) and self._role.has_lease
 
     def _start_proposal(self) -> None:
         is_first = not self.revision and self._indexes.catalog and self._role.routes.own_ranges
         is_due = (self._followed is not None or is_first) and self._indexes.writable
-        if (is_due or self._undecided) and not self._proposing:
+        if (is_due or self._has_edits_to_propose) and not self._proposing:
             self._proposing = self.jobs.start_own(self._propose)
 
     async def _propose(self) -> None:
@@ -209,19 +232,14 @@ class ClusterCatalog:
 
         try:
             await self.change(change)
-            while self._undecided or (self._followed is not None and self._followed is not followed):
+            while self._has_edits_to_propose or self._followed not in (None, followed):
                 followed = self._followed
                 await self.change(change)
         except (ChangeRefused, NoMajority) as error:
             log.warning("the search indexes are not shared with the cluster yet: %s", error)
-            self._give_up(is_final=isinstance(error, ChangeRefused))
+            if isinstance(error, ChangeRefused):  # at a limit. Drops can always follow
+                self._forget({key: each for key, each in self._undecided.items() if each is not None})
         else:
             self._followed = None
         finally:
             self._proposing = False
-
-    def _give_up(self, *, is_final: bool) -> None:
-        """After a failover, a later attempt could undo what the clients of the new primary have done."""
-        may_retry = self._role.has_lease and not is_final
-        edits = self._undecided.items()
-        self._forget({key: each for key, each in edits if not (may_retry and self.leads(key[0]))})

@@ -10,7 +10,7 @@ from __future__ import annotations
 import functools
 import logging
 import secrets
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from itertools import takewhile
 from typing import TYPE_CHECKING, Final, Literal
 
@@ -384,6 +384,10 @@ class SearchService:
         flushed = [key for key in self.indexes.catalog if database < 0 or key[0] == whole]
         if dropped := dict.fromkeys(key for key in flushed if cluster.leads(key[0])):
             cluster.change_at_once(lambda catalog: overlaid(catalog, dropped))
+
+    def is_settled(self, slots: Container[int]) -> bool:
+        """Whether another shard could take these slots, and would know their indexes."""
+        return self.cluster is None or self.cluster.is_settled(slots)
 
     def on_swap(self, left: int, right: int) -> None:
         """SWAPDB: indexes move with their keys, and are rebuilt."""

@@ -452,10 +452,14 @@ class SlotExport:
         if not await node.background_jobs.within(DRAIN_MS, self._drain()):
             raise MigrationAborted(f"the target did not catch up within {DRAIN_MS} ms")
         self._check()
-        self._collect()  # a flush has no slot, so it was not held
+        self._collect()  # most flushes have no slot, so they were not held
         node.engine.hold_slots(list(self.ranges), True, began_ms + HOLD_MS)
 
     async def _drain(self) -> None:
+        search = self._node.engine.search
+        while search is not None and not search.is_settled(self._slots):
+            await self._node.background_jobs.pause(POLL_INTERVAL_MS)
+
         self._collect()
         await self._send_changes()
         await self._send_state()

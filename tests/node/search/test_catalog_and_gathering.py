@@ -6,7 +6,7 @@ from collections.abc import Generator
 import pytest
 
 from gossip.register import ChangeRefused
-from gossip.search_register import SearchIndexes
+from gossip.search_register import NO_INDEXES, SearchIndexes
 from gossip.topology import ShardView
 from node.search.catalog import (
     CATALOG_BYTES_MAX,
@@ -15,6 +15,7 @@ from node.search.catalog import (
     decode,
     dropping,
     in_register,
+    overlaid,
     restoring,
 )
 from node.search.gathering import Gathering, ShardAnswer, pack, unpack
@@ -52,6 +53,12 @@ def test_a_member_with_a_stale_view_neither_replaces_nor_drops_nor_revives_an_in
 def test_a_catalog_too_large_for_a_vote_is_refused() -> None:
     with pytest.raises(ChangeRefused, match="256 KiB"):
         creating(Definition(0, b"i", bytes(CATALOG_BYTES_MAX), b""))({})
+
+
+def test_no_change_puts_an_unreadable_catalog_into_the_register() -> None:
+    large = Definition(0, b"i", bytes(CATALOG_BYTES_MAX), b"")
+    with pytest.raises(ChangeRefused, match="256 KiB"):
+        in_register(lambda catalog: overlaid(catalog, {large.key: large}), {})(NO_INDEXES.to_data())
 
 
 def test_hits_keep_their_order_on_the_wire() -> None:
