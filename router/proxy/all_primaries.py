@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import trio
 
@@ -36,6 +36,9 @@ from router.proxy.scripts import Script, Scripts
 from router.proxy.server_config import followed_conf, rewrite_conf, stand_alone_config
 from router.siblings.clients import tell_siblings
 from router.siblings.links import SiblingLinks, raise_if_silent
+
+# These need no other shard in a transaction, because scripts.py brings a script to the nodes that lack it.
+ON_DEMAND: Final = frozenset({"script|exists", "script|load", "script|show"})
 
 
 class FirstReply(NamedTuple):
@@ -232,6 +235,6 @@ class AllPrimaries:
 def _name_if_unfinished(words: list[bytes]) -> str:
     """The name of a queued command's row, if the other primaries must run the command too; else ''."""
     spec = find_command(words)
-    if spec is None or spec.fan_out in (None, "any_primary", "running_function"):
+    if spec is None or spec.fan_out in (None, "any_primary", "running_function") or spec.name in ON_DEMAND:
         return ""
     return "" if "whole_database" in spec.internal_flags else spec.name  # its database has no other shard

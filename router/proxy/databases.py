@@ -13,7 +13,6 @@ from client.resp import encode_command
 from node.commands.arguments import NOT_AN_INTEGER, SYNTAX_ERROR, integer
 from node.engine.data.whole_databases import home_of
 from node.engine.requests.reply import CommandError
-from router.proxy.fan_out import all_succeeded
 
 if TYPE_CHECKING:
     from router.proxy.node_connections import NodeConnections
@@ -49,9 +48,9 @@ async def flush_whole(retries: Retries, links: NodeConnections, request: bytes) 
     """FLUSHDB of a whole database. `request` is the client's command."""
     home = home_of(links.identity.database)
     reply = await retries.ask(links, home, request)
-    probe = encode_command("UNLINK", uuid4().hex)  # no such key exists
-    if reply.startswith(b"-") or not await retries.is_refused(links, home, probe):
+    if reply.startswith(b"-"):
         return reply
 
-    # Its slot is moving, so another primary has some of its keys.
-    return all_succeeded(await retries.ask_each(links, [(slot, request) for slot in links.routes.slots]))
+    # While the slot moves key by key, its target has some of the keys. The owner names it for a missing key.
+    redirect = await retries.probe(links, home, encode_command("UNLINK", uuid4().hex))
+    return await retries.ask(links, home, request, after=redirect) if redirect.startswith(b"-ASK ") else reply

@@ -150,7 +150,9 @@ class Proxy:
             on_statistics_reset=self._monitoring.reset_statistics,
             siblings=siblings,
         )
-        self._transactions = Transactions(pump, self._retries, self._batches, self._primaries)
+        self._transactions = Transactions(
+            pump, self._retries, self._batches, self._primaries, self._monitoring
+        )
         self._dump = DumpCommands.of(process_with(engine), self._primaries.reply, self._begin_task)
         if self._dump is not None:
             self._monitoring.dump_fields = self._dump.persistence_fields

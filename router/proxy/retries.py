@@ -224,10 +224,10 @@ class Retries:
         await gather([partial(ask_node, *each) for each in by_node.items()])
         return replies
 
-    async def is_refused(self, links: NodeConnections, slot: int, request: bytes) -> bool:
-        """Sends a request once to the owner of `slot`. Returns whether the reply is ASK or the like."""
+    async def probe(self, links: NodeConnections, slot: int, request: bytes) -> bytes:
+        """Sends a request once to the owner of `slot`. Returns its reply or refusal, or one of BROKEN."""
         backend = _backend_for(links, slot, request)
-        return bool(refusal_among(await _attempt(links, backend, request, 1, again=False)))
+        return (await _attempt(links, backend, request, 1, again=False))[-1]
 
     async def _settle(self, client: Client, links: NodeConnections) -> None:
         serving.set(client.id)

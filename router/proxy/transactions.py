@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
-from client.resp import encode_command
+from client.resp import encode_array, encode_bulk, encode_command
+from node.commands import find_command
 from node.engine.proxy.backends import SILENT, UNSENT, Backend
 from node.engine.proxy.borrowed import NodeWatch
-from node.engine.requests.reply import CommandError
+from node.engine.requests.reply import CommandError, Reply, Verbatim
 from router.proxy.attempts import Attempts, timed_out
+from router.proxy.batches import items_of
 from router.proxy.crossslot import CROSSSLOT
 from router.proxy.dedicated_connections import borrow, keys_of, send_and_watch, slot_for
 from router.proxy.identity import Identity
 from router.proxy.node_connections import BROKEN, NodeConnections
-from router.proxy.request import Request
+from router.proxy.request import Request, run_here
 from router.proxy.retries import (
     ASKING,
     REFUSALS,
@@ -30,15 +32,23 @@ if TYPE_CHECKING:
     from node.engine.sockets.pump import Pump
     from router.proxy.all_primaries import AllPrimaries
     from router.proxy.batches import Batches
+    from router.proxy.monitoring import Monitoring
 
 NO_SLOT, SEVERAL_SLOTS = -1, -2  # as Client.take_transaction returns them
+DESCRIBED_HERE: Final = frozenset({"info", "client|getname", "client|id", "client|info"})
 
 
 class Transactions:
     """Each public method returns the encoded reply, and raises CommandError or Broken."""
 
-    def __init__(self, pump: Pump, retries: Retries, batches: Batches, primaries: AllPrimaries) -> None:
-        self._pump, self._retries, self._batches, self._primaries = pump, retries, batches, primaries
+    def __init__(
+        self, pump: Pump, retries: Retries, batches: Batches, primaries: AllPrimaries, monitoring: Monitoring
+    ) -> None:
+        self._pump = pump
+        self._retries = retries
+        self._batches = batches
+        self._primaries = primaries
+        self._monitoring = monitoring
 
     async def watch(self, request: Request) -> bytes:
         """WATCH, on a connection of its own until EXEC, DISCARD or UNWATCH."""
@@ -115,9 +125,29 @@ class Transactions:
                 reply = await self._retries.ask(
                     links, slot, b"".join(commands), len(commands), tried=tried, since_ms=since_ms
                 )
-            return await self._primaries.complete(client, links, slot, queued, reply)
+            reply = await self._primaries.complete(client, links, slot, queued, reply)
+            return await self._with_own_replies(client, links, queued, reply)
         finally:
             client.unwatch()
+
+    async def _with_own_replies(
+        self, client: Client, links: NodeConnections, queued: list[list[bytes]], reply: bytes
+    ) -> bytes:
+        """Replaces what the node has said about itself, or about the router's connection."""
+        specs = enumerate(map(find_command, queued))
+        names = {at: spec.name for at, spec in specs if spec is not None and spec.name in DESCRIBED_HERE}
+        if not names or not reply.startswith(b"*%d\r\n" % len(queued)):
+            return reply
+
+        replies = list(items_of(reply))
+        for at, name in names.items():
+            if not replies[at].startswith(b"-"):
+                request = Request(client, links, name, queued[at])
+                own = (
+                    await self._monitoring.reply(request) if name == "info" else run_here(client, queued[at])
+                )
+                replies[at] = _encoded_description(own, client.resp)
+        return encode_array(replies)
 
     async def _send_watched(
         self, links: NodeConnections, watch: NodeWatch, queued: list[list[bytes]], commands: list[bytes]
@@ -131,6 +161,20 @@ class Transactions:
             request, count = with_asking(links, request), count + 1
         links.pool.scripts.ensure_scripts(watch.backend, request)
         return await send_and_watch(self._pump, links, watch.backend, request, count)
+
+
+def _encoded_description(reply: Reply, resp: int) -> bytes:
+    match reply:
+        case Verbatim() if resp != 2:
+            return b"=" + encode_bulk(b"%b:%b" % (reply.format, reply.data))[1:]
+        case Verbatim():
+            return encode_bulk(reply.data)
+        case bytes():
+            return encode_bulk(reply)
+        case int():
+            return b":%d\r\n" % reply
+    assert reply is None, reply
+    return b"$-1\r\n" if resp == 2 else b"_\r\n"
 
 
 def _encoded(client: Client, queued: list[list[bytes]]) -> list[bytes]:

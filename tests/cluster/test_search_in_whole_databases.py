@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import os
 import signal
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from hashlib import sha1
 
 import pytest
 from redis import ResponseError
@@ -156,6 +159,50 @@ def test_the_voters_learn_what_a_transaction_has_done(cluster):
         until(port, "CLIENT PREFIX {db1}:|FT.SEARCH a *", [[0]])
         if port != owner_of(cluster, 1):
             assert last(port, f"CLIENT PREFIX {{db1}}:|MULTI|{SEARCH}|EXEC").startswith("MOVED")
+
+
+def test_a_transaction_describes_the_proxy_and_needs_no_other_shard_for_a_script(cluster):
+    port = cluster.router_port
+    ask(port, "SELECT 1|SET a 1")
+    until(port, "INFO keyspace", ["# Keyspace\r\ndb1:keys=1,expires=0,avg_ttl=0,subexpiry=0\r\n"])
+    *_, own_id, _, _, _, _, replies = ask(
+        port, "SELECT 1|CLIENT SETNAME me|CLIENT ID|MULTI|CLIENT GETNAME|CLIENT ID|INFO keyspace|EXEC"
+    )
+    assert replies == ["me", own_id, last(port, "INFO keyspace")]
+
+    pid = cluster.pid(next(each for each in cluster.ports if each != owner_of(cluster, 1)))
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        assert last(port, "SELECT 1|MULTI|INCR a|SCRIPT LOAD return|EXEC") == [2, sha1(b"return").hexdigest()]
+    finally:
+        os.kill(pid, signal.SIGCONT)
+
+
+@pytest.mark.long
+def test_flushes_and_indexes_hold_while_their_databases_move(tmp_path):
+    def work(port, number, stopping):
+        create = f"MULTI|{CREATE}|EXEC" if number % 2 else CREATE
+        flush = "FLUSHDB" if number % 4 < 2 else "MULTI|FLUSHDB|EXEC"
+        while not stopping.is_set():
+            assert ask(port, f"SELECT {number}|{flush}|EXISTS a|FT._LIST")[-2:] == [0, []]
+            replies = ask(port, f"SELECT {number}|{create}|HSET a n 1|DBSIZE|{SEARCH}")
+            assert replies[-3:] == [1, 1, [1, "a"]], replies
+
+    settings = ("router-mode=proxy", "spread-databases=none")
+    with (
+        running_cluster(tmp_path, shards=1, replicas=0, settings=settings) as made,
+        ThreadPoolExecutor(8) as pool,
+    ):
+        stopping = threading.Event()
+        workers = [pool.submit(work, made.router_port, number, stopping) for number in range(8)]
+        try:
+            for shards in ("3", "1"):
+                done = grapevine("scale", "--shards", shards, "--dir", str(made.directory), "--yes")
+                assert done.returncode == 0, done.stdout + done.stderr
+        finally:
+            stopping.set()
+        for worker in workers:
+            worker.result()
 
 
 def test_an_index_changes_its_kind_with_its_database(cluster):

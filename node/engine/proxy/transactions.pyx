@@ -117,7 +117,7 @@ cdef bint _prepare(Pipeline client, Backend backend, list queued) except -1:
         name = words[0]
         command = <Command> <PyObject *> client.engine.registry.find(span_of(<const char *> name, len(name)))
         routing = routing_of(client.pool, command)
-        if routing == ROUTING_IN_PYTHON or routing == ROUTING_SELECT:
+        if routing == ROUTING_IN_PYTHON or routing == ROUTING_SELECT or command.name == "client":
             return False
         if routing == ROUTING_SCRIPT and client.pool.scripts is not None and command.name.startswith("evalsha"):
             client.pool.scripts.offer(backend, words[1])

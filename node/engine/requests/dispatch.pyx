@@ -36,6 +36,7 @@ from node.engine.requests.registry cimport (
     FLAG_WHILE_HALTED,
     FLAG_WHILE_PAUSED,
     FLAG_WHILE_SUBSCRIBED,
+    FLAG_WHOLE_DATABASE,
     FLAG_WRITE,
     Command,
     is_http,
@@ -282,6 +283,10 @@ cdef int _send_exec_away(Session session, Command command, bytes refusal) except
     return session._refuse(refusal)
 
 
+cdef inline bint _uses_all_keys(Command command) except -1:
+    return command.flags & FLAG_WHOLE_DATABASE != 0 or command.spec.group == "search"
+
+
 cdef int _queue(Session session, Command command, uint32_t flags) except -1:
     cdef Py_ssize_t mark = session.out.used_bytes
     cdef bytes refusal = b"ERR Command not allowed inside a transaction" if flags & FLAG_NO_MULTI else _queueing_refusal(session, command)
@@ -291,8 +296,8 @@ cdef int _queue(Session session, Command command, uint32_t flags) except -1:
     if session._queues():
         if session.engine.cluster and session.first_key_index > 0:
             session.transaction.note_slot(<int> session.first_key.slot)
-        elif session.engine.cluster and session.key_prefix is not None and command.spec.group == "search":
-            session.transaction.note_slot(<int> session.key_prefix.slot)  # only the owner of a whole database can search it at once
+        elif session.engine.cluster and session.key_prefix is not None and _uses_all_keys(command):
+            session.transaction.note_slot(<int> session.key_prefix.slot)  # only the owner of a whole database has them
         session.transaction.queue(session.arguments(), flags)
     if command.databases == DATABASES_SELECT:
         session.transaction.note_select(session.argv[1], session.engine.usable_databases)

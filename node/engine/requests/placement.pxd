@@ -6,7 +6,7 @@ from libc.stdint cimport uint32_t
 from node.engine.requests.call cimport ROUTE_READONLY, Call
 from node.engine.requests.databases cimport database_refusal
 from node.engine.requests.hot_keys cimport HotKeys
-from node.engine.requests.registry cimport FLAG_MOVABLEKEYS, FLAG_READONLY, FLAG_WRITE, Command
+from node.engine.requests.registry cimport FLAG_MOVABLEKEYS, FLAG_READONLY, FLAG_WHOLE_DATABASE, FLAG_WRITE, Command
 from node.engine.requests.routing cimport route_command, route_keyless_write
 
 cdef enum Origin:
@@ -20,7 +20,7 @@ cdef inline bytes misplaced(Call call, Command command, uint32_t flags, Origin o
     cdef bytes refusal
     if origin == FROM_SCRIPT and flags & FLAG_WRITE and call.keyspace.replica_mode and call.engine.write_refusal is None:
         return b"READONLY You can't write against a read only replica."
-    if origin != WOKEN and call.engine.cluster and (command.first_key > 0 or flags & FLAG_MOVABLEKEYS):
+    if origin != WOKEN and call.engine.cluster and (command.first_key > 0 or flags & (FLAG_MOVABLEKEYS | FLAG_WHOLE_DATABASE)):
         refusal = route_command(call, command, call.route_modes() & ~(ROUTE_READONLY if flags & FLAG_WRITE else 0))
         if refusal is not None:
             return _misrouted(call, refusal, origin)

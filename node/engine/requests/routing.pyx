@@ -21,12 +21,14 @@ from node.engine.requests.registry cimport (
     FLAG_PUBSUB,
     FLAG_READONLY,
     FLAG_SPREADS,
+    FLAG_WHOLE_DATABASE,
     FLAG_WRITE,
     Command,
 )
 from node.engine.requests.transaction cimport NO_SLOT, SEVERAL_SLOTS, Transaction
 
 from node.engine.requests.dialled_host import DIALLED
+from node.engine.requests.reply import ROUTER_NAME
 
 cdef bytes CROSSSLOT = b"CROSSSLOT Keys in request don't hash to the same slot"
 cdef bytes NOT_PRIMARY = b"READONLY You can't write against a read only replica."
@@ -45,6 +47,14 @@ cdef bint _publishes_anywhere(Call call, Command command) except -1:
     return call.running_script_or_multi or getattr(call, "in_transaction", False)
 
 
+# FLUSHDB, DBSIZE and the like have no key, but a whole database has a slot. A former owner would find it empty, and a proxy would
+# pass that on. A tool may ask every node, and a slot that moves key by key has a part at its target.
+cdef bytes _route_whole(Call call, Command command, int modes):
+    if whole_database(call) < 0 or not (call.running_script_or_multi or getattr(call, "name", None) == ROUTER_NAME):
+        return None
+    return route_slot(call, <int> call.key_prefix.slot, command.flags, modes | ROUTE_ASKING, [])
+
+
 cdef bytes route_command(Call call, Command command, int modes):
     cdef KeyPositions keys
     cdef int index
@@ -58,7 +68,7 @@ cdef bytes route_command(Call call, Command command, int modes):
     # A malformed command has no keys either. Its handler will refuse it.
     if keys.first == 0 or (command.flags & FLAG_PUBSUB and _publishes_anywhere(call, command)):
         call.first_key_index = 0
-        return None
+        return _route_whole(call, command, modes) if command.flags & FLAG_WHOLE_DATABASE else None
     if call.first_key_index != keys.first:
         call.first_key = call.keyspace.locate(call.argv[keys.first])
         call.first_key_index = keys.first

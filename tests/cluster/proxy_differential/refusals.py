@@ -46,6 +46,12 @@ REFUSALS = (
         NOT_IN_MULTI,
     ),
     Refusal(
+        "in `MULTI`: changes of users and namespaces",
+        "acl|setuser acl|deluser acl|load namespace|set namespace|del",
+        (IN_MULTI,),
+        "cannot run inside a transaction",
+    ),
+    Refusal(
         "`REPLICAOF`, `FAILOVER`, `PSYNC`, `BACKUP`, `FOLLOW`, `PFSELFTEST`, `CLIENT PREFIX`,"
         " `DEBUG` about data",
         "replicaof slaveof failover psync backup|* follow|* pfselftest client|prefix debug",

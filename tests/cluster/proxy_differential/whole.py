@@ -24,6 +24,8 @@ ROWS = [spec for spec in rows() if spec.group != "search"]  # search.py has thos
 # Requests that the syntax in a row leads to rarely or never. A tab is a blank within a word.
 # A word that begins with `=` stands for the node's reply to it.
 REQUESTS = {
+    "acl|deluser": "ACL DELUSER nobody",
+    "acl|setuser": "ACL SETUSER limited on",
     "acl|dryrun": "ACL DRYRUN limited GET {a}string|ACL DRYRUN limited GET {b}string",
     "bf.reserve": "BF.RESERVE {a}fresh 0.1 10",
     "command|getkeys": "COMMAND GETKEYS MSET a 1 b 2",
