@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from node.config.config import StartError
 from node.engine.data.database_layout import DatabaseLayout, Place
 from node.engine.data.survey import count_wholes
-from node.engine.data.whole_databases import home_of, prefix_of
 from node.engine.memory.checkpoints import is_halted
+from node.engine.structures.whole_databases import home_of, prefix_of
 from node.kinds.change import KindChange, Stage
 
 if TYPE_CHECKING:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from client.inspection.cluster_view import ClusterView, build_rows
 from client.resp import ErrorReply, Reply
 from node.engine.data.database_layout import DatabaseLayout
-from node.engine.data.whole_databases import home_of, prefix_of
+from node.engine.structures.whole_databases import home_of, prefix_of
 
 if TYPE_CHECKING:
     from client.connection import Connection

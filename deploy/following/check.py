@@ -28,8 +28,8 @@ from deploy.following.traffic import Traffic, read_traffic, used_commands
 from deploy.following.users import extra_users, user_findings
 from gossip.slots import SLOT_COUNT
 from node.commands import commands_by_name
-from node.engine.data.whole_databases import home_of
 from node.engine.structures.foreign_types import is_command_of
+from node.engine.structures.whole_databases import home_of
 
 TESTED_MAJORS: Final = {"Redis": ("5", "6", "7", "8"), "Valkey": ("8", "9")}
 BACKLOG_S: Final = 10  # the shortest break of the link that the source's backlog should cover

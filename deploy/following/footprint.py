@@ -24,8 +24,8 @@ from node.apply_config import limit_collections
 from node.commands import all_commands
 from node.config.config import Config
 from node.engine.data.keyspace import Keyspace
-from node.engine.data.whole_databases import database_of, prefix_of
 from node.engine.requests.session import Session
+from node.engine.structures.whole_databases import database_of, prefix_of
 from node.engine_factory import assemble_engine
 
 SCANNED_KEYS_MAX: Final = 1_000_000  # of one database

@@ -11,7 +11,7 @@ from client.inspection.databases import held_by
 from client.inspection.node_view import NodeView
 from deploy.following.sample import READS
 from deploy.following.side import Layout, Side, Words, databases
-from node.engine.data.whole_databases import prefix_of
+from node.engine.structures.whole_databases import prefix_of
 
 SCAN_KEYS: Final = 2_000  # one SCAN blocks the source for about a millisecond
 

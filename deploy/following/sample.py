@@ -16,7 +16,7 @@ from client.resp import ErrorReply, Reply
 from deploy.following.follower import read_progress
 from deploy.following.side import Layout, Words, databases, for_each, used_databases
 from gossip.slots import slot_of
-from node.engine.data.whole_databases import home_of, prefix_of
+from node.engine.structures.whole_databases import home_of, prefix_of
 
 # Writers wait during the comparison, so large values are compared by length, strings also by their start.
 VALUE_BYTES_MAX: Final = 16_384

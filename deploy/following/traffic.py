@@ -21,8 +21,8 @@ from deploy.following.side import Layout, Side, for_each, pairs, used_databases
 from deploy.operations.monitor import parse_lines
 from gossip.slots import slot_of
 from node.commands import commands_by_name, find_command
-from node.engine.data.whole_databases import prefix_of
 from node.engine.requests.reply import CommandError
+from node.engine.structures.whole_databases import prefix_of
 from router.proxy.batches import Plan
 
 if TYPE_CHECKING:

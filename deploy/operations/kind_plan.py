@@ -14,7 +14,7 @@ from client.inspection.namespace_usage import total_usage
 from client.units import size
 from gossip.slots import SLOT_COUNT
 from node.backups.manifest import parse_slots, slot_set
-from node.engine.data.whole_databases import home_of, prefix_of
+from node.engine.structures.whole_databases import home_of, prefix_of
 
 if TYPE_CHECKING:
     from client.inspection.node_view import NodeView

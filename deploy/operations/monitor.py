@@ -15,8 +15,8 @@ from client.tls import close_at_once, open_stream
 from client.topology import Address
 from node.command_table import CommandSpec
 from node.commands import find_command
-from node.engine.data.whole_databases import prefix_of
 from node.engine.requests.reply import CommandError
+from node.engine.structures.whole_databases import prefix_of
 from node.memcached.commands import COUNTS_AS
 
 _LINE: Final = re.compile(rb'\+?[\d.]+ \[(\d+) (.*?)\] (".*)')

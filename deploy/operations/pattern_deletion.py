@@ -29,7 +29,7 @@ from client.inspection.node_view import POLLING
 from client.resp import ErrorReply, Reply, encode_command
 from client.topology import Address, BadView, NodeFields, NodeLine, parse_nodes, split_node_line
 from gossip.slots import SLOT_COUNT, slot_of
-from node.engine.data.whole_databases import database_of, seeks_stored_names
+from node.engine.structures.whole_databases import database_of, seeks_stored_names
 from router.proxy.fan_out import SLOT_BITS
 
 STEP_KEYS: Final = 1_000

@@ -30,11 +30,11 @@ from node.commands.client_filters import (
 from node.commands.help import help_row
 from node.commands.tracking import caching, getredir, tracking, trackinginfo
 from node.context import node_of, process_of
-from node.engine.data.whole_databases import database_of
 from node.engine.memory.checkpoints import is_halted, with_checkpoints
 from node.engine.requests.dialled_host import DIALLED
 from node.engine.requests.reply import NO_REPLY, OK, UNBLOCK_NOTE, UNBLOCKED, CommandError, Reply, Verbatim
 from node.engine.sockets.census import memory_of
+from node.engine.structures.whole_databases import database_of
 from node.recorders.closed_clients import relay_field
 from node.replication.standalone_failover import Phase
 

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from gossip.slots import slot_of
 from node.engine.data.translation import Translation
-from node.engine.data.whole_databases import home_of
+from node.engine.structures.whole_databases import home_of
 
 if TYPE_CHECKING:
     from node.engine.data.database_layout import DatabaseLayout

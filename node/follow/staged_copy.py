@@ -18,8 +18,8 @@ from node.engine.commands.slot_writer import SlotWriter
 from node.engine.compression.compressor import set_compression
 from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb import Decoder, SnapshotError
-from node.engine.data.whole_databases import home_of
 from node.engine.requests.followed_stream import CannotFollow
+from node.engine.structures.whole_databases import home_of
 from node.follow.names import UNCHANGED, Names
 from node.follow.slot_set import ALL_SLOTS, SlotSet, members, union
 from node.memory.compression import loaded_bytes

@@ -13,9 +13,9 @@ from itertools import pairwise
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from node.engine.data.survey import count_wholes
-from node.engine.data.whole_databases import home_of
 from node.engine.requests.followed_stream import CannotFollow, StreamFilter
 from node.engine.structures.foreign_types import is_command_of, type_of_payload
+from node.engine.structures.whole_databases import home_of
 from node.follow.names import UNCHANGED, Names
 from node.follow.slot_set import CLUSTER_WIDE_SLOT, SlotSet, contains, from_ranges
 from node.follow.source_map import Report

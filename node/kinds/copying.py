@@ -19,9 +19,9 @@ from node.engine.commands.slot_writer import SlotWriter
 from node.engine.data.hidden_databases import SERVED
 from node.engine.data.rdb import SnapshotError
 from node.engine.data.snapshot import SnapshotBusy
-from node.engine.data.whole_databases import home_of, prefix_of
 from node.engine.requests.reply import OK, CommandError, Reply
 from node.engine.requests.slot_import import arriving_session
+from node.engine.structures.whole_databases import home_of, prefix_of
 from node.kinds.change import SINCE, KindChange
 from node.kinds.keeping import Keeping, ShardSave, replicas_have
 from node.memory.compression import loaded_bytes

@@ -10,7 +10,7 @@ from node.config.config_text import quote
 from node.config.namespace_definitions import DEFAULT, Definition
 from node.config.parameter_kinds import BadValue
 from node.databases import layout_of
-from node.engine.data.whole_databases import prefix_of
+from node.engine.structures.whole_databases import prefix_of
 
 if TYPE_CHECKING:
     from node.config.config import Config

@@ -23,10 +23,10 @@ from client.connection import NoAnswer
 from client.resp import ErrorReply
 from gossip.register import ChangeRefused, NoMajority
 from gossip.search_register import NO_INDEXES, SEARCH_REGISTER, SearchIndexes
-from node.engine.data.whole_databases import home_of
 from node.engine.memory.checkpoints import is_halted
 from node.engine.requests.queries import QueryMemory
 from node.engine.requests.reply import CommandError
+from node.engine.structures.whole_databases import home_of
 from node.network.endpoints import member_address
 from node.network.member_pool import MemberPool
 from node.search.catalog import Catalog, CatalogChange, Edits, decode, in_register, overlaid

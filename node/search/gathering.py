@@ -19,8 +19,8 @@ from typing import Final, Literal, TypeAlias
 import msgspec
 
 from gossip.slots import SLOT_COUNT
-from node.engine.data.whole_databases import home_of
 from node.engine.requests.queries import CountedList
+from node.engine.structures.whole_databases import home_of
 from node.follow.slot_set import SlotSet, from_ranges, union
 from node.search.query import Hit, IndexStats, Query, ShardResult, WordStatistics
 

@@ -12,10 +12,10 @@ from client.resp import encode_command
 from gossip.slots import slot_of
 from node.context import leads_stream, process_with
 from node.engine.data.database_layout import Place
-from node.engine.data.whole_databases import prefix_of
 from node.engine.requests.followed_stream import applying_session
 from node.engine.requests.queries import QUERIES
 from node.engine.requests.reply import CommandError
+from node.engine.structures.whole_databases import prefix_of
 from node.search.catalog import Catalog, Definition, IndexKey, encode, renamed
 from node.search.local_index import LocalIndex
 from node.search.merging import Steps

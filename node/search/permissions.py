@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final
 
-from node.engine.data.whole_databases import may_begin_stored_name
 from node.engine.requests.databases import hides, layout_for
 from node.engine.requests.reply import CommandError
+from node.engine.structures.whole_databases import may_begin_stored_name
 from node.search.words import quoted, unescape
 
 if TYPE_CHECKING:

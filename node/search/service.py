@@ -18,10 +18,10 @@ from msgspec.structs import replace
 
 from gossip.register import ChangeRefused, NoMajority
 from node.context import node_with
-from node.engine.data.whole_databases import prefix_of
 from node.engine.memory.checkpoints import is_halted
 from node.engine.requests.databases import read_refusal
 from node.engine.requests.reply import OK, CommandError, Reply
+from node.engine.structures.whole_databases import prefix_of
 from node.replication.link import SEARCH_CAPABILITIES
 from node.search.catalog import (
     Catalog,

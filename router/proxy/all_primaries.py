@@ -16,11 +16,11 @@ from client.resp import encode_array, encode_command
 from client.topology import Address
 from node.commands import commands_by_name, find_command
 from node.context import process_of
-from node.engine.data.whole_databases import home_of
 from node.engine.proxy.forwarding import Client
 from node.engine.requests.reply import CommandError
 from node.engine.scripts.shard_scripts import KEPT
 from node.engine.sockets.pump import Pump
+from node.engine.structures.whole_databases import home_of
 from router.proxy import config_set, fan_out, namespaces, search
 from router.proxy.attempts import timed_out
 from router.proxy.batches import items_of

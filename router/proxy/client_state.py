@@ -24,10 +24,10 @@ from typing import TYPE_CHECKING, Final
 from node.commands.arguments import shown
 from node.commands.pubsub import SUBSCRIBING, UNSUBSCRIBING
 from node.context import process_with
-from node.engine.data.whole_databases import prefix_of
 from node.engine.proxy.backends import Backend
 from node.engine.proxy.forwarding import Client
 from node.engine.requests.connection_state import ConnectionState
+from node.engine.structures.whole_databases import prefix_of
 from router.proxy import client_tracking
 from router.proxy.dedicated_connections import keys_of
 from router.proxy.identity import Identity

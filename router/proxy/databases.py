@@ -1,7 +1,7 @@
 """SELECT and FLUSHDB through the proxy.
 
 A client in a spread database uses node connections that have selected it. A client in a whole database uses
-connections with that database's key prefix (node/engine/data/whole_databases.pyx), and one slot.
+connections with that database's key prefix (node/engine/structures/whole_databases.pyx), and one slot.
 """
 
 from __future__ import annotations
@@ -11,8 +11,8 @@ from uuid import uuid4
 
 from client.resp import encode_command
 from node.commands.arguments import NOT_AN_INTEGER, SYNTAX_ERROR, integer
-from node.engine.data.whole_databases import home_of
 from node.engine.requests.reply import CommandError
+from node.engine.structures.whole_databases import home_of
 
 if TYPE_CHECKING:
     from router.proxy.node_connections import NodeConnections

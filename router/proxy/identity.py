@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 from client.login import present_login
 from client.resp import encode_command
 from node.acl.users import DEFAULT
-from node.engine.data.whole_databases import prefix_of
 from node.engine.requests.reply import ROUTER_NAME
+from node.engine.structures.whole_databases import prefix_of
 from node.network.overflow import SHARED_NAME
 
 if TYPE_CHECKING:

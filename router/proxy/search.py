@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Final
 
 from client.resp import encode_command
 from node.commands import all_commands
-from node.engine.data.whole_databases import home_of
 from node.engine.proxy.backends import UNSENT
+from node.engine.structures.whole_databases import home_of
 from router.proxy.attempts import Attempts
 from router.proxy.dedicated_connections import send_and_watch
 from router.proxy.node_connections import BROKEN, NodeConnections

@@ -13,8 +13,8 @@ from client.resp import encode_array, encode_bulk, encode_command
 from gossip.slots import SLOT_COUNT, slot_of
 from node.commands import find_command
 from node.commands.slot_migration import read_slot
-from node.engine.data.whole_databases import home_of
 from node.engine.requests.reply import CommandError
+from node.engine.structures.whole_databases import home_of
 from router.proxy import fan_out
 from router.proxy.fan_out import SLOT_BITS
 from router.proxy.hidden_cluster import refuse_if_hidden

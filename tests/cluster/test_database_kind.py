@@ -20,7 +20,7 @@ from client.ports import free_ports
 from client.topology import Address
 from deploy.operations.database_kind import DatabaseChange
 from node.engine.data.database_layout import Place
-from node.engine.data.whole_databases import home_of
+from node.engine.structures.whole_databases import home_of
 from tests.cluster.access import logged_in, open_socket
 from tests.cluster.asking import ask, last, plain, until
 from tests.cluster.local import grapevine, kill_leftovers, process, running_cluster, up

@@ -11,7 +11,7 @@ from hashlib import sha1
 import pytest
 from redis import ResponseError
 
-from node.engine.data.whole_databases import home_of
+from node.engine.structures.whole_databases import home_of
 from tests.cluster.access import connect
 from tests.cluster.asking import ask, last, until
 from tests.cluster.local import grapevine, running_cluster

@@ -6,8 +6,8 @@ import random
 import zlib
 from collections.abc import Sequence
 
-from node.engine.data.whole_databases import home_of
 from node.engine.requests.followed_stream import CannotFollow, applying_session
+from node.engine.structures.whole_databases import home_of
 from node.follow.names import UNCHANGED, Names
 from node.follow.slot_set import ALL_SLOTS
 from node.follow.source_map import Report

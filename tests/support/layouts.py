@@ -6,7 +6,7 @@ from random import Random
 
 from client.call import call_ok, connect
 from client.resp import ErrorReply
-from node.engine.data.whole_databases import prefix_of
+from node.engine.structures.whole_databases import prefix_of
 from tests.node.follow.clusters import Ours, start_ours
 
 GROUP, UNSET = "group", "unset"

@@ -13,7 +13,7 @@ from libc.stdint cimport int64_t
 
 from node.engine.commands.field_expiry cimport begin_effects
 from node.engine.data.keyspace cimport Key
-from node.engine.data.whole_databases cimport WHOLE_DATABASES_MAX
+from node.engine.structures.whole_databases cimport WHOLE_DATABASES_MAX
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly
 from node.engine.memory.hashing cimport SLOT_COUNT
 from node.engine.memory.span cimport span_is, span_of, span_to_int64

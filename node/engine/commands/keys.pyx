@@ -35,7 +35,7 @@ from node.engine.data.entries cimport note_use
 from node.engine.data.keyspace cimport EXPIRY_NONE, Key
 from node.engine.data.tag_metadata cimport attach_tag_meta, is_word, tag_meta_text
 from node.engine.data.lists cimport list_is_quicklist
-from node.engine.data.whole_databases cimport named_database
+from node.engine.structures.whole_databases cimport named_database
 from node.engine.requests.databases cimport closed_refusal, is_foreign, layout_of, shares_database, whole_database, whole_scope
 from node.engine.requests.registry cimport FLAG_WRITE, Registry
 from node.engine.commands.scan cimport SCANS_KEYS, Scan, scan_begin_keys, scan_cursor, scan_keys, scan_options, scan_reply

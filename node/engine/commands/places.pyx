@@ -8,7 +8,7 @@ from libc.stdint cimport uint16_t, uint32_t, uint64_t
 
 from node.engine.data.keyspace cimport Key
 from node.engine.data.translation cimport Translation
-from node.engine.data.whole_databases cimport NO_DATABASE, named_database
+from node.engine.structures.whole_databases cimport NO_DATABASE, named_database
 from node.engine.memory.buf cimport Buf, buf_append_span, buf_free
 from node.engine.memory.entry cimport Entry, entry_key
 from node.engine.memory.hashing cimport SLOT_COUNT, slot_of_span
@@ -17,7 +17,7 @@ from node.engine.memory.table cimport GATHER_MAX
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.resp cimport resp_bulk
 
-from node.engine.data.whole_databases import home_of
+from node.engine.structures.whole_databases import home_of
 
 
 class NameTaken(Exception):

@@ -38,7 +38,7 @@ from node.engine.memory.buf cimport Buf, buf_append, buf_free, buf_reserve
 from node.engine.memory.table cimport __builtin_prefetch
 from node.engine.structures.sorting cimport Sortable, key_of_double, sort_items
 
-from node.engine.data.whole_databases import may_begin_stored_name
+from node.engine.structures.whole_databases import may_begin_stored_name
 
 cdef enum:
     PUSHED_TOGETHER = 1024  # elements per replicated RPUSH

@@ -17,7 +17,7 @@ from node.engine.compression.zstd cimport (
     Digested, zstd_compress, zstd_decompress, zstd_digest, zstd_free, zstd_free_compressing, zstd_held_bytes,
 )
 from node.engine.data.entries cimport EVERY_WHOLE_DATABASE
-from node.engine.data.whole_databases cimport NO_DATABASE, named_database
+from node.engine.structures.whole_databases cimport NO_DATABASE, named_database
 from node.engine.memory.buf cimport Buf, buf_append, buf_free, buf_reserve
 from node.engine.memory.entry cimport ENTRY_HAS_EXPIRY, entry_compressed, entry_need
 from node.engine.memory.span cimport span_of

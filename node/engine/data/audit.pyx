@@ -57,7 +57,7 @@ from node.engine.memory.entry cimport (
     is_module_type,
 )
 from node.engine.data.keyspace cimport GROUP_COUNT, GROUP_SLOTS, Database, Key, Keyspace
-from node.engine.data.whole_databases cimport WHOLE_DATABASES_MAX, named_database
+from node.engine.structures.whole_databases cimport WHOLE_DATABASES_MAX, named_database
 from node.engine.structures.compressed cimport CompressedCounts, count_compressed
 from node.engine.structures.database cimport Part, database_part
 from node.engine.structures.large cimport object_held_bytes

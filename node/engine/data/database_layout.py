@@ -1,7 +1,7 @@
 """Which databases of a cluster are spread, and which are whole.
 
     spread    uses all shards. Database N is the nodes' database N.
-    whole     lives in one slot, under a prefix in the nodes' database 0 (whole_databases.pyx).
+    whole     lives in one slot, under a prefix in the nodes' database 0 (structures/whole_databases.pyx).
 
 So a key is stored in one of two places for each number, and the layout says which of them clients reach.
 """
@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
-from node.engine.data.whole_databases import database_of
+from node.engine.structures.whole_databases import database_of
 
 NONE: Final = "none"  # the value of `spread-databases` that makes all databases whole
 

@@ -26,7 +26,7 @@ from cpython.bytes cimport PyBytes_AS_STRING
 from node.engine.memory.checkpoints cimport require_open
 from node.engine.memory.alloc cimport SMALL_BYTES_MAX, Heap, heap_block_bytes, heap_delete, heap_give, heap_new, heap_resize, heap_take
 from node.engine.structures.compressed cimport compressed_plain_bytes, count_compressed
-from node.engine.data.whole_databases cimport NO_DATABASE, may_name_database, named_database
+from node.engine.structures.whole_databases cimport NO_DATABASE, may_name_database, named_database
 from node.engine.structures.database cimport (
     GROUP_SLOTS,
     database_count_expiries,

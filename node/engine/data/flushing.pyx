@@ -16,7 +16,7 @@ from libc.string cimport memset
 
 from node.engine.data.entries cimport GONE_DELETED, EntryObserver, Key
 from node.engine.data.keyspace cimport Keyspace
-from node.engine.data.whole_databases cimport NO_DATABASE, named_database
+from node.engine.structures.whole_databases cimport NO_DATABASE, named_database
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly, require_open
 from node.engine.memory.entry cimport ENTRY_HAS_EXPIRY, Entry, entry_expiry_ms, entry_key
 from node.engine.memory.hashing cimport SLOT_COUNT

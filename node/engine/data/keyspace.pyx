@@ -103,13 +103,12 @@ cdef class Keyspace(Collections):
         if opened == NULL:
             return 0
         _report_database(self, number)
-        if number < self.shown_count:
-            self.changes += opened.count  # the `save` rules count keys
         self.databases[number] = NULL
         reclaim_database(&self.reclaim, opened)
         return 1
 
     cpdef int clear(self, int database) except -1:
+        cdef int64_t key_count = self.total_count()
         cdef int number
         require_open()
         if database == -1:
@@ -120,7 +119,8 @@ cdef class Keyspace(Collections):
         else:
             self.check_database(database)
             self._retire(database)
-        self.changes += 1
+
+        self.changes += max(key_count - self.total_count(), <int64_t> 1)  # the `save` rules count keys
         return 0
 
     cpdef int swap(self, int left, int right) except -1:

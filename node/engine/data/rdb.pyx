@@ -66,7 +66,7 @@ from node.engine.data.rdb_write cimport (
     write_value,
 )
 from node.engine.data.snapshot cimport Snapshot, SnapshotSink
-from node.engine.data.whole_databases cimport named_database
+from node.engine.structures.whole_databases cimport named_database
 from node.engine.memory.span cimport Span, span_bytes, span_is, span_of
 from node.engine.memory.value cimport value_bytes, value_pin, value_unpin
 from node.engine.structures.reclaim cimport reclaim_some

@@ -21,7 +21,7 @@ from libc.string cimport memcmp, memcpy, strlen
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 
-from node.engine.data.whole_databases cimport NO_DATABASE
+from node.engine.structures.whole_databases cimport NO_DATABASE
 from node.engine.memory.entry cimport ENTRY_TAGGED, entry_key, entry_mutable_bytes, entry_run
 from node.engine.memory.span cimport span_bytes, span_of
 from node.engine.memory.table cimport GATHER_MAX, table_find, word_entry

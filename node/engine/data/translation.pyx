@@ -10,11 +10,11 @@ A key changes its slot if its database is whole on one side only.
 cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 
-from node.engine.data.whole_databases cimport NO_DATABASE, named_database
+from node.engine.structures.whole_databases cimport NO_DATABASE, named_database
 from node.engine.memory.buf cimport buf_append, buf_append_span
 from node.engine.memory.span cimport span_of
 
-from node.engine.data.whole_databases import prefix_of
+from node.engine.structures.whole_databases import prefix_of
 
 
 @cython.final

@@ -17,7 +17,7 @@ from libc.stdlib cimport calloc, free, realloc
 from libc.string cimport memset
 
 from node.engine.data.entries cimport GONE_EVICTED, GONE_EXPIRED, KeyIndexer
-from node.engine.data.whole_databases cimport NO_DATABASE, WHOLE_DATABASES_MAX, may_name_database, named_database
+from node.engine.structures.whole_databases cimport NO_DATABASE, WHOLE_DATABASES_MAX, may_name_database, named_database
 from node.engine.memory.entry cimport ENTRY_HAS_EXPIRY, TYPE_LIST, Entry, entry_key, entry_recency, entry_type, is_compressed
 from node.engine.memory.hashing cimport hash_span
 from node.engine.memory.table cimport GATHER_MAX, __builtin_prefetch

@@ -22,7 +22,7 @@ from node.engine.requests.registry cimport (
 )
 from node.engine.requests.resp cimport PARSE_DONE, PARSE_EMPTY, parser_free, parser_restart, parser_step
 
-from node.engine.data.whole_databases import home_of
+from node.engine.structures.whole_databases import home_of
 
 
 cdef inline Span _span(bytes text) except *:

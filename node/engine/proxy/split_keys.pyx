@@ -2,7 +2,7 @@
 
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 
-from node.engine.data.whole_databases cimport named_database
+from node.engine.structures.whole_databases cimport named_database
 from node.engine.memory.buf cimport buf_append, buf_append_span
 from node.engine.memory.hashing cimport slot_of_span
 from node.engine.memory.span cimport Span, span_bytes, span_of, span_to_int64

@@ -16,7 +16,7 @@ from libc.stdint cimport int64_t, uint8_t
 from libc.stdlib cimport calloc, free
 from libc.string cimport memset
 
-from node.engine.data.whole_databases cimport named_database
+from node.engine.structures.whole_databases cimport named_database
 from node.engine.memory.checkpoints cimport progress
 from node.engine.memory.glob cimport glob_matches_within
 from node.engine.memory.span cimport Span, span_bytes, span_equal, span_is, span_of, span_to_int64
@@ -37,7 +37,7 @@ from node.engine.requests.registry cimport (
     KeyRun,
 )
 
-from node.engine.data.whole_databases import database_of, may_begin_stored_name
+from node.engine.structures.whole_databases import database_of, may_begin_stored_name
 
 # Most patterns are a literal prefix and a star, and need no glob matcher. The pattern's kind is stored in its access bits.
 cdef enum:

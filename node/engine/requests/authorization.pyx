@@ -3,7 +3,7 @@
 An unauthenticated client runs only commands that need no login. acl.pyx checks the permissions, and denials go to ACL LOG.
 """
 
-from node.engine.data.whole_databases cimport named_database
+from node.engine.structures.whole_databases cimport named_database
 from node.engine.memory.span cimport Span, span_bytes
 from node.engine.requests.acl cimport DENIED_COMMAND, DENIED_DATABASE, DENIED_KEY, PERMITTED
 from node.engine.requests.call cimport Call

@@ -10,14 +10,14 @@ their stored names, unless the layout is isolated.
 
 from dataclasses import replace
 
-from node.engine.data.whole_databases cimport WHOLE_DATABASES_MAX, named_database
+from node.engine.structures.whole_databases cimport WHOLE_DATABASES_MAX, named_database
 from node.engine.memory.span cimport span_of
 from node.engine.requests.call cimport SessionKind
 from node.engine.requests.key_positions cimport listed_keys
 from node.engine.requests.registry cimport FLAG_ASKING, FLAG_MAY_REPLICATE, FLAG_MOVABLEKEYS, FLAG_PUBSUB, FLAG_WRITE
 
 from node.engine.data.database_layout import FlushScope
-from node.engine.data.whole_databases import prefix_of, seeks_stored_names
+from node.engine.structures.whole_databases import prefix_of, seeks_stored_names
 
 cdef bytes RESERVED = b"ERR this key name is reserved for database %d: select that database, or choose another name"
 

@@ -77,6 +77,7 @@ cdef class Engine:
     cdef readonly bint cluster
     cdef public int usable_databases  # databases that clients may select; reduced while a replica has fewer
     cdef readonly object database_layout  # the DatabaseLayout: which databases are spread, and which are whole
+    cdef int layout_count  # its number of databases, for code that must not raise
     cdef readonly frozenset changing_databases  # those whose kind is being changed
     cdef frozenset closed_whole  # the numbers whose whole database needs a closer look (databases.pyx)
     cdef uint8_t closed_spread[1024]  # the same for spread databases, by number

@@ -19,7 +19,7 @@ from node.engine.memory.entry cimport Entry, entry_type
 from node.engine.data.evictor cimport Evictor
 from node.engine.requests.gate cimport Gate
 from node.engine.data.entries cimport GONE_EVICTED
-from node.engine.data.whole_databases cimport CLOSED_AS_WHOLE
+from node.engine.structures.whole_databases cimport CLOSED_AS_WHOLE
 from node.engine.data.keyspace cimport Key, Keyspace
 from node.engine.requests.registry cimport Command, Registry, timing_class
 from node.engine.memory.span cimport span_of
@@ -146,6 +146,7 @@ cdef class Engine:
         """Sets which databases are spread. Those in `changing` refuse writes, because they are about to change their kind."""
         cdef int number
         self.database_layout, self.changing_databases = layout, changing
+        self.layout_count = layout.count
         self.closed_whole = changing | layout.spread if layout.isolated else changing
         for number in range(<int> sizeof(self.closed_spread)):
             self.closed_spread[number] = CLOSED_AS_WHOLE if layout.is_prefixed(number) else number in changing

@@ -38,7 +38,7 @@ from node.engine.requests.resp cimport (
 from node.engine.requests.session cimport Session
 from node.engine.structures.effects cimport Effects
 
-from node.engine.data.whole_databases import home_of, prefix_of
+from node.engine.structures.whole_databases import home_of, prefix_of
 
 cdef enum:
     SLOT_BITS_BYTES = 2048

@@ -35,7 +35,7 @@ from node.engine.requests.routers cimport is_router
 from node.engine.requests.leases cimport with_lease
 from node.engine.memory.span cimport Span, span_bytes, span_is, span_of, span_to_int64
 
-from node.engine.data.whole_databases import home_of
+from node.engine.structures.whole_databases import home_of
 
 cdef enum:
     NOBODY = -1  # the id of a session without a client

@@ -2,7 +2,7 @@
 
     CLIENT PREFIX {app}:            SET a 1   ->   SET {app}:a 1            KEYS *   ->   a
 
-A router uses this to give whole databases to clients without cluster support (data/whole_databases.pyx). The prefix has a
+A router uses this to give whole databases to clients without cluster support (structures/whole_databases.pyx). The prefix has a
 hash tag, so all these keys are in one slot and can be combined in MULTI, scripts or SINTERSTORE. The prefix is added before a
 command is checked, so routing, ACL rules and replicas see the full names. Commands that a script calls are prefixed too,
 so key names that the script builds itself work.
@@ -13,7 +13,7 @@ Rejected: adding the prefix in the router. It would have to find key names in re
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.string cimport memcmp
 
-from node.engine.data.whole_databases cimport named_database
+from node.engine.structures.whole_databases cimport named_database
 from node.engine.memory.buf cimport buf_append, buf_free, buf_reserve
 from node.engine.memory.hashing cimport slot_of_span
 from node.engine.memory.span cimport span_bytes, span_is, span_of

@@ -7,7 +7,7 @@
 """
 
 from node.engine.data.entries cimport GONE_EVICTED
-from node.engine.data.whole_databases cimport named_database
+from node.engine.structures.whole_databases cimport named_database
 from node.engine.memory.checkpoints cimport ITEM_WORK, LOOKUP_WORK, checkpoint_quietly
 from node.engine.memory.span cimport span_bytes, span_of
 from node.engine.requests.engine cimport Engine
@@ -18,7 +18,7 @@ from node.engine.requests.replies cimport REPLIES_ON
 from node.engine.requests.session cimport Session
 from node.engine.requests.tracking cimport Tracker, Tracking
 
-from node.engine.data.whole_databases import prefix_of
+from node.engine.structures.whole_databases import prefix_of
 from node.engine.requests.key_events import events_of, events_of_write, field_messages, fields_of, with_overwrites
 from node.engine.requests.pubsub import publish_notification
 

@@ -10,7 +10,7 @@ from node.engine.requests.call cimport ROUTE_ASKING, ROUTE_READONLY, Call
 from node.engine.requests.databases cimport closed_refusal, database_refusal, whole_database
 from node.engine.requests.engine cimport HOLDS_ALL, HOLDS_WRITES, LEAVING, Engine
 from node.engine.data.keyspace cimport Key
-from node.engine.data.whole_databases cimport may_name_database, named_database
+from node.engine.structures.whole_databases cimport may_name_database, named_database
 from node.engine.memory.hashing cimport slot_of_span
 from node.engine.memory.span cimport span_bytes, span_of, span_to_int64
 from node.engine.requests.hot_keys cimport HotKeys

@@ -22,7 +22,7 @@ from node.engine.requests.resp cimport (
     PARSE_BROKEN, PARSE_MORE, Parser, ParserLimits, parser_free, parser_restart, parser_step, resp_bulk, resp_prefixed,
 )
 
-from node.engine.data.whole_databases import home_of
+from node.engine.structures.whole_databases import home_of
 
 cdef ParserLimits STREAM_LIMITS = ParserLimits(UINT32_MAX, INT32_MAX, 65536)
 

@@ -21,7 +21,7 @@ from operator import itemgetter
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport int64_t
 
-from node.engine.data.whole_databases cimport NO_DATABASE, named_database
+from node.engine.structures.whole_databases cimport NO_DATABASE, named_database
 from node.engine.memory.buf cimport buf_append, buf_free
 from node.engine.memory.span cimport span_of
 from node.engine.requests.databases cimport layout_of, whole_database

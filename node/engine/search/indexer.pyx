@@ -14,14 +14,14 @@ In cluster mode an index also covers the hidden stages of its database (data/hid
 before they are served, and shifting a slot between stages costs nothing. A name has one document: that of the served key, else of
 the arrived one, else of the arriving one.
 
-The index of a whole database is one of the node's database 0, within that database's key prefix (data/whole_databases.pyx). Documents
+The index of a whole database is one of the node's database 0, within that database's key prefix (structures/whole_databases.pyx). Documents
 have the stored names, and queries and hits have the clients' names.
 """
 
 from libc.stdint cimport INT64_MAX, uint8_t, uint64_t
 from libc.string cimport memcpy, memmove
 
-from node.engine.data.whole_databases cimport CLOSED_AS_WHOLE, NO_DATABASE, named_database
+from node.engine.structures.whole_databases cimport CLOSED_AS_WHOLE, NO_DATABASE, named_database
 from node.engine.memory.buf cimport buf_append, buf_free, buf_reserve
 from node.engine.memory.checkpoints cimport progress, require_open
 from node.engine.structures.database cimport GROUP_SLOTS, Database
@@ -58,7 +58,7 @@ from node.engine.vectors.graph cimport VECTOR_NONE, VectorIndex
 from node.engine.vectors.index cimport vector_is_behind, vector_is_finite, vector_work
 
 from node.engine.data.entries import SilentDisk, UnreadableValue
-from node.engine.data.whole_databases import home_of, prefix_of
+from node.engine.structures.whole_databases import home_of, prefix_of
 from node.engine.requests.reply import CommandError
 
 cdef enum:
@@ -353,7 +353,7 @@ cdef inline bint _indexes_database(Index index, int number) noexcept:
 
 cdef inline bint _is_whole(Engine engine, int number) noexcept:
     if <size_t> number >= sizeof(engine.closed_spread):  # so high a database cannot be spread
-        return number < <int> engine.database_layout.count
+        return number < engine.layout_count
     return engine.closed_spread[number] == CLOSED_AS_WHOLE
 
 

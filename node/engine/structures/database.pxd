@@ -1,7 +1,7 @@
 # One numbered database: its slot tables and their counters. The keyspace manages the entries (entries.pyx).
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 
-from node.engine.data.whole_databases cimport may_name_database
+from node.engine.structures.whole_databases cimport may_name_database
 from node.engine.memory.entry cimport Entry
 from node.engine.memory.hashing cimport SLOT_COUNT
 from node.engine.structures.members cimport Members

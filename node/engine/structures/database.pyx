@@ -5,7 +5,7 @@ group of 64 slots, the same three for the entries with an expiry, and a lower bo
 This module does not read values. It does keep a separate table of the names of large hashes with expiring fields. Each name's
 expiry is the earliest time at which one of those fields can expire (data/field_expiry.pyx).
 
-Parts. Whole databases lie within a node's database, each in one slot (data/whole_databases.pyx). Each is a *part* with its own
+Parts. Whole databases lie within a node's database, each in one slot (whole_databases.pyx). Each is a *part* with its own
 counts and tables of names, and all other keys are the *plain* part. So a part can be counted and flushed without a walk
 (data/flushing.pyx). A slot may hold plain keys too, about one in 16,384. A whole database lists these *neighbours*.
 
@@ -19,7 +19,7 @@ from libc.stdlib cimport calloc, free
 from libc.string cimport memset
 from posix.mman cimport MAP_ANONYMOUS, MAP_FAILED, MAP_PRIVATE, PROT_READ, PROT_WRITE, mmap, munmap
 
-from node.engine.data.whole_databases cimport NO_DATABASE, WHOLE_DATABASES_MAX, named_database
+from node.engine.structures.whole_databases cimport NO_DATABASE, WHOLE_DATABASES_MAX, named_database
 from node.engine.memory.entry cimport (
     ENCODING_NONE,
     ENCODING_OBJECT,

@@ -27,8 +27,8 @@ from chaos.launching import ServerProcess
 from client.ports import free_ports
 from deploy.local.plan import sharing_settings
 from gossip.slots import slot_of
-from node.engine.data.whole_databases import home_of
 from node.engine.requests.reply import POLL_NAME
+from node.engine.structures.whole_databases import home_of
 from tests.cluster.group import running_group
 from tests.cluster.local import HERE, LocalCluster, running_cluster
 from tests.cluster.proxy_differential import families, logins, table

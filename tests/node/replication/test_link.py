@@ -211,6 +211,8 @@ def test_the_greeting_is_one_piece_and_names_us() -> None:
             b"stream-end",
             b"capa",
             b"compression-2",
+            b"capa",
+            b"flush-1",
         )
         + encode_command(b"REPLCONF", b"version", b"9.0.0")
         + encode_command(b"REPLCONF", b"grapevine", b"-", b"-", b"-1")

@@ -38,6 +38,7 @@ SHELLS = (
     "replica_of",
     "report",
     "sessions",
+    "shared_flushes",
     "spool",
     "throttling",
     "wire",

@@ -14,8 +14,8 @@ from gossip.register import ChangeRefused
 from gossip.topology import SLOTS_REGISTER
 from node.cluster.shard_role import ShardRole
 from node.engine.data.snapshot import SnapshotBusy
-from node.engine.data.whole_databases import home_of
 from node.engine.requests.reply import CommandError
+from node.engine.structures.whole_databases import home_of
 from node.network.background_jobs import JOBS_MAX
 from node.slots import slot_export
 from node.slots.slot_migrations import OTHERS_MS

@@ -99,7 +99,9 @@ async def test_no_transaction_changes_the_connection_that_clients_share(nursery,
     node.users.set_user("app", ["on", "nopass", "~*", "+@all"])
 
     async def shared_state():
-        *_, (line, value) = await pipeline(proxy, "MULTI", "CLIENT INFO", "GET k", "EXEC")
+        *_, (value,) = await pipeline(proxy, "MULTI", "GET k", "EXEC")
+        (clients,) = await pipeline(address, "CLIENT LIST")
+        (line,) = (each for each in clients.splitlines() if b" cmd=exec " in each)
         kept = (b"id", b"name", b"flags", b"db", b"user", b"redir", b"resp", b"capa")
         return value, [field for field in line.split() if field.partition(b"=")[0] in kept]
 

@@ -13,6 +13,7 @@ from node.engine.compiled_commands import install_compiled
 from node.engine.data.audit import audit
 from node.engine.data.database_layout import DatabaseLayout
 from node.engine.data.digest import digest
+from node.engine.data.flushing import FEW_KEYS
 from node.engine.requests.engine import Engine
 from node.engine.requests.session import Session
 from node.engine.requests.slot_changes import SlotChanges
@@ -189,28 +190,30 @@ def test_memcached_metadata_moves_with_its_key() -> None:
 
 
 @pytest.mark.parametrize("seed", seeds(4))
-def test_a_flush_beside_a_whole_database_reaches_the_target_in_small_pieces(seed: int) -> None:
+def test_a_flush_beside_a_whole_database_keeps_the_pieces_of_a_move_small(seed: int) -> None:
     rng = random.Random(seed)
     source, target = engine(b"a" * 16), engine(b"b" * 16)
     source.set_database_layout(DatabaseLayout(16, frozenset({0})))
     client = Session(source)
-    for name in ("{db1}:job", *range(3_000)):
+    for name in ("{db1}:job", *range(FEW_KEYS + seed % 2)):
         client.feed(encode_command("SET", name, "v" * 1_000))
     slots = sorted({*rng.sample(SLOTS, 8_000), source.keyspace.slot_of(b"db1")})
     offset = source.effects.offset
     writer, arriving = SlotWriter(source.keyspace, slots, limit_bytes=1 << 30), arriving_session(target, 1)
     more = writer.step(rng.randrange(1, 100_000))
     assert client.feed(encode_command("FLUSHDB")) == b"+OK\r\n"
-    assert writer.waiting_bytes > 1_000_000
+    assert (writer.waiting_bytes > 500_000) == (seed % 2 == 0)  # more keys wait in their tables
     while more:
         more = writer.step(5_000)
         piece = writer.take()
         assert len(piece) < 300_000
         arriving.feed(piece)
     assert target.keyspace.size(1) == writer.entry_count
-    arriving.feed(SlotChanges(source.registry, slots).take(source.effects.read(offset, 1 << 30)))
     assert arriving.applied_failure == ""
-    assert target.keyspace.size(1) == source.keyspace.size(0) == 1
+
+    changes = SlotChanges(source.registry, slots)
+    assert changes.take(source.effects.read(offset, 1 << 30)) == b""
+    assert changes.cleared
 
 
 def test_only_changes_of_the_chosen_slots_are_sent() -> None:

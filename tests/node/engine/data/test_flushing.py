@@ -19,10 +19,10 @@ from node.engine.data.flushing import FEW_KEYS
 from node.engine.data.idempotency_expiry import expire_idempotent_ids
 from node.engine.data.survey import count_wholes, pending_objects
 from node.engine.data.tag_metadata import sweep_tag_metadata
-from node.engine.data.whole_databases import home_of, prefix_of
 from node.engine.namespaces.limits import Limits
 from node.engine.namespaces.namespaces import set_namespaces
 from node.engine.requests.reply import NULL_ARRAY
+from node.engine.structures.whole_databases import home_of, prefix_of
 from tests.node.engine.data.running_snapshot import Running
 from tests.support.oracle import Ours
 from tests.support.protocol import request

@@ -2,7 +2,7 @@
 
 Key `a` of whole database 3 is the key `{db3}:a` of the nodes' database 0. The hash tag puts all keys of that database into one
 slot, so they replicate, migrate and are saved like any others. A connection in that database has this prefix
-(requests/key_prefix.pyx), and database_layout.py says which databases are whole.
+(requests/key_prefix.pyx), and data/database_layout.py says which databases are whole.
 """
 
 import re
