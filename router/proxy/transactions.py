@@ -102,6 +102,7 @@ class Transactions:
         """EXEC."""
         if not client.in_transaction:
             raise CommandError("ERR EXEC without MULTI")
+
         watch, first = client.node_watch, client.take_attempt()
         try:
             if client.transaction_aborted:
@@ -113,6 +114,7 @@ class Transactions:
                 _check_database(watch, links.identity)
             if watch is not None and slot not in (NO_SLOT, watch.slot):
                 raise CommandError(CROSSSLOT)
+
             queued = [_without_select(words, links.identity) for words in queued]
             commands = _encoded(client, queued)
             tried, since_ms = ([], 0) if first is None else (first.replies, first.sent_ms)
@@ -125,6 +127,7 @@ class Transactions:
                 reply = await self._retries.ask(
                     links, slot, b"".join(commands), len(commands), tried=tried, since_ms=since_ms
                 )
+
             reply = await self._primaries.complete(client, links, slot, queued, reply)
             return await self._with_own_replies(client, links, queued, reply)
         finally:
