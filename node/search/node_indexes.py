@@ -126,10 +126,12 @@ class NodeIndexes:
         session = applying_session(engine)  # for replication, keyspace events and client tracking
         session.database = index.place.node_database
         key_prefix = prefix_of(index.place.number) if index.place.whole else b""
+
         # Like a proxy's FLUSHDB, it spares the other databases that the proxy stores in database 0.
         is_shared = process_with(engine).cluster is not None and index.place == Place(0, whole=False)
         spares = is_shared and b"" in index.schema.prefixes
         spared, layout = 0, engine.database_layout.for_flush(engine.database_layout)
+
         while True:
             count = min(KEYS_PER_SEARCH, QUERIES.limit_bytes // ROOM_PER_KEY_BYTES or KEYS_PER_SEARCH)
             found = yield from index.search(Query(limit=count + 2 * spared, load=()))
@@ -139,6 +141,7 @@ class NodeIndexes:
                 hits = found.hits[at : at + KEYS_PER_STEP]
                 keys = [hit[0] for hit in hits if not (spares and layout.is_of_whole(hit[0]))]
                 spared += len(hits) - len(keys)
+
                 self._check_deletion(index, [key_prefix + key for key in keys])
                 keys = [key for key in keys if index.has_type(key)]  # a client may have replaced it since
                 session.feed(b"".join(encode_command(b"UNLINK", key_prefix + key) for key in keys))

@@ -72,6 +72,7 @@ class Shard:
         definition = self._indexes.catalog.get((request.database, request.name))
         if definition is None or definition.id != request.id:
             raise CommandError("TRYAGAIN it does not have this index")
+
         self._indexes.follow_layout()
         index = self._indexes.index_of(definition)
         if request.action in ("search", "tags"):
@@ -85,6 +86,7 @@ class Shard:
             answer.stats = index.stats()
         else:
             yield from self._indexes.delete_keys(index)
+
         if self._served_ranges(request, as_replica) != answer.ranges:
             raise CommandError("TRYAGAIN its slots have changed")
         if receivers := self._receivers(request):

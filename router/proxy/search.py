@@ -46,6 +46,7 @@ async def forward(
     if writes:
         for slot in links.routes.slots if home is None else (home,):
             client.wrote_to(slot)
+
     attempts, turn = Attempts(links, timeout_ms), client.id + client.command_count
     refusal = b"-CLUSTERDOWN no node has taken the request for %d ms\r\n" % timeout_ms
     asked: dict[Address, bytes] = {}  # the replies of those that lack the cursor
@@ -60,6 +61,7 @@ async def forward(
                 if asked.keys() >= set(links.owners):
                     return next(iter(asked.values()))
                 continue
+
             if reply in BROKEN:
                 if reply != UNSENT and (error := suspect_error([words])):
                     return error
