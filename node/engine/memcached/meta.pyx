@@ -210,6 +210,17 @@ cdef bint _read_flags(MemcachedSession s) except -1:
     return True
 
 
+cdef void _prefer_later_expiry(MemcachedSession s) noexcept:
+    """Memcached applies flags in their order, so for a new item an N overrides a T that stands before it."""
+    cdef int index
+    for index in range(s.argc - 1, 1, -1):
+        if s.argv[index].at[0] == c'T':
+            return
+        if s.argv[index].at[0] == c'N':
+            s.meta.exptime = s.meta.vivify_exptime
+            return
+
+
 # --- answering ---------------------------------------------------------------------------------------------
 
 cdef int _write_number(MemcachedSession s, char letter, uint64_t value) except -1:
@@ -289,6 +300,7 @@ cdef int _mget(MemcachedSession s) except -1:
     ):
         expire_ms = expires_at(now_ms, meta.vivify_exptime)
         made = wins = True
+        _prefer_later_expiry(s)
         entry = put_item(
             s.keyspace, s.database, &key, span_of(NULL, 0), NULL, expire_ms, 0,
             meta.new_cas if meta.has_new_cas else next_cas(s.keyspace),
@@ -479,6 +491,7 @@ cdef int _marithmetic(MemcachedSession s) except -1:
             note_missing_number(s, up)
             return _write_code(s, b"NF")
         made = True
+        _prefer_later_expiry(s)
         text_bytes = write_uint64(meta.initial, text) - text
         expire_ms = expires_at(s.keyspace.now_ms, meta.vivify_exptime)
         entry = put_item(s.keyspace, s.database, &key, span_of(text, text_bytes), NULL, expire_ms, 0, new_cas)
