@@ -21,7 +21,7 @@ from typing import Final
 from redis import Redis
 
 from chaos.launching import grapevine
-from tests.frameworks.applications.application import Application
+from tests.frameworks.applications.application import Application, Disconnected
 from tests.frameworks.applications.gitea import Gitea
 from tests.frameworks.applications.mediawiki import MediaWiki
 from tests.frameworks.applications.ray import Ray
@@ -49,11 +49,18 @@ class User:
         self._application.submit(name)
         self.accepted.add(name)
 
-    def work_during(self, operation: Callable[[], object]) -> None:
+    def work_during(self, operation: Callable[[], object], closes_connections: bool = False) -> None:
+        """A request can cross a server's close. Then one piece of work fails, and is not accepted."""
         with ThreadPoolExecutor(1) as pool:
             running = pool.submit(operation)
             while wait([running], PACE_S).not_done:
-                self.submit()
+                try:
+                    self.submit()
+                except Disconnected as error:
+                    if not closes_connections:
+                        raise
+                    closes_connections = False
+                    print(error, flush=True)
             running.result()
 
     def check(self, step: str) -> None:
@@ -79,7 +86,7 @@ def on_drop_in(application: Application, user: User) -> None:
     user.check("kill")
 
     if application.reconnects:
-        user.work_during(lambda: _restart(cluster))
+        user.work_during(lambda: _restart(cluster), closes_connections=True)
     else:
         _restart(cluster)
         application.restart()

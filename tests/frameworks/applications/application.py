@@ -24,6 +24,10 @@ class Refused(Exception):
     """The application has told its user of a failure."""
 
 
+class Disconnected(Refused):
+    """The failure is a connection that the server has closed."""
+
+
 class Application(ABC):
     """Its processes end with the namespace.
 

@@ -1,7 +1,8 @@
 """The search stacks, each beside a Celery queue in the same database. Both have their default settings.
 
 A stack's program keeps its connections through all events. It stores a document for each name that it reads,
-and answers every line, also an empty one, with the names that its search finds.
+and answers every line, also an empty one, with the names that its search finds, or with null
+if the server has closed a connection meanwhile.
 """
 
 import json
@@ -14,7 +15,7 @@ from typing import Final
 from celery import Celery
 from celery.result import AsyncResult
 
-from tests.frameworks.applications.application import LIMIT_S, Application, Refused
+from tests.frameworks.applications.application import LIMIT_S, Application, Disconnected, Refused
 
 HERE: Final = Path(__file__).resolve().parent
 QUEUE: Final = Celery(broker="redis://", backend="redis://")
@@ -78,4 +79,6 @@ class SearchStack(Application):
         is_ready = select([self._stack.stdout], [], [], LIMIT_S)[0]
         if not (is_ready and (answer := self._stack.stdout.readline())):
             raise Refused("the stack's program does not answer")
-        return set(json.loads(answer))
+        if (names := json.loads(answer)) is None:
+            raise Disconnected(f"a closed connection has interrupted {line or 'the search'}")
+        return set(names)
