@@ -59,6 +59,11 @@ _SELECT: Final = Step(f"SELECT {WHOLE}", "+OK")
 _COUNT: Final = Step("MULTI; INCR count:#; EXPIRE count:# 60; EXEC", "*2")
 _PUSH: Final = Step(f"LPUSH jobs:# {VALUE}", ":1")
 
+
+def _pipeline(second: str, expected: str) -> Step:
+    return Step("; ".join(f"SET item:{number} 1; {second}" for number in range(100)), expected)
+
+
 EXCHANGES: Final = {
     "get": Exchange("GET", (_GET,), SPREAD, prepare=(_SET,)),
     "mget": Exchange(
@@ -108,6 +113,12 @@ EXCHANGES: Final = {
         ),
         clients=1,
         name_count=400,
+    ),
+    "writes": Exchange(
+        "a pipeline of 100 times SET, SET", (_pipeline("SET news 1", "+OK"),), SPREAD, clients=1
+    ),
+    "announced": Exchange(
+        "a pipeline of 100 times SET, PUBLISH", (_pipeline("PUBLISH changes 1", ":0"),), SPREAD, clients=1
     ),
     "scan": Exchange(
         "SCAN COUNT 100",

@@ -156,8 +156,8 @@ def pids_of(record: ClusterRecord, kind: str) -> list[int]:
 
 
 @contextmanager
-def _cluster(directory: Path, program: str | None = None) -> Iterator[Endpoint]:
-    with launched_behind_proxy(directory, SHARDS, program=program) as (port, record):
+def _cluster(directory: Path, shards: int, program: str | None = None) -> Iterator[Endpoint]:
+    with launched_behind_proxy(directory, shards, program=program) as (port, record):
         yield Endpoint(port, pids_of(record, "router")[0], pids_of(record, "node"))
 
 
@@ -231,7 +231,9 @@ def newest_redis() -> Kind:
     return redis
 
 
-def measure(names: Sequence[str], directory: Path, rounds: int, also: str | None = None) -> dict[str, object]:
+def measure(
+    names: Sequence[str], directory: Path, rounds: int, also: str | None = None, shards: int = SHARDS
+) -> dict[str, object]:
     """Measures and prints these rows of TITLES, and returns their figures by name.
 
     Args:
@@ -244,11 +246,11 @@ def measure(names: Sequence[str], directory: Path, rounds: int, also: str | None
     rows: dict[str, object] = {}
     with ExitStack() as stack:
         endpoints = {
-            OURS: stack.enter_context(_cluster(directory / OURS)),
+            OURS: stack.enter_context(_cluster(directory / OURS, shards)),
             "redis": stack.enter_context(lone_redis(redis, directory / "redis")),
         }
         if also is not None:
-            endpoints[OTHER_INSTALLATION] = stack.enter_context(_cluster(directory / "other", also))
+            endpoints[OTHER_INSTALLATION] = stack.enter_context(_cluster(directory / "other", shards, also))
         print(f"Processor time, divided by that of Redis {redis.version}")
         print(f"{'':14}{'router':22}{'nodes':22}{'both':22}{'Redis us':10}a second: we / Redis")
         for name in names:
@@ -268,15 +270,18 @@ def main(words: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="grapevine bench exchanges", description=__doc__.partition("\n")[0])
     parser.add_argument("rows", nargs="*", metavar="ROW", help=f"default: all of {', '.join(TITLES)}")
     parser.add_argument("--rounds", type=int, default=ROUNDS, help="at most this many (default: %(default)s)")
+    parser.add_argument("--shards", type=int, default=SHARDS, help="default: %(default)s")
     parser.add_argument("--also", metavar="PROGRAM", help="the grapevine command of another installation")
     options = parser.parse_args(words)
     if unknown := [name for name in options.rows if name not in TITLES]:
         parser.error(f"no row {unknown[0]} (choose from {', '.join(TITLES)})")
-    if options.rounds < 1:
-        parser.error("--rounds must be at least 1")
+    if min(options.rounds, options.shards) < 1:
+        parser.error("--rounds and --shards must be at least 1")
     try:
         with tempfile.TemporaryDirectory(prefix="grapevine-bench-") as directory:
-            measure(options.rows or list(TITLES), Path(directory), options.rounds, options.also)
+            measure(
+                options.rows or list(TITLES), Path(directory), options.rounds, options.also, options.shards
+            )
     except (CommandRefused, LoadFailed, ServerFailed, OSError) as error:
         print(f"{parser.prog}: {error}", file=sys.stderr)
         return 1

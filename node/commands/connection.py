@@ -234,6 +234,7 @@ def greet(session: Session, args: list[bytes], *, unauthenticated: bool) -> dict
     if name == ROUTER_NAME:
         greeting[b"fences"] = 1  # it knows HELLO ROUTER
         greeting[b"recalls"] = 1  # and its SHARED and RECALL
+        greeting[b"fences_messages"] = 1  # so a message may follow a write that is not answered yet
         greeting[b"tracks_names"] = 1  # so a tracked connection may change its database
         greeting[b"flush_mark"] = scripts_in(node.engine).cache.flush_mark
         if node.cluster is not None:  # see router/node_identity.py

@@ -64,6 +64,7 @@ SHARED_DESCRIPTORS: Final = 64  # reserved for the node connections that all cli
 RETIRED_MS: Final = 250  # how long a failed primary may take to answer pending requests
 THROTTLED_MS: Final = 10_000  # how long a node counts as throttling after its last notice
 FENCES_FIELD: Final = b"$6\r\nfences\r\n:1\r\n"  # in a node's reply to HELLO
+FENCES_MESSAGES_FIELD: Final = b"$15\r\nfences_messages\r\n:1\r\n"
 RECALLS_FIELD: Final = b"$7\r\nrecalls\r\n:1\r\n"
 TRACKS_NAMES_FIELD: Final = b"$12\r\ntracks_names\r\n:1\r\n"
 STUCK_MS: Final = 200  # no connection is stuck after a shorter silence
@@ -553,6 +554,7 @@ class NodeConnections:
             self.pool.scripts.on_greeting(backend.address, replies[-3])
         if FENCES_FIELD in replies[-3] and not listens:
             backend.resume()
+            backend.fences_messages = FENCES_MESSAGES_FIELD in replies[-3]
         if shared:
             self._prepare_shared(backend, replies[-3])
         return backend

@@ -259,6 +259,8 @@ class Retries:
             self._note_lease(slot, why)
 
         moving = {each.slot for each in requests if each.why.startswith(ONE_AT_A_TIME)}
+        if _may_publish_behind_write(requests):  # their slots may have different owners now
+            moving = {each.slot for each in requests}
         for each in requests:
             if each.slot in moving and not await self._resend_alone(client, links, each):
                 return
@@ -338,6 +340,23 @@ class Retries:
 
 def _unanswered(client: Client) -> list[Unanswered]:
     return list(map(Unanswered._make, client.to_resend()))
+
+
+def _may_publish_behind_write(requests: Sequence[Unanswered]) -> bool:
+    """Whether a message or a script follows a write to another slot (node/engine/proxy/publishing.pyx)."""
+    written_slots: set[int] = set()
+    for each in requests:
+        if each.reads:
+            continue
+        if not written_slots <= {each.slot} and any(map(_may_publish, commands_of(each.request))):
+            return True
+        written_slots.add(each.slot)
+    return False
+
+
+def _may_publish(words: list[bytes]) -> bool:
+    spec = find_command(words)
+    return spec is not None and "may_replicate" in (*spec.flags, *spec.internal_flags)
 
 
 def _final(requests: Sequence[Unanswered], blamed: Iterable[int]) -> set[int]:

@@ -2,6 +2,7 @@
 
 import socket
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 
 import pytest
@@ -206,6 +207,32 @@ def test_messages_keep_their_order_at_a_router_that_lags(cluster, connect, chang
                 assert connect(copies[0])("CLUSTER FAILOVER FORCE") == b"OK"
             publish_at(target if change == "move" else copies[0])
     assert [int(listener.read()[2].rstrip(b"x")) for _ in sent] == sent
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("tag", [HERE, THERE])
+@pytest.mark.parametrize("change", ["failover", "move"])
+def test_a_pipelined_message_finds_its_write_through_a_change(cluster, connect, tag, change):
+    publisher, listener, reader = (connect(cluster.proxy_port) for _ in range(3))
+    key = f"{tag}{change}" if change == "failover" else f"{{moved{tag[1]}}}"
+    is_here = shard_events.copies_of(cluster, key) == shard_events.copies_of(cluster, HERE)
+    listener("SUBSCRIBE counted")
+
+    with ThreadPoolExecutor(1) as pool:
+        if change == "failover":
+            done = pool.submit(shard_events.hand_over, cluster, key)
+        else:
+            done = pool.submit(shard_events.move_slot, cluster, key, THERE if is_here else HERE)
+
+        count = 0
+        while not done.done():
+            numbers = range(count + 1, count + 201)
+            publisher.send(*(line for each in numbers for line in (f"INCR {key}", f"PUBLISH counted {each}")))
+            for count in numbers:
+                assert int(listener.read()[2]) == count
+                assert count % 20 != 1 or int(reader(f"GET {key}")) >= count
+            assert [publisher.read() for _ in range(400)][::2] == list(numbers)
+        done.result()
 
 
 @pytest.mark.parametrize("stays", [False, True])

@@ -50,6 +50,7 @@ cdef class Backend(Session):
     cdef void *holder  # borrowed, and only compared: the client whose requests this lane carries
     cdef bint is_wanted  # another client waits for a lane, so the holder must let this one become idle
     cdef readonly bint fences  # the node fences the slots of refused requests, and sends notices (requests/routers.pyx)
+    cdef public bint fences_messages  # after a refusal, it also refuses what may publish. Nodes of 0.10 do not
     cdef uint64_t resumed_at  # the position of the last RESUME in `pending`
     cdef int64_t last_clients[2]  # the ids of the clients that got the last reply, and the one before it
 

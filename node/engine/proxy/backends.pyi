@@ -17,6 +17,7 @@ class Backend(Session):
 
     heard_ms: int
     fences: bool
+    fences_messages: bool
     is_stuck: bool
     on_push: Callable[[bytes], None] | None
     scripts: set[object]

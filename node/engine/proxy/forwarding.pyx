@@ -4,15 +4,13 @@
     keys of several slots   split_keys.pyx
     a read of a hot key     hot_reads.pyx
     MULTI, EXEC, WATCH      transactions.pyx
+    what may publish        publishing.pyx keeps it behind the client's earlier writes
     a blocking command      blocking_commands.pyx
     SELECT                  leads to the pool that Python found for it the last time
     PING, AUTH and so on    the router's own command table
     any other               Pool.handle_in_python
 
 Only a request's first attempt is compiled. Python takes over after a refusal or a broken connection.
-
-A request that may publish waits for the replies to the client's earlier writes, unless those have its slot: they may be on their way
-to another node, or be refused and sent again.
 
 While a client waits, at most RECEIVED_BYTES of its further requests are read.
 """
@@ -48,6 +46,7 @@ from node.engine.proxy.pipeline cimport (
     Request,
     routing_of,
 )
+from node.engine.proxy.publishing cimport DEFER, WAIT, defer, note_write, send_deferred, way_to_publish
 from node.engine.proxy.request_keys cimport RequestKeys
 from node.engine.proxy.split_keys cimport keep_part, split, write_joined
 from node.engine.proxy.transactions cimport end_watch, queue, try_exec, try_watch
@@ -223,19 +222,24 @@ cdef inline void _cork(Client client) noexcept:
 cdef inline int _forward(Client client, Command command, int routing, Span raw) except -1:
     """Sends a request that other requests may follow before its reply."""
     cdef bint reads = command.flags & (FLAG_READONLY | FLAG_WRITE) == FLAG_READONLY and client.node_watch is None
-    cdef int slot, outcome
+    cdef int key_slot, slot, outcome
     if client._may_ask() == WAITS:
         return WAITS
-    slot = slot_of_keys(client, command)
+    slot = key_slot = slot_of_keys(client, command)
     if slot == SEVERAL_SLOTS:
         return _across_slots(client, command, routing)
-    if client.first != client.next and _would_overtake(client, command, routing, slot):
-        return client._wait_for_replies(0)
     if slot == NO_SLOT:
         # Any node can answer it. PUBLISH counts the subscribers of its node, and the proxy's are at the owner of slot 0.
         slot = 0 if command.flags & FLAG_PUBSUB else <int> (client.id & 16383)
     if client.pool.bypasses is not None and client._choose_connection(slot, not reads or command.flags & FLAG_MAY_REPLICATE != 0) == WAITS:
         return WAITS
+    if command.flags & (FLAG_PUBSUB | FLAG_MAY_REPLICATE) and client.first != client.next:
+        outcome = way_to_publish(client, &client.publisher, command, routing, key_slot, slot)
+        if outcome == WAIT:
+            return client._wait_for_replies(0)
+        if outcome == DEFER:
+            defer(client, &client.publisher, slot, raw)
+            return client._count(command)
     if routing == ROUTING_SCRIPT and _names_digest(client, command):
         client.pool.scripts.offer(client.pool.find(slot, reads, client), span_bytes(client.argv[1]))
     if reads and client.pool.uses_hot and client.pool.hot is not None and not client.listens:
@@ -244,46 +248,8 @@ cdef inline int _forward(Client client, Command command, int routing, Span raw) 
         outcome = client._send_one(slot, reads, raw)
     if outcome != TAKEN:
         return outcome
-    _note_write(client, command, slot)
+    note_write(client, &client.publisher, command, slot)
     return client._count(command)
-
-
-cdef inline int _note_write(Client client, Command command, int slot) except -1:
-    cdef Writes *writes = &client.writes
-    if not command.flags & (FLAG_WRITE | FLAG_MAY_REPLICATE) or command.flags & FLAG_PUBSUB:
-        return 0
-    if not command.flags & FLAG_WRITE and command.name == "fcall":
-        writes = &client.function_calls
-    writes.slot = SEVERAL_SLOTS if _are_elsewhere(client, writes, slot) else slot
-    writes.end = client.next
-    return 0
-
-
-cdef inline bint _are_elsewhere(Client client, Writes *writes, int slot) noexcept:
-    return writes.end > client.first and writes.slot != slot
-
-
-# Whether the request in argv may publish a message before an earlier write has run.
-cdef inline bint _would_overtake(Client client, Command command, int routing, int slot) except -1:
-    if not command.flags & (FLAG_PUBSUB | FLAG_MAY_REPLICATE):
-        return False
-    if command.name == "fcall":  # the router does not know its text, and a pipeline of them must not run one by one
-        return _are_elsewhere(client, &client.writes, slot)
-    if not _are_elsewhere(client, &client.writes, slot) and not _are_elsewhere(client, &client.function_calls, slot):
-        return False
-    return _script_may_publish(client, command) if routing == ROUTING_SCRIPT else command.flags & FLAG_PUBSUB != 0
-
-
-cdef bint _script_may_publish(Client client, Command command) except -1:
-    cdef int index
-    for index in range(3, client.argc):  # some libraries pass the command's name
-        if span_is(client.argv[index], "PUBLISH") or span_is(client.argv[index], "SPUBLISH"):
-            return True
-    word = span_bytes(client.argv[1]).lower()
-    if not _names_digest(client, command):
-        return b"publish" in word
-    script = client.pool.scripts.copies.get(word)
-    return script is None or script.may_publish
 
 
 cdef int _across_slots(Client client, Command command, int routing) except -1:
@@ -292,7 +258,7 @@ cdef int _across_slots(Client client, Command command, int routing) except -1:
         return _run_alone(client, command, ROUTING_IN_PYTHON)
     if routing != ROUTING_ONE and routing != ROUTING_SCRIPT:
         outcome = split(client, command, routing)
-        _note_write(client, command, SEVERAL_SLOTS)
+        note_write(client, &client.publisher, command, SEVERAL_SLOTS)
         return outcome
     if client.first != client.next:
         return client._wait_for_replies(0)
@@ -445,6 +411,9 @@ cdef class Client(Pipeline):
         cdef int mode = self.engine.review_pauses()
         self.stalled = mode == PAUSE_ALL or (mode == PAUSE_WRITE and flags & (FLAG_WRITE | FLAG_MAY_REPLICATE) != 0)
         return self.stalled
+
+    cdef int _send_deferred(self) except -1:
+        return send_deferred(self, &self.publisher)
 
     cdef int _keep_part(self, int first, int words) except -1:
         return keep_part(self, first, words)

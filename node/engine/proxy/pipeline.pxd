@@ -41,6 +41,7 @@ cdef enum:
     SENT = 0
     ANSWERED = 1  # answered, but an earlier request is not
     RETRY = 2  # the node refused it, or its connection broke
+    DEFERRED = 3  # a message that is sent when the writes ahead of it are answered (publishing.pyx)
 
 cdef struct Request:
     int64_t at_bytes  # its offset in Pipeline.kept, counting the bytes already dropped (kept_from)
@@ -97,6 +98,7 @@ cdef class Pipeline(Requester):
     cdef Buf early  # replies that wait for earlier ones
     cdef Py_ssize_t early_bytes  # the part of `early` that is still needed
     cdef readonly int in_flight
+    cdef int deferred_count
     cdef Window window
     cdef int64_t reply_guess  # the expected reply size, estimated from recent replies
     cdef readonly int retry_count  # requests that must be resent; no new request is taken until they are answered
@@ -150,6 +152,7 @@ cdef class Pipeline(Requester):
     cdef int _keep_words(self, int first, int count) except -1
     cdef int _keep_lead(self, Request *request) except -1
     cdef int _hand_over(self, uint64_t number, Backend backend) except -1
+    cdef int _send_deferred(self) except -1
     cdef int _wait_for_replies(self, uint64_t wake_at) except -1
     cdef int _wait_for_room(self, int slot) except -1
     cdef int _set_reading(self, bint more) except -1

@@ -100,7 +100,7 @@ cdef bytes whole_request(Pipeline client, Request *request):
 # The node's reply to a request that has run; otherwise None. One that has overtaken a refused request is in the state RETRY.
 cdef bytes _own_reply(Pipeline client, Request *request):
     cdef Span kept = span_of(client.early.data + request.reply_at, request.reply_bytes)
-    if request.state == SENT:
+    if request.state == SENT or request.state == DEFERRED:
         return None
     reply = span_bytes(kept)
     return None if request.state == RETRY and (is_refusal_reply(kept) or reply in (UNSENT, UNKNOWN, SILENT)) else reply
@@ -302,6 +302,9 @@ cdef class Pipeline(Requester):
         self.in_flight += 1
         return 0
 
+    cdef int _send_deferred(self) except -1:
+        raise NotImplementedError
+
     @property
     def crossslot_error(self):
         """Redis's error for keys of several slots, with the command that makes the client's database whole."""
@@ -477,6 +480,7 @@ cdef class Pipeline(Requester):
         cdef Request *request
         cdef uint64_t number
         cdef bytes reply
+        self.deferred_count = 0
         for number in range(self.first, _replies_end(self)):
             request = &self.requests[number & (self.room - 1)]
             if request.state == ANSWERED:
@@ -535,6 +539,8 @@ cdef class Pipeline(Requester):
             elif reply.at[0] == 45 and begins(reply, b"-NOSCRIPT ", 10) and self.pool.scripts is not None:
                 self.pool.scripts.on_missing(whole_request(self, request))
             self._settle(number, reply)
+            if self.deferred_count:
+                self._send_deferred()
         return self._retry_if_settled()
 
     cdef bint _overtook(self, uint64_t number) noexcept:
@@ -780,6 +786,8 @@ cdef class Pipeline(Requester):
         if not request.reads and self.pool.hot is not None:
             self.pool.hot.wrote(request.slot)
         self._settle(number, span_of(PyBytes_AS_STRING(reply), PyBytes_GET_SIZE(reply)))
+        if self.deferred_count:
+            self._send_deferred()
         if self.retry_count == 0 and self.waker is not None:
             self.waker(self)
 

@@ -194,12 +194,16 @@ cdef inline uint32_t _request_flags(Session session, Command command) except? 0:
     return command.flags
 
 
+cdef inline bint _may_publish(Command command) noexcept:
+    return command.flags & FLAG_MAY_REPLICATE != 0 and command.flags & (FLAG_PUBSUB | FLAG_MOVABLEKEYS) != 0
+
+
 # Why this session may not run a command that the node could serve.
 cdef inline bytes _session_refusal(Session session, Command command, uint32_t flags):
     fence = None if session.notes is None else session.notes.get("fence")  # routers.pyx
     cdef bytes refusal = None if fence is None else fence.refusal(session, command)
     if refusal is None:
-        refusal = overflow_refusal(session, command) if is_on_trial(session) else fence_refusal(session)
+        refusal = overflow_refusal(session, command) if is_on_trial(session) else fence_refusal(session, _may_publish(command))
     if refusal is not None:
         return refusal
 

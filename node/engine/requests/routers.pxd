@@ -59,19 +59,22 @@ cdef inline int mark_executed(Session session, Py_ssize_t mark) except -1:
 
 # Called for each error that refuses the request in argv.
 cdef inline int fence(Session session, bytes error) except -1:
-    if session.first_key_index > 0 and session.library_name == b"grapevine-router":
-        if is_refusal(span_of(<const char *> error, len(error))):
-            if session.notes is None:
-                session.notes = {}
-            session.notes.setdefault("fenced slots", set()).add(session.first_key.slot)
+    if session.library_name == b"grapevine-router" and is_refusal(span_of(<const char *> error, len(error))):
+        if session.notes is None:
+            session.notes = {}
+        slots = session.notes.setdefault("fenced slots", set())  # an empty set fences the messages too
+        if session.first_key_index > 0:
+            slots.add(session.first_key.slot)
     return 0
 
 
 # The error for a request that would overtake a refused one; otherwise None.
-cdef inline bytes fence_refusal(Session session):
-    if session.notes is None or session.first_key_index == 0 or session.running_script_or_multi:
+cdef inline bytes fence_refusal(Session session, bint may_publish):
+    slots = None if session.notes is None or session.running_script_or_multi else session.notes.get("fenced slots")
+    if slots is None:
         return None
-    slots = session.notes.get("fenced slots")
-    if slots is None or session.first_key.slot not in slots:
-        return None
-    return b"TRYAGAIN An earlier request for this slot was refused"
+    if session.first_key_index > 0 and session.first_key.slot in slots:
+        return b"TRYAGAIN An earlier request for this slot was refused"
+    if may_publish and session.transaction is None:  # a proxy sends a transaction only when its client has nothing under way
+        return b"TRYAGAIN An earlier request on this connection was refused"
+    return None

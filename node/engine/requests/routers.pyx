@@ -4,7 +4,8 @@ A proxy resends a request that was refused with MOVED, TRYAGAIN or the like. Two
 
 - A script can return any error. If that looks like a refusal, the node puts EXECUTED in front, and the proxy removes it.
 - After a refusal, the node *fences* the slot on this connection: it refuses the later requests for it too, so that none overtakes
-  the refused one. The proxy lifts the fences with HELLO ROUTER RESUME, once it sends nothing behind a refused request.
+  the refused one. It also refuses all that may publish, so that no message tells of a write that has not run.
+  The proxy lifts the fences with HELLO ROUTER RESUME, once it sends nothing behind a refused request.
 
 Only the proxy knows which client sent a request. When a request enters the slow log, the node pushes a notice behind its reply,
 and the proxy answers with HELLO ROUTER CLIENT. HELLO carries these words because every user may send it. Another notice tells the

@@ -55,6 +55,21 @@ async def test_a_request_that_breaks_two_connections_gets_an_error(cluster):
     assert await cluster.outcome() == 1
 
 
+async def test_a_refused_message_is_resent_only_after_the_write_ahead_of_it(cluster):
+    await cluster.send("GET k")
+    await cluster.outcome()
+    cluster.router.proxy.states.all_links()[0].pool.backend(0).fences_messages = True
+
+    busy, fenced = (
+        b"-TRYAGAIN not yet\r\n",
+        b"-TRYAGAIN An earlier request on this connection was refused\r\n",
+    )
+    cluster.replies["a"] = [busy, fenced, busy]
+    await cluster.send("SET k v|PUBLISH news 1")
+    assert await cluster.outcome(2) == 1
+    assert cluster.commands["a"][1:] == [b"SET", b"PUBLISH", b"SET", b"SET", b"PUBLISH"]
+
+
 def blocking_lines(*, writes):
     specs = [spec for spec in rows() if "blocking" in spec.flags and ("write" in spec.flags) == writes]
     lines = [b" ".join(sample(spec)).decode() for spec in specs if spec.key_specs]

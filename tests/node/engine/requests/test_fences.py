@@ -1,5 +1,8 @@
-"""After a refusal, a proxy's connection serves no later request for that slot."""
+"""After a refusal, a proxy's connection serves no later request for that slot, and no message."""
 
+import pytest
+
+from node.engine.requests.routers import resume
 from tests.support.engines import Clocked
 from tests.support.oracle import request
 
@@ -10,3 +13,18 @@ def test_a_fence_holds_for_the_rest_of_its_own_pipeline():
     ours.engine.read_only = True
     replies = ours.feed(request([b"SET", b"k", b"v"]) + request([b"GET", b"k"])).splitlines()
     assert [reply.split()[0] for reply in replies] == [b"-READONLY", b"-TRYAGAIN"]
+
+
+@pytest.mark.parametrize("refused", ["SET k v", "FLUSHALL"])
+@pytest.mark.parametrize("line", ["PUBLISH news 1", "SPUBLISH news 1", "EVAL return 0", "FCALL f 1 other"])
+def test_nothing_may_publish_behind_a_refused_request_until_the_proxy_resumes(refused, line):
+    ours = Clocked()
+    ours.session.library_name = b"grapevine-router"
+    ours.engine.read_only = True
+    assert ours.feed(request(refused.encode().split())).startswith(b"-READONLY")
+    ours.engine.read_only = False
+
+    assert ours.feed(request(line.encode().split())).startswith(b"-TRYAGAIN An earlier request")
+    assert ours.feed(request([b"SET", b"third", b"v"])) == b"+OK\r\n"
+    resume(ours.session)
+    assert not ours.feed(request(line.encode().split())).startswith(b"-TRYAGAIN")
