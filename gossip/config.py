@@ -8,6 +8,9 @@ three renewals or a probe that cannot finish within its interval. The error name
 from dataclasses import dataclass, fields
 from math import ceil, log10
 
+from gossip.lease import renewal_ms
+from gossip.timer_alignment import stretched_beat_ms
+
 
 class GossipConfigError(ValueError):
     """A field, or a pair of fields, that cannot work. The text names field, value and bound."""
@@ -174,6 +177,11 @@ class GossipConfig:
     def probe_total_timeout_ms(self) -> int:
         """How long a probe waits for a direct or indirect reply before it accuses the target."""
         return min(self.probe_interval_ms, self.probe_timeout_ms * 5 // 2)
+
+    @property
+    def idle_beat_ms(self) -> int:
+        """The interval of an idle member's checks of its role. They keep pace with probes and renewals."""
+        return stretched_beat_ms(min(self.probe_interval_ms, renewal_ms(self.lease_ms)))
 
     def suspicion_floor_ms(self, members: int) -> int:
         """The shortest suspicion in a cluster of `members`, this one included."""

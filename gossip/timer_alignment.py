@@ -11,6 +11,15 @@ from typing import Final
 
 IDLE_BEAT_MS: Final = 400
 """The interval of periodic work in an idle process."""
+BEATS_MAX: Final = 5
+
+
+def stretched_beat_ms(period_ms: int) -> int:
+    """The beat of a member whose own timers have this period: 1 to BEATS_MAX times IDLE_BEAT_MS.
+
+    Long timings are meant for a crowded machine, where wake-ups take most of the processor time.
+    """
+    return max(1, min(BEATS_MAX, period_ms // IDLE_BEAT_MS)) * IDLE_BEAT_MS
 
 
 def next_beat_ms(now_ms: int, period_ms: int) -> int:

@@ -647,7 +647,7 @@ class Node:
             period_ms = max(1, 1000 // self.config.integer("hz"))
             before, commands = commands, self.engine.statistics()["commands"]
             if 0 <= commands - before <= IDLE_COMMANDS and not self.housekeeping.more:
-                period_ms = max(period_ms, IDLE_BEAT_MS)
+                period_ms = max(period_ms, self._idle_beat_ms())
             due_ms = next_beat_ms(now_ms, period_ms)
             await alarm.sleep(due_ms - now_ms)
             self.pump.tick()
@@ -672,6 +672,12 @@ class Node:
             is_due = self.housekeeping.more or self.housekeeping.rest_ms(boottime_ms())
             if is_due or await run_as_request(self.housekeeping.step):
                 self._housekeeping_due.set()
+
+    def _idle_beat_ms(self) -> int:
+        """Keys must expire on time, whatever the cluster's timings are."""
+        if self.service is None or self.replication.copy.has_keys():
+            return IDLE_BEAT_MS
+        return self.service.config.idle_beat_ms
 
     async def _do_housekeeping(self) -> None:
         """After each beat, alternates housekeeping steps and pauses until no work is left."""

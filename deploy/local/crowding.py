@@ -5,8 +5,7 @@ two cores it does not: members suspect each other, and the resulting gossip uses
 time. Longer timings cost little on one machine, because its kernel reports a dead process at once. Only a
 frozen primary is replaced later.
 
-Work must be paced too. The voters get no more processor time than other processes, so they fall behind first.
-Their silence then causes retries and elections, which keep the cores busy for good.
+A restart is paced too. The voters get no more processor time than other processes, so they fall behind first.
 """
 
 import os
@@ -23,7 +22,8 @@ from gossip.config import GossipConfig
 from node.config.config_file import read_typed
 
 NODES_PER_CORE: Final = 22
-FACTOR_MAX: Final = 4  # a lease must expire within the timeout of one proposal
+GROWTH: Final = 1.5  # more members also bring each member more news, so the timings outgrow their number
+FACTOR_MAX: Final = 8  # a frozen primary is then still replaced before Redis would notice it
 CATCH_UP_S: Final = 6.0  # 180 members wait 10 s for the next start before they accuse (gossip/arrivals.py)
 CATCH_UP_POLL_S: Final = 0.1
 
@@ -34,7 +34,7 @@ def usable_cores() -> int:
 
 def crowded_settings(plan: ClusterPlan, cores: int) -> list[str]:
     """The slower timings as `name=value`. Empty if the defaults suffice, or the user has set any of them."""
-    factor = min(FACTOR_MAX, ceil(plan.node_count / (NODES_PER_CORE * cores)))
+    factor = min(FACTOR_MAX, ceil((plan.node_count / (NODES_PER_CORE * cores)) ** GROWTH))
     if factor == 1 or plan.engine == MEMCACHED:
         return []
     default = GossipConfig()

@@ -31,7 +31,7 @@ from gossip.membership import Membership
 from gossip.pre_vote import Verdict
 from gossip.register import ChangeRefused, NoMajority
 from gossip.slots import slot_ranges
-from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
+from gossip.timer_alignment import next_beat_ms
 from gossip.topology import MemberView, ShardView, shard_register
 from node.cluster.copy_search import CopySearch
 from node.cluster.durability import Durability
@@ -280,7 +280,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self._consider_moving(now_ms)
         if self.engine.cluster and self.election.leads and self.has_lease:
             self.migrations.imports.tend(now_ms)
-        due_ms = next_beat_ms(now_ms, IDLE_BEAT_MS)
+        due_ms = next_beat_ms(now_ms, self.service.config.idle_beat_ms)
         for wake_ms in (
             self.election.wake_ms,
             self._patience.wake_ms,

@@ -9,8 +9,8 @@ import trio
 
 from deploy.local.crowding import crowded_settings, until_caught_up, usable_cores
 from deploy.local.password import own_config
-from deploy.local.plan import SHARDS_MAX, ClusterPlan, last_settings
-from gossip.config import GossipConfig
+from deploy.local.plan import SHARDS_MAX, ClusterPlan
+from node.cluster.gossip_config import gossip_config
 from node.config.config import Config
 
 
@@ -18,9 +18,8 @@ def test_only_a_crowded_machine_gets_other_timings_and_nodes_accept_them(tmp_pat
     assert crowded_settings(ClusterPlan(20, 1, 7000, 0, tmp_path), 2) == []
     assert crowded_settings(ClusterPlan(90, 1, 7000, 0, tmp_path), 16) == []
     settings = crowded_settings(ClusterPlan(SHARDS_MAX, 5, 7000, 0, tmp_path), 1)
-    config = Config.load(None, settings)
-    timings = {name.replace("-", "_"): config.integer(name) for name in last_settings(settings)}
-    assert GossipConfig(**timings).lease_ms == 4_000
+    timings = gossip_config(Config.load(None, settings))
+    assert (timings.lease_ms, timings.idle_beat_ms) == (8_000, 2_000)
 
 
 def test_the_users_timings_win(tmp_path: Path) -> None:
