@@ -8,6 +8,10 @@
 So a tunnel lasts only in a direction in which UDP fails, and its receiver knows that for a fact. To the other
 cores it is a network that delays and duplicates, which they tolerate anyway.
 
+A slow member looks like a blocked one, and tunnels double its load. In a large cluster hundreds of members
+would open them to the same voters at once. So there a request is overdue only when it has waited longer than
+the slow answers that UDP has brought lately.
+
 Rejected: TCP alone while in doubt. After a lost packet or a blip, its retransmissions outlast a lease.
 """
 
@@ -21,8 +25,11 @@ ADDRESSES_MAX: Final = 8_192
 NEEDLESS_BURST: Final = 8
 NEEDLESS_PAUSE_TIMEOUTS: Final = 10
 """After a burst of tunnels that were not needed, each further one costs a pause of so many probe timeouts."""
+SLOW_ANSWER_TIMEOUTS: Final = 20
+"""A slow answer is remembered for so many probe timeouts, and counts as taking no longer than that."""
 PROOF_DATAGRAMS: Final = 6
 PROOF_MS: Final = 1_000
+PROOF_GAP_MS: Final = 40
 _ROUND_REQUESTS: Final = (Prepare.KIND, Accept.KIND, ListNames.KIND)
 
 
@@ -46,9 +53,24 @@ def takes_tunnels(software: str) -> bool:
     return re.match(r"0\.\d\.", software) is None
 
 
-def proves_blocked(datagrams: int, span_ms: int) -> bool:
-    """Whether a tunnel has brought so much, over so long a time, that packet loss cannot explain it."""
-    return datagrams >= PROOF_DATAGRAMS and span_ms >= PROOF_MS
+class BlockProof:
+    """Whether a tunnel has brought so much, over so long a time, that packet loss cannot explain it.
+
+    Datagrams that arrive together count once. They have waited for a slow process, and their copies may have
+    come by UDP before the tunnel was there.
+    """
+
+    def __init__(self, opened_ms: int) -> None:
+        self._opened_ms = opened_ms
+        self._counted_ms = opened_ms
+        self._count = 0
+
+    def note_datagram(self, now_ms: int) -> bool:
+        """Returns whether it is proven now that no UDP arrives."""
+        if now_ms - self._counted_ms >= PROOF_GAP_MS:
+            self._counted_ms = now_ms
+            self._count += 1
+        return self._count >= PROOF_DATAGRAMS and now_ms - self._opened_ms >= PROOF_MS
 
 
 class Fallback:
@@ -64,18 +86,34 @@ class Fallback:
         self._blocked: dict[Address, int] = {}
         self._pause_ms = NEEDLESS_PAUSE_TIMEOUTS * probe_timeout_ms
         self._allowed_ms = -NEEDLESS_BURST * self._pause_ms  # the further in the past, the more credit
+        self._memory_ms = SLOW_ANSWER_TIMEOUTS * probe_timeout_ms
+        self._slowest_ms = 0  # of the answers by UDP, until `_slow_until_ms`
+        self._slow_until_ms = 0
 
     def asked(self, address: Address, now_ms: int) -> bool:
         """Notes a request. Returns whether an earlier one is overdue, so that tunnels should be tried."""
         asked_ms = self._asked_ms.get(address)
-        if asked_ms is not None and now_ms < max(asked_ms + self._overdue_ms, self._allowed_ms):
+        overdue_ms = max(self._overdue_ms, 2 * self._slowest_lately_ms(now_ms))
+        if asked_ms is not None and now_ms < max(asked_ms + overdue_ms, self._allowed_ms):
             return False
+
         _remember(self._asked_ms, address, now_ms)
         return asked_ms is not None
 
     def answered(self, address: Address) -> None:
         """Notes an answer, whichever way it came."""
         self._asked_ms.pop(address, None)
+
+    def answered_by_udp(self, address: Address, now_ms: int) -> None:
+        """Like `answered`, and lets later requests take twice as long before they are overdue."""
+        delay_ms = min(self._memory_ms, now_ms - self._asked_ms.pop(address, now_ms))
+        slowest_ms = self._slowest_lately_ms(now_ms)
+        if 2 * delay_ms > max(self._overdue_ms, slowest_ms):
+            self._slowest_ms = max(delay_ms, slowest_ms)
+            self._slow_until_ms = now_ms + self._memory_ms
+
+    def _slowest_lately_ms(self, now_ms: int) -> int:
+        return self._slowest_ms if now_ms < self._slow_until_ms else 0
 
     def closed_idle(self, address: Address, now_ms: int) -> None:
         """Notes that we have closed a tunnel which its receiver still needed."""

@@ -22,8 +22,9 @@ import trio
 from gossip import kernel
 from gossip.detector import Detector
 from gossip.errors import PeerError
-from gossip.fallback import Fallback, is_answer, is_request, proves_blocked, takes_tunnels
+from gossip.fallback import BlockProof, Fallback, is_answer, is_request, takes_tunnels
 from gossip.messages import Address, Codec, Envelope, TunnelHello
+from gossip.pacing import SMALL_CLUSTER
 from gossip.transport import FrameReader, connect, framed, send_frame
 
 TUNNELS_MAX: Final = 1_024  # in each direction; a voter needs one for each of up to 500 primaries
@@ -185,14 +186,22 @@ class Tunnels:
         """Notes a valid message, before the core handles it."""
         message = envelope.message
         if is_answer(message):
-            listed = self._host.detector.members.get(envelope.sender)
-            self._fallback.answered(source if listed is None else listed.meta.bus_address)
+            self._note_answer(envelope.sender, source, by_udp=by_udp)
         elif isinstance(message, TunnelHello) and message.misses_answers:
             self._open((message.host, message.bus_port), misses_answers=False)
         if by_udp and (tunnel := self._incoming.pop(envelope.sender, None)) is not None:
             tunnel.scope.cancel()
             if tunnel.is_proven and not self.without_udp():
                 _log.info("UDP arrives again")
+
+    def _note_answer(self, sender: str, source: Address, *, by_udp: bool) -> None:
+        members = self._host.detector.members
+        listed = members.get(sender)
+        address = source if listed is None else listed.meta.bus_address
+        if by_udp and len(members) > SMALL_CLUSTER:
+            self._fallback.answered_by_udp(address, self._host.now_ms())
+        else:
+            self._fallback.answered(address)
 
     def turn_away(self, notice: bytes, source: Address) -> bool:
         """Answers with a recovery's notice if `source` is opening a tunnel. Returns whether it is."""
@@ -236,7 +245,8 @@ class Tunnels:
                 del self._incoming[sender]
 
     async def _read(self, reader: FrameReader, tunnel: _Incoming, source: Address) -> None:
-        opened_ms, datagrams = self._host.now_ms(), 0
+        proof = BlockProof(self._host.now_ms())
+        datagrams = 0
         while True:
             tunnel.scope.relative_deadline = IDLE_MS / 1000
             data = await reader.next()
@@ -249,7 +259,7 @@ class Tunnels:
             datagrams += 1
             if datagrams % DATAGRAMS_PER_TURN == 0:  # a backlog must not delay clients
                 await trio.lowlevel.checkpoint()
-            if not tunnel.is_proven and proves_blocked(datagrams, self._host.now_ms() - opened_ms):
+            if not tunnel.is_proven and proof.note_datagram(self._host.now_ms()):
                 if not self.without_udp():
                     _log.warning("no UDP arrives from %s:%d, so the cluster bus uses TCP", *tunnel.address)
                 tunnel.is_proven = True

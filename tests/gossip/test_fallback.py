@@ -5,10 +5,11 @@ import pytest
 from gossip.fallback import (
     ADDRESSES_MAX,
     NEEDLESS_BURST,
+    SLOW_ANSWER_TIMEOUTS,
+    BlockProof,
     Fallback,
     is_answer,
     is_request,
-    proves_blocked,
     takes_tunnels,
 )
 from gossip.messages import Ack, LeaseGrant, LeaseRequest, Message, News, Ping, RegisterRound
@@ -59,8 +60,35 @@ def test_needless_tunnels_delay_further_ones_by_one_pause(count: int, wait_ms: i
     assert next(each for each in range(9_000) if fallback.asked(PEER, 5_000 + each)) == wait_ms
 
 
-def test_neither_a_burst_nor_a_few_lost_packets_prove_anything() -> None:
-    assert [proves_blocked(*each) for each in ((99, 999), (5, 9_000), (6, 1_000))] == [False, False, True]
+@pytest.mark.parametrize(
+    ("arrivals_ms", "is_proven"),
+    [
+        (range(10, 1_000, 10), False),
+        (range(1_000, 6_000, 1_000), False),
+        ([30] * 60 + [2_000] * 60, False),  # a starved process reads two backlogs
+        ([50, 150, 350, 400, 750, 1_000], True),
+    ],
+)
+def test_neither_a_burst_nor_a_few_lost_packets_prove_anything(arrivals_ms, is_proven) -> None:
+    proof = BlockProof(0)
+    assert any(map(proof.note_datagram, arrivals_ms)) is is_proven
+
+
+def test_after_a_slow_answer_by_udp_silence_must_last_longer_for_a_while() -> None:
+    def overdue_after_ms(asked_ms: int) -> int:
+        fallback.answered(OTHER)
+        fallback.asked(OTHER, asked_ms)
+        return next(each for each in range(9_000) if fallback.asked(OTHER, asked_ms + each))
+
+    fallback = Fallback(100)
+    fallback.asked(PEER, 0)
+    fallback.answered_by_udp(PEER, 300)
+    assert overdue_after_ms(300) == 600
+
+    fallback.asked(PEER, 1_000)
+    fallback.answered_by_udp(PEER, 1_002)  # a quick member says nothing about the busy ones
+    assert overdue_after_ms(1_100) == 600
+    assert overdue_after_ms(300 + 100 * SLOW_ANSWER_TIMEOUTS) == 50
 
 
 def test_older_members_get_no_tunnel() -> None:
