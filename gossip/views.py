@@ -38,6 +38,7 @@ class Views:
     def __init__(self) -> None:
         self._members: dict[str, tuple[Meta, MemberStatus, MemberView]] = {}
         self._shards: dict[str, tuple[Value, ShardView]] = {}
+        self._listing: tuple[Mapping[str, Value], dict[str, ShardView]] = ({}, {})  # the last of `shards`
         self._users: tuple[Mapping[str, Value], Mapping[str, str]] = ({}, {})
         self._contents: dict[str, tuple[Value | None, object]] = {}
 
@@ -119,7 +120,10 @@ class Views:
         return self._users[1]
 
     def shards(self, decided: Mapping[str, Value]) -> dict[str, ShardView]:
-        """Every shard that has a register, by id, sorted."""
+        """Every shard that has a register, by id, sorted. The caller must not change the result."""
+        if decided == self._listing[0]:  # quick, because equal values are the same objects
+            return self._listing[1]
+
         kept = self._shards
         named: dict[str, tuple[Value, ShardView]] = {}
         for name in sorted(decided):
@@ -130,7 +134,8 @@ class Views:
                     last = (value, ShardView.from_data(shard_id, value.data))
                 named[shard_id] = last
         self._shards = named
-        return {shard_id: last[1] for shard_id, last in named.items()}
+        self._listing = dict(decided), {shard_id: last[1] for shard_id, last in named.items()}
+        return self._listing[1]
 
 
 def check_content(name: str, value: Value) -> None:

@@ -13,6 +13,8 @@ slot_migrations.py and setslot.py decide what happens to keys whose slot belongs
 from __future__ import annotations
 
 from collections.abc import Iterator
+from operator import attrgetter
+from typing import Final
 
 from gossip.topology import SLOT_COUNT, ShardView, Topology
 from node.engine.requests.engine import Engine
@@ -21,6 +23,8 @@ from node.replication.feeder import Feeder
 from node.replication.source import SyncStage
 from node.slots.replicated_slots import ReplicatedSlots
 from node.slots.shard_ids import shard_id_of
+
+_ADDRESS: Final = attrgetter("host", "hostname", "port", "tls_port")  # all that a redirection can name
 
 
 class Routes:
@@ -69,29 +73,32 @@ class Routes:
         shards = dict(topology.shards)
         if mine.id and (mine.id not in shards or mine.epoch >= shards[mine.id].epoch):
             shards[mine.id] = mine  # we may know of a decision before the topology shows it
-        endpoints: list[bytes] = []
-        secure_endpoints: list[bytes] = []
-        index_of: dict[str, int] = {}
-        for shard_id in sorted(shards):
-            primary = topology.members.get(shards[shard_id].primary)
-            if primary is not None:
-                index_of[shard_id] = len(endpoints)
-                endpoints.append(redirection(primary, self.preferred))
-                secure_endpoints.append(redirection(primary, self.preferred, secure=True))
+
+        members = topology.members
+        primaries = {
+            each: members[shard.primary] for each, shard in shards.items() if shard.primary in members
+        }
+        addresses = {each: _ADDRESS(primary) for each, primary in primaries.items()}
         ranges = topology.ranges()
-        own = index_of.get(mine.id, -1)
         moves = (
             tuple(sorted(self.migrating.items())),
             tuple(sorted(self.importing)),
             tuple(sorted(self.leaving | self.unsettled)),
         )
         held = self.replicated.held if follows else None
-        wanted = (ranges, endpoints, secure_endpoints, tuple(index_of), own, leads, follows, moves, held)
+        own_id = mine.id if mine.id in primaries else ""
+        wanted = (ranges, addresses, self.preferred, own_id, leads, follows, moves, held)
         if wanted == self._installed:
             return False
         self._installed = wanted
+
+        index_of = {shard_id: index for index, shard_id in enumerate(sorted(primaries))}
+        endpoints = [redirection(primaries[each], self.preferred) for each in index_of]
+        secure_endpoints = [redirection(primaries[each], self.preferred, secure=True) for each in index_of]
+        own = index_of.get(mine.id, -1)
         self._index_of = index_of
         self.own_ranges = topology.ranges_of(mine.id) if own >= 0 else ()
+
         engine = self._engine
         engine.set_self_owner(-1, False)
         for slot in self._marked:
@@ -107,6 +114,7 @@ class Routes:
             engine.set_slot_range(first, last, index_of.get(shard_id, -1))
         for first, last in lacking:
             engine.set_slot_range(first, last, len(endpoints) - 1)
+
         if leads:  # other copies hear of it in the stream, and their topology may lag behind that
             self._end_moves(topology, mine.id)
         else:
