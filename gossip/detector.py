@@ -165,6 +165,7 @@ class Detector:
         self._catch_up_left = 0
         self._routine_news = TokenBucket(ROUTINE_BURST)
         self._flooded_until_ms = 0
+        self._behind_until_ms = 0  # one lease after our last late timer
         self.majority_ms = 0
         """When a majority of the voters was last known to be reachable, directly or by gossip; 0: never."""
         self._majority_hops = 0
@@ -215,6 +216,11 @@ class Detector:
             and self.refusals.next_due_ms(REFUSED_RESEND_MS) is None
         )
 
+    @property
+    def is_catching_up(self) -> bool:
+        """Whether there was more news than gossip can carry, so that we rely on state exchanges."""
+        return self._catch_up_left > 0
+
     def envelope(self, message: Message, news: tuple[Claim, ...] = ()) -> Envelope:
         """Wraps `message` with our id and vitals."""
         age_ms = max(0, self._now_ms - self.majority_ms) if self.majority_ms else -1
@@ -246,6 +252,14 @@ class Detector:
         return sorted(
             self.members.all_present(), key=lambda each: (each.id in self.voters, each.id < self.me, each.id)
         )
+
+    def hubs(self) -> list[Member]:
+        """The few members with which all exchange state in a flood, so that two or three rounds do.
+
+        Voters are avoided, because they are busy enough.
+        """
+        ranked = sorted(self.members.all_present(), key=lambda each: (each.id in self.voters, each.id))
+        return ranked[: 2 + len(ranked) // MEMBERS_PER_HUB]
 
     def has_refused_evidence(self, member: str) -> bool:
         """Whether our kernel reported the end of the member's process, and it has been silent since.
@@ -447,7 +461,10 @@ class Detector:
         In a large cluster only such members react to its failure. Every primary notices when a voter dies,
         and all their reports would overload the remaining voters.
         """
-        return self.me in self.voters or member.meta.shard_id == self.meta.shard_id != ""
+        return self.me in self.voters or self._shares_shard(member)
+
+    def _shares_shard(self, member: Member) -> bool:
+        return member.meta.shard_id == self.meta.shard_id != ""
 
     def checked(self, member: str, incarnation: int, refused: bool, now_ms: int) -> None:
         """Handles a certain result of CheckPort. `refused` means that the process has ended."""
@@ -479,11 +496,12 @@ class Detector:
         late_ms = now_ms - self.next_due_ms()
         if late_ms > max(self.config.stall_ms, self.config.probe_timeout_ms * 4 // 5):
             self._was_paused(late_ms)
+            self._behind_until_ms = now_ms + self.config.lease_ms
         self._now_ms = max(self._now_ms, now_ms)
         if self._arrivals.gives_up(now_ms):
             self._exchange_due_ms = now_ms  # for the verdicts that we have ignored
         for silent in self._probes.tick(now_ms):
-            if self._slow and self._may_be_busy(silent):
+            if self._leaves_to_others(silent) or (self._slow and self._may_be_busy(silent)):
                 continue
             self._changed(self.members.claim(Suspect(silent.id, silent.incarnation, self.me), now_ms))
         for change in self.members.tick(now_ms, self._kept):
@@ -506,6 +524,15 @@ class Detector:
             self._exchange(now_ms)
         if len(self.news) and self._gossip_due_ms <= now_ms:
             self._gossip()
+
+    def _leaves_to_others(self, silent: Member) -> bool:
+        """Whether we are a voter of a large cluster who has fallen behind, and so finds everybody silent.
+
+        Each false alarm reaches all members twice, which feeds the overload. The silent member's own shard
+        still accuses it, so no failover is lost.
+        """
+        is_behind = self._now_ms < self._behind_until_ms and self.me in self.voters
+        return is_behind and not self._small and not self._shares_shard(silent)
 
     def _may_be_busy(self, silent: Member) -> bool:
         """Whether to withhold an accusation because a voter may only be overloaded.
@@ -536,10 +563,7 @@ class Detector:
         self._exchange_due_ms = self._on_beat(now_ms + self.exchange_pause_ms())
         present = self.members.all_present()
         if self._catch_up_left:
-            # All members choose among the same few hubs, so two or three rounds spread everything. Voters are
-            # avoided, because they are busy enough.
-            hubs = sorted(present, key=lambda member: (member.id in self.voters, member.id))
-            present = hubs[: 2 + len(hubs) // MEMBERS_PER_HUB]
+            present = self.hubs()
             self._catch_up_left -= 1
         if self._catch_up_left:
             self._plan_catch_up()

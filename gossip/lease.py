@@ -355,9 +355,12 @@ class LeaseHolder:
     def next_due_ms(self) -> int | None:
         return self._due_ms if self._shard_id else None
 
-    def renewals(self, now_ms: int, slack_ms: int = 0) -> tuple[str, ...]:
-        """The voters to ask for a renewal, with sent_ms = now_ms; empty unless it is due within
-        `slack_ms`."""
+    def renewals(self, now_ms: int, slack_ms: int = 0, retry_ms_min: int = 0) -> tuple[str, ...]:
+        """The voters to ask for a renewal, with sent_ms = now_ms; empty unless it is due within `slack_ms`.
+
+        Args:
+            retry_ms_min: the least wait for their answers before they are asked again.
+        """
         if not self._shard_id or now_ms + slack_ms < self._due_ms or now_ms <= self._given_back_ms:
             return ()  # the last test: a request in the same ms as the release would count as released
         granted_ms = self.majority_granted_ms()
@@ -370,7 +373,7 @@ class LeaseHolder:
             if answered or self._extend_unconfirmed:
                 retry_ms = 2 * self._lease_ms
         self._asked_ms = now_ms
-        self._due_ms = now_ms + retry_ms
+        self._due_ms = now_ms + max(retry_ms, retry_ms_min)
         if late:
             return self._order
         ranked = sorted(self._order, key=lambda voter: -self._sent_ms.get(voter, 0))  # stable

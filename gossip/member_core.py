@@ -79,7 +79,7 @@ from gossip.register import SendVote as RegisterSend
 from gossip.removal import dismissal, farewell, is_counted_on
 from gossip.saved_state import SavedState
 from gossip.timer_alignment import on_beat
-from gossip.topology import SHARD_PREFIX, ShardView, Topology, is_shard_register
+from gossip.topology import SHARD_PREFIX, SLOTS_REGISTER, ShardView, Topology, is_shard_register
 from gossip.views import Views, check_content
 from gossip.vote_handover import RollCall, StoppingMembers, spare_votes
 from gossip.voters import VoterPolicy
@@ -700,15 +700,20 @@ class MemberCore:
         """Sends a decided value directly to the voters, the routers and our shard, in a large cluster.
 
         Gossip may be slow there. Each voter that accepted the value without learning the decision would start
-        a repair round (repair.py), and routers and replicas must act on it.
+        a repair round (repair.py), and routers and replicas must act on it. In a flood the hubs get a new
+        slot map too, because all others hear of it only from them.
 
         A voter set is sent in a cluster of any size: a new voter that misses it cannot take part in votes.
         """
         if register != VOTERS and not pause_ms(len(self.detector.members)):
             return
-        voters = self.voting.voter_set.everyone()
+
+        told = set(self.voting.voter_set.everyone())
+        if register == SLOTS_REGISTER and self.detector.is_catching_up:
+            told.update(hub.id for hub in self.detector.hubs())
+
         for member in self.detector.members.all_present():
-            if member.id in voters or member.meta.kind == "router" or self._is_sibling(member.id):
+            if member.id in told or member.meta.kind == "router" or self._is_sibling(member.id):
                 self._notify(member.id, register, value)
 
     def _notify(self, member: str, register: str, value: Value) -> None:

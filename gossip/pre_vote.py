@@ -65,10 +65,14 @@ class PreVote:
             if answer.wait_ms > 0
         }
 
-    def asked(self, now_ms: int) -> None:
-        """Notes that a request is sent to all voters. Replies older than a lease stop counting."""
+    def asked(self, now_ms: int, pause_ms_min: int = 0) -> None:
+        """Notes that a request is sent to all voters. Replies older than a lease stop counting.
+
+        Args:
+            pause_ms_min: the least wait for their answers before they are asked again.
+        """
         urgent = self.verdict == "open" and now_ms - self._began_ms < 2 * self._lease_ms
-        self.due_ms = now_ms + (self._pause_ms if urgent else LONG_PAUSE_MS)
+        self.due_ms = now_ms + max(pause_ms_min, self._pause_ms if urgent else LONG_PAUSE_MS)
         self._pause_ms = min(PAUSE_MS, 2 * self._pause_ms)
         oldest_ms = now_ms - self._lease_ms
         self._answers = {voter: each for voter, each in self._answers.items() if each.received_ms > oldest_ms}

@@ -164,6 +164,8 @@ class Registers:
 
         A silent voter is then soon asked less often. One `read` runs at a time, and it writes only if needed.
         """
+        self.repeat_ms_min = 0
+        """The least time between two repetitions of a request (voter_delay.py)."""
         self._random = random
         self._is_unwanted = is_unwanted
         self._counter = 0
@@ -504,7 +506,7 @@ class Registers:
         assert proposal.request is not None
         proposal.asks += 1
         asks_per_round = 1 if self.sparing and proposal.asks > QUICK_ASKS else QUICK_ASKS
-        pause_ms = max(1, self.timing.round_timeout_ms // asks_per_round)
+        pause_ms = max(1, self.repeat_ms_min, self.timing.round_timeout_ms // asks_per_round)
         proposal.wake_ms = min(now_ms + pause_ms, proposal.round_ends_ms)
         for member in proposal.voter_set.everyone():
             if member == self.member_id or member not in proposal.replies:

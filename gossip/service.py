@@ -54,7 +54,7 @@ from gossip.exchange import as_news
 from gossip.log_names import names_in_logs
 from gossip.meeting import MeetingSide
 from gossip.member_core import Action, MemberCore
-from gossip.members import PRESENT
+from gossip.members import PRESENT, MemberStatus
 from gossip.membership import Contact, Membership, SelfMeta, Statistics
 from gossip.messages import (
     ID_BYTES,
@@ -722,7 +722,12 @@ class Service(Membership):
         """Logs the actions that matter to operators."""
         if isinstance(action, MemberChanged):
             if action.before is not action.after:
-                _log.info("member %s: %s -> %s", action.member, action.before.value, action.after.value)
+                # Every member logs each arrival, so those lines grow with the square of the cluster's size.
+                is_one_of_many = (
+                    action.before is MemberStatus.UNKNOWN and len(self.core.detector.members) > SMALL_CLUSTER
+                )
+                level = logging.DEBUG if is_one_of_many else logging.INFO
+                _log.log(level, "member %s: %s -> %s", action.member, action.before.value, action.after.value)
         elif isinstance(action, Learned):
             if action.register == VOTERS and not (voter_set := VoterSet.from_value(action.value)).joining:
                 _log.info("voters are now %s", ", ".join(voter_set.voters))

@@ -37,6 +37,7 @@ from gossip.register import (
 from gossip.repair import Repair
 from gossip.topology import SHARD_PREFIX, MemberView, ShardView, is_shard_register, shard_register
 from gossip.views import check_content
+from gossip.voter_delay import VoterDelay
 from gossip.voters import VoterPolicy, next_voters
 from gossip.votes import VOTERS, Accept, Message, MessageError, Plain, Value, VoteRequest, VoterSet, decode
 
@@ -102,6 +103,7 @@ class Voting:
         self.held = LeaseHolder(me, config.lease_ms, config.lease_margin_ms, config.beat_ms)
         self.repair = Repair(config.lease_ms, Random(rng.getrandbits(64)))
         self.pre_vote: PreVote | None = None
+        self._delay = VoterDelay(config.lease_ms)
         self.saved_voters_version = 0
         """The version of a voter set that is in our state file. No restart takes us back behind it."""
         self._release: LeaseRelease | None = None  # our last one, until we want a lease again
@@ -137,11 +139,16 @@ class Voting:
         """Advances proposals and reads the registers that are in doubt. `renewals` renews the lease."""
         wake_ms = self.registers.wake_ms()
         if wake_ms is not None and wake_ms <= now_ms:
+            self.registers.repeat_ms_min = self._repeat_ms_min(now_ms)
             self.queue(self.registers.tick(now_ms))
         if self.held.over(now_ms):
             self.repair.doubt(shard_register(self.held.shard_id), "leaseless", now_ms)
         for register in self.repair.due(now_ms):
             self.queue(self.registers.read(register, now_ms))
+
+    def _repeat_ms_min(self, now_ms: int) -> int:
+        """The voters of a small cluster can answer every repetition, and a lost packet costs less then."""
+        return self._delay.majority_ms(self.voter_set, now_ms) if self.registers.sparing else 0
 
     def track_lease(self, shard_id: str, epoch: int, now_ms: int) -> None:
         """Sets the shard that we lead and need a lease for; '' for none."""
@@ -361,6 +368,9 @@ class Voting:
         return LeaseGrant(request.shard_id, request.epoch, request.sent_ms, granted_ms, wait_ms, leased_epoch)
 
     def on_grant(self, grant: LeaseGrant, sender: str, now_ms: int) -> None:
+        if self.registers.sparing:
+            self._delay.note_answer(sender, grant.sent_ms, now_ms)
+
         vote = self.pre_vote
         if vote is not None:
             if (grant.shard_id, grant.epoch) == (vote.shard_id, vote.epoch):
@@ -384,11 +394,12 @@ class Voting:
         Our own voter answers it within this call.
         """
         vote, held = self.pre_vote, self.held
+        repeat_ms_min = self._repeat_ms_min(now_ms)
         if vote is not None and vote.due_ms <= now_ms:
-            vote.asked(now_ms)
+            vote.asked(now_ms, repeat_ms_min)
             self._count_pre_vote(vote)
             voters, request = self.voter_set.everyone(), LeaseRequest(vote.shard_id, vote.epoch, now_ms, 0)
-        elif voters := held.renewals(now_ms, slack_ms):
+        elif voters := held.renewals(now_ms, slack_ms, repeat_ms_min):
             request = LeaseRequest(held.shard_id, held.epoch, now_ms, held.lease_ms, held.confirmed_ms)
         else:
             return None
