@@ -4,6 +4,7 @@
 
 For each size: `grapevine up` with one replica a shard, a time at rest, `grapevine status`, `down` and `up`
 again, a killed primary and `grapevine scale` by one shard. Each figure is printed as soon as it is known.
+With `--peer valkey-server`, `redis-cli --cluster create` first forms the same shape from that server.
 """
 
 from __future__ import annotations
@@ -12,10 +13,12 @@ import argparse
 import os
 import signal
 import statistics
+import subprocess
 import tempfile
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import Any, Final
@@ -24,8 +27,10 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from chaos.launching import ServerFailed, grapevine
+from chaos.launching import ServerFailed, ServerProcess, answers, grapevine
+from chaos.peers import PeerOptions, peer_command
 from client.ports import free_ports
+from client.topology import Address
 from deploy.local.processes import send_signal
 from deploy.local.record import read_record
 from gossip.slots import SLOT_COUNT, slot_of
@@ -125,9 +130,47 @@ def start(directory: Path, words: Sequence[object], limit_s: float) -> str:
     return f"{took_s:.1f} s, with {sum(used_s):.1f} s of processor time (one member: {max(used_s):.1f} s)"
 
 
+def peer_start_s(program: str, shards: int, directory: Path, limit_s: float) -> float:
+    """From the start of the peer's processes until all serve and each replica has its copy."""
+    addresses = [Address("127.0.0.1", port) for port in free_ports(2 * shards)]
+    began_s = time.monotonic()
+    with ExitStack() as stack:
+        servers = []
+        for address in addresses:
+            home = directory / f"peer-{address.port}"
+            home.mkdir(parents=True)
+            command = peer_command(program, address, home, PeerOptions())
+            servers.append(ServerProcess(f"{program} on {address}", command, home / "log"))
+            stack.callback(servers[-1].kill_and_wait)
+        for server, address in zip(servers, addresses, strict=True):
+            server.wait_ready(partial(answers, address.port), limit_s)
+
+        create = ["redis-cli", "--cluster", "create", *map(str, addresses), "--cluster-replicas", "1"]
+        subprocess.run([*create, "--cluster-yes"], check=True, capture_output=True, timeout=limit_s)
+
+        for address in addresses:
+            while not peer_is_ready(address.port):
+                if time.monotonic() - began_s > limit_s:
+                    raise SystemExit(f"{program} took more than {limit_s:.0f} s: raise --limit-s")
+                time.sleep(0.1)
+        return time.monotonic() - began_s
+
+
+def peer_is_ready(port: int) -> bool:
+    with connect(port) as client:
+        replication: Any = client.info("replication")
+        cluster: Any = client.cluster("info")
+    has_copies = replication.get("master_link_status") == "up" or replication["connected_slaves"]
+    return bool(has_copies) and cluster["cluster_state"] == "ok"
+
+
 def measure(shards: int, directory: Path, options: argparse.Namespace) -> Iterator[str]:
     """One line for each figure."""
     steps, limit_s = options.then, options.limit_s
+    if options.peer:
+        took_s = peer_start_s(options.peer, shards, directory.parent, limit_s)
+        yield f"{options.peer} is ready in {took_s:.1f} s"
+
     router, *free = free_ports(2 * shards + 3)
     ports = free[:-2]
     words = ("--shards", shards, "--port", ports[0], "--router-port", router)
@@ -153,6 +196,7 @@ def measure(shards: int, directory: Path, options: argparse.Namespace) -> Iterat
 def main(words: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="grapevine bench cluster_size", description=__doc__)
     parser.add_argument("--shards", default="3,12,20", help="sizes, separated by commas")
+    parser.add_argument("--peer", metavar="PROGRAM", help="a redis-server or valkey-server to form first")
     parser.add_argument("--rest-s", type=float, default=20, help="time at rest")
     parser.add_argument("--then", nargs="*", choices=STEPS, default=STEPS, help="steps after the start (all)")
     parser.add_argument("--limit-s", type=float, default=300, help="for each command")

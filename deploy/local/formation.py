@@ -5,7 +5,7 @@ earlier steps, so a lost or premature command is sent again, and a new launcher 
 
 A first start passes through these conditions, each for all processes:
 
-    answering -> acquainted -> slots assigned -> replicas following -> serving and in sync
+    answering -> joined -> slots assigned -> replicas following -> acquainted, serving and in sync
 
 After that the cluster is *formed*, and later starts only wait: the nodes' state files hold their roles, which
 differ from the plan after a failover. A node that stays without a role has lost its state file. It becomes a
@@ -91,14 +91,16 @@ class Formation:
         loading = [each.name for each in self._nodes if views[each.port].loading]
         if loading and not self._assign:
             return FormationStep((), f"{_some(loading)} to load data")
+
+        # In a large cluster the members take many seconds to hear of each other. The votes run meanwhile.
+        if self._assign and self._have_joined(views) and (step := self._assignment(views, now_ms)):
+            return step
+
         ids = {views[each.port].id for each in self._nodes}
         lonely = [each.name for each in self._processes if not ids <= views[each.port].known_ids]
         if lonely:
             return FormationStep(self._introduction(views, now_ms), f"{_some(lonely)} to meet the others")
         if self._assign:
-            step = self._assignment(views, now_ms)
-            if step is not None:
-                return step
             return FormationStep((), self._unready(views, now_ms))
         return FormationStep(self._replacement(views, now_ms), self._unready(views, now_ms))
 
@@ -122,6 +124,13 @@ class Formation:
             return []
         finish = f"grapevine scale --dir {plan.directory} --shards N"
         return [f"the slots are on {shards} of {plan.shards} shards. To finish a scaling, run {finish}"]
+
+    def _have_joined(self, views: Mapping[int, NodeView]) -> bool:
+        """Whether all nodes are in the first one's cluster, and it lists them."""
+        first_node = views[self._plan.node_ports[0]]
+        listed = first_node.known_ids
+        nodes = [views[each.port] for each in self._nodes]
+        return all(view.id in listed and first_node.id in view.known_ids for view in nodes)
 
     def _introduction(self, views: Mapping[int, NodeView], now_ms: int) -> tuple[Command, ...]:
         """Reintroduces the seed node if it lost its state file and the others have formed without it."""

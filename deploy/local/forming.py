@@ -10,11 +10,11 @@ import trio
 from client.call import call
 from client.connection import NoAnswer
 from client.errors import Failed
-from client.inspection.node_view import NodeView, observe_all
+from client.inspection.node_view import POLL_TIMEOUT_MS, NodeView, observe_all
 from client.resp import ErrorReply
 from client.topology import Address
 from deploy.local.child import now_ms
-from deploy.local.crowding import crowded_settings, until_caught_up, usable_cores
+from deploy.local.crowding import crowded_settings, usable_cores
 from deploy.local.formation import Command, Formation
 from deploy.local.launched import Launched
 from deploy.local.life import Stage
@@ -25,9 +25,10 @@ from gossip.pacing import pause_ms
 
 POLL_INTERVAL_MS: Final = 40  # between two polls of all processes
 POLL_PER_PROCESS_MS: Final = 5  # each poll loads every member, so large clusters are polled less often
+CROWDED_PAUSES: Final = 2  # between two polls of a crowded machine; see gossip/pacing.py
 FORMATION_COMMAND_MS: Final = 10_000  # the machine may be busy starting the other processes
-COMMANDS_AT_ONCE: Final = 8  # each leads to a round of votes
-SAMPLE: Final = 12
+COMMANDS_AT_ONCE: Final = 64  # each leads to a round of votes, and those that run together share disk writes
+POLLS_AT_ONCE: Final = 24  # a member's time to answer must not include its wait for all the others
 FORM_MS: Final = 60_000  # counts from the last progress in loading or copying data
 FORM_PER_PROCESS_MS: Final = 1_000
 TAKE_OVER_MS: Final = 20_000  # wait for an adopted cluster to be healthy, then report what is missing
@@ -64,11 +65,10 @@ class Forming:
         """Returns when the cluster is ready, or has stopped coming closer. Raises Failed without a login."""
         count = len(self._ports)
         limit_s = ((TAKE_OVER_MS if self._adopts else FORM_MS) + count * FORM_PER_PROCESS_MS) / 1000
+        poll_timeout_ms = FORMATION_COMMAND_MS if self._is_crowded else POLL_TIMEOUT_MS
         with trio.move_on_after(limit_s) as limit:
             while True:
-                began_ms = now_ms()
-                self.seen = await _poll(list(self._ports), self.seen)
-                poll_ms = now_ms() - began_ms
+                self.seen = await _poll(list(self._ports), self.seen, poll_timeout_ms)
                 if self._has_advanced() and not self._adopts:
                     limit.deadline = trio.current_time() + limit_s
                 self._check_login()
@@ -82,10 +82,10 @@ class Forming:
 
                 self._cluster.reporter.progress(f"waiting for {self._awaited()}")
                 await self._send_all(step.commands)
-                rest_ms = poll_ms + pause_ms(count) if self._is_crowded else count * POLL_PER_PROCESS_MS
+                rest_ms = (
+                    CROWDED_PAUSES * pause_ms(count) if self._is_crowded else count * POLL_PER_PROCESS_MS
+                )
                 await trio.sleep((POLL_INTERVAL_MS + rest_ms) / 1000)
-                if self._is_crowded:
-                    await let_members_catch_up(self._cluster)
 
     @property
     def members(self) -> dict[Address, NodeView]:
@@ -160,12 +160,18 @@ class Forming:
             )
 
     async def _send_all(self, commands: Sequence[Command]) -> None:
-        for first in range(0, len(commands), COMMANDS_AT_ONCE):
-            async with trio.open_nursery() as nursery:
-                for command in commands[first : first + COMMANDS_AT_ONCE]:
-                    nursery.start_soon(self._send, command)
-            if self._is_crowded:
-                await let_members_catch_up(self._cluster)
+        """The last command goes after all the others, because the slot map needs their shards."""
+        turns = trio.CapacityLimiter(COMMANDS_AT_ONCE)
+
+        async def send_in_turn(command: Command) -> None:
+            async with turns:
+                await self._send(command)
+
+        async with trio.open_nursery() as nursery:
+            for command in commands[:-1]:
+                nursery.start_soon(send_in_turn, command)
+        for command in commands[-1:]:
+            await self._send(command)
 
     async def _send(self, command: Command) -> None:
         """A refusal is only recorded: the next poll shows what remains to be done."""
@@ -183,26 +189,20 @@ class Forming:
             self._refusals.pop(name, None)
 
 
-async def let_members_catch_up(cluster: Launched) -> None:
-    await until_caught_up([each.process.pid for each in cluster.children if each.process is not None])
-
-
 async def _poll(
-    addresses: Sequence[Address], last: dict[Address, NodeView | str]
+    addresses: Sequence[Address], last: dict[Address, NodeView | str], timeout_ms: int
 ) -> dict[Address, NodeView | str]:
-    """Polls all processes, unless a sample of the lagging ones still lags.
+    """Polls the processes in batches, the silent ones first, and stops after a batch with a silent one.
 
-    Formation cannot go on while a process is silent or knows too few members, and a full poll would only slow
-    them down.
+    Formation cannot go on while a process is silent, and a full poll would only slow it down.
     """
-    known = {where: 0 if isinstance(view, str) else len(view.lines) for where, view in last.items()}
-    most = max(known.values(), default=0) - 1  # a router lists itself, too
-    behind = sorted((where for where in known if known[where] < most), key=known.__getitem__)
-    if len(behind) > SAMPLE:
-        again = await observe_all(behind[:SAMPLE])
-        if any(isinstance(view, str) or len(view.lines) < most for view in again.values()):
-            return last | again
-    return await observe_all(addresses)
+    found: dict[Address, NodeView | str] = {}
+    silent_first = sorted(addresses, key=lambda where: isinstance(last[where], NodeView))
+    for first in range(0, len(silent_first), POLLS_AT_ONCE):
+        found |= await observe_all(silent_first[first : first + POLLS_AT_ONCE], timeout_ms)
+        if any(isinstance(view, str) for view in found.values()):
+            break
+    return last | found
 
 
 def _refuses_login(view: NodeView | str) -> bool:

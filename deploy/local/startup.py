@@ -10,10 +10,10 @@ import trio
 
 from client.errors import Failed
 from client.topology import Address
-from deploy.local.crowding import CATCH_UP_S, crowded_settings, usable_cores
+from deploy.local.crowding import CATCH_UP_S, crowded_settings, until_caught_up, usable_cores
 from deploy.local.drop_in import is_drop_in
 from deploy.local.first_start import mark_opened
-from deploy.local.forming import Forming, let_members_catch_up
+from deploy.local.forming import Forming
 from deploy.local.life import LifeEvent, Stage
 from deploy.local.plan import MEMCACHED, ClusterPlan
 from deploy.local.ready_report import report_data, report_ready
@@ -180,7 +180,7 @@ class Startup:
                 with trio.move_on_after(CATCH_UP_S):
                     for each in starting:
                         await each.answered.wait()
-                    await let_members_catch_up(self._cluster)
+                    await until_caught_up([each.process.pid for each in children if each.process is not None])
                 starting.clear()
 
             starting.append(child)

@@ -108,6 +108,20 @@ def grown() -> ModelCluster:
     return cluster
 
 
+def test_the_votes_begin_when_all_have_joined_the_first_node() -> None:
+    cluster = ModelCluster()
+    cluster.answering, cluster.acquainted = {*PORTS, 6379}, True
+    views = cluster.views()
+
+    def knowing(port: int, *known: int) -> dict[int, NodeView]:
+        lines = tuple(line for line in views[port].lines if line.address.port in known)
+        return views | {port: replace(views[port], lines=lines)}
+
+    assert Formation(PLAN, assign=True).next(knowing(7001, 7000, 7001), 0).commands
+    assert not Formation(PLAN, assign=True).next(knowing(7001, 7001, 7002), 0).commands
+    assert not Formation(PLAN, assign=True).next(knowing(7000, 7000, 7001, 7002), 0).commands
+
+
 def test_a_first_start_goes_step_by_step_to_ready() -> None:
     cluster, formation = ModelCluster(), Formation(PLAN, assign=True)
     silent = formation.next(cluster.views(), 0)
