@@ -35,20 +35,22 @@ from node.engine.data.entries cimport note_use
 from node.engine.data.keyspace cimport EXPIRY_NONE, Key
 from node.engine.data.tag_metadata cimport attach_tag_meta, is_word, tag_meta_text
 from node.engine.data.lists cimport list_is_quicklist
+from node.engine.data.scope_counts cimport ScopeCounts, counts_of
+from node.engine.structures.database cimport Database, Part, database_has_parts
+from node.engine.structures.members cimport members_count, members_walk
 from node.engine.structures.whole_databases cimport named_database
 from node.engine.requests.databases cimport closed_refusal, is_foreign, layout_of, shares_database, whole_database, whole_scope
 from node.engine.requests.registry cimport FLAG_WRITE, Registry
 from node.engine.commands.scan cimport SCANS_KEYS, Scan, scan_begin_keys, scan_cursor, scan_keys, scan_options, scan_reply
 from node.engine.requests.session cimport Session
 from node.engine.memory.span cimport Span, span_bytes, span_equal, span_is, span_of, span_to_int64
-from node.engine.memory.table cimport GATHER_MAX, __builtin_prefetch
+from node.engine.memory.table cimport GATHER_MAX, __builtin_prefetch, table_find, word_entry
 
-from node.engine.data.database_layout import FlushScope
 from node.engine.data.flushing import count_of, random_name
-from node.engine.data.survey import count_wholes
 from node.engine.memory.checkpoints import in_steps
 from node.engine.requests.databases import is_listed, is_own_number
 from node.engine.requests.reply import BLOCKED, Failure
+from node.engine.structures.whole_databases import seeks_stored_names
 
 from node.engine.data.keyspace import TYPE_NAMES, TYPE_NUMBERS
 
@@ -119,10 +121,10 @@ cdef int _type(Session s) except -1:
 cdef object _scope_of(Session s):
     if s.key_prefix is not None:
         return whole_scope(s)
-    if not shares_database(s):
+    cdef Database *database = s.keyspace.databases[s.database]
+    if not shares_database(s) or database == NULL or not database_has_parts(database):
         return None
-    hidden = frozenset(filter(layout_of(s).is_prefixed, count_wholes(s.keyspace, 0)))
-    return FlushScope(hidden, True) if hidden else None
+    return layout_of(s).around_wholes()
 
 
 cdef int _dbsize(Session s) except -1:
@@ -581,6 +583,51 @@ cdef int _collect(Session s, Entry **found, uint32_t count, const Span *pattern,
     return checkpoint(work + CHECK_WORK - steps)
 
 
+# The keys that a search of a spread database 0 may list. None: it hides no whole database.
+cdef ScopeCounts _listed_keys(Session s, const Span *pattern):
+    scope = _scope_of(s) if s.key_prefix is None else None
+    if scope is None or (pattern != NULL and not layout_of(s).isolated and seeks_stored_names(span_bytes(pattern[0]))):
+        return None
+    return counts_of(scope)
+
+
+# Whether most keys of this slot are hidden, and the others can be found without a walk.
+cdef inline bint _is_passed(Session s, ScopeCounts listed, uint32_t slot) noexcept:
+    cdef Database *database = s.keyspace.databases[s.database]
+    if listed is None or database == NULL or database.slot_parts[slot] == NULL:
+        return False
+
+    cdef int64_t count = listed.in_slot(database, slot)
+    return count == 0 or (2 * count < database.table[slot].root.count and listed.lister(database, slot) != NULL)
+
+
+# Like `_collect`, for all listed keys of a slot that `_is_passed`. Returns their number.
+cdef Py_ssize_t _collect_passed(Session s, ScopeCounts listed, uint32_t slot, const Span *pattern, const int *type, list names) except -1:
+    cdef Database *database = s.keyspace.databases[s.database]
+    if listed.in_slot(database, slot) == 0:
+        return 0
+
+    cdef Part *part = listed.lister(database, slot)
+    cdef bytearray room = bytearray((members_count(part.neighbours) + GATHER_MAX) * sizeof(Entry *))
+    cdef Entry **found = <Entry **> <char *> room
+    cdef uint64_t cursor = 0
+    cdef uint32_t index, count = members_walk(part.neighbours, &cursor, found)
+    cdef Key key
+    while cursor != 0:
+        count += members_walk(part.neighbours, &cursor, found + count)
+
+    for index in range(count):
+        key = s.keyspace.locate(entry_key(found[index]))
+        found[index] = word_entry(table_find(&database.table[slot], key.hash, key.name)[0])
+    _collect(s, found, count, pattern, type, names)
+    return count
+
+
+# The cursor for the first slot behind this one that has a listed key; 0 if there is none.
+cdef uint64_t _cursor_behind(Session s, ScopeCounts listed, uint32_t slot) noexcept:
+    return <uint64_t> (listed.next_slot(s.keyspace.databases[s.database], slot + 1) % SLOT_COUNT) << 32
+
+
 cdef list _without_repeats(list names):
     cdef list seen = [set() for _ in range(1 + len(names) // 65536)]  # one set would pause for each resize
     cdef list kept = []
@@ -629,17 +676,22 @@ def _matching_names(Session s, bytes text):
     cdef uint32_t count, index, _bucket
     cdef uint64_t cursor = 0, changes = s.keyspace.changes
     cdef Span pattern = span_of(<const char *> text, len(text))
-    cdef bint all_names = pattern.len_bytes == 1 and pattern.at[0] == 42
+    cdef const Span *wanted = NULL if pattern.len_bytes == 1 and pattern.at[0] == 42 else &pattern
+    cdef ScopeCounts listed = _listed_keys(s, wanted)
     names = []
     while True:
-        count = 0
-        for _bucket in range(KEYS_TOGETHER):
-            count += _walk(s, &cursor, found + count)
-            if cursor == 0 or count >= KEYS_TOGETHER:
-                break
-        for index in range(count):
-            __builtin_prefetch(found[index])
-        _collect(s, found, count, NULL if all_names else &pattern, NULL, names)
+        if _is_passed(s, listed, cursor >> 32):
+            _collect_passed(s, listed, cursor >> 32, wanted, NULL, names)
+            cursor = _cursor_behind(s, listed, cursor >> 32)
+        else:
+            count = 0
+            for _bucket in range(KEYS_TOGETHER):
+                count += _walk(s, &cursor, found + count)
+                if cursor == 0 or count >= KEYS_TOGETHER or _is_passed(s, listed, cursor >> 32):
+                    break
+            for index in range(count):
+                __builtin_prefetch(found[index])
+            _collect(s, found, count, wanted, NULL, names)
         if cursor == 0:
             break
     # A table may have shrunk between two steps, so a key may appear twice.
@@ -653,6 +705,14 @@ cdef int _write_names(Session s, list names) except -1:
     return 0
 
 
+# Takes the scan to the next slot with a listed key, by the last step before it. That step's entries are not needed.
+cdef int _pass_slots(Session s, Scan *scan, ScopeCounts listed, Entry **found) except -1:
+    cdef uint64_t following = listed.next_slot(s.keyspace.databases[s.database], (scan.cursor >> 32) + 1)
+    scan.cursor = min(following - 1, <uint64_t> scan.last_slot) << 32 | 0xFFFFFFFFULL
+    scan_keys(s, scan, found)
+    return 0
+
+
 cdef int _scan(Session s) except -1:
     cdef Entry *found[GATHER_MAX]
     cdef uint32_t gathered
@@ -663,10 +723,18 @@ cdef int _scan(Session s) except -1:
     if not scan.any_type:
         word = span_bytes(scan.type).lower()
         wanted_type = TYPE_NUMBERS.get(word, -1)
+
+    cdef const Span *pattern = NULL if scan.any_name else &scan.pattern
+    cdef const int *type = NULL if scan.any_type else &wanted_type
+    cdef ScopeCounts listed = _listed_keys(s, pattern)
     names = []
     while not scan.is_done:
-        gathered = scan_keys(s, &scan, found)
-        _collect(s, found, gathered, NULL if scan.any_name else &scan.pattern, NULL if scan.any_type else &wanted_type, names)
+        if _is_passed(s, listed, scan.cursor >> 32):
+            scan.count -= _collect_passed(s, listed, scan.cursor >> 32, pattern, type, names)
+            _pass_slots(s, &scan, listed, found)
+        else:
+            gathered = scan_keys(s, &scan, found)
+            _collect(s, found, gathered, pattern, type, names)
     scan_reply(s, &scan, len(names))
     return _write_names(s, names)
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
+from functools import lru_cache
 from typing import Final, NamedTuple
 
 from node.engine.structures.whole_databases import database_of
@@ -102,6 +103,10 @@ class DatabaseLayout:
         """The numbers whose prefix takes a key out of a spread database 0."""
         return [number for number in range(self.count) if self.is_prefixed(number)]
 
+    def around_wholes(self) -> FlushScope:
+        """The keys that a client without a prefix has in the nodes' database 0."""
+        return _around_wholes(self)
+
     def is_prefixed(self, number: int) -> bool:
         return self.is_whole(number) or number == self.reserved
 
@@ -156,3 +161,8 @@ class DatabaseLayout:
         """The databases of this layout that would lose keys under `new`, if these places hold keys."""
         readers = {self.reader_of(place) for place in used if self.reader_of(place) != new.reader_of(place)}
         return sorted(each for each in readers if each is not None)
+
+
+@lru_cache(maxsize=8)
+def _around_wholes(layout: DatabaseLayout) -> FlushScope:
+    return FlushScope(frozenset(layout.prefixed), spares=True)

@@ -16,6 +16,7 @@ from libc.string cimport memset
 
 from node.engine.data.entries cimport GONE_DELETED, EntryObserver, Key
 from node.engine.data.keyspace cimport Keyspace
+from node.engine.data.scope_counts cimport ScopeCounts, counts_of
 from node.engine.structures.whole_databases cimport NO_DATABASE, named_database
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly, require_open
 from node.engine.memory.entry cimport ENTRY_HAS_EXPIRY, Entry, entry_expiry_ms, entry_key
@@ -39,7 +40,6 @@ from node.engine.structures.database cimport (
     Database,
     Part,
     database_add_part,
-    database_first_part,
     database_forget_table,
     database_move_slot,
     database_new,
@@ -58,26 +58,6 @@ cdef enum:
 
 # --- the keys of a scope -------------------------------------------------------------------------------------
 
-cdef int64_t _count_in_slot(Database *database, uint32_t slot, object scope) except -1:
-    cdef Part *part = database.slot_parts[slot]
-    cdef int64_t count = database_plain_count(database, slot) if scope.spares else 0
-    while part != NULL:
-        if part.count > 0 and scope.covers(part.whole):
-            count += part.count
-        part = part.next_in_slot
-    return count
-
-
-# The part whose neighbours are exactly the slot's keys of this scope; NULL if there is none.
-cdef Part *_lister(Database *database, uint32_t slot, object scope) except? NULL:
-    cdef Part *part = database.slot_parts[slot]
-    if not scope.spares or _count_in_slot(database, slot, scope) != database_plain_count(database, slot):
-        return NULL
-    while part != NULL and (part.is_crowded or part.neighbours == NULL):
-        part = part.next_in_slot
-    return part
-
-
 # The slots that have keys outside of the scope, in whole databases.
 cdef set _spared_slots(Database *database, object scope):
     cdef Part *part = database.plain.next
@@ -89,17 +69,14 @@ cdef set _spared_slots(Database *database, object scope):
     return slots
 
 
-# The slots that may have keys of the scope, in ascending order.
-cdef list _slots_of(Keyspace keyspace, int number, object scope):
-    cdef Part *part = database_first_part(keyspace.databases[number])
-    cdef set slots = set()
-    if scope.spares:
-        return keyspace.filled_slots(number)
-    while part != NULL:
-        if part.count > 0 and scope.covers(part.whole):
-            slots.add(part.slot)
-        part = part.next
-    return sorted(slots)
+# The slots that have keys of the scope, in ascending order.
+cdef list _slots_of(Database *database, ScopeCounts counts):
+    cdef list slots = []
+    cdef uint32_t slot = counts.next_slot(database, 0)
+    while slot < SLOT_COUNT:
+        slots.append(slot)
+        slot = counts.next_slot(database, slot + 1)
+    return slots
 
 
 # Adds the scope's names among the next entries of a slot, or of a part's neighbours. The position starts and ends at 0.
@@ -126,10 +103,11 @@ cdef int _gather(Database *database, uint32_t slot, Part *lister, object scope, 
 
 def _names_in_slot(Keyspace keyspace, int number, uint32_t slot, scope):
     cdef Database *database = keyspace.databases[number]
-    cdef Part *lister = _lister(database, slot, scope)
+    cdef ScopeCounts counts = counts_of(scope)
+    cdef Part *lister = counts.lister(database, slot)
     cdef uint64_t position = 0
     cdef list names = []
-    cdef bint is_done = _count_in_slot(database, slot, scope) == 0
+    cdef bint is_done = counts.in_slot(database, slot) == 0
     while not is_done:
         _gather(database, slot, lister, scope, &position, names)
         checkpoint_quietly(8 * LOOKUP_WORK)
@@ -145,20 +123,14 @@ def names_of(Keyspace keyspace not None, int number, scope):
     Use it within one command, which may only delete keys meanwhile. A name may then come twice.
     """
     keyspace.check_database(number)
-    for slot in _slots_of(keyspace, number, scope):
+    for slot in _slots_of(keyspace.databases[number], counts_of(scope)):
         yield from _names_in_slot(keyspace, number, slot, scope)
 
 
 def count_of(Keyspace keyspace not None, int number, scope):
     """The number of keys in a FlushScope. Expired keys count until they are deleted."""
     keyspace.check_database(number)
-    cdef Part *part = database_first_part(keyspace.databases[number])
-    cdef int64_t count = 0
-    while part != NULL:
-        if part.count > 0 and part.whole in scope.wholes:
-            count += part.count
-        part = part.next
-    return keyspace.count(number) - count if scope.spares else count
+    return counts_of(scope).in_database(keyspace.databases[number])
 
 
 def random_name(Keyspace keyspace not None, int number, scope):
@@ -168,11 +140,12 @@ def random_name(Keyspace keyspace not None, int number, scope):
         return None
 
     cdef Database *database = keyspace.databases[number]
-    cdef uint32_t slot = _slot_of_rank(database, scope, <int64_t> (keyspace.random() % <uint64_t> count))
-    if _count_in_slot(database, slot, scope) == database.table[slot].root.count:
+    cdef ScopeCounts counts = counts_of(scope)
+    cdef uint32_t slot = _slot_of_rank(database, counts, <int64_t> (keyspace.random() % <uint64_t> count))
+    if counts.in_slot(database, slot) == database.table[slot].root.count:
         return span_bytes(entry_key(word_entry(table_random(&database.table[slot], keyspace.random()))))
 
-    cdef Part *lister = _lister(database, slot, scope)
+    cdef Part *lister = counts.lister(database, slot)
     if lister != NULL:
         return span_bytes(entry_key(members_random(lister.neighbours, keyspace.random())))
 
@@ -185,16 +158,10 @@ def random_name(Keyspace keyspace not None, int number, scope):
 
 
 # The slot of the scope's key that has `rank` others before it.
-cdef uint32_t _slot_of_rank(Database *database, object scope, int64_t rank) except? 0:
+cdef uint32_t _slot_of_rank(Database *database, ScopeCounts scope, int64_t rank) noexcept:
     cdef int64_t counts[GROUP_COUNT]
-    cdef Part *part = database.plain.next
     cdef uint32_t group, slot
-    for group in range(GROUP_COUNT):
-        counts[group] = database.group_count[group] if scope.spares else 0
-    while part != NULL:
-        if part.whole in scope.wholes:
-            counts[part.slot // GROUP_SLOTS] += -part.count if scope.spares else part.count
-        part = part.next
+    scope.in_groups(database, counts)
 
     group = 0
     while rank >= counts[group]:
@@ -203,7 +170,7 @@ cdef uint32_t _slot_of_rank(Database *database, object scope, int64_t rank) exce
 
     slot = group * GROUP_SLOTS
     while True:
-        rank -= _count_in_slot(database, slot, scope)
+        rank -= scope.in_slot(database, slot)
         if rank < 0:
             return slot
         slot += 1

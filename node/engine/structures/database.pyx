@@ -15,6 +15,7 @@ counts and tables of names, and all other keys are the *plain* part. So a part c
 Parts follow from the names alone. They do not depend on the layout, which a replica or a loading node may not know yet.
 """
 
+from libc.stdio cimport snprintf
 from libc.stdlib cimport calloc, free
 from libc.string cimport memset
 from posix.mman cimport MAP_ANONYMOUS, MAP_FAILED, MAP_PRIVATE, PROT_READ, PROT_WRITE, mmap, munmap
@@ -75,6 +76,11 @@ cdef inline int _whole_of(Span name) noexcept nogil:
     return whole if whole < WHOLE_DATABASES_MAX else NO_DATABASE
 
 
+cdef uint32_t _home_of(int whole) noexcept nogil:
+    cdef char tag[16]
+    return slot_of_span(span_of(tag, snprintf(tag, sizeof(tag), "db%d", whole)))
+
+
 cdef inline Part *_in_slot(Database *database, uint32_t slot, int whole) noexcept nogil:
     cdef Part *part = database.slot_parts[slot]
     while part != NULL and part.whole != whole:
@@ -89,10 +95,7 @@ cdef Part *database_named_part(Database *database, Span name) noexcept nogil:
 
 
 cdef Part *database_whole_part(Database *database, int whole) noexcept nogil:
-    cdef Part *part = NULL if database == NULL else database.plain.next
-    while part != NULL and part.whole != whole:
-        part = part.next
-    return part
+    return NULL if database == NULL else _in_slot(database, _home_of(whole), whole)
 
 
 cdef Part *database_open_part(Store *store, Database *database, Span name) except NULL:

@@ -304,3 +304,37 @@ def test_only_the_stream_may_name_a_scope(shared):
     shared.fill(1, 1)
     assert shared.node.call(b"FLUSHDB", b"ASYNC", b"ONLY", b"1") == b"-ERR syntax error\r\n"
     assert count_wholes(shared.keyspace, 0) == {1: (1, 0, 0)}
+
+
+def scan_all(node, *options):
+    """The names, and the number of calls."""
+    cursor, names, calls = b"0", [], 0
+    while cursor != b"0" or not calls:
+        cursor, found = node.ask(0, b"SCAN", cursor, *options)
+        names += found
+        calls += 1
+    return names, calls
+
+
+@pytest.mark.parametrize("cluster", [True, False])
+@pytest.mark.parametrize("neighbour_count", [0, 3, 300, 3_000])
+def test_a_search_of_the_spread_database_passes_the_whole_ones(cluster, neighbour_count):
+    node = Shared(Clock(), cluster=cluster)
+    for number in DATABASES[1:]:
+        node.fill(number, 2_000)
+    node.fill(0, 20)
+    node.fill(0, neighbour_count, b"{db1}")
+    node.fill(0, 2, b"{db97}")
+    node.fill(0, 2, b"{db600}:")  # there is no such database
+    counts = {b"": 20, b"{db1}": neighbour_count, b"{db97}": 2, b"{db600}:": 2}
+    own = sorted(b"%bk%d" % (tag, each) for tag, count in counts.items() for each in range(count))
+
+    names, calls = scan_all(node)
+    assert sorted(names) == sorted(node.ask(0, b"KEYS", b"*")) == own
+    assert calls <= len(own) // 5 + 2
+    assert node.ask(0, b"DBSIZE") == len(own)
+
+    ones = [each for each in own if each.endswith(b"k1")]
+    assert sorted(scan_all(node, b"MATCH", b"*k1")[0]) == sorted(node.ask(0, b"KEYS", b"*k1")) == ones
+    assert scan_all(node, b"TYPE", b"list")[0] == []
+    assert len(node.ask(0, b"KEYS", b"{db2}:*")) == 2_000  # it asks for stored names
