@@ -130,6 +130,22 @@ cdef inline void _next(KeySampler sampler, Hand *kept, bint expiring_only, Sampl
     kept[0] = hand
 
 
+# Moves the hand past the buckets that hold `count` of the segment's keys on average. If the segment ends before, it returns
+# False, and leaves in `count` how many remain.
+cdef inline bint _skip_buckets(const Segment *segment, Hand *hand, double *count, double in_segment) noexcept:
+    if segment.bucket_count == 0 or in_segment == 0:
+        return False
+
+    cdef double in_bucket = in_segment / segment.bucket_count
+    cdef double bucket = hand.bucket + count[0] / in_bucket + 0.5
+    if bucket >= segment.bucket_count:
+        count[0] -= (<double> segment.bucket_count - hand.bucket) * in_bucket
+        return False
+
+    hand.bucket, hand.ways = <uint32_t> bucket, ALL_WAYS
+    return True
+
+
 # Moves the hand past `count` keys. It passes databases, groups, slots and segments by their counters. There must be a key.
 cdef void _skip(KeySampler sampler, Hand *hand, double count) noexcept:
     cdef bint expiring_only = sampler._expiring_only, at_segment, at_start
@@ -162,6 +178,9 @@ cdef void _skip(KeySampler sampler, Hand *hand, double count) noexcept:
         in_segment = <double> segment.count * in_slot / database.table[hand.slot].root.count
         if at_segment and in_segment <= count:
             count -= in_segment
+        elif expiring_only and segment != &database.table[hand.slot].root:  # these counts are estimates anyway
+            if _skip_buckets(segment, hand, &count, in_segment):
+                return
         else:
             while _next_in_segment(segment, hand, expiring_only) != 0:
                 count -= 1
