@@ -440,6 +440,9 @@ class Users:
                     session.close_after_reply("its user lost access to these channels")
 
     def _end_connections(self, names: set[bytes], reason: str) -> None:
+        if not names:
+            return
+
         for session in [each for pump in self.pumps for each in pump.sessions.values()]:
             # Connections that this process has opened, to its primary or for a proxy, have no local address.
             if session.user.name in names and session.authenticated and session.local_address:

@@ -728,8 +728,8 @@ cdef class Call(HeldReplies):
     cdef int _touch_keys(self, Command command) except -1:
         cdef int index
         if command.first_key <= 0 and not command.flags & FLAG_MOVABLEKEYS:
-            # SWAPDB or a flush, which has touched the watched keys itself.
-            return self.engine.waiters.touch_all(-1) if self.dirty > 0 else 0
+            # A flush has touched the watched keys itself.
+            return self.engine.waiters.touch_all(-1) if self.dirty > 0 and _may_end_waits(self, command) else 0
         if self.dirty >> ONE_KEY_SHIFT > 0:
             return self._touch_at(<int> (self.dirty - (<int64_t> 1 << ONE_KEY_SHIFT)))
         if command.spec.key_specs:
@@ -746,3 +746,10 @@ cdef class Call(HeldReplies):
     cdef int _touch_at(self, int index) except -1:
         checkpoint_quietly(2 * LOOKUP_WORK)
         return self.engine.touch_watched(self.database, span_bytes(self.argv[index]), self.dirty > 0)
+
+
+# For a command without keys. Among those, a write can only delete keys, which few waits depend on. SWAPDB reports for itself.
+cdef bint _may_end_waits(Call call, Command command) except -1:
+    if not command.flags & FLAG_WRITE:
+        return True
+    return call.engine.waiters.gone_count > 0 and "keyspace" in command.spec.categories

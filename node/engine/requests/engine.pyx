@@ -414,6 +414,8 @@ cdef class Engine:
         """Called before two databases are swapped. Watches on keys that exist in neither database do not break."""
         if self.keys_observed:  # clients cache by key name, regardless of the database
             self.observer.cleared(-1)
+        self.waiters.touch_all(left)
+        self.waiters.touch_all(right)
         for (watched_database, key), watches in self.watched.items():
             if watched_database in (left, right) and (
                 self.keyspace.exists(left, key) or self.keyspace.exists(right, key)

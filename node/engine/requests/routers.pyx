@@ -109,13 +109,18 @@ def send_audit_notice(Session session not None, Command command not None, int da
         _push(session, AUDIT_NOTICE + f"+{command.name}\r\n+{session.user.name.hex()}\r\n+{database}\r\n+{text}\r\n".encode("ascii"))
 
 
+# A router heeds notices only on the connections that its clients share. One that waits or watches is lent to a single client.
+cdef inline bint _may_be_shared(Session session) except -1:
+    return session.waiting is None and session.watching is None and session.library_name == ROUTER_NAME
+
+
 def send_throttle_notices(sessions):
     """Tells the routers among these sessions that their writes may have to wait."""
     cdef Session session
     cdef bytes notice = THROTTLE_NOTICE
     for session in sessions:
         # A router of 0.7 tells no layout. It ignores this notice, except that it would pass it on to a tracking client.
-        if session.library_name == ROUTER_NAME and (session.tracking is None or session.proxy_layout is not None):
+        if _may_be_shared(session) and (session.tracking is None or session.proxy_layout is not None):
             if session.engine.has_room_to_push(len(notice)):
                 session.push(span_of(<const char *> notice, len(notice)))
 
@@ -125,7 +130,7 @@ def send_flush_notices(sessions, long long mark):
     cdef Session session
     cdef bytes notice = b"%b%d\r\n" % (FLUSH_NOTICE, mark)
     for session in sessions:
-        if session.library_name == ROUTER_NAME and session.tracking is None:  # a router of 0.9 would pass it on to a tracking client
+        if _may_be_shared(session) and session.tracking is None:  # a router of 0.9 would pass it on to a tracking client
             _push(session, notice)
 
 

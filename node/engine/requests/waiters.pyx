@@ -174,8 +174,9 @@ cdef class Waiters:
 
     cdef int touch_all(self, int database) except -1:
         """Every key of a database (-1: of all) may have changed."""
-        for place in list(self._queues):
-            if database < 0 or place[0] == database:
+        cdef tuple place
+        for place in self._queues:
+            if database < 0 or <int> place[0] == database:
                 self.touch(place[0], place[1])
         return 0
 
