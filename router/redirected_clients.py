@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Iterator, Reversible
+from itertools import takewhile
 from typing import TYPE_CHECKING, Final
 
 from client.inspection.crossslot import moved_remedy
@@ -37,6 +38,7 @@ class RedirectedClients:
         self._hints = Hints()
         self._errors = 0
         self._telling_errors = 0  # those that `redis-cli -c` would not get
+        self._open_count = 0  # the open connections with errors
         self._last_s = 0.0
         self._last_id = 0  # of the connection with the last error
         self._review_s: float | None = None
@@ -50,6 +52,7 @@ class RedirectedClients:
         errors, telling_errors = notes.get(_MOVED, (0, 0))
         is_telling = errors > 0 or bool(session.library_name)
         notes[_MOVED] = errors + 1, telling_errors + is_telling
+        self._open_count += errors == 0
         self._errors += 1
         self._telling_errors += is_telling
 
@@ -61,30 +64,33 @@ class RedirectedClients:
     def on_slots_asked(self, session: Session) -> None:
         session.notes = notes = session.notes or {}
         errors, telling_errors = notes.pop(_MOVED, (0, 0))
+        self._open_count -= errors > 0
         self._errors -= errors
         self._telling_errors -= telling_errors
         notes[_KNOWS_SLOTS] = True
 
     def on_close(self, session: Session) -> None:
+        self._open_count -= _MOVED in (session.notes or ())
         self._proxy_was_used |= self._errors > 0 and self._is_new_at_proxy(session)
 
-    def review(self, sessions: Iterable[Session]) -> None:
-        """Logs the remedy for new errors. Call it periodically, with the open connections."""
+    def review(self) -> None:
+        """Logs the remedy for new errors. Call it periodically."""
         if self._review_s is None or self._clock_s() < self._review_s:
             return
         self._review_s = None
-        if self._has_seen_plain_client() or _any_redirected(sessions):
+        if self._has_seen_plain_client() or self._open_count:
             text = f"a client ignores MOVED, so its requests fail. {moved_remedy(self._proxy_port)}"
             self._hints.give(_MOVED, text, self._clock_s())
 
-    def info_fields(self, sessions: Collection[Session]) -> Iterator[tuple[str, object]]:
-        """For INFO cluster, until those clients use the proxy. `sessions`: the open connections."""
+    def info_fields(self, sessions: Reversible[Session]) -> Iterator[tuple[str, object]]:
+        """For INFO cluster, until those clients use the proxy. `sessions`: the open ones, by age."""
         if not self._errors:
             return
         is_quiet = self._clock_s() - self._last_s >= QUIET_S
-        self._proxy_was_used |= any(map(self._is_new_at_proxy, sessions))
+        newer = takewhile(lambda each: each.id > self._last_id, reversed(sessions))
+        self._proxy_was_used = self._proxy_was_used or any(map(is_application, newer))
         is_mended = self._proxy_was_used and (is_quiet or not self._has_relapsed)
-        if (self._has_seen_plain_client() and not is_mended) or _any_redirected(sessions):
+        if (self._has_seen_plain_client() and not is_mended) or self._open_count:
             yield "grapevine_unfollowed_moved_errors", self._errors
             yield "grapevine_unfollowed_moved_last_time", int(self._last_s)
 
@@ -94,7 +100,3 @@ class RedirectedClients:
 
     def _has_seen_plain_client(self) -> bool:
         return self._telling_errors > 0 or self._errors > SINGLE_ERRORS_IGNORED
-
-
-def _any_redirected(sessions: Iterable[Session]) -> bool:
-    return any(each.notes and _MOVED in each.notes for each in sessions)

@@ -226,7 +226,7 @@ class Router:
         return self.users.engine_user(name)
 
     def _on_close(self, session: Session) -> None:
-        self.proxy.states.gone(session)
+        self.proxy.gone(session)
         self.meter.closed_clients.on_close(session)
         self._redirected.on_close(session)
 
@@ -464,7 +464,7 @@ class Router:
             await trio.sleep((next_beat_ms(now_ms, IDLE_BEAT_MS) - now_ms) / 1000)
             self.pump.tick()
             self.cluster.health.prolong_patience()
-            self._redirected.review(self.pump.sessions.values())
+            self._redirected.review()
             self.meter.sample(self.engine.monotonic_now_ms)
             self.meter.add_turns(*self.pump.take_turns())
             self.meter.add_sleeps(*self.pump.take_sleeps())

@@ -5,9 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from client.user_figures import UserFigures
-from node.engine.requests.metering import connections_by_user, counters_of
+from node.engine.requests.metering import counters_of
 from node.engine.requests.rate_limits import rate_limit_of
-from node.engine.requests.reply import POLL_NAME
 
 if TYPE_CHECKING:
     from node.context import ProcessContext
@@ -15,9 +14,7 @@ if TYPE_CHECKING:
 
 def figures_by_user(process: ProcessContext) -> dict[str, UserFigures]:
     """The users that have any figure, by name."""
-    connections = connections_by_user(
-        each for each in process.pump.sessions.values() if each.name != POLL_NAME
-    )
+    connections = process.pump.census.connections_by_user()
     ticks_per_us, found = process.engine.ticks_per_us, {}
     for name, user in process.users.engine_users.items():
         counters = counters_of(user)

@@ -15,6 +15,7 @@ from node.network.endpoints import member_address
 if TYPE_CHECKING:
     from gossip.membership import Membership
     from router.proxy.node_connections import NodeConnections
+    from router.proxy.wait_clock import WaitClock
 
 ASK_AFTER_MS_MAX: Final = 500
 ASK_FOR_MS: Final = 1_500  # longer than the time between two reports of a silence
@@ -28,7 +29,8 @@ def ask_after_ms(timeout_ms: int) -> int:
 class BusyNodes:
     """Asks the silent primaries of one router."""
 
-    def __init__(self, service: Membership) -> None:
+    def __init__(self, service: Membership, clock: WaitClock) -> None:
+        self._clock = clock
         self._service = service
         self._asked_until_ms: dict[str, int] = {}  # by address
 
@@ -36,9 +38,9 @@ class BusyNodes:
         """This node has owed a reply for `ask_after_ms`."""
         self._asked_until_ms[address] = self._service.now_ms() + ASK_FOR_MS
 
-    def tick(self, all_links: Sequence[NodeConnections], timeout_ms: int) -> None:
-        """Call it several times a second, before the timeouts are applied."""
-        for links in all_links:
+    def tick(self, awake: Sequence[NodeConnections], timeout_ms: int) -> None:
+        """Call it several times a second with the connections that await anything, before their timeouts."""
+        for links in awake:
             for silent in links.silent_nodes(ask_after_ms(timeout_ms)):
                 self.note_silence(silent)
         if not self._asked_until_ms:
@@ -52,5 +54,6 @@ class BusyNodes:
             address = member_address(primary)
             if str(address) in self._asked_until_ms:
                 busy_ms, refuses = self._service.ask_if_busy(primary.id)
-                for links in all_links:
+                self._clock.note_busy(str(address), busy_ms)
+                for links in awake:
                     links.note_busy(address, busy_ms, refuses=refuses)

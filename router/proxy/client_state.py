@@ -24,12 +24,11 @@ from typing import TYPE_CHECKING, Final
 from node.commands.arguments import shown
 from node.commands.pubsub import SUBSCRIBING, UNSUBSCRIBING
 from node.context import process_with
-from node.engine.proxy.backends import Backend
 from node.engine.proxy.forwarding import Client
 from node.engine.requests.connection_state import ConnectionState
 from node.engine.structures.whole_databases import prefix_of
 from router.proxy import client_tracking
-from router.proxy.dedicated_connections import keys_of
+from router.proxy.held_keys import HeldKeys
 from router.proxy.identity import Identity
 from router.proxy.key_events import gets_events
 from router.proxy.monitor import Monitor
@@ -40,6 +39,7 @@ from router.proxy.silent_primaries import SilentPrimaries
 from router.proxy.slot_owners import SlotOwners
 from router.proxy.spare_connections import IDLE_MS
 from router.proxy.state_changes import StateChanges
+from router.proxy.wait_clock import WaitClock
 
 if TYPE_CHECKING:
     from node.engine.data.database_layout import DatabaseLayout
@@ -75,7 +75,12 @@ class ClientStates:
         self.redirects = client_tracking.Redirects(pump)
         self._timeout_ms = timeout_ms
         self.changes = StateChanges(CHANGES, start)
+        self.clock = WaitClock(engine)
+        self.held_keys = HeldKeys(pump.census)
         self._of: dict[Pool, NodeConnections] = {}
+        self._awake: set[NodeConnections] = set()
+        self._tracking_count = 0
+        self._logins: set[Identity] = set()  # the names and passwords in `_of`, and some former ones
         self._joinable: dict[Identity, NodeConnections] = {}  # the others only keep the clients they have
         self._shared: dict[NodeConnections, SharedSubscriptions] = {}
         self._subscribers: dict[Client, list[SharedSubscriptions]] = {}  # one for each user that it has been
@@ -93,6 +98,22 @@ class ClientStates:
     def all_links(self) -> list[NodeConnections]:
         """The node connections of all identities."""
         return list(self._of.values())
+
+    @property
+    def has_links(self) -> bool:
+        """Whether any identity has node connections."""
+        return bool(self._of)
+
+    def awake_links(self) -> list[NodeConnections]:
+        """The node connections that need a tick now. Those at rest need none, however many they are."""
+        self._awake.update(self._of[pool] for pool in self._pump.census.busy_pools() if pool in self._of)
+        awake = list(self._awake)
+        self._awake.difference_update([each for each in awake if not each.needs_ticks])
+        return awake
+
+    def wake_all(self) -> None:
+        """The users or the databases have changed, and with them the errors that some identities get."""
+        self._awake.update(self._of.values())
 
     def of(self, client: Client) -> NodeConnections:
         """The node connections that the client uses now."""
@@ -112,12 +133,14 @@ class ClientStates:
             )
             _describe(pool, identity)
             pool.links = links = NodeConnections(
-                identity, pool, self._pump, self._start, self.refusals, on_push
+                identity, pool, self._pump, self._start, self.refusals, self.clock, self._awake, on_push
             )
             pool.on_lanes_busy, pool.on_throttle_notice = links.on_lanes_busy, links.on_throttle_notice
             pool.on_no_lease = links.on_no_lease
             links.on_login_refused = partial(self._close_refused, links)
             self._joinable[identity] = self._of[pool] = links
+            self._tracking_count += bool(identity.owner)
+            self._note_login(identity)
             links.apply_routes(self._routes)
         return links
 
@@ -202,6 +225,7 @@ class ClientStates:
 
     def _end(self, links: NodeConnections) -> None:
         del self._of[links.pool]
+        self._tracking_count -= bool(links.identity.owner)
         self._disconnect(links)
 
     def _disconnect(self, links: NodeConnections) -> None:
@@ -221,6 +245,7 @@ class ClientStates:
             if pool not in users and not pool.was_entered:
                 self._end(links)
             pool.was_entered = False
+        self._collect_logins()
         self.forget_steps()
 
     def _users_of_pools(self) -> dict[Pool, list[Client]]:
@@ -236,6 +261,9 @@ class ClientStates:
 
     def apply_routes(self, routes: SlotOwners) -> None:
         """Adopts a new slot map."""
+        if routes == self._routes:  # most decisions of the cluster are about something else
+            return
+
         owners, self._routes = self._routes.owners, routes
         for links in self.all_links():
             links.apply_routes(routes)
@@ -272,6 +300,7 @@ class ClientStates:
     def on_users_changed(self) -> None:
         """A password may have ended. The next `review_logins` finds out."""
         self._have_users_changed = True
+        self.wake_all()
         self.forget_steps()
 
     def review_logins(self, *, tokens: bool = False) -> None:
@@ -285,8 +314,9 @@ class ClientStates:
             tokens: look also if no user has changed, because a token ends by itself.
         """
         has_changed, self._have_users_changed = self._have_users_changed, False
-        if not (has_changed or tokens):
+        if not (has_changed or (tokens and any(map(self._is_outdated, self._logins)))):
             return
+
         doubtful = (each for each in self._of.values() if has_changed or each.identity.name)
         outdated = [each for each in doubtful if not each.has_ended and self._is_outdated(each.identity)]
         users = self._users_of_pools() if outdated else {}
@@ -313,6 +343,17 @@ class ClientStates:
                     notes[OUTLIVED_NOTE] = True
                 elif client.pool is links.pool:
                     self.move(client, before)
+        self._collect_logins()
+
+    def _note_login(self, identity: Identity) -> None:
+        if identity.name:
+            self._logins.add(Identity(identity.name, identity.password))
+
+    def _collect_logins(self) -> None:
+        self._logins.clear()
+        for links in self._of.values():
+            if not links.has_ended:
+                self._note_login(links.identity)
 
     def _is_deleted(self, identity: Identity) -> bool:
         return process_with(self._engine).users.engine_user(shown(identity.user)) is None
@@ -386,6 +427,7 @@ class ClientStates:
 
     def tick(self, now_ms: int) -> None:
         """Applies the timeouts of subscriptions, and closes their node connections if nobody uses them."""
+        self.clock.tick()
         for links, shared in list(self._shared.items()):
             shared.tick(now_ms, self._timeout_ms())
             if now_ms - shared.used_ms > IDLE_MS:
@@ -468,25 +510,10 @@ class ClientStates:
 
     def figures(self) -> Iterator[tuple[str, int]]:
         """The fields of INFO that count this router's clients and what they remember."""
-        clients = self.clients()
-        watched = {each: each.node_watch.keys for each in clients if each.node_watch is not None}
-        awaited = {
-            each: set(keys_of([each.node_wait.words])) for each in clients if each.node_wait is not None
-        }
-        sessions = self._pump.sessions.values()
-        yield "connected_clients", sum(not isinstance(each, Backend) for each in sessions)
-        yield (
-            "blocked_clients",
-            len(awaited) + sum(each.stalled and not each.waits_for_limit for each in sessions),
-        )
-        yield "tracking_clients", sum(bool(each.identity.owner) for each in self._of.values())
+        yield "connected_clients", self._pump.client_count
+        yield from self.held_keys.figures()
+        yield "tracking_clients", self._tracking_count
         yield "pubsub_clients", len(self._subscribers)
-        yield "watching_clients", len(watched)
-        for name, keys_by_client in (("total_watched_keys", watched), ("total_blocking_keys", awaited)):
-            yield (
-                name,
-                len({(each.database_number, key) for each, keys in keys_by_client.items() for key in keys}),
-            )
         for name, kind in zip(
             ("pubsub_channels", "pubsub_patterns", "pubsubshard_channels"), KINDS, strict=True
         ):

@@ -6,7 +6,7 @@ If a connection is idle, the first attempt is compiled (node/engine/proxy/blocki
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -22,10 +22,9 @@ from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT, Backend
 from node.engine.proxy.blocking_commands import block_without_task, receipt_for
 from node.engine.requests.reply import UNBLOCKED, CommandError
 from router.proxy.attempts import Attempts, timed_out
-from router.proxy.busy_nodes import BusyNodes, ask_after_ms
 from router.proxy.crossslot import CROSSSLOT
 from router.proxy.fan_out import all_succeeded, join_of
-from router.proxy.node_connections import BROKEN, TOO_LONG, LoginRefused, NodeConnections, send_and_wait
+from router.proxy.node_connections import BROKEN, LoginRefused, NodeConnections, send_and_wait
 from router.proxy.request import Request
 from router.proxy.retries import (
     ASKING,
@@ -39,7 +38,6 @@ from router.proxy.retries import (
 )
 
 if TYPE_CHECKING:
-    from node.engine.proxy.borrowed import NodeWait
     from node.engine.proxy.forwarding import Client
     from node.engine.proxy.pump import ProxyPump
     from node.engine.sockets.pump import Pump
@@ -187,11 +185,9 @@ class _Attempt(NamedTuple):
 class DedicatedConnections:
     """Lends node connections to single clients. Each public method returns the encoded reply."""
 
-    def __init__(self, pump: ProxyPump, retries: Retries, busy: BusyNodes) -> None:
+    def __init__(self, pump: ProxyPump, retries: Retries) -> None:
         self._pump = pump
         self._retries = retries
-        self._busy = busy
-        self._blocks_ms: dict[NodeWait, float] = {}  # a crowd's timeouts are parsed only once
         self.parked: dict[Client, trio.Event] = {}  # their blocking commands await a change of their database
 
     def resume_parked(self) -> None:
@@ -206,21 +202,6 @@ class DedicatedConnections:
                 await self.parked[client].wait()
         finally:
             del self.parked[client]
-
-    def end_overdue(self, all_links: Iterable[NodeConnections], clients: Iterable[Client]) -> None:
-        """Ends the borrowed connections whose reply is late by the router's timeout. Call it every second."""
-        timeout_ms, known = self._retries.timeout_ms(), self._blocks_ms
-        node_waits = (each.node_wait for each in clients if each.node_wait is not None)
-        self._blocks_ms = {wait: known.get(wait) or blocks_ms(wait.words) for wait in node_waits}
-        allowed_ms = {backend: ms for wait, ms in self._blocks_ms.items() for backend in wait.backends}
-        least_ms = ask_after_ms(timeout_ms)
-        for links in all_links:
-            for backend, silent_ms in links.spares.silent_for(least_ms):
-                late_ms = silent_ms - allowed_ms.get(backend, 0)
-                if late_ms > timeout_ms:
-                    links.spares.close_soon(backend, TOO_LONG)
-                elif late_ms > least_ms:
-                    self._busy.note_silence(backend.address)
 
     async def wait(self, request: Request) -> bytes:
         """Runs a blocking command such as BLPOP. After a failover it blocks on at the new primary."""

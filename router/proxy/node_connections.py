@@ -41,13 +41,13 @@ from router.proxy.refusals import AT_ACCEPT, NO_DESCRIPTOR, NO_HANDSHAKE, Refusa
 from router.proxy.slot_owners import SlotOwners
 from router.proxy.spare_connections import REPLACED, SpareConnections
 from router.proxy.tiering_connections import HELLO_FIELD, UNUSED, UNUSED_MS, Lanes
-from router.proxy.wait_clock import WaitClock
 from router.relay_sockets import dial, dial_eagerly
 
 if TYPE_CHECKING:
     from node.engine.proxy.pump import ProxyPump
     from node.engine.requests.session import Session
     from router.proxy.silent_primaries import SilentPrimaries
+    from router.proxy.wait_clock import WaitClock
 
 log = logging.getLogger("grapevine.router")
 
@@ -128,6 +128,7 @@ class NodeConnections:
 
     Args:
         start: starts a task that may run as long as the router.
+        awake: it adds itself to this set when it needs `tick`. See `needs_ticks`.
     Attributes:
         pool: the compiled pool through which its clients send.
         spares: the connections that it lends to single clients.
@@ -147,11 +148,14 @@ class NodeConnections:
         pump: ProxyPump,
         start: Callable[..., None],
         refusals: Refusals,
+        clock: WaitClock,
+        awake: set[NodeConnections],
         on_push: Callable[[bytes], None] | None = None,
     ) -> None:
         self.identity = identity
         self.pool = pool
-        self.clock = WaitClock(pool.engine)
+        self.clock = clock
+        self._awake = awake
         self.pacer = Pacer(start)
         self.spares = SpareConnections(self, pump)
         self.refusal = b""
@@ -279,6 +283,7 @@ class NodeConnections:
                 for helpers in self._routes.helpers
             ]
         self._unavailable_reason()
+        self.wake()
         self.pool.connect(owners, readers, new_routes, bypasses if any(bypasses) else None)
         self._changed.set()
         self._changed = trio.Event()
@@ -599,6 +604,7 @@ class NodeConnections:
 
     def remember(self, address: Address, backend: Backend) -> Backend:
         """Shares a connection to an ASK target that owns no slots yet. Returns the connection to use."""
+        self.wake()
         shared = self._passing.setdefault(address, backend)
         if shared is not backend and not shared.closing:  # another task was faster
             self._pump.close(backend, UNUSED)
@@ -657,12 +663,23 @@ class NodeConnections:
             self.apply_routes(self._routes)
         session.fail(SILENT if session.close_reason == TOO_LONG else UNKNOWN)
 
+    def wake(self) -> None:
+        """Asks for `tick`."""
+        if not self.has_ended:
+            self._awake.add(self)
+
+    @property
+    def needs_ticks(self) -> bool:
+        """Whether time alone can change something here. Requests under way are known to the census."""
+        has_more_lanes = any(len(lanes.backends) > 1 for lanes in self._lanes.values())
+        is_unsettled = self._dialing or self._given_up or self._retired or self._passing or self._throttling
+        return bool(is_unsettled) or has_more_lanes or self.spares.needs_ticks
+
     def tick(self, now_ms: int, timeout_ms: int) -> None:
         """Closes retired connections, and those whose node has not answered for `timeout_ms`.
 
         A replica gets half of that time, so that its primary can still answer.
         """
-        self.clock.tick()
         self._given_up = {
             address
             for (address, use), since_ms in self._dialing.items()
@@ -724,7 +741,6 @@ class NodeConnections:
 
     def note_busy(self, address: Address, busy_ms: int, *, refuses: bool) -> None:
         """At that time the primary ran a long request. `refuses`: it would not run a closed client's."""
-        self.clock.note_busy(str(address), busy_ms)
         backend = self._shared.get((address, "any"))
         if backend is not None and backend.owed and busy_ms > backend.heard_ms:
             backend.mark_stuck()
@@ -751,6 +767,7 @@ class NodeConnections:
         """Closes all connections, and sends no invalidation for them."""
         self._on_push = None
         self.has_ended = True
+        self._awake.discard(self)
         for backend in [*self._in_routes(), *self._retired, *self._others]:
             self._pump.close(backend, "its clients have gone")
 

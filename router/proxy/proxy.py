@@ -21,7 +21,7 @@ from node.commands.arguments import shown
 from node.config.config import StartError
 from node.context import process_with
 from node.engine.data.database_layout import DatabaseLayout
-from node.engine.proxy.backends import Pool
+from node.engine.proxy.backends import Backend, Pool
 from node.engine.proxy.forwarding import Client
 from node.engine.proxy.hot import Hot
 from node.engine.proxy.memcached_client import MemcachedClient
@@ -51,6 +51,7 @@ from router.proxy.connection_commands import TRACKING_INFO, ConnectionCommands
 from router.proxy.crossslot import CROSSSLOT, CrossSlotErrors
 from router.proxy.dedicated_connections import DedicatedConnections, WaitsOn, waits
 from router.proxy.identity import Identity
+from router.proxy.late_replies import LateReplies
 from router.proxy.memcached import WholeCluster
 from router.proxy.monitoring import Monitoring
 from router.proxy.node_connections import LoginRefused, serving
@@ -68,6 +69,7 @@ if TYPE_CHECKING:
     from gossip.topology import Topology
     from node.config.config import Config
     from node.engine.memcached.conversation import Memcached
+    from node.engine.requests.session import Session
     from router.siblings.links import SiblingLinks
 
 log = logging.getLogger("grapevine.router")
@@ -131,8 +133,9 @@ class Proxy:
         self.states = ClientStates(engine, pump, self._new_pool, self._begin_task, timeout_ms)
         member = process_with(engine).cluster
         assert member is not None
-        self._busy = BusyNodes(member.service)
-        self._dedicated = DedicatedConnections(pump, self._retries, self._busy)
+        self._busy = BusyNodes(member.service, self.states.clock)
+        self._late_replies = LateReplies(pump, self._busy, timeout_ms)
+        self._dedicated = DedicatedConnections(pump, self._retries)
         if siblings is not None:
             self.states.redirects = SiblingRedirects(pump, siblings)
         self._scripts.holds = ScriptSearch(self._scripts, self.states, self._begin_task).holds
@@ -211,7 +214,7 @@ class Proxy:
 
     def info_fields(self) -> Iterable[tuple[str, object]]:
         """For the section `cluster` of INFO."""
-        clients = sum(isinstance(each, Client) for each in self._pump.sessions.values())
+        clients = self._pump.forwarded_count
         yield "grapevine_router_mode", self._config.text("router-mode")
         yield "grapevine_carried_clients", clients
         yield "grapevine_hot_key_answers", self.hot.answered
@@ -241,6 +244,12 @@ class Proxy:
         self.states.join(client, Identity())
         client.speak(memcached)
         return client
+
+    def gone(self, session: Session) -> None:
+        """Called by the pump when a connection has ended."""
+        self.states.gone(session)
+        if isinstance(session, Backend):
+            self._late_replies.forget(session)
 
     def _new_pool(self) -> Pool:
         pool = Pool(self._engine, self._routings)
@@ -273,6 +282,7 @@ class Proxy:
         """Takes the clients of a database that has changed its kind along. Call it after each decision."""
         self._first_identity.cache_clear()
         self.states.forget_steps()
+        self.states.wake_all()
         conflict = config_set.conflict_of(self._config, "router-proxy-port")
         for client in self.states.clients():
             links = self.states.of(client)
@@ -300,7 +310,7 @@ class Proxy:
             task_status.started()
             ticks = 0
             while True:
-                if not self.states.all_links():
+                if not self.states.has_links:
                     self._scripts.flush()  # no node could report a flush
                     self._needed = trio.Event()
                     await self._needed.wait()
@@ -311,11 +321,13 @@ class Proxy:
                 self.states.review_logins(tokens=ticks % LOGIN_TICKS == 0)
                 self._pump.review_departures()
                 self.states.tick(now_ms)
-                self._busy.tick(self.states.all_links(), timeout_ms)
-                for links in self.states.all_links():
+                awake = self.states.awake_links()
+                self._busy.tick(awake, timeout_ms)
+                for links in awake:
                     links.tick(now_ms, timeout_ms)
                 if ticks % OVERDUE_TICKS == 0:
-                    self._dedicated.end_overdue(self.states.all_links(), self.states.clients())
+                    self._late_replies.review()
+                    self.states.held_keys.update()
                     self._confirmations.end_overdue()
                 if ticks % IDLE_TICKS == 0:
                     self.states.end_unused()

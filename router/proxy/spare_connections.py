@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from dataclasses import dataclass, field
-from functools import cache, partial
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -24,6 +24,14 @@ DIALS_MAX: Final = 16  # to one node at once
 IDLE_MS: Final = 30_000
 REPLACED_MS: Final = 1_500  # a former primary that lives has redirected its waiting commands by then
 REPLACED: Final = "its node has no slots any more"
+_LENDER_NOTE: Final = "lender"  # in Session.notes: the SpareConnections that it belongs to
+
+
+def lender_of(backend: Backend) -> SpareConnections:
+    """The pool of a connection that is lent or idle."""
+    assert backend.notes is not None
+    lender: SpareConnections = backend.notes[_LENDER_NOTE]
+    return lender
 
 
 @dataclass(slots=True)
@@ -104,6 +112,7 @@ class SpareConnections:
             self._node_of[backend] = node = self._nodes[address]
             node.backends.add(backend)
             backend.idle_list = node.idle
+            backend.notes = {_LENDER_NOTE: self}
         return backend
 
     def give_back(self, backend: Backend) -> None:
@@ -114,6 +123,11 @@ class SpareConnections:
             self._pump.close(backend, REPLACED)
         else:
             node.idle.append(backend)
+            self.note_use()
+
+    def note_use(self) -> None:
+        """A connection may have come back, and will then grow old."""
+        self._links.wake()
 
     def lost(self, backend: Backend) -> bool:
         """Forgets a connection that has ended. Returns whether it was one of these."""
@@ -147,16 +161,21 @@ class SpareConnections:
                 while node.idle and now_ms - node.idle[0].heard_ms > idle_ms:
                     self.close_soon(node.idle.pop(0), "it was idle")
 
-    def silent_for(self, least_ms: int) -> list[tuple[Backend, int]]:
-        """The connections that have owed a reply for longer than this, each with that time."""
-        now_ms = self._engine.monotonic_now_ms
-        counted_ms = cache(partial(self._links.clock.waited_ms, 0))  # a crowd waits at few nodes
-        silent = (each for each in self._node_of if each.owed and now_ms - each.heard_ms > least_ms)
-        return [
-            (each, min(now_ms - each.heard_ms, counted_ms(each.address)))
-            for each in silent
-            if each not in self._untimed
-        ]
+    @property
+    def needs_ticks(self) -> bool:
+        """Whether `tick` may close a connection."""
+        closes_idle = not self._links.identity.tracking
+        return any(
+            each.replaced_ms is not None or (closes_idle and each.idle) for each in self._nodes.values()
+        )
+
+    def is_timed(self, backend: Backend) -> bool:
+        """Whether the router's timeout applies to this connection."""
+        return backend in self._node_of and backend not in self._untimed
+
+    def silent_ms(self, backend: Backend) -> int:
+        """For how long its node has owed a reply, as far as that counts towards a timeout."""
+        return self._links.clock.waited_ms(backend.heard_ms, backend.address)
 
     def close_soon(self, backend: Backend, reason: str) -> None:
         """Closes a connection, at a pace that lets other clients go on."""

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from client.topology import parse_fields
-from node.commands.client_filters import SIBLING_NOTE
 from node.engine.requests.reply import OK, Reply
 from node.monitoring.info import collect, format_sections
 from router.proxy.info_rules import is_added_over_routers
@@ -112,8 +111,8 @@ class SiblingFigures:
         self._reports.clear()
 
     def _own_clients(self) -> dict[str, int]:
-        fields, sessions = dict(self._clients()), self._router.pump.sessions.values()
-        fields["connected_clients"] -= sum(SIBLING_NOTE in (each.notes or ()) for each in sessions)
+        fields = dict(self._clients())
+        fields["connected_clients"] -= self._links.incoming_count
         return fields
 
     def _start_field(self) -> dict[str, str]:

@@ -78,6 +78,7 @@ class SiblingLinks:
         self._pool = MemberPool(config, CONNECTIONS_MAX)
         self._run_id = secrets.token_hex(8).encode()
         self._run_ids: dict[int, bytes] = {}  # the siblings', by own port
+        self._incoming: set[Session] = set()  # the siblings' connections to this router
         self._greeted: set[MemberView] = set()
         self._nursery: trio.Nursery | None = None
 
@@ -85,6 +86,11 @@ class SiblingLinks:
     def ports(self) -> list[int]:
         """The siblings' own ports."""
         return sorted(self._run_ids)
+
+    @property
+    def incoming_count(self) -> int:
+        """The open connections from siblings."""
+        return sum(each.fd >= 0 for each in self._incoming)
 
     def first_client_id(self) -> int:
         """It is random, so that a client of an earlier run is not mistaken for a new one."""
@@ -257,6 +263,7 @@ class SiblingLinks:
             raise CommandError(SYNTAX_ERROR)
         session.notes = {**(session.notes or {}), SIBLING_NOTE: True}
         session.is_metered = False
+        self._incoming = {each for each in (*self._incoming, session) if each.fd >= 0}
         return self.answers[words[1]](session, words[2:])
 
 

@@ -19,16 +19,22 @@ class Port:
         self.now_s = 1_000
         self.clients = RedirectedClients(6378, lambda: self.now_s)
         self._ids = count(1)
+        self._open = []
 
     def connect(self, errors=0, library=b"", *, at_proxy=False):
         session = SimpleNamespace(id=next(self._ids), notes=None, library_name=library, at_proxy=at_proxy)
         for _ in range(errors):
             self.clients.on_moved(session)
+        self._open.append(session)
         return session
 
     def warns(self, *still_open):
+        for session in self._open:
+            if session not in still_open:
+                self.clients.on_close(session)
+        self._open = list(still_open)
         self.now_s += FOLLOW_S
-        self.clients.review(still_open)
+        self.clients.review()
         return bool(list(self.clients.info_fields(still_open)))
 
 
@@ -39,7 +45,8 @@ def port(monkeypatch):
 
 
 def test_clients_that_follow_get_no_hint(port, caplog):
-    port.clients.review([port.connect(1)])  # redis-cli -c, which is about to leave
+    port.connect(1)  # redis-cli -c, which is about to leave
+    port.clients.review()
     learner = port.connect(2, b"redis-py")
     port.clients.on_slots_asked(learner)
     port.clients.on_moved(learner)
@@ -65,8 +72,9 @@ def test_a_plain_client_gets_one_hint(port, caplog, connections, errors, library
 
 def test_the_warning_ends_when_the_client_has_changed_its_port(port):
     other_application = port.connect(at_proxy=True)
-    redirected = port.connect(2)
+    port.connect(2)
     assert port.warns(other_application, port.connect())
+    redirected = port.connect(2)
     port.clients.on_close(port.connect(at_proxy=True))
     assert port.warns(redirected)
     assert not port.warns()

@@ -29,8 +29,8 @@ cdef class HeldInput:
         cdef Pipeline client
         cdef dict before = self._backlogged
         self._backlogged = {}
-        for session in self._pump.sessions.values():
-            if isinstance(session, Pipeline):
+        for session in self._pump.census.sessions | self.clients:  # the census keeps those that are not being read
+            if isinstance(session, Pipeline) and (<Pipeline> session).fd >= 0:
                 client = <Pipeline> session
                 if (client.read_paused or client in self.clients) and not client.leaves and _waits_for_cluster(client):
                     self._backlogged[client] = client.first

@@ -1,5 +1,6 @@
 from collections.abc import Callable, Iterable
 
+from node.engine.proxy.client_census import ClientCensus
 from node.engine.proxy.departures import Departures
 from node.engine.proxy.forwarding import Client
 from node.engine.requests.session import Session
@@ -12,7 +13,9 @@ def unread_bytes(fd: int) -> int: ...
 class ProxyPump(Pump):
     """The pump of a router that forwards requests. See pump.pyx."""
 
+    census: ClientCensus
     descriptors_max: int
+    forwarded_count: int
     on_hang_up: Callable[[int], None] | None
     @property
     def client_count(self) -> int: ...

@@ -13,6 +13,7 @@ from libc.stdint cimport INT32_MAX, int64_t, uint32_t, uint64_t
 from posix.unistd cimport dup
 
 from node.engine.proxy.backends cimport PendingRequest, Backend
+from node.engine.proxy.client_census cimport ClientCensus
 from node.engine.proxy.departures cimport Departures
 from node.engine.proxy.held_input cimport HeldInput
 from node.engine.proxy.tcp_relay cimport Carried, CarriedNode
@@ -77,11 +78,13 @@ cdef class ProxyPump(Pump):
     cdef readonly Departures departures
     cdef HeldInput _held
     cdef dict _dismissed  # client -> the end of its present wait
+    cdef readonly Py_ssize_t forwarded_count  # the sessions that are clients of the proxy
     cdef Py_ssize_t _node_count  # the sessions that lead to a node
     cdef bint _reads_clients
     cdef list _suspended  # the listeners that refuse connections for now
 
     def __cinit__(self):
+        self.census = ClientCensus()
         self.descriptors_max = INT32_MAX
         self.departures = Departures(self)
         self._held = HeldInput(self)
@@ -108,9 +111,11 @@ cdef class ProxyPump(Pump):
         self._node_count += _leads_to_node(session)
         if isinstance(session, Client):
             (<Client> session).departures = self.departures
+            self.forwarded_count += 1
 
     cdef int _release(self, Session session) except -1:
         self._node_count -= _leads_to_node(session)
+        self.forwarded_count -= isinstance(session, Client)
         if self.departures.leavers and isinstance(session, Client):
             self.departures.remove(<Client> session)
         return Pump._release(self, session)

@@ -4,22 +4,11 @@ from libc.string cimport memset
 
 from node.engine.requests.acl cimport User, UserCounters
 from node.engine.requests.engine cimport Engine
-from node.engine.requests.session cimport Session
 
 
 def counters_of(User user not None):
     """Its counters by name."""
     return user.counters
-
-
-def connections_by_user(sessions):
-    """How many of these sessions each user's clients have."""
-    cdef Session session
-    cdef dict counts = {}
-    for session in sessions:
-        if is_own_traffic(session):
-            counts[session.user] = counts.get(session.user, 0) + 1
-    return counts
 
 
 def reset_counters(Engine engine not None, users):

@@ -1,7 +1,7 @@
-"""Connection statistics for INFO, at a cost that does not grow with the number of idle connections.
+"""Connection statistics for INFO, at a cost that does not grow with the connections that are idle, wait or listen.
 
-The pump records each session that it serves or wakes. A count visits only those sessions, and drops the ones that add nothing to
-any figure. Rejected: a counter for each figure, which every place that changes a session would have to update.
+The pump notes each session that it serves or wakes. An update counts only those again, and corrects the sums by the difference.
+Rejected: a counter for each figure, which every place that changes a session would have to update.
 
 Memory limits need a total in every turn. For them, the pump measures a session after serving it or sending to it.
 """
@@ -9,10 +9,15 @@ Memory limits need a total in every turn. For them, the pump measures a session 
 from node.engine.memory.buf cimport Buf
 from node.engine.memory.span cimport Span
 from node.engine.requests.call cimport is_client, receives_stream
+from node.engine.requests.metering cimport is_own_traffic
 from node.engine.requests.pubsub cimport Subscriptions
 from node.engine.requests.replies cimport Pin
 from node.engine.requests.session cimport waits_briefly
 from node.engine.sockets.channels cimport channel_held_bytes, is_channel
+
+from operator import attrgetter
+
+from node.engine.requests.reply import POLL_NAME
 
 cdef enum:
     TOUCHED_BYTES = 65536  # in a larger buffer, only the written pages count as resident
@@ -86,9 +91,109 @@ cdef class ClientCounts:
     cdef readonly Py_ssize_t client_bytes, argument_bytes, replica_bytes, largest_input_bytes, largest_output_bytes
 
 
+cdef class Share:
+    """What one session adds to the figures."""
+
+    cdef Counts counts
+    cdef Py_ssize_t input_bytes
+    cdef object user  # None: it is no connection of a user's
+
+
+cdef Share _share_of(Session session):
+    cdef Share share = Share.__new__(Share)
+    cdef Py_ssize_t argument_bytes = _arguments_bytes(session)
+    cdef Py_ssize_t all_bytes = buffer_bytes(session) + argument_bytes
+    share.input_bytes = session.inbuf.cap_bytes + argument_bytes
+    if is_own_traffic(session) and session.name != POLL_NAME:
+        share.user = session.user
+
+    share.counts.replication_links = not is_client(session)
+    # A command that waits for the disk or takes steps is only slow.
+    share.counts.blocked = (session.stalled and not waits_briefly(session)) or (session.blocked and session.steps is None)
+    share.counts.watching = session.watching is not None
+    share.counts.subscribed = session.subscriptions is not None
+
+    if receives_stream(session):
+        share.counts.replica_bytes = all_bytes
+    else:
+        share.counts.client_bytes = all_bytes
+        share.counts.argument_bytes = argument_bytes
+    return share
+
+
+# Whether its share can change although the pump neither serves nor wakes it.
+cdef inline bint _is_in_motion(Session session) except -1:
+    if session.stalled or session.steps is not None or session.in_ready or not is_client(session):
+        return True
+    if session.out.cap_bytes or session.pins.used_bytes or session.holds.used_bytes:
+        return True
+    return is_channel(session.fd) and channel_held_bytes(session.fd) > 0
+
+
+cdef int _tally(dict counts, object key, int step) except -1:
+    cdef Py_ssize_t count = counts.get(key, 0) + step
+    if count:
+        counts[key] = count
+    else:
+        del counts[key]
+    return 0
+
+
+# `step` is 1, or -1 to take the share out again.
+cdef int _add(Census census, Share share, int step) except -1:
+    if share is None:
+        return 0
+
+    census._sums.replication_links += step * share.counts.replication_links
+    census._sums.blocked += step * share.counts.blocked
+    census._sums.watching += step * share.counts.watching
+    census._sums.subscribed += step * share.counts.subscribed
+    census._sums.client_bytes += step * share.counts.client_bytes
+    census._sums.argument_bytes += step * share.counts.argument_bytes
+    census._sums.replica_bytes += step * share.counts.replica_bytes
+
+    if share.input_bytes:
+        _tally(census._input_sizes, share.input_bytes, step)
+    if share.user is not None:
+        _tally(census._users, share.user, step)
+    return 0
+
+
 cdef class Census:
     def __cinit__(self):
         self.sessions = set()
+        self._shares = {}
+        self._input_sizes = {}
+        self._users = {}
+
+    cdef int update(self) except -1:
+        """Counts the noted sessions again, and keeps those that are still in motion."""
+        cdef Session session
+        cdef Share share
+        cdef set kept = set()
+        for session in self.sessions:
+            share = _share_of(session)
+            _add(self, share, 1)
+            _add(self, self._shares.get(session), -1)
+            self._shares[session] = share
+            if self._counted(session) or _is_in_motion(session):
+                kept.add(session)
+
+        for session in self.sessions:  # only now, so that a lack of memory leaves all of them noted
+            session.in_census = session in kept
+        self.sessions = kept
+        return 0
+
+    cdef bint _counted(self, Session session) except -1:
+        """For subclasses. Returns whether to keep the session, even if it is not in motion."""
+        return False
+
+    cdef int forget(self, Session session) except -1:
+        """The session has closed."""
+        self.sessions.discard(session)
+        self.unweigh(session)
+        session.in_census = True  # so that it is never noted again
+        return _add(self, self._shares.pop(session, None), -1)
 
     cdef int weigh(self, Session session, bint evictable) except -1:
         self.unweigh(session)
@@ -108,29 +213,31 @@ cdef class Census:
         """Returns the current ClientCounts."""
         cdef ClientCounts counts = ClientCounts()
         cdef Session session
-        cdef Py_ssize_t input_bytes, all_bytes
-        cdef bint link, blocked
-        cdef set kept = set()
+        self.update()
+        counts.replication_links = self._sums.replication_links
+        counts.blocked = self._sums.blocked
+        counts.watching = self._sums.watching
+        counts.subscribed = self._sums.subscribed
+        counts.client_bytes = self._sums.client_bytes
+        counts.argument_bytes = self._sums.argument_bytes
+        counts.replica_bytes = self._sums.replica_bytes
+
+        counts.largest_input_bytes = max(self._input_sizes) if self._input_sizes else 0
         for session in self.sessions:
-            input_bytes = session.inbuf.cap_bytes + session.waiting_bytes() - (session.inbuf.used_bytes - session.in_at)
-            all_bytes = buffer_bytes(session) + _arguments_bytes(session)
-            link = not is_client(session)
-            # A command that waits for the disk or takes steps is only slow.
-            blocked = (session.stalled and not waits_briefly(session)) or (session.blocked and session.steps is None)
-            if not (all_bytes or link or blocked or session.watching is not None or session.subscriptions is not None):
-                session.in_census = False
-                continue
-            kept.add(session)
-            counts.replication_links += link
-            counts.blocked += blocked
-            counts.watching += session.watching is not None
-            counts.subscribed += session.subscriptions is not None
-            counts.largest_input_bytes = max(counts.largest_input_bytes, input_bytes)
             counts.largest_output_bytes = max(counts.largest_output_bytes, session.out.cap_bytes)
-            if receives_stream(session):
-                counts.replica_bytes += all_bytes
-            else:
-                counts.client_bytes += all_bytes
-                counts.argument_bytes += _arguments_bytes(session)
-        self.sessions = kept
         return counts
+
+    def connections_by_user(self):
+        """How many connections each user's clients have, without those that only poll."""
+        self.update()
+        return dict(self._users)
+
+    def stalled(self):
+        """The sessions whose next request is held, the oldest session first."""
+        cdef Session session
+        return sorted([session for session in self.sessions if session.stalled], key=attrgetter("id"))
+
+    @property
+    def noted_count(self):
+        """The sessions that the next update visits."""
+        return len(self.sessions)

@@ -230,9 +230,7 @@ cdef class Connections:
         self._newcomers.discard(session)
         self.priority_clients.discard(session)
         self.overflow_sessions.pop(session, None)
-        self.census.sessions.discard(session)
-        self.census.unweigh(session)
-        session.in_census = True  # so that it is never noted again
+        self.census.forget(session)
         session.tls = NULL
         session.fd = -1
         session.closing = True

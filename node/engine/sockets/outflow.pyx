@@ -496,6 +496,7 @@ cdef class Outflow(Connections):
             if session.fd >= 0 and session.inbuf.used_bytes == 0 and session.inbuf.data != NULL:
                 freed_bytes += session.counted_buffer_bytes
                 buf_free(&session.inbuf)  # free the empty buffer instead of closing the client
+                self.census.note(session)
                 self._weigh(session)
                 freed_bytes -= session.counted_buffer_bytes
             if session.fd >= 0 and self._is_client(session) and (protected or not session.no_evict):

@@ -152,6 +152,23 @@ cdef inline int64_t _unread_ms(Engine engine, Session session) noexcept:
     return engine.last_halt_ms if engine.halt_ended_ms > session.active_ms else 0
 
 
+cdef int _close_idle(Pump pump) except -1:
+    cdef Session session
+    cdef int64_t before_ms = pump.engine.monotonic_ms - <int64_t> (pump.idle_timeout_s * 1000)
+    for session in list(pump.sessions.values()):
+        if (
+            session.active_ms + _unread_ms(pump.engine, session) < before_ms
+            and not session.blocked
+            and not session.stalled
+            and session not in pump._withheld
+            and not session.in_ready  # it was just woken, and its reply is pending
+            and is_client(session)
+            and not pump.may_idle(session)
+        ):
+            pump.close(session, "idle for longer than the parameter timeout allows")
+    return 0
+
+
 # Throttled writers and held clients go first, in the order in which they stalled. The next pause may begin before all of them have run,
 # so a writer keeps its place until it has run a command.
 cdef int _resume_in_turn(Pump pump) except -1:
@@ -159,7 +176,7 @@ cdef int _resume_in_turn(Pump pump) except -1:
     for session, command_count in list(pump._waiting_writers.items()):
         if session.fd < 0 or session.command_count != command_count:
             del pump._waiting_writers[session]
-    for session in [*pump._waiting_writers, *pump._leaving, *pump.sessions.values()]:
+    for session in [*pump._waiting_writers, *pump._leaving, *pump.census.stalled()]:
         if session.stalled and session.fd >= 0:
             session.resume()
     if pump._waiting_writers:  # the last of them may still be queued from the pause before
@@ -700,22 +717,14 @@ cdef class Pump(Inflow):
         for session in list(self._newcomers):
             if self.engine.monotonic_ms - max(session.created_ms, self._behind_ms) > self.handshake_ms:
                 self.close(session, "it began no TLS connection in time")
-        idle_ms = <int64_t> (self.idle_timeout_s * 1000)
         if eased:
             _resume_in_turn(self)
-        for session in list(self.sessions.values()):
-            if (
-                idle_ms > 0
-                and self.engine.monotonic_ms - session.active_ms > idle_ms + _unread_ms(self.engine, session)
-                and not session.blocked
-                and not session.stalled
-                and session not in self._withheld
-                and not session.in_ready  # it was just woken, and its reply is pending
-                and is_client(session)
-                and not self.may_idle(session)
-            ):
-                self.close(session, "idle for longer than the parameter timeout allows")
-            elif session.out.used_bytes > session.out_sent:
+        if self.idle_timeout_s > 0:
+            _close_idle(self)
+
+        self.census.update()
+        for session in list(self.census.sessions):
+            if session.fd >= 0 and session.out.used_bytes > session.out_sent:
                 self._limit_output(session)
         if not self._running:
             self._graveyard.clear()

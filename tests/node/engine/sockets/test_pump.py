@@ -912,3 +912,31 @@ def test_a_closed_session_gets_no_event_while_its_socket_has_a_copy(
             client.sendall(b"PING\r\n")
             assert select.select([copy], [], [], 60)[0]
             assert not select.select([pump], [], [], 0)[0]
+
+
+async def test_the_census_counts_waiting_clients_without_a_visit(served: Served) -> None:
+    waiting: list[Session] = []
+
+    def wait(session: Session, _args: list[bytes]) -> Reply:
+        waiting.append(session)
+        return BLOCKED
+
+    served.engine.add_command(make("wait", 1, wait))
+    streams = [await served.connect() for _ in range(20)]
+    for stream in streams:
+        await stream.send_all(encode_command("WAIT") + b"*2\r\n$4\r\nECHO\r\n")
+    await until(lambda: len(waiting) == 20)
+
+    census = served.pump.census
+    full = census.count()
+    assert (full.blocked, census.noted_count) == (20, 0)
+    assert full.client_bytes == 20 * full.largest_input_bytes > 0
+
+    waiting[0].unblock(OK)
+    await until(lambda: census.count().blocked == 19)
+    for stream in streams:
+        await stream.aclose()
+    await until(lambda: not served.pump.sessions)
+    empty = census.count()
+    assert (empty.blocked, empty.client_bytes, empty.largest_input_bytes) == (0, 0, 0)
+    assert census.connections_by_user() == {}
