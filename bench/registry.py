@@ -89,6 +89,7 @@ BENCHMARKS: Final = {
     "follow": Benchmark("moving in under load, and a second region behind a slow link", "bench.follow"),
     "forecast": Benchmark("INFO hitratio against real runs at half and twice the memory", "bench.forecast"),
     "graph_restart": Benchmark("CPU time to restart with an HNSW index", "bench.graph_restart"),
+    "growth": Benchmark("the costs that grow with keys, clients or shards, and not in Redis", "bench.growth"),
     "instructions": Benchmark("machine instructions of GET, SET and an evicting SET", "bench.instructions"),
     "interpreters": Benchmark(
         "long scripts beside redis-server, and Lua beside LuaJIT", "bench.interpreters"

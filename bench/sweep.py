@@ -2,9 +2,8 @@
 
     grapevine bench sweep [--count 2000] [--pipeline 16] [NAME ...]
 
-A call is made from the syntax in the command's row, unless CALLS has a better one. Its keys hold a value of
-the command's type with 100 members, and each write gets keys of its own. Commands that cannot be repeated,
-and calls that a server refuses, are listed at the end.
+harness/calls.py makes the calls. Commands that cannot be repeated by themselves, and calls that a server
+refuses, are listed at the end.
 """
 
 import argparse
@@ -14,123 +13,31 @@ import tempfile
 import time
 from collections.abc import Sequence
 from contextlib import ExitStack
-from itertools import count
 from pathlib import Path
 from statistics import median
 from typing import Final
 
+from bench.harness.calls import CALLS, ROUNDS, left_out, make_calls
 from bench.harness.client import Client, CommandRefused
 from bench.harness.measure import cpu_ns
-from bench.harness.samples import plain_word, rows, sample
+from bench.harness.samples import rows
 from bench.harness.servers import Server, newest_kinds, running
 from chaos.launching import ServerFailed
 from client.resp import encode_command
 from node.command_table import CommandSpec
-from node.commands.syntax import Argument
 
 SECONDS_MAX: Final = 0.5  # for one command on one server
 PARTS: Final = 5  # the median of so many, because a server's periodic work costs as much as hundreds of calls
 OTHER_KEYS: Final = 10_000  # for KEYS and SCAN
-_MEMBERS: Final = ["x", *map(str, range(99))]
-# By group: the commands that fill a key, whose name takes the place of the empty word.
-VALUES: Final[dict[str, list[list[str]]]] = {
-    "hash": [["HSET", "", *(word for each in _MEMBERS for word in (each, "1"))]],
-    "list": [["RPUSH", "", *_MEMBERS]],
-    "set": [["SADD", "", *_MEMBERS]],
-    "sorted-set": [["ZADD", "", *(word for at, each in enumerate(_MEMBERS) for word in (str(at), each))]],
-    "geo": [["GEOADD", "", *(word for at, each in enumerate(_MEMBERS) for word in (f"1.{at}", "1", each))]],
-    "hyperloglog": [["PFADD", "", *_MEMBERS]],
-    "stream": [["XADD", "", f"{at}-1", "x", "1"] for at in range(1, 101)]
-    + [
-        ["XGROUP", "CREATE", "", "x", "0"],
-        ["XREADGROUP", "GROUP", "x", "x", "COUNT", "10", "STREAMS", "", ">"],
-    ],
-}
-# KEY stands for a key. A command that is named here is measured whatever its flags are.
-CALLS: Final = {
-    "auth": "sweep secret",
-    "blmove": "KEY KEY LEFT LEFT 1",
-    "blpop": "KEY 1",
-    "brpop": "KEY 1",
-    "client|list": "",
-    "client|setinfo": "LIB-NAME sweep",
-    "client|setname": "sweep",
-    "config|get": "maxmemory",
-    "eval": "return(1) 0",
-    "eval_ro": "return(1) 0",
-    "geosearch": "KEY FROMMEMBER x BYRADIUS 50 km",
-    "geosearchstore": "KEY KEY FROMMEMBER x BYRADIUS 50 km",
-    "hello": "2",
-    "keys": "other:1*",
-    "latency|latest": "",
-    "pfmerge": "KEY KEY KEY",
-    "role": "",
-    "select": "0",
-    "slowlog|get": "",
-    "slowlog|len": "",
-    "sort": "KEY ALPHA",
-    "sort_ro": "KEY ALPHA",
-    "wait": "0 0",
-    "waitaof": "0 0 0",
-    "xack": "KEY x 1-1",
-    "xadd": "KEY * x 1",
-    "xautoclaim": "KEY x y 0 0",
-    "xclaim": "KEY x y 0 1-1",
-    "xdel": "KEY 1-1",
-    "xgroup|create": "KEY other 0",
-    "xgroup|createconsumer": "KEY x y",
-    "xgroup|setid": "KEY x 0",
-    "xpending": "KEY x",
-    "xrange": "KEY - +",
-    "xread": "STREAMS KEY 0",
-    "xreadgroup": "GROUP x x COUNT 10 STREAMS KEY >",
-    "xrevrange": "KEY + -",
-    "xtrim": "KEY MAXLEN 50",
-    "zlexcount": "KEY - +",
-    "zrange": "KEY 0 -1",
-    "zrangebylex": "KEY - +",
-    "zrangestore": "KEY KEY 0 -1",
-    "zremrangebylex": "KEY [a [z",
-    "zrevrangebylex": "KEY + -",
-}
 # Arguments for one more line beside the usual call.
 SECOND_CALLS: Final = {"info": "memory"}
 
 
 def why_not(spec: CommandSpec) -> str:
     """Why the command cannot be repeated on a server that goes on serving; empty if it can."""
-    if spec.name in CALLS:
-        return ""
-    if "admin" in spec.flags or spec.name == "migrate":
-        return "administers a server"
-    if "blocking" in spec.flags:
-        return "blocks"
-    if spec.console == "terminal" or spec.group == "transactions" or "subscribe" in spec.name:
-        return "changes the connection"
-    return ""
-
-
-def _calls(spec: CommandSpec, arguments: str | None, calls: int) -> tuple[list[str], list[bytes]]:
-    """The keys to fill, and the requests."""
-    keys: dict[str, None] = {}
-    numbers = count()
-
-    def key() -> bytes:
-        name = f"key:{next(numbers)}"
-        keys[name] = None
-        return name.encode()
-
-    def word(argument: Argument) -> bytes:
-        return key() if argument.kind == "key" else plain_word(argument)
-
-    def request() -> bytes:
-        if arguments is None:
-            return encode_command(*sample(spec, word))
-        words = [*spec.name.split("|"), *arguments.split()]
-        return encode_command(*(key() if each == "KEY" else each for each in words))
-
-    requests = [request() for _ in range(calls)] if "write" in spec.flags else [request()] * calls
-    return list(keys), requests
+    if spec.name in ROUNDS:
+        return "needs other commands around it"
+    return left_out(spec)
 
 
 def measure(server: Server, spec: CommandSpec, arguments: str | None, calls: int, pipeline: int) -> float:
@@ -141,12 +48,11 @@ def measure(server: Server, spec: CommandSpec, arguments: str | None, calls: int
     Raises:
         CommandRefused: the server lacks the command, or refuses this call.
     """
-    keys, requests = _calls(spec, arguments, calls + 1)
-    fill = VALUES.get("list" if spec.name.startswith("sort") else spec.group, [["SET", "", "100"]])
+    fill, _, made = make_calls(spec, calls + 1, arguments=arguments)
+    requests = [request for [request] in made]
     with Client(server.port) as client:
         client.ask([encode_command("FLUSHALL", "SYNC")])
-        client.ask([encode_command(*(word or "model" for word in words)) for words in fill])
-        client.ask([encode_command("COPY", "model", key) for key in keys])
+        client.ask(fill)
         if spec.name in ("keys", "scan"):
             client.ask([encode_command("SET", f"other:{number}", "x") for number in range(OTHER_KEYS)])
         client.ask([requests.pop()])  # the first call may import a module
@@ -171,7 +77,7 @@ def _settled_cpu_ns(server: Server) -> int:
 def sweep(servers: Sequence[Server], specs: Sequence[CommandSpec], calls: int, pipeline: int) -> None:
     """Prints a line for each command. The first server is ours, the second the peer."""
     measured: list[tuple[float, str, float, float]] = []
-    left_out: dict[str, list[str]] = {}
+    reasons: dict[str, list[str]] = {}
     cases = [(spec.name, spec, CALLS.get(spec.name)) for spec in specs]
     cases += [
         (f"{spec.name} {words}", spec, words) for spec in specs if (words := SECOND_CALLS.get(spec.name))
@@ -185,12 +91,12 @@ def sweep(servers: Sequence[Server], specs: Sequence[CommandSpec], calls: int, p
                 reason = f"{server.name} refuses the call"
                 break
         if reason:
-            left_out.setdefault(reason, []).append(name)
+            reasons.setdefault(reason, []).append(name)
         else:
             measured.append((costs_us[0] / max(costs_us[1], 0.001), name, costs_us[0], costs_us[1]))
     for ratio, name, ours_us, theirs_us in sorted(measured, reverse=True):
         print(name.replace("|", " "), f"{ours_us:.2f}", f"{theirs_us:.2f}", f"{ratio:.2f}", sep=" | ")
-    for reason, names in left_out.items():
+    for reason, names in reasons.items():
         print(f"\nnot measured, {reason}: {' '.join(names)}")
 
 

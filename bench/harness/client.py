@@ -10,6 +10,7 @@ from client.topology import parse_fields
 REPLY_S: Final = 60.0
 MARK_BYTES: Final = 40  # of the mark that ends a snapshot of unknown length
 PIECE_BYTES: Final = 1 << 20
+SCANNED_TOGETHER: Final = 1_000
 
 
 class CommandRefused(Exception):
@@ -87,6 +88,14 @@ class Client:
     def integer(self, *words: bytes) -> int:
         """The reply of a command that answers a number."""
         return int((self.ask([encode_command(*words)])[0] or b":-1")[1:])
+
+    def scan(self, cursor: bytes) -> bytes:
+        """One step of SCAN. Returns the next cursor, and drops the names."""
+        self.send([encode_command("SCAN", cursor, "COUNT", SCANNED_TOGETHER)])
+        if (line := self._replies.readline()) != b"*2\r\n":
+            raise CommandRefused(line[1:].decode("utf-8", "replace").strip() or "the connection ended")
+        following, _ = self.receive(2)
+        return following or b"0"
 
     def full_sync(self) -> int:
         """Asks for everything, as a replica does, and throws it away; returns how many bytes came."""

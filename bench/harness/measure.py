@@ -12,6 +12,7 @@ from typing import Final
 PROC: Final = Path("/proc")
 REST_POLL_S: Final = 0.0005
 REST_S_MAX: Final = 0.1
+STAT_BYTES: Final = 64  # enough for the id, the name and the state
 PAGE_BYTES: Final = os.sysconf("SC_PAGE_SIZE")
 
 
@@ -36,7 +37,8 @@ def resting_cpu_ns(pids: Sequence[int]) -> int:
 
 
 def _is_running(pid: int) -> bool:
-    return (PROC / str(pid) / "stat").read_text().rpartition(")")[2].split()[0] == "R"
+    with open(f"{PROC}/{pid}/stat", "rb", buffering=0) as file:  # a sweep asks this thousands of times
+        return file.read(STAT_BYTES).rpartition(b")")[2].startswith(b" R")
 
 
 def openssl_version(pid: int) -> str:

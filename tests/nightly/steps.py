@@ -114,6 +114,7 @@ def stages(seed: int) -> list[Stage]:
         # The lifecycle test mostly waits, and has ports of its own.
         [_lifecycle_runs(seed), _searches_on_one_core(seed)],
         [[Pytest("timed", "long", seed, TIMED)]],
+        [[Command("growth", f"{GRAPEVINE} bench growth --seed {seed}")]],
         [[Pytest("timed-sanitized", "sanitize", seed, "alone", paths=("tests/node/commands",))]],
         [[Pytest("extended", "long", seed, f"extended and not (gate or seeded or long or {TIMED})")]],
         [[Pytest("jitter", "jitter", seed, "not (long or alone or gate or seeded)", time_share=0.1)]],
