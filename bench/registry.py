@@ -21,12 +21,14 @@ class Benchmark:
     Attributes:
         module: has `main(words)`, which returns the exit status. Modules in tests/ need a checkout.
         section: measures the figures of results.md. It takes `about_s` on a quiet machine with two cores.
+        is_optional: `bench all` runs the section only if it is named.
     """
 
     title: str
     module: str = ""
     section: Callable[[Workspace], Figures] | None = None
     about_s: int = 0
+    is_optional: bool = False
 
 
 def _section(
@@ -36,7 +38,7 @@ def _section(
 
 
 BENCHMARKS: Final = {
-    "all": Benchmark("everything that docs/reference/results.md shows: those marked with *", "bench.suite"),
+    "all": Benchmark("the sections of docs/reference/results.md that are marked with *", "bench.suite"),
     "compare": _section(
         "GET and SET beside Redis, Valkey and a bare loop", 160, sections.get_and_set, "bench.compare"
     ),
@@ -73,6 +75,13 @@ BENCHMARKS: Final = {
     ),
     "moves": _section("slot migration beside redis-cli --cluster reshard", 80, sections.slot_moves),
     "outages": _section("idle cost and failover times", 560, sections.outages),
+    "large": Benchmark(
+        "a drop-in of 4 GB from take-over to flush; needs 17 GB of memory",
+        "bench.large_drop_in",
+        sections.large_routine,
+        about_s=600,
+        is_optional=True,
+    ),
     "backup": Benchmark("write latency during a backup", "bench.backup"),
     "catch_up": Benchmark("a new replica beside clients that write faster than it reads", "bench.catch_up"),
     "cluster_size": Benchmark("start-up time and idle cost, by number of shards", "bench.cluster_size"),
@@ -119,6 +128,7 @@ BENCHMARKS: Final = {
     "vectors": Benchmark("vector search beside Redis 8, hnswlib and usearch", "bench.vectors"),
 }
 SECTIONS: Final = {name: each for name, each in BENCHMARKS.items() if each.section}
+DEFAULT_SECTIONS: Final = {name: each for name, each in SECTIONS.items() if not each.is_optional}
 
 
 def main(words: Sequence[str]) -> int:
@@ -126,7 +136,7 @@ def main(words: Sequence[str]) -> int:
     if not words or words[0] in ("--help", "-h"):
         print("usage: grapevine bench NAME [OPTION ...]    (NAME --help lists the options)\n")
         for name, each in BENCHMARKS.items():
-            print(f"  {name:17}{'*' if each.section else ' '} {each.title}")
+            print(f"  {name:17}{'*' if name in DEFAULT_SECTIONS else ' '} {each.title}")
         return 0 if words else 2
     name, *options = words
     if name not in BENCHMARKS:

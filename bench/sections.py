@@ -14,6 +14,7 @@ from bench import (
     eviction,
     exchanges,
     failover,
+    large_drop_in,
     mass_expiry,
     memcached,
     memory,
@@ -298,6 +299,11 @@ def outages(place: Workspace) -> Figures:
             f" {member.resident_bytes / (1 << 20):.0f} MB"
         )
     return failover.as_json(up_s, members, found)
+
+
+def large_routine(place: Workspace) -> Figures:
+    keys = large_drop_in.QUICK_KEYS if place.quick else large_drop_in.KEYS
+    return large_drop_in.measure(place.directory / "large", keys)
 
 
 def slot_moves(place: Workspace) -> Figures:

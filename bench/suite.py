@@ -21,7 +21,7 @@ from bench.harness.measure import commit, machine
 from bench.harness.result_files import write_figures
 from bench.harness.servers import grapevine_kind, memcached_kind, newest_kinds, redis_kind, valkey_kind
 from bench.harness.traces import BadTrace
-from bench.registry import SECTIONS
+from bench.registry import DEFAULT_SECTIONS, SECTIONS
 from bench.sections import Workspace, say
 from bench.shapes import compared_kinds
 from chaos.launching import ServerFailed
@@ -30,7 +30,7 @@ WITHOUT_VALKEY: Final = ("memcached", "timing", "proxies", "routes", "outages")
 
 
 def build_parser() -> argparse.ArgumentParser:
-    total_s = sum(section.about_s for section in SECTIONS.values())
+    total_s = sum(section.about_s for section in DEFAULT_SECTIONS.values())
     about = "\n".join(f"  {name:12}{each.about_s:4} s  {each.title}" for name, each in SECTIONS.items())
     parser = argparse.ArgumentParser(
         prog="grapevine bench all",
@@ -38,7 +38,7 @@ def build_parser() -> argparse.ArgumentParser:
         description=f"Runs all benchmarks beside the peers, in about {total_s // 60 + 1} minutes.",
         epilog=f"sections:\n{about}",
     )
-    parser.add_argument("sections", nargs="*", metavar="SECTION", help="only these (default: all)")
+    parser.add_argument("sections", nargs="*", metavar="SECTION", help="only these (default: all but large)")
     parser.add_argument(
         "--out", type=Path, default=Path("bench/results/all"), metavar="DIR",
         help="where to write the figures, a JSON file for each section (default: %(default)s)",
@@ -75,7 +75,7 @@ def main(words: Sequence[str] | None = None) -> int:
     status = 0
     with tempfile.TemporaryDirectory(prefix="grapevine-bench-") as name:
         place = Workspace(Path(name), kinds, options.quick, options.trace)
-        for chosen in options.sections or SECTIONS:
+        for chosen in options.sections or DEFAULT_SECTIONS:
             benchmark, began = SECTIONS[chosen], time.monotonic()
             assert benchmark.section is not None
             say(f"\n{chosen}: {benchmark.title} (about {benchmark.about_s} s)")
@@ -88,7 +88,7 @@ def main(words: Sequence[str] | None = None) -> int:
                     used = [grapevine_kind()]
                 if chosen == "shapes":
                     used = compared_kinds()
-                if chosen in ("exchanges", "cores"):
+                if chosen in ("exchanges", "cores", "large"):
                     used = exchanges.compared_kinds()
                 if chosen in ("peers", "memcached"):
                     used += filter(None, [memcached_kind()])

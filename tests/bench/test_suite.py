@@ -13,7 +13,7 @@ from bench import commands, compare, failover, results_page, slot_migration
 from bench.commands import LIST
 from bench.harness import plots
 from bench.harness.load import Case, Sample
-from bench.registry import SECTIONS
+from bench.registry import DEFAULT_SECTIONS, SECTIONS
 from bench.sections import Workspace, proxy_costs, route_costs
 from bench.suite import build_parser, main
 
@@ -22,7 +22,7 @@ NEEDED = ("redis-server", "redis-benchmark", "cc")
 
 def test_every_section_has_a_part_of_the_page() -> None:
     assert [name for name, _, _ in results_page.PARTS] == [*SECTIONS]
-    assert sum(section.about_s for section in SECTIONS.values()) <= 2_940
+    assert sum(section.about_s for section in DEFAULT_SECTIONS.values()) <= 2_940
 
 
 def test_the_list_is_redis_benchmarks() -> None:
