@@ -25,6 +25,7 @@ from node.snapshots.throttle import Throttle
 from node.version import GRAPEVINE_VERSION, REDIS_VERSION
 
 SLICE_BYTES: Final = 8 << 10  # the bytes encoded between two reads of the clock
+SLICED_US: Final = 200  # a step that is several times as long has slices that are as many times as large
 CATCH_UP_US: Final = 20_000  # the longest first step after a long request has held the steps up
 DISK_REST_MS: Final = 1  # while values are being read from the tiering file
 STEP_BYTES_MAX: Final = 1 << 20  # the kernel takes no more than this in one send
@@ -175,8 +176,10 @@ class Paced:
         waited_us, self._halted_ms = 1000 * (self.engine.halted_ms - self._halted_ms), self.engine.halted_ms
         catch_up_us = min(waited_us, CATCH_UP_US)
         limit_us = max(catch_up_us, self._pace.limit_us)
+        most_bytes = min(most_bytes, self._most_bytes)
+        slice_bytes = min(SLICE_BYTES * max(1, int(self._pace.limit_us) // SLICED_US), most_bytes)
         more = True
-        for want_bytes in range(SLICE_BYTES, min(most_bytes, self._most_bytes) + 1, SLICE_BYTES):
+        for want_bytes in range(slice_bytes, most_bytes + 1, slice_bytes):
             more = self._encode(want_bytes)
             self._waits_for_disk = self._writer.waits_for_disk
             if not more or self._waits_for_disk or self._work_us() - began_us >= limit_us:

@@ -21,6 +21,7 @@ PIECES_BYTES: Final = 128 << 10
 # The writes of one hand-off to the other thread. A hand-off costs as much processor time as encoding one
 # write, and on a busy machine both threads then wait for a processor.
 WRITES_AT_ONCE: Final = 4
+HURRIED_WRITES_AT_ONCE: Final = 16
 FINISH_PAUSE_MS: Final = 1
 
 
@@ -60,7 +61,8 @@ async def write_snapshot(
         while more:
             pieces: list[bytes] = []
             began_bytes = snapshot.written_bytes
-            while more and snapshot.written_bytes - began_bytes < WRITES_AT_ONCE * PIECES_BYTES:
+            writes = HURRIED_WRITES_AT_ONCE if pressure() else WRITES_AT_ONCE
+            while more and snapshot.written_bytes - began_bytes < writes * PIECES_BYTES:
                 rest_ms = snapshot.rest_ms(pressure())
                 if rest_ms == 0:
                     more = snapshot.step(pieces.append)

@@ -83,6 +83,8 @@ cdef class Decoder(ValueReader):
     cdef uint8_t _item_state
     cdef bytes _tag_meta  # the next entry's tag metadata, or None
     cdef uint64_t _crc
+    cdef const uint8_t *_unsummed  # within `_feed`: the first byte that `_crc` lacks
+    cdef const uint8_t *_scouted  # likewise: the end of the entries whose buckets are prefetched
 
     cdef bytes _feed(self, const uint8_t *start, Py_ssize_t data_bytes)
     cdef bint _step(self) except -1
@@ -100,6 +102,8 @@ cdef class Decoder(ValueReader):
     cdef int _store(self) except -1
     cdef bint _chooses(self, Span name) except -1
     cdef int _accept(self) except -1
+    cdef void _sum(self) noexcept
+    cdef int _scout(self) except -1
 
 
 # A long string that belongs at `at` in one of the sink's buffers. It is pinned, so a write to its key makes a copy.

@@ -48,6 +48,7 @@ from node.engine.memory.entry cimport (
     ENCODING_LARGE, TYPE_HASH, TYPE_STRING, Entry, entry_encoding, entry_expiry_ms, entry_key, entry_type, entry_value, is_module_type,
 )
 from node.engine.memory.hashing cimport SLOT_COUNT, slot_of_span
+from node.engine.data.entries cimport prefetch_step
 from node.engine.data.items cimport NOTES_BYTES_MAX, has_notes, put_notes, read_notes, write_notes
 from node.engine.data.keyspace cimport EXPIRY_NONE, Key, Keyspace
 from node.engine.data.tag_metadata cimport attach_tag_meta, take_invalidated
@@ -105,6 +106,11 @@ cdef enum:
     KIND_ARRAY = 28  # count  0 | 1 next index  [index  tag  value] ...
 
 cdef enum:
+    STRING_INT8 = 0xC0  # the next two have 16 and 32 bits
+    STRING_LZF = 0xC3
+    SCOUTED_MAX = 16
+
+cdef enum:
     TAG_INTEGER = 1  # these two have 8 bytes, the others a string
     TAG_DOUBLE = 2
     TAG_LAST = 3
@@ -148,6 +154,42 @@ cdef bint _mark_slots(uint8_t *bits, slots) except -1:
 
 cdef inline bint _has_slot(const uint8_t *bits, uint32_t slot) noexcept:
     return (bits[slot >> 3] >> (slot & 7)) & 1
+
+
+# Reads a length of 6 or 14 bits. Returns the position after it; NULL for another form, or if fewer than two bytes are left.
+cdef inline const uint8_t *_short_length(const uint8_t *at, const uint8_t *end, Py_ssize_t *length) noexcept:
+    if at == NULL or end - at < 2 or at[0] >= 0x80:
+        return NULL
+    if at[0] < 0x40:
+        length[0] = at[0]
+        return at + 1
+    length[0] = (at[0] & 0x3F) << 8 | at[1]
+    return at + 2
+
+
+# Returns the position after a string entry of the usual kind, and gives its name. NULL: it is something else, or incomplete.
+cdef inline const uint8_t *_skip_string_entry(const uint8_t *at, const uint8_t *end, Span *name) noexcept:
+    cdef Py_ssize_t length = 0
+    cdef Py_ssize_t plain_bytes
+    if end - at > 9 and at[0] == OPCODE_EXPIRE_MS:
+        at += 9
+    if at == end or at[0] != KIND_STRING:
+        return NULL
+
+    at = _short_length(at + 1, end, &length)
+    if at == NULL or end - at <= length:
+        return NULL
+    name[0] = span_of(at, length)
+    at += length
+
+    if at[0] == STRING_LZF:
+        at = _short_length(_short_length(at + 1, end, &length), end, &plain_bytes)
+    elif STRING_INT8 <= at[0] < STRING_LZF:
+        length = 1 << (at[0] - STRING_INT8)
+        at += 1
+    else:
+        at = _short_length(at, end, &length)
+    return NULL if at == NULL or end - at < length else at + length
 
 
 cdef class Decoder(ValueReader):
@@ -244,8 +286,11 @@ cdef class Decoder(ValueReader):
         else:
             self._at = start
             self._end = start + data_bytes
+        self._unsummed = self._scouted = self._at
         try:
             while self._expecting != EXPECT_NOTHING:
+                if self._expecting == EXPECT_OPCODE and self._at >= self._scouted:
+                    self._scout()
                 self._cursor = self._at
                 if not self._step():
                     break
@@ -254,6 +299,7 @@ cdef class Decoder(ValueReader):
             self._broken = str(error)
             self._builder.drop()  # decoding has ended, so free the partly built value
             raise
+        self._sum()
         rest_bytes = self._end - self._at
         if self._expecting == EXPECT_NOTHING:
             rest = PyBytes_FromStringAndSize(<const char *> self._at, rest_bytes)
@@ -271,10 +317,44 @@ cdef class Decoder(ValueReader):
 
     # Consumes the complete piece between _at and _cursor.
     cdef int _accept(self) except -1:
-        cdef Py_ssize_t piece_bytes = self._cursor - self._at
-        self._crc = crc64_update(self._crc, self._at, piece_bytes)
-        self.offset += <uint64_t> piece_bytes
+        self.offset += <uint64_t> (self._cursor - self._at)
         self._at = self._cursor
+        return 0
+
+    # Brings the checksum up to _at. Many pieces at once are ten times as fast as each alone.
+    cdef void _sum(self) noexcept:
+        self._crc = crc64_update(self._crc, self._unsummed, self._at - self._unsummed)
+        self._unsummed = self._at
+
+    # Prefetches the buckets of the next string entries, so that their cache misses overlap. It is only a hint, and stores nothing.
+    cdef int _scout(self) except -1:
+        cdef Key keys[SCOUTED_MAX]
+        cdef Span name
+        cdef const uint8_t *following
+        cdef int database = self.database
+        cdef int count = 0
+        cdef int index, step
+        if self.key_count <= self.other_count:  # the translation may be unknown yet, or few of the keys are stored
+            return 0
+
+        self._scouted = self._at
+        while count < SCOUTED_MAX:
+            following = _skip_string_entry(self._scouted, self._end, &name)
+            if following == NULL:
+                break
+            self._scouted = following
+            if self._translation is not None:
+                self._stored_name.used_bytes = 0
+                index = self._translation.read(self.database, &name)
+                database = self._translation.store(index, name, &self._stored_name)
+                name = span_of(self._stored_name.data, self._stored_name.used_bytes)
+            keys[count] = self.keyspace.locate(name)
+            count += 1
+
+        if database < self.keyspace.database_count and self.keyspace.databases[database] != NULL:
+            for step in range(2):
+                for index in range(count):
+                    prefetch_step(self.keyspace.databases[database], &keys[index], step)
         return 0
 
     cdef object _damage(self, str what):
@@ -391,6 +471,7 @@ cdef class Decoder(ValueReader):
             if not self._fixed(8, &at):
                 return False
             memcpy(&checksum, at, 8)
+            self._sum()
             if checksum != 0 and checksum != self._crc:
                 raise self._damage(f"the checksum is {checksum:016x}, the bytes add up to {self._crc:016x}")
             self._expecting = EXPECT_NOTHING

@@ -86,6 +86,7 @@ from node.engine.data.rdb_values import SnapshotError
 cdef enum:
     LARGE_MEMBERS = 512  # a larger collection is delivered in pieces
     LARGE_BYTES = 4 << 20  # and so is one with a few long elements
+    PREFETCHED_BYTES_MAX = 384  # of one entry; the processor's own prefetcher goes on from there
     PIECE_BYTES = 65536  # the piece size for a module type's output
     PIECE_ELEMENTS = 256  # the piece size for a stream's groups; the sink's `full` is checked after each piece
 
@@ -611,6 +612,19 @@ cdef class Snapshot(EntryObserver):
             raise
 
 
+# Lets the cache misses of one bucket's entries overlap. An entry's first line says how many more it has.
+cdef inline void _prefetch_entries(const uint64_t *words, uint32_t count) noexcept:
+    cdef uint32_t index
+    cdef size_t at
+    for index in range(count):
+        __builtin_prefetch(word_entry(words[index]))
+        __builtin_prefetch(<uint8_t *> word_entry(words[index]) + 64)
+
+    for index in range(count):
+        for at in range(128, min(entry_bytes(word_entry(words[index])) + 63, <size_t> PREFETCHED_BYTES_MAX), 64):
+            __builtin_prefetch(<uint8_t *> word_entry(words[index]) + at)
+
+
 cdef bint _step(Snapshot snapshot, int64_t budget_entries) except -1:
     cdef Database *database
     cdef uint64_t words[GATHER_MAX]
@@ -647,9 +661,7 @@ cdef bint _step(Snapshot snapshot, int64_t budget_entries) except -1:
             found = table_gather(&database.table[snapshot.at_slot], snapshot.at_position, words, GATHER_MAX, &following)
             if found > GATHER_MAX:
                 raise RuntimeError(f"slot {snapshot.at_slot}: {found} entries share one bucket")
-            for index in range(found):  # the cache misses of one bucket overlap
-                __builtin_prefetch(word_entry(words[index]))
-                __builtin_prefetch(<uint8_t *> word_entry(words[index]) + 64)
+            _prefetch_entries(words, found)
             for index in range(found):
                 entry = word_entry(words[index])
                 if entry.epoch < snapshot.epoch:

@@ -38,6 +38,15 @@ from node.engine.memory.extents cimport extent_bytes, extent_give, extent_resize
 cdef extern from "sys/mman.h" nogil:
     const int MADV_NOHUGEPAGE
 
+cdef extern from *:
+    """
+    #include <sys/mman.h>
+    #ifndef MADV_POPULATE_WRITE
+    #define MADV_POPULATE_WRITE 23
+    #endif
+    """
+    const int MADV_POPULATE_WRITE  # a kernel before 5.14 refuses it, and then faults page by page
+
 cdef extern from "malloc.h" nogil:
     int mallopt(int parameter, int value)
     const int M_TRIM_THRESHOLD
@@ -51,6 +60,7 @@ cdef extern from *:
 
 cdef enum:
     ROOM_BYTES = ARENA_BYTES - ARENA_HEADER_BYTES
+    POPULATED_ARENAS_MIN = 1024  # in a smaller heap, the unused pages of each class's last arena would matter
     KEPT_BYTES_MAX = 33554432  # how much free memory malloc may keep at the top of its heap
     RETURNED_BYTES = 2097152  # above that, malloc returns this much at a time
     MAPPED_BYTES_MIN = 16777216  # malloc maps larger blocks, and unmaps them when they are freed
@@ -232,9 +242,12 @@ cdef Arena *arena_map(Heap *heap) noexcept nogil:
 
 
 cdef Arena *_arena_new(Heap *heap, uint32_t block_bytes) noexcept nogil:
+    cdef bint lacks_pages = heap.dirty == NULL
     cdef Arena *arena = arena_map(heap)
     if arena == NULL:
         return NULL
+    if lacks_pages and heap.arena_count >= POPULATED_ARENAS_MIN:
+        madvise(arena, ARENA_BYTES, MADV_POPULATE_WRITE)  # one call is cheaper than a fault for each page
     arena.block_bytes = block_bytes
     arena.used_count = 0
     arena.free_offset = 0

@@ -4,15 +4,34 @@
     LLLooooo  oooooooo                         copy L+2 bytes from o+1 bytes back, L in 1..6
     111ooooo  LLLLLLLL  oooooooo               copy L+9 bytes from o+1 bytes back
 
-A copy may overlap itself (o+1 < length). It then repeats a pattern, and must be done byte by byte.
+A copy may overlap itself (o+1 < length). It then repeats a pattern.
 """
 
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
-from libc.stdint cimport uint8_t, uint16_t, uint32_t
+from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memcpy
 
 from node.engine.memory.checkpoints cimport checkpoint_quietly
+
+cdef extern from *:
+    int __builtin_ctzll(unsigned long long word) nogil
+
+cdef enum:
+    SEEN_BITS = 13
+    BACK_MAX = 8192
+    COPY_MAX = 264
+    RUN_MAX = 32
+    SKIP_SHIFT = 5  # after each 32 bytes without a match, the search skips one more byte at a time
+    SKIP_MAX = 6
+
+
+# A copy of a fixed size is a few instructions, and no call. So it copies a longest run, where both sides have room for that.
+cdef inline void _copy_run(uint8_t *to, const uint8_t *source, Py_ssize_t length, Py_ssize_t room_bytes) noexcept nogil:
+    if room_bytes >= RUN_MAX:
+        memcpy(to, source, RUN_MAX)
+    else:
+        memcpy(to, source, <size_t> length)
 
 
 cdef bint lzf_unpack(
@@ -34,7 +53,7 @@ cdef bint lzf_unpack(
             length = control + 1
             if length > packed_bytes - at or length > plain_bytes - written:
                 return False
-            memcpy(plain + written, packed + at, <size_t> length)
+            _copy_run(plain + written, packed + at, length, min(packed_bytes - at, plain_bytes - written))
             at += length
             written += length
             continue
@@ -51,24 +70,15 @@ cdef bint lzf_unpack(
         at += 1
         if back > written or length > plain_bytes - written:
             return False
-        if back >= length:
-            memcpy(plain + written, plain + written - back, <size_t> length)
-            written += length
-        else:
-            while length > 0:
-                plain[written] = plain[written - back]
-                written += 1
-                length -= 1
+        while length > back:  # each copy of the pattern doubles the part that the next one can take
+            memcpy(plain + written, plain + written - back, <size_t> back)
+            written += back
+            length -= back
+            back *= 2
+        memcpy(plain + written, plain + written - back, <size_t> length)
+        written += length
     return written == plain_bytes
 
-
-cdef enum:
-    SEEN_BITS = 13
-    BACK_MAX = 8192
-    COPY_MAX = 264
-    RUN_MAX = 32
-    SKIP_SHIFT = 5  # after each 32 bytes without a match, the search skips one more byte at a time
-    SKIP_MAX = 6
 
 # The last position of three bytes with this hash. Never cleared, because each candidate is verified against the input.
 cdef uint16_t _seen[1 << SEEN_BITS]
@@ -84,11 +94,34 @@ cdef Py_ssize_t _put_plain(
     while length > 0:
         run = min(length, <Py_ssize_t> RUN_MAX)
         packed[used] = <uint8_t> (run - 1)
-        memcpy(packed + used + 1, plain, <size_t> run)
+        _copy_run(packed + used + 1, plain, run, length)
         used += 1 + run
         plain += run
         length -= run
     return used
+
+
+# Reads four bytes. Like the rest of the engine, it assumes a little-endian machine.
+cdef inline uint32_t _three_at(const uint8_t *at) noexcept:
+    cdef uint32_t four
+    memcpy(&four, at, 4)
+    return four & 0xFFFFFF
+
+
+# How many bytes are equal, up to `most`. The first three are known to be.
+cdef inline Py_ssize_t _match_length(const uint8_t *earlier, const uint8_t *later, Py_ssize_t most) noexcept:
+    cdef Py_ssize_t length = 3
+    cdef uint64_t one, other
+    while length + 8 <= most:
+        memcpy(&one, earlier + length, 8)
+        memcpy(&other, later + length, 8)
+        if one != other:
+            return length + (__builtin_ctzll(one ^ other) >> 3)
+        length += 8
+
+    while length < most and earlier[length] == later[length]:
+        length += 1
+    return length
 
 
 cdef Py_ssize_t lzf_pack(
@@ -97,12 +130,12 @@ cdef Py_ssize_t lzf_pack(
     cdef Py_ssize_t at = 0
     cdef Py_ssize_t plain_from = 0
     cdef Py_ssize_t used = 0
-    cdef Py_ssize_t before, length, most, back
+    cdef Py_ssize_t before, length, back
     cdef uint32_t three, place
     if plain_bytes > LZF_PACK_MAX:
         return 0
-    while at + 2 < plain_bytes:
-        three = (<uint32_t> plain[at] << 16) | (<uint32_t> plain[at + 1] << 8) | plain[at + 2]
+    while at + 3 < plain_bytes:
+        three = _three_at(plain + at)
         place = (three * <uint32_t> 2654435761) >> (32 - SEEN_BITS)
         before = _seen[place]
         _seen[place] = <uint16_t> at
@@ -110,18 +143,10 @@ cdef Py_ssize_t lzf_pack(
         # In data that does not compress, the processor cannot predict whether a position is in reach. So a position
         # out of reach becomes the first one without a branch, and the bytes are compared first.
         before &= -<Py_ssize_t> (<size_t> back < BACK_MAX)
-        if (
-            plain[before] != plain[at]
-            or plain[before + 1] != plain[at + 1]
-            or plain[before + 2] != plain[at + 2]
-            or <size_t> back >= BACK_MAX
-        ):
+        if _three_at(plain + before) != three or <size_t> back >= BACK_MAX:
             at += 1 + min((at - plain_from) >> SKIP_SHIFT, <Py_ssize_t> SKIP_MAX)
             continue
-        most = min(plain_bytes - at, <Py_ssize_t> COPY_MAX)
-        length = 3
-        while length < most and plain[before + length] == plain[at + length]:
-            length += 1
+        length = _match_length(plain + before, plain + at, min(plain_bytes - at, <Py_ssize_t> COPY_MAX))
         if at > plain_from:
             used = _put_plain(plain + plain_from, at - plain_from, packed, used, room_bytes)
             if used == 0:

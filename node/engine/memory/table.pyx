@@ -43,6 +43,8 @@ from node.engine.memory.lines cimport heap_give_lines, heap_lines_bytes, heap_ta
 from node.engine.memory.moves cimport VISIT_NS, may_move, move_block, move_lines
 
 cdef enum:
+    SPLIT_AHEAD_BUCKETS = 3
+    KEY_END_BYTES = 32  # about where a usual key ends in its entry
     COMPACTED_BUCKETS = 8  # at a time, so that the cache misses of their entries overlap
 
 
@@ -183,11 +185,13 @@ cdef bint _split(Store *store, Table *table, Segment *segment, uint64_t hash) no
         if rooted or depth > old_depth:
             heap_give(store.heap, places, _directory_bytes(depth))
         return False
-    # 2. Distribute the words. Prefetch the next bucket's entries while hashing this one's.
+    # 2. Distribute the words. Prefetch a later bucket's entries while hashing this one's. A key may end in the second line.
     for index in range(segment.bucket_count):
-        if index + 1 < segment.bucket_count:
+        if index + SPLIT_AHEAD_BUCKETS < segment.bucket_count:
             for way in range(BUCKET_WAYS):
-                __builtin_prefetch(word_entry(segment.line[index + 1].word[way]))
+                word = segment.line[index + SPLIT_AHEAD_BUCKETS].word[way]
+                __builtin_prefetch(word_entry(word))
+                __builtin_prefetch(<char *> word_entry(word) + KEY_END_BYTES)
         bucket = &segment.line[index]
         for way in range(BUCKET_WAYS):
             if (bucket.control >> (8 * way)) & 0xFF == 0:
