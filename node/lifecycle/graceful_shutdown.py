@@ -150,7 +150,10 @@ class Departure:
         return promotable or ours or [each for each in attached if each.stage is SyncStage.ONLINE]
 
     def _last_writes(self) -> LastWrites:
-        self._feeder.ask_offsets()
+        # The question is a part of the stream. A replica that has stopped before us would lack it, and our
+        # next start has no backlog to send it from.
+        if any(self._feeder.source.attached()):
+            self._feeder.ask_offsets()
         return LastWrites(self._heirs(), self._replication.offset)
 
     def _has_heir(self, writes: LastWrites) -> bool:

@@ -100,6 +100,16 @@ def test_the_primary_has_saved_while_a_replica_holds_up_the_stop(server):
     assert "killing all processes" in (server.home / "launcher.log").read_text()
 
 
+@pytest.mark.long
+def test_the_replica_goes_on_from_its_own_file_after_a_stop(server):
+    server.up()
+    server.ask("SET a 1")
+    server.restart()
+
+    logs = "".join(path.read_text() for path in server.home.glob("node-*/node.log"))
+    assert (logs.count("asks for a full sync"), logs.count("resumes from offset")) == (1, 1)
+
+
 def test_data_that_0_10_has_left_without_formed_stays(server):
     server.up("timeout 9")
     server.ask("SET a 1")
