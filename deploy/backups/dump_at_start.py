@@ -3,6 +3,7 @@
 examine          refuses, or chooses the file to load. It changes nothing
 prepare          records that choice, so that a start after a kill loads the same file
 before_clients   replaces the data, lets all nodes save it, and only then forgets the choice
+before_ready     writes a new drop-in's first dump, while its clients are served
 """
 
 from __future__ import annotations
@@ -10,7 +11,8 @@ from __future__ import annotations
 import os
 import shlex
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -32,6 +34,7 @@ from deploy.local.record import stopped_at_ns
 from node.config.config import Config
 from node.config.s3_url import Location
 from node.snapshots.disk import Files
+from router.dump.locks import DumpLocks, Lock
 from router.dump.node_files import NodeFile, find_node_files, stamps_of
 from router.dump.record import (
     OWN_FOLDER,
@@ -76,6 +79,7 @@ class DumpAtStart(Companion):
         self._record = self._stored or DumpRecord(self._name)
         self._node_files: list[NodeFile] = []
         self._copied: list[CopiedDump] = []
+        self._lacks_first_dump = False
 
     def examine(self, named_backup: Sequence[Location]) -> None:
         """Refuses the start if it would ignore or overwrite a dump. `named_backup`: with --restore."""
@@ -296,18 +300,40 @@ class DumpAtStart(Companion):
         if record.loading:
             await self._load(cluster, Path(record.loading))
 
-        try:
+        with self._writing_dump(cluster):
             found = await self._save_nodes(cluster)
-            if record.loading == str(path) and (stamp := stamp_of(path)) is not None:
+            if not record.loading:
+                # LASTSAVE moves now. Later, a job would take that for the end of its own BGSAVE.
+                write_dump_record(self._directory, replace(record, saved_s=int(time.time())))
+                self._lacks_first_dump = True
+            elif record.loading == str(path) and (stamp := stamp_of(path)) is not None:
                 is_encrypted = bool(files_of(self._plan).key_name)
                 record = replace(record, own=(stamp,), node_files=stamps_of(found), is_outdated=is_encrypted)
                 write_dump_record(self._directory, replace(record, loading="", saved_s=int(time.time())))
             else:
                 await convert(cluster, replace(record, saved_s=int(time.time())), found)
+
+    async def before_ready(self, cluster: Launched) -> None:
+        """A router may have been quicker, and would also write the dump if this start were interrupted."""
+        if not self._lacks_first_dump:
+            return
+
+        with self._writing_dump(cluster), ExitStack() as stack:
+            await DumpLocks(self._directory).take(Lock.WRITING, stack)
+            record = read_dump_record(self._directory) or self._record
+            if not record.saves:
+                found = await find_node_files(self._directory, self._name, files_of(self._plan))
+                await convert(cluster, record, found)
+
+    @contextmanager
+    def _writing_dump(self, cluster: Launched) -> Iterator[None]:
+        try:
+            yield
         except (Failed, OSError) as error:
-            if record.loading:  # the next start would load it again, over the clients' writes
-                raise Failed(cannot_write_dump(path, error)) from None
-            cluster.reporter.note(f"warning: {cannot_write_dump(path, error)}")
+            trouble = cannot_write_dump(self._record.path(self._directory), error)
+            if self._record.loading:  # the next start would load it again, over the clients' writes
+                raise Failed(trouble) from None
+            cluster.reporter.note(f"warning: {trouble}")
 
     async def _load(self, cluster: Launched, path: Path) -> None:
         cluster.reporter.note(f"{path} was copied in: its data replaces the drop-in's")
