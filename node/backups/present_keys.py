@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from node.config.compression_parameters import COMPRESSION_FACTOR_MAX
 from node.databases import bytes_by_database, used_places
-from node.engine.data.database_layout import FlushScope
+from node.engine.data.database_layout import Place
 from node.engine.data.flushing import flush
 from node.engine.requests.reply import CommandError
 from node.engine.scripts.functions import library_codes
@@ -79,9 +79,8 @@ def delete_databases(engine: Engine, numbers: Iterable[int]) -> None:
     """Deletes this node's keys of these databases. Neither replicas nor the AOF learn of it."""
     keyspace, layout = engine.keyspace, engine.database_layout
     for number in numbers:
-        if layout.is_whole(number):
-            flush(keyspace, 0, FlushScope.of_whole(number))
-        elif engine.cluster and number == 0:
-            flush(keyspace, 0, FlushScope(frozenset(layout.prefixed), spares=True))
+        place = Place(number, layout.is_whole(number))
+        if (place.whole or engine.cluster) and (scope := layout.scope_of(place)) is not None:
+            flush(keyspace, 0, scope)
         else:
             keyspace.clear(number)

@@ -6,6 +6,7 @@ The primary of slot 0 ends the change when all have done so. A primary's success
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -13,7 +14,7 @@ import trio
 from gossip.register import ChangeRefused, NoMajority
 from gossip.settings_register import SETTINGS_REGISTER, Settings
 from node.context import leads_stream
-from node.engine.commands.places import delete_some
+from node.engine.commands.places import delete_some, flush_place
 from node.kinds.change import KindChange, Step, change_in
 from node.kinds.copying import AHEAD_BYTES, ShardCopy
 from node.kinds.keeping import Keeping, replicas_have
@@ -75,7 +76,7 @@ class KindChanges:
                     log.info("the change of database %d has not ended yet: %s", change.target.number, error)
                 await trio.sleep(POLL_S)
             if self._node.is_replica:
-                self._node.persistence.save_soon()
+                self._node.persistence.save_anew()
 
     async def _advance(self, change: KindChange, surplus: Place) -> None:
         role = self._role
@@ -110,15 +111,10 @@ class KindChanges:
             if not leads_stream(engine) or engine.database_layout.is_whole(surplus.number) == surplus.whole:
                 raise ChangeRefused("this node cannot delete the surplus keys just now")
 
-        cursor = None
-        while cursor != 0:
-            check()
-            has_room = replicas_have(role, engine.effects.offset - AHEAD_BYTES)
-            if has_room:
-                cursor = delete_some(engine, surplus, cursor or 0, WALK_STEPS)
-            role.replication.feeder.ask_offsets()
-            await trio.sleep(0 if has_room else POLL_S)
         check()
+        if not self._flush(surplus):
+            await self._delete_key_by_key(surplus, check)
+
         keeping, files = Keeping(self._node, role), self._node.persistence
         # A failing disk must not hold up the end: backups and slot moves, which rescue the keys, wait for it.
         while keeping.pending_at_replicas() if files.keeping_failure else keeping.pending():
@@ -126,3 +122,25 @@ class KindChanges:
             check()
         self._cleared = change
         log.info("the %s copy of database %d is deleted", surplus.kind, surplus.number)
+
+    def _flush(self, surplus: Place) -> bool:
+        """Returns False, and deletes nothing, if that would hold the thread or cut off a reader."""
+        engine, flushes = self._node.engine, self._role.replication.feeder.flushes
+        offset = engine.effects.offset
+        if not (flushes.are_understood and flush_place(engine, surplus)):
+            return False
+
+        if engine.effects.offset != offset:
+            flushes.note_replicated()
+        return True
+
+    async def _delete_key_by_key(self, surplus: Place, check: Callable[[], None]) -> None:
+        engine, role = self._node.engine, self._role
+        cursor = None
+        while cursor != 0:
+            has_room = replicas_have(role, engine.effects.offset - AHEAD_BYTES)
+            if has_room:
+                cursor = delete_some(engine, surplus, cursor or 0, WALK_STEPS)
+            role.replication.feeder.ask_offsets()
+            await trio.sleep(0 if has_room else POLL_S)
+            check()

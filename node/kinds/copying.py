@@ -148,7 +148,11 @@ class ShardCopy:
         """Applies what some primary's `read` has returned. The reply waits for replicas that lag."""
         self._check()
         _check_room(self._engine, len(commands))
+
+        # `seal` saves the copy. A snapshot that the `save` rules began before would only be in its way.
+        changes = self._engine.keyspace.changes
         self._applier.feed(commands)
+        self._node.persistence.discount(self._engine.keyspace.changes - changes)
         if self._applier.applied_failure:
             raise CommandError(f"ERR it cannot store the copy: {self._applier.applied_failure}")
         feeder = self._role.replication.feeder

@@ -34,7 +34,7 @@ class Keeping:
         self._has_log = node.config.flag("appendonly")
         role.replication.feeder.ask_offsets()
         if not self._has_log:
-            self._files.save_soon()
+            self._files.save_anew()
 
     def pending(self) -> str:
         """What is still missing; '' if nothing is."""

@@ -164,10 +164,11 @@ class Persistence(DataFiles):
         self._ends_anyway = False
         self._enders: list[Session] = []  # the clients that sent SHUTDOWN
         self._saved_changes = 0
+        self._discounted = 0  # of the changes since the last snapshot began
         self._saved_position: StreamPosition | None = None  # of the last snapshot that we have written
         self._tried_offset = -1  # for which `secure` has begun a snapshot
         self._save_due_ms: int | None = None  # set while the snapshot file must be replaced, see `save_soon`
-        self._flushes = 0  # counts FLUSHALL, which outdates a running save
+        self._outdatings = 0  # counts `save_anew`
         self._switching = False  # the AOF is being turned on or off
         self._status = _SaveStatus(int(now_s()), clock_ms(), clock_ms())
         self.log = AppendLog(
@@ -284,6 +285,16 @@ class Persistence(DataFiles):
         if self._rules:
             self._save_due_ms = self._clock_ms() + quiet_ms
 
+    def save_anew(self) -> None:
+        """Like `save_soon`, and a snapshot that is being written begins again, because it is outdated."""
+        if self._rules:
+            self._outdatings += 1
+            self.save_soon()
+
+    def discount(self, changes: int) -> None:
+        """Keeps these changes from making a `save` rule due. The caller has them saved itself."""
+        self._discounted += changes
+
     @property
     def is_save_due(self) -> bool:
         """Whether the snapshot file that `save_soon` has asked for is still missing."""
@@ -379,8 +390,7 @@ class Persistence(DataFiles):
             shard_state.flush(self._engine, database)
         if database >= 0 or not self._rules or not self._is_whole:
             return False
-        self._flushes += 1
-        self.save_soon()
+        self.save_anew()
         if session.apply_stream or not session.may_block or self._jobs.full:
             return False
 
@@ -644,9 +654,11 @@ class Persistence(DataFiles):
         if is_due and (status.good or now_ms - status.tried_ms >= RETRY_S * 1000):
             self.save_beside()
             return
+        if self._replication.is_replica and self._engine.changing_databases:
+            return  # it cannot discount the copy, at whose end its primary has it save
         rule = due(
             self._rules,
-            self._changes,
+            self._changes - self._discounted,
             (now_ms - status.saved_ms) / 1000,
             failed=not status.good,
             tried_s=(now_ms - status.tried_ms) / 1000,
@@ -757,12 +769,13 @@ class Persistence(DataFiles):
         return trouble
 
     async def _write_once(self, save: _Save) -> tuple[int, int] | None:
-        """Returns the keys and bytes written; None after a FLUSHALL. Raises as `write_snapshot`."""
+        """Returns the keys and bytes written; None after `save_anew`. Raises as `write_snapshot`."""
         with closing(await self._take_snapshot()) as snapshot:
             if not self._is_whole:  # a full sync or a restore has begun while the snapshot had to wait
                 raise SaveCancelled
             save.snapshot, position = snapshot, self._replication.stream_position
-            changes, flushes, due_ms = self._engine.keyspace.changes, self._flushes, self._save_due_ms
+            self._discounted = 0
+            changes, outdatings, due_ms = self._engine.keyspace.changes, self._outdatings, self._save_due_ms
             try:
                 size_bytes = await write_snapshot(
                     snapshot,
@@ -770,8 +783,9 @@ class Persistence(DataFiles):
                     files=self._files,
                     blocking=self._blocking,
                     pause=self._jobs.pause,
-                    pressure=lambda: float(save.hurry),
-                    wanted=lambda: save.wanted and flushes == self._flushes,
+                    # The clients of a database that changes its kind wait for this file.
+                    pressure=lambda: float(save.hurry or bool(self._engine.changing_databases)),
+                    wanted=lambda: save.wanted and outdatings == self._outdatings,
                     sync_often=self._config.flag("rdb-save-incremental-fsync"),
                 )
             except SaveCancelled:
@@ -779,7 +793,7 @@ class Persistence(DataFiles):
                     return None
                 raise
         self._saved_changes, self._saved_position = changes, position
-        if (flushes, due_ms) == (self._flushes, self._save_due_ms):
+        if (outdatings, due_ms) == (self._outdatings, self._save_due_ms):
             self._save_due_ms = None
         return snapshot.entry_count, size_bytes
 
@@ -842,6 +856,7 @@ class Persistence(DataFiles):
     def _end_loading(self, stream_position: StreamPosition | None, keys: int, began_ms: int) -> None:
         self._loading = None
         self._saved_changes = self._engine.keyspace.changes
+        self._discounted = 0
         self._status.loaded_keys = keys
         self._replication.end_loading(stream_position)
         log.info("loaded %d keys in %d ms", keys, self._clock_ms() - began_ms)

@@ -54,11 +54,15 @@ class SharedFlushes:
         """The lowest offset from which this replica may continue."""
         return self.last_end if _lacks_command(replica) else 0
 
+    @property
+    def are_understood(self) -> bool:
+        """Whether every reader of the stream can apply the one command."""
+        has_older_replicas = any(map(_lacks_command, self._source.attached()))
+        return not (has_older_replicas or len(self._other_readers) > 0 or self.has_older_members())
+
     def need_names(self, key_count: int) -> bool:
         """Whether the stream must get the names for a flush of so many keys."""
-        has_older_replicas = any(map(_lacks_command, self._source.attached()))
-        is_needed = has_older_replicas or len(self._other_readers) > 0 or self.has_older_members()
-        return is_needed and key_count <= NAMES_MAX
+        return not self.are_understood and key_count <= NAMES_MAX
 
     def note_replicated(self) -> None:
         """Call it when the stream has got the one command, from this node or from its primary."""

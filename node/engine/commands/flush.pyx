@@ -159,8 +159,7 @@ cdef int _note_replicated(Session s) except -1:
 
 
 cdef int _replicate_scope(Session s, object scope) except -1:
-    numbers = [b"%d" % number for number in sorted(scope.wholes)]
-    s.propagate([b"FLUSHDB", b"ASYNC", b"EXCEPT" if scope.spares else b"ONLY", *numbers])
+    s.propagate(scope.command)
     return _note_replicated(s)
 
 

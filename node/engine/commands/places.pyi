@@ -20,6 +20,12 @@ class Renamer:
             NameTaken: a key cannot be stored in the target.
         """
 
+def flush_place(engine: Engine, place: Place) -> bool:
+    """Deletes the keys of a place in constant time, and replicates that. False: only `delete_some` can.
+
+    Every reader of the stream must know the command (node/replication/shared_flushes.py).
+    """
+
 def delete_some(engine: Engine, place: Place, cursor: int, steps: int) -> int:
     """Walks over a few keys in each step, deletes those of the place, and replicates that.
 

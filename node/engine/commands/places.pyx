@@ -17,6 +17,7 @@ from node.engine.memory.table cimport GATHER_MAX
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.resp cimport resp_bulk
 
+from node.engine.data.flushing import count_of, flush, needs_walk
 from node.engine.structures.whole_databases import home_of
 
 
@@ -136,6 +137,18 @@ cdef class Renamer:
         taken = self._select + span_bytes(span_of(share.commands.data, share.commands.used_bytes))
         buf_free(&share.commands)
         return taken
+
+
+def flush_place(Engine engine not None, place):
+    scope = engine.database_layout.scope_of(place)
+    if scope is None or needs_walk(engine.keyspace, 0, scope):
+        return False
+
+    if count_of(engine.keyspace, 0, scope) > 0:
+        engine.touch_cleared(0, scope)
+        flush(engine.keyspace, 0, scope)
+        engine.effects.append(0, scope.command)
+    return True
 
 
 def delete_some(Engine engine not None, place, uint64_t cursor, int steps):

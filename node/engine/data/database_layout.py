@@ -57,6 +57,12 @@ class FlushScope(NamedTuple):
         """Whether it has the keys with this database's prefix. -1 stands for the keys without one."""
         return (whole in self.wholes) != self.spares
 
+    @property
+    def command(self) -> list[bytes]:
+        """Its flush, as the stream and the AOF have it (node/engine/commands/flush.pyx)."""
+        numbers = [b"%d" % number for number in sorted(self.wholes)]
+        return [b"FLUSHDB", b"ASYNC", b"EXCEPT" if self.spares else b"ONLY", *numbers]
+
     def has(self, name: bytes) -> bool:
         """Whether it has the key with this stored name."""
         return self.covers(database_of(name))
@@ -124,6 +130,12 @@ class DatabaseLayout:
         whole = node_database == 0 and self.is_of_whole(name)
         number = database_of(name) if whole else node_database
         return number == self.reserved and whole != self.is_whole(number)
+
+    def scope_of(self, place: Place) -> FlushScope | None:
+        """The keys of this place in the nodes' database 0; None if it has a node database to itself."""
+        if place.whole:
+            return FlushScope.of_whole(place.number)
+        return None if place.number else FlushScope(frozenset(self.prefixed), spares=True)
 
     def for_flush(self, cluster: DatabaseLayout) -> DatabaseLayout:
         """The layout whose whole databases FLUSHDB of database 0 spares.

@@ -178,6 +178,25 @@ cdef uint32_t _slot_of_rank(Database *database, ScopeCounts scope, int64_t rank)
 
 # --- flushing ------------------------------------------------------------------------------------------------
 
+def needs_walk(Keyspace keyspace not None, int number, scope):
+    """Whether `flush` would have to walk a large slot, in which the scope's keys are mixed with others."""
+    keyspace.check_database(number)
+    cdef Database *database = keyspace.databases[number]
+    cdef Part *part = database_first_part(database)
+    while part != NULL:
+        if part.count > 0 and (scope.spares or scope.covers(part.whole)) and not _is_separable(database, part):
+            return True
+        part = part.next
+    return False
+
+
+# Whether a whole database lists all other keys of its slot. The plain part has no slot, and is never in the way.
+cdef bint _is_separable(Database *database, Part *part) noexcept:
+    if part == &database.plain:
+        return True
+    return not part.is_crowded and part.count + database_plain_count(database, part.slot) == database.table[part.slot].root.count
+
+
 def flush(Keyspace keyspace not None, int number, scope):
     """Deletes the keys of a FlushScope from a node database. It tells no client, replica or AOF."""
     require_open()
@@ -260,7 +279,7 @@ cdef int _move_around_wholes(Keyspace keyspace, Database *database, Database *fl
 cdef bint _move_whole(Keyspace keyspace, Database *database, Database *flushed, Part *part) noexcept:
     cdef uint32_t slot = part.slot
     cdef Table kept
-    if part.is_crowded or part.count + database_plain_count(database, slot) != database.table[slot].root.count:
+    if not _is_separable(database, part):
         return False
 
     cdef Part *flushed_part = <Part *> calloc(1, sizeof(Part))

@@ -101,8 +101,9 @@ cdef class Forecast(BaseForecast):
 
     # --- keeping the sample valid ------------------------------------------------------------------------
 
+    # A database that changes its kind arrives in replica mode, piece by piece. A new sample after each would walk all keys again.
     cdef inline bint _is_passive(self) noexcept:
-        return self.keyspace.replica_mode | self.engine.loading
+        return self.keyspace.replica_mode | self.engine.loading or (self.is_passive and len(self.engine.changing_databases) > 0)
 
     cdef inline bint _is_ready(self) noexcept:
         if self.has_marks or self.namespaces is not self.keyspace.namespaces or self.is_passive != self._is_passive():

@@ -156,6 +156,30 @@ def test_a_broken_disk_keeps_nothing_but_the_replicas_do(settings):
     assert keeping.pending_at_replicas() == ""
 
 
+def test_a_running_snapshot_begins_again_because_it_lacks_the_write():
+    shard = Shard(*SNAPSHOTS)
+    files = shard.node.persistence
+    saves = dict(files.info_fields())["rdb_saves"]
+    files.save_beside()
+    process_of(shard.primary).settle()
+    assert files.is_saving
+
+    assert shard.ends_within(1_000, shard.write_and_keep())
+    assert dict(files.info_fields())["rdb_saves"] == saves + 1
+    assert shard.survives_power_cut(shard.primary)
+
+
+def test_discounted_changes_make_no_rule_due():
+    shard = Shard("save=1 1")
+    files = shard.node.persistence
+    shard.write()
+    files.discount(shard.node.engine.keyspace.changes)
+    assert not shard.within(2_000, lambda: files.is_saving)
+
+    shard.write()
+    assert shard.within(2_000, lambda: files.is_saving)
+
+
 def test_a_log_that_could_not_be_started_keeps_nothing():
     shard = Shard()
     shard.write()

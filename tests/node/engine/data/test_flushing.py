@@ -9,10 +9,11 @@ import random
 
 import pytest
 
+from node.engine.commands.places import flush_place
 from node.engine.data.active_expiry import expire_keys
 from node.engine.data.audit import audit
 from node.engine.data.compaction import Compactor
-from node.engine.data.database_layout import DatabaseLayout
+from node.engine.data.database_layout import DatabaseLayout, Place
 from node.engine.data.digest import digest
 from node.engine.data.field_expiry import expire_fields
 from node.engine.data.flushing import FEW_KEYS
@@ -290,6 +291,35 @@ def test_a_hash_tag_may_crowd_the_slot_of_a_whole_database(shared, number):
     shared.ask(number, b"FLUSHDB")
     assert [shared.ask(each, b"DBSIZE") for each in (0, 1)] == ([33_000, 0] if number else [0, 3_000])
     assert audit(shared.keyspace) == []
+
+
+def changing(shared, number):
+    """Makes that database one that has keys in both places."""
+    shared.engine.set_database_layout(DatabaseLayout(4, frozenset({0}), reserved=number), frozenset())
+    return shared.engine
+
+
+@pytest.mark.parametrize(
+    ("place", "effect"), [(Place(0, whole=False), b"EXCEPT 0 1 2 3"), (Place(1, whole=True), b"ONLY 1")]
+)
+def test_the_surplus_of_a_change_of_kind_goes_in_one_step(shared, place, effect):
+    for each in (0, 1, 2):
+        shared.fill(each, 5_000)
+    engine = changing(shared, place.number)
+    offset = engine.effects.offset
+
+    for _ in range(2):  # a successor begins again
+        assert flush_place(engine, place)
+        assert engine.effects.read(offset, 1 << 20) == request([b"FLUSHDB", b"ASYNC", *effect.split()])
+    assert [shared.ask(each, b"DBSIZE") for each in (place.number, 1 - place.number, 2)] == [0, 5_000, 5_000]
+
+
+def test_a_surplus_that_needs_a_walk_is_left_to_short_steps(shared):
+    shared.fill(0, 33_000, tag=b"{db1}")
+    shared.fill(1, 3_000)
+    for place in (Place(0, whole=False), Place(1, whole=True), Place(1, whole=False)):
+        assert not flush_place(changing(shared, place.number), place)
+    assert shared.keyspace.size(0) == 36_000
 
 
 def test_randomkey_reaches_each_key_of_a_small_database_beside_a_large_one(shared):
