@@ -591,11 +591,11 @@ def _ranges(args: list[bytes]) -> list[int]:
 
 
 def _once(wanted: list[int]) -> None:
-    seen: set[int] = set()
+    is_seen = bytearray(SLOT_COUNT)
     for slot in wanted:
-        if slot in seen:
+        if is_seen[slot]:
             raise CommandError(f"ERR Slot {slot} specified multiple times")
-        seen.add(slot)
+        is_seen[slot] = True
 
 
 def add_slots(session: Session, args: list[bytes], *, read: Callable[[list[bytes]], list[int]]) -> Reply:

@@ -13,9 +13,11 @@ those slots are deleted, and only after the voters have confirmed that another s
 from __future__ import annotations
 
 import logging
-from typing import Final
+from collections.abc import Iterator
+from typing import Final, TypeAlias
 
 from gossip.register import ChangeRefused, NoMajority
+from gossip.slots import SLOT_COUNT
 from gossip.topology import shard_register
 from node.slot_databases import filled_slots, slot_size
 from node.slots.shape_planner import some
@@ -27,6 +29,8 @@ log = logging.getLogger("grapevine.cluster")
 
 GATHER_MS: Final = 100  # between two votes, so that one covers many slots of a tool's move
 
+Ranges: TypeAlias = tuple[tuple[int, int], ...]
+
 
 class MisplacedKeys:
     """Finds, marks or drops one node's misplaced keys. No I/O."""
@@ -35,7 +39,7 @@ class MisplacedKeys:
         self._node, self._migrations = node, migrations
         self._seen: tuple[object, ...] = ()
         self._term = ("", 0)
-        self._owned: tuple[tuple[int, int], ...] = ()
+        self._owned: Ranges = ()
         self._unrecorded: dict[int, bool] = {}  # slots that have left empty (True), or have come back
         self._must_confirm = self._is_settling = False
 
@@ -83,17 +87,18 @@ class MisplacedKeys:
             self._unrecorded |= dict.fromkeys(emptied & node.routes.importing.keys(), False)
             self._must_confirm = any(node.topology.slot_owner(slot) == shard.id for slot in emptied)
         elif before != self._owned:
-            self._note_change(_slots_in(before), _slots_in(self._owned))
+            self._note_change(before)
         self._must_confirm |= bool(self.superseded() - self._migrations.leaving())
         self._settle_soon()
         self._mark(sorted(self.slots() - node.routes.importing.keys()))
 
-    def _note_change(self, before: set[int], owned: set[int]) -> None:
+    def _note_change(self, before: Ranges) -> None:
         node = self._node
         recorded = node.election.shard.emptied_slots() | self._unrecorded.keys()
-        self._unrecorded |= dict.fromkeys((owned - before) & recorded, False)
+        self._unrecorded |= {slot: False for slot in _slots_beyond(self._owned, before) if slot in recorded}
         # The end of a migration records its own slots.
-        left = before - owned - self._migrations.leaving() - set(filled_slots(node.engine.keyspace))
+        left = set(_slots_beyond(before, self._owned)) - self._migrations.leaving()
+        left.difference_update(filled_slots(node.engine.keyspace))
         self._unrecorded |= {slot: True for slot in left if node.topology.slot_owner(slot)}
 
     def _mark(self, slots: list[int]) -> None:
@@ -147,5 +152,9 @@ class MisplacedKeys:
             self._migrations.imports.dismiss(gone)
 
 
-def _slots_in(ranges: tuple[tuple[int, int], ...]) -> set[int]:
-    return {slot for first, last in ranges for slot in range(first, last + 1)}
+def _slots_beyond(ranges: Ranges, others: Ranges) -> Iterator[int]:
+    """The slots that only `ranges` have. A set of all slots would take 2 MB, which the process keeps."""
+    is_other = bytearray(SLOT_COUNT)
+    for first, last in others:
+        is_other[first : last + 1] = b"\1" * (last + 1 - first)
+    return (slot for first, last in ranges for slot in range(first, last + 1) if not is_other[slot])
