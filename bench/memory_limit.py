@@ -2,8 +2,9 @@
 
     grapevine bench memory_limit clients    peak resident memory / maxmemory, beside Redis 8
     grapevine bench memory_limit cgroup     whether the kernel kills a primary or its replica; needs root
+    grapevine bench memory_limit drop-in    the size of an empty drop-in, and what it holds in a small cgroup
 
-The second makes cgroups below its own, for its servers only, and removes them.
+It makes the cgroups below its own, for its servers only, and removes them.
 """
 
 from __future__ import annotations
@@ -22,9 +23,11 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from bench.harness.cgroups import own_cgroup
+from bench import small_drop_in
+from bench.harness.cgroups import entering, memory_cgroup, own_cgroup
 from bench.harness.client import Client
 from bench.harness.servers import Kind, Server, grapevine_kind, redis_kind, running
+from chaos.launching import ServerFailed
 from client.resp import encode_command
 
 MB: Final = 1 << 20
@@ -122,19 +125,12 @@ def confined(
     parent: Path, directory: Path, limit_bytes: int, *settings: str
 ) -> Iterator[tuple[Server, Path]]:
     """A node that is alone in a new cgroup below `parent`, and that cgroup."""
-    group = Path(tempfile.mkdtemp(prefix="grapevine-", dir=parent))
-    try:
-        (group / ("memory.max" if (group / "memory.max").exists() else "memory.limit_in_bytes")).write_text(
-            str(limit_bytes)
-        )
+    with memory_cgroup(parent, limit_bytes) as group:
         ours = grapevine_kind()
-        enter = ["sh", "-c", 'echo $$ > "$0" && exec "$@"', str(group / "cgroup.procs")]
         options = [f"--set={each}" for each in settings]
-        kind = replace(ours, argv=lambda port, home: [*enter, *ours.argv(port, home), *options])
+        kind = replace(ours, argv=lambda port, home: [*entering(group), *ours.argv(port, home), *options])
         with running(kind, directory) as server:
             yield server, group
-    finally:
-        group.rmdir()
 
 
 def _wait_until(done: Callable[[], bool]) -> bool:
@@ -207,8 +203,8 @@ def main(words: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(
         prog="grapevine bench memory_limit", description=__doc__.partition("\n")[0]
     )
-    parser.add_argument("what", choices=("clients", "cgroup"))
-    parser.add_argument("--mb", type=int, help="maxmemory (200), or the cgroup's limit (512)")
+    parser.add_argument("what", choices=("clients", "cgroup", "drop-in"))
+    parser.add_argument("--mb", type=int, help="maxmemory (200), or the cgroup's limit (512, drop-in 192)")
     parser.add_argument(
         "--set", action="append", default=[], metavar="NAME=VALUE", help="for the nodes in the cgroups"
     )
@@ -224,10 +220,18 @@ def main(words: Sequence[str] | None = None) -> int:
                         flush=True,
                     )
             return 0
+        if options.what == "drop-in":
+            print(f"empty, with a replica (PSS), MB: {small_drop_in.empty_bytes(Path(root, 'empty')) // MB}")
         if (parent := own_cgroup()) is None:
             print("cannot make a memory cgroup below this process's: run as root", file=sys.stderr)
             return 1
-        for name, value in ordeal(parent, Path(root), (options.mb or 512) * MB, *options.set).items():
+        run, default_mb = (small_drop_in.routine, 192) if options.what == "drop-in" else (ordeal, 512)
+        try:
+            figures = run(parent, Path(root), (options.mb or default_mb) * MB, *options.set)
+        except ServerFailed as error:
+            print(error, file=sys.stderr)
+            return 1
+        for name, value in figures.items():
             print(f"{name}: {value}")
     return 0
 

@@ -2,12 +2,14 @@
 
 import os
 import tempfile
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
 PERIOD_US: Final = 10_000  # short, because a process that has used its quota stands still for the rest
+EXIT_S: Final = 10
 
 
 def own_cgroup(controller: str = "memory") -> Path | None:
@@ -20,6 +22,37 @@ def own_cgroup(controller: str = "memory") -> Path | None:
         if controller in names and os.access(directory, os.W_OK):
             return directory
     return None
+
+
+@contextmanager
+def memory_cgroup(parent: Path, limit_bytes: int) -> Iterator[Path]:
+    """A new cgroup with this limit. Its processes must have ended when the block does.
+
+    Args:
+        parent: from `own_cgroup()`.
+    """
+    group = Path(tempfile.mkdtemp(prefix="grapevine-", dir=parent))
+    try:
+        limit = "memory.max" if (group / "memory.max").exists() else "memory.limit_in_bytes"
+        (group / limit).write_text(str(limit_bytes))
+        yield group
+    finally:
+        deadline_s = time.monotonic() + EXIT_S
+        while (group / "cgroup.procs").read_text() and time.monotonic() < deadline_s:
+            time.sleep(0.02)
+        group.rmdir()
+
+
+def entering(group: Path) -> list[str]:
+    """The words ahead of a command line that is to run in this cgroup."""
+    return ["sh", "-c", 'echo $$ > "$0" && exec "$@"', str(group / "cgroup.procs")]
+
+
+def kill_count(group: Path) -> int:
+    """How many processes the kernel has killed at the memory limit of this cgroup."""
+    events = next(filter(Path.exists, (group / "memory.events", group / "memory.oom_control")))
+    words = events.read_text().split()
+    return int(words[words.index("oom_kill") + 1])
 
 
 @contextmanager

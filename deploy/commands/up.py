@@ -137,7 +137,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     )  # fmt: skip
     parser.add_argument(
         "--fork", action="store_true",
-        help="fork the processes from a preloaded one, so they start faster and share memory",
+        help="keep this version for restarted processes, even after another one is installed",
     )  # fmt: skip
     parser.add_argument("--no-restart", action="store_true", help="do not restart processes that die")
     parser.add_argument(

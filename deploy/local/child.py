@@ -47,20 +47,18 @@ class Spawner:
     Attributes:
         restarts: start processes again that die.
         argv: returns the command line of a process.
-        fork_server: forks the processes; else each is started by its command line.
-        forks_later: also fork those that start after the cluster is ready. They would miss an upgrade.
+        fork_server: forks the processes until an upgrade; else each is started by its command line.
     """
 
     restarts: bool = True
     argv: Callable[[ClusterPlan, ProcessPlan], list[str]] = process_argv
     fork_server: ForkServer | None = None
-    forks_later: bool = True
 
     async def spawn(self, cluster: Launched, process: ProcessPlan) -> Running:
         """Raises OSError."""
         path = log_path(cluster.plan, process)
         path.parent.mkdir(exist_ok=True)  # not the cluster's directory: a new one would have no password
-        if self.fork_server is not None and (self.forks_later or cluster.stage is not Stage.SERVING):
+        if self.fork_server is not None and (cluster.stage.is_starting or not self.fork_server.is_outdated()):
             try:
                 return await self.fork_server.start(process_words(cluster.plan, process), path)
             except ForkServerDied as error:

@@ -1,5 +1,6 @@
 """Runs a launcher in the background, for `grapevine up --detach`."""
 
+import gc
 import os
 import signal
 import sys
@@ -31,6 +32,7 @@ def run_detached(
     reading, writing = os.pipe()
     sys.stdout.flush()
     sys.stderr.flush()
+    gc.freeze()  # otherwise the collector would copy the pages that both processes share
     pid = os.fork()
     if pid == 0:
         os.close(reading)

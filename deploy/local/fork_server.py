@@ -3,7 +3,9 @@
     launcher ── {"words": ["node", ...], "log": path} ──> fork server ── fork ──> node
              <── {"pid": 7} ── {"ended": 7, "status": 0} ──
 
-Threads do not survive a fork, so the launcher forks the server before it starts any, and the server has none.
+The launcher loads the program first, so that it shares those pages too. Threads do not survive a fork, so it
+forks the server before it starts any, and the server has none.
+
 Each child generates its own hash key, node id and random seed. The server exits with the launcher; its
 children keep running. It ignores SIGTERM, because systemd signals all processes at once and the launcher
 still needs the nodes' exit statuses.
@@ -28,12 +30,16 @@ from typing import Any, Final, Self
 import trio
 
 from deploy.local.adoption import Adopted
-from deploy.local.processes import identify, send_signal
+from deploy.local.loaded_files import LoadedFiles
+from deploy.local.processes import identify, send_signal, show_own_arguments
+from deploy.local.spawn import grapevine_argv
 from node.lifecycle.preload import AT_START_OR_NEVER, preload
 from node.lifecycle.system_calls import pidfd_open
 
 MESSAGE_BYTES_MAX: Final = 128 << 10
 LAUNCHERS: Final = (signal.SIGINT, signal.SIGTERM)  # meant for the launcher and the nodes, not this server
+PROGRAM: Final = ("deploy.cli", "node.server", "router.server")
+ON_DEMAND: Final = ("console.pages", *AT_START_OR_NEVER)
 
 
 class Forked:
@@ -78,20 +84,28 @@ class ForkServerDied(OSError):
 class ForkServer:
     """The launcher's handle on the fork server. Call `fork` before any thread starts, then run `run`."""
 
-    def __init__(self, end: socket.socket) -> None:
+    def __init__(self, end: socket.socket, files: LoadedFiles | None) -> None:
         self._end = end
+        self._files = files
         self._children: dict[int, Forked] = {}
         self._early: dict[int, int] = {}  # exit statuses that arrived before `start` had returned
         self._asking = trio.Lock()
         self._answers, self._answered = trio.open_memory_channel[dict[str, Any]](1)
 
     @classmethod
-    def fork(cls, private_fds: Sequence[int] = ()) -> Self:
-        """Forks the server, which loads the program in parallel with the caller.
+    def fork(cls, private_fds: Sequence[int] = (), *, outlives_upgrade: bool = True) -> Self:
+        """Loads the program, and forks the server.
 
         Args:
             private_fds: descriptors that must close when the caller dies, so no child may inherit them.
+            outlives_upgrade: it is never outdated, so it also loads what a process imports only on demand.
         """
+        for module in (*PROGRAM, *(ON_DEMAND if outlives_upgrade else ())):
+            import_module(module)
+        preload()
+        files = None if outlives_upgrade else LoadedFiles()
+        gc.freeze()  # otherwise the collector would write to shared pages
+
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         sys.stdout.flush()
         sys.stderr.flush()
@@ -103,7 +117,11 @@ class ForkServer:
                 _serve(theirs)
             os._exit(0)
         theirs.close()
-        return cls(ours)
+        return cls(ours, files)
+
+    def is_outdated(self) -> bool:
+        """Whether a new process would run other code than a fork."""
+        return self._files is not None and self._files.have_changed()
 
     async def run(self) -> None:
         """Receives the server's replies and exit reports, until cancelled."""
@@ -155,13 +173,9 @@ def _serve(launcher: socket.socket) -> None:
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
     # Block rather than ignore them: a signal to a new child then stays pending until it can be handled.
     signal.pthread_sigmask(signal.SIG_BLOCK, LAUNCHERS)
-    # A child may start when another version is installed, so it must import nothing of ours.
-    for module in ("deploy.cli", "node.server", "router.server", "console.pages", *AT_START_OR_NEVER):
-        import_module(module)
-    preload()
+    with contextlib.suppress(OSError):  # `pgrep -f "grapevine up"` should find only the launcher
+        show_own_arguments(["grapevine fork server"])
 
-    gc.collect()
-    gc.freeze()  # otherwise the collector would write to shared pages
     children: dict[int, int] = {}  # pid by pidfd
     with selectors.EpollSelector() as selector:
         selector.register(launcher, selectors.EVENT_READ)
@@ -221,6 +235,8 @@ def _become(words: list[str], log: int) -> None:
         null = os.open(os.devnull, os.O_RDONLY)
         os.dup2(null, 0)
         sys.argv = ["grapevine", *words]
+        with contextlib.suppress(OSError):  # ps then shows the launcher's command line
+            show_own_arguments(grapevine_argv(words))
         status = main(words)
     except SystemExit as end:
         status = end.code if isinstance(end.code, int) else 1

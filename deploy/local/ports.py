@@ -124,7 +124,7 @@ def _check_addresses(hosts: Iterable[str]) -> None:
 def cluster_directory(pid: int) -> str:
     """The directory of the cluster that a launcher started this process for; '' when none did."""
     words = command_line(pid)
-    if "up" in words:  # a forked process has the launcher's command line, so use its log's path
+    if "up" in words:  # a fork may have the launcher's command line, so use its log's path
         directory = Path(os.path.realpath(PROC / str(pid) / "fd" / "1")).parent.parent
     elif "--dir" in words[:-1]:
         directory = Path(words[words.index("--dir") + 1]).parent

@@ -6,16 +6,20 @@ The start time is in clock ticks since boot. With the boot id, it is unique acro
 import ctypes
 import os
 import signal
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from node.lifecycle.system_calls import pidfd_open, pidfd_send_signal
+from node.lifecycle.system_calls import move_arguments, pidfd_open, pidfd_send_signal
 
 PROC: Final = Path("/proc")
 _ARG_START: Final = 48 - 3  # among `_stat_fields`; proc_pid_stat(5)
+_LAYOUT_FIELDS: Final = {
+    "start_code": 26, "end_code": 27, "start_stack": 28, "start_data": 45, "end_data": 46, "start_brk": 47,
+    "env_start": 50, "env_end": 51,
+}  # fmt: skip
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,6 +123,18 @@ def overwrite_own_arguments(change: Callable[[bytes], bytes]) -> None:
     fields = _stat_fields(os.getpid())
     if changed != shown and fields and (address := int(fields[_ARG_START])):  # some sandboxes report 0
         (ctypes.c_char * len(shown)).from_address(address).raw = changed
+
+
+def show_own_arguments(words: Sequence[str]) -> None:
+    """Replaces the command line that others see of this process, which must have no other thread.
+
+    Raises:
+        OSError: the kernel does not allow it, as in some sandboxes.
+    """
+    fields = _stat_fields(os.getpid())
+    if fields is not None:
+        layout = {name: int(fields[number - 3]) for name, number in _LAYOUT_FIELDS.items()}
+        move_arguments(b"".join(os.fsencode(word) + b"\0" for word in words), layout)
 
 
 def command_line(pid: int) -> list[str]:

@@ -15,24 +15,24 @@ if TYPE_CHECKING:
     from deploy.local.plan import ClusterPlan
     from node.config.config import Config
 
-FORKED_BYTES: Final = 8 << 20  # the least that a forked process does not share with the fork server
-SPAWNED_BYTES_MIN: Final = 36 << 20  # the least that any other takes
+FORKED_BYTES: Final = 24 << 20  # what a process without data does not share with the fork server
+LAUNCHER_GROWTH_BYTES: Final = 12 << 20  # the same for the launcher
 DATA_BYTES_MIN: Final = 16 << 20  # a replica that leaves less room is not worth its memory
 GROWTH_MAX: Final = 100  # from a file to memory; LZF compresses less than that
 
 
-def check_processes(container: Container, count: int, *, forks: bool, has_run: bool) -> None:
+def check_processes(container: Container, count: int, *, has_run: bool) -> None:
     """Raises Failed if the kernel would kill one of `count` new processes, even without data.
 
     Args:
         has_run: the cluster exists, perhaps in this very container. It is refused only if it has no chance.
     """
-    spawned_bytes = SPAWNED_BYTES_MIN if has_run else PROCESS_BYTES
-    needed_bytes = count * (FORKED_BYTES if forks else spawned_bytes) + (0 if has_run else CODE_BYTES // 2)
+    processes_bytes = count * FORKED_BYTES + LAUNCHER_GROWTH_BYTES
+    needed_bytes = processes_bytes + (0 if has_run else CODE_BYTES)
     if needed_bytes > container.free_bytes:
-        enough_bytes = container.used_bytes + count * PROCESS_BYTES + CODE_BYTES + ROOM_BYTES
+        enough_bytes = container.used_bytes + processes_bytes + CODE_BYTES + ROOM_BYTES
         raise Failed(
-            f"{container} is too small: each of the {count + 1} processes takes about {PROCESS_BYTES >> 20}"
+            f"{container} is too small: each of the {count} processes takes about {FORKED_BYTES >> 20}"
             f" MB. Raise it to {enough_bytes >> 20} MB plus the data, or run one process with grapevine node"
         )
 
@@ -48,6 +48,7 @@ def why_no_replica(
         node_count=plan.node_count,
         guest_room_bytes=ROOM_BYTES,
     )
+    # After an upgrade, the processes are not forked.
     processes_bytes = container.used_bytes + len(list(plan.processes())) * PROCESS_BYTES + CODE_BYTES
 
     def fits(copy_bytes: int) -> bool:

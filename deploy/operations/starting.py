@@ -83,8 +83,6 @@ from deploy.local.tls_files import ca_file, tls_directory
 from deploy.local.wanted_cluster import (
     ANY_PORT,
     NO_ROUTER,
-    REPLICAS,
-    SHARDS,
     UpOptions,
     find_router_port,
     resolve,
@@ -102,7 +100,6 @@ if TYPE_CHECKING:
 
 LAST_STEPS_S: Final = 3  # for a launcher whose nodes have ended
 LOCK_POLL_S: Final = 0.05
-FORK_ABOVE_NODES: Final = 12  # loading the program takes each process most of a second of processor time
 
 
 class UpError(Exception):
@@ -139,8 +136,9 @@ def _check_before_start(options: UpOptions) -> list[Finding]:
 def _launch(options: UpOptions, reporter: Reporter, private_fds: Sequence[int] = ()) -> int:
     """Runs a launcher in this process until it is stopped. `private_fds`: see ForkServer.fork."""
     service_manager = ServiceManager()
-    forks = (options.fork or _is_large(options)) and not options.dry_run
-    fork_server = ForkServer.fork(private_fds) if forks else None  # before there are threads
+    fork_server = None
+    if not options.dry_run:
+        fork_server = ForkServer.fork(private_fds, outlives_upgrade=options.fork)  # before there are threads
     try:
         lock = _take_directory(options)
         with contextlib.closing(contextlib.ExitStack()) as backup_files:  # they must not see our errors
@@ -217,7 +215,7 @@ class _Start:
             self._take_place_of_redis()
         source = self._open_backup() if self._options.restore and self._known is None else None
         self._options = with_preset(self._options, self._known)
-        record = self._fitted(self._wanted_record(), source, forks=fork_server is not None)
+        record = self._fitted(self._wanted_record(), source)
         plan = record.plan(self._directory)
         config = self._check(plan)
         dump = self._examine_dump(plan, config, named_backup)
@@ -305,7 +303,7 @@ class _Start:
         started = tuple(each for each in record.started if each.name in running)
         return replace(record, launcher=identify(os.getpid()), started=started)
 
-    def _fitted(self, record: ClusterRecord, source: BackupSource | None, *, forks: bool) -> ClusterRecord:
+    def _fitted(self, record: ClusterRecord, source: BackupSource | None) -> ClusterRecord:
         """Leaves out a new drop-in's replica if its container lacks the memory. Raises Failed."""
         container = find_container()
         if container is None or self._running:
@@ -323,7 +321,7 @@ class _Start:
             record = replace(record, replicas=0)
 
         count = len(list(record.plan(self._directory).processes()))
-        check_processes(container, count, forks=forks, has_run=self._known is not None)
+        check_processes(container, count, has_run=self._known is not None)
         if note:
             self._reporter.note(note)
         return record
@@ -459,7 +457,7 @@ class _Start:
 
         launcher = Launcher(
             Launched(plan, record, self._reporter, self._origin),
-            Spawner(restarts=options.restart, fork_server=fork_server, forks_later=options.fork),
+            Spawner(restarts=options.restart, fork_server=fork_server),
             log_bytes_max=LOG_BYTES_MAX if options.log_bytes_max is None else options.log_bytes_max,
             companions=companions,
             restored=_name_of_backup(options),
@@ -541,17 +539,6 @@ def _describe_start(plan: ClusterPlan, known: ClusterRecord | None, running: Col
     names = some([each.name for each in plan.processes() if each.name not in running]) or "no process"
     shape = f"a new cluster of {many(plan.shards, 'shard')} with {many(plan.replicas, 'replica')} each"
     return f"would start {names}: {'the cluster' if known else shape} in {plan.directory}"
-
-
-def _is_large(options: UpOptions) -> bool:
-    """Whether the cluster is large enough to be forked even without --fork."""
-    try:
-        record = read_record(options.directory)
-    except RecordError:  # reported when it is read under the lock
-        return False
-    shards = options.shards or (record.shards if record else SHARDS)
-    replicas = (record.replicas if record else REPLICAS) if options.replicas is None else options.replicas
-    return shards * (1 + replicas) > FORK_ABOVE_NODES
 
 
 def _make_secrets(options: UpOptions, config: Config, plan: ClusterPlan, reporter: Reporter) -> None:

@@ -76,7 +76,6 @@ class LocalCluster:
     zones: tuple[str, ...] = ()
     memcached_port: int = 0  # of the router
     secured: bool = False
-    fork: bool = True
     routers: int = 1
     _clients: list[redis.Redis] = field(default_factory=list)
 
@@ -182,7 +181,6 @@ def running_cluster(
     zones: tuple[str, ...] = (),
     memcached: bool = False,
     secured: bool = True,
-    fork: bool = True,
     routers: int = 1,
 ) -> Iterator[LocalCluster]:
     """Starts a cluster detached and ends it, whatever happens.
@@ -190,8 +188,6 @@ def running_cluster(
     Args:
         settings: of all nodes, as `name=value`. `appendonly=no` turns the AOF off.
         secured: with passwords and TLS. Turn it off for a test of their absence, or of a tool without them.
-        fork: with `up --fork`, which halves the processor time of a start. Turn it off where each process
-            needs a command line of its own, or must take its usual time to come back.
     """
     first = free_ports(shards * (1 + replicas) + 2).start
     router_port = first + shards * (1 + replicas)
@@ -208,7 +204,6 @@ def running_cluster(
         zones,
         memcached_port,
         secured,
-        fork,
         routers,
     )
     with (
@@ -242,8 +237,6 @@ def _options(cluster: LocalCluster, *, restart: bool) -> list[str]:
         words += ["--set", setting]
     if cluster.secured:
         words.append("--tls")
-    if cluster.fork:
-        words.append("--fork")
     if cluster.memcached_port:
         words += ["--memcached-port", str(cluster.memcached_port)]
     if cluster.routers > 1:

@@ -9,6 +9,8 @@ from pathlib import Path
 import pytest
 import redis
 
+from bench import small_drop_in
+from bench.harness.cgroups import entering, kill_count, own_cgroup
 from client.ports import free_ports
 from deploy.local.record import existing_record
 from deploy.local.spawn import grapevine_argv
@@ -37,9 +39,8 @@ class DropIn:
         return done.stdout + done.stderr
 
     def up_in(self, group):
-        enter = ["sh", "-c", 'echo $$ > "$0" && exec "$@"', group / "cgroup.procs"]
         words = grapevine_argv([*self.up.split(), "--dir", str(self.directory)])
-        return subprocess.run([*enter, *words], capture_output=True, text=True, check=False)
+        return subprocess.run([*entering(group), *words], capture_output=True, text=True, check=False)
 
 
 @pytest.fixture
@@ -55,6 +56,18 @@ def fill(client, size_mb, value):
     for batch in range(size_mb * MB // len(value) // 50):
         client.mset({f"{batch}:{number}": value for number in range(50)})
         time.sleep(0.003)  # the container's count must keep up
+
+
+def test_the_processes_of_an_empty_drop_in_share_their_code(tmp_path):
+    assert small_drop_in.empty_bytes(tmp_path, "Pss_Anon") < 140 * MB  # each by itself, they take 157 MB
+
+
+@pytest.mark.skipif(own_cgroup() is None, reason="needs a memory cgroup that it may write to")
+def test_the_smallest_drop_in_keeps_its_data_through_a_crash_and_a_restart(tmp_path):
+    figures = small_drop_in.routine(own_cgroup(), tmp_path, 192 * MB)
+    assert figures["data, MB"] >= 20
+    assert figures["keys"] == figures["keys after a crash"] == figures["keys after a restart"]
+    assert figures["killed by the kernel"] == 0
 
 
 def test_a_small_container_gets_a_message_or_no_replica(drop_in):
@@ -179,6 +192,5 @@ def test_the_kernel_kills_no_node_whose_data_does_not_fit(drop_in):
             done = drop_in.up_in(group)
             kill_leftovers(drop_in.directory)
 
-            events = next(filter(Path.exists, (group / "memory.events", group / "memory.oom_control")))
-            assert "oom_kill 0" in events.read_text()
+            assert kill_count(group) == 0
             assert "does not fit into the container" in done.stderr

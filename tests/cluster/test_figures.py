@@ -1,6 +1,5 @@
 """Figures that a user notices when they slip: time to ready, and what an idle process costs."""
 
-import os
 import time
 from collections.abc import Iterator
 from datetime import datetime
@@ -13,7 +12,7 @@ from tests.cluster.local import LocalCluster, running_cluster
 pytestmark = [pytest.mark.slow, pytest.mark.failure_detection, pytest.mark.alone]
 
 FORMATION_LIMIT_S = 8.0  # measured: 1
-PRIVATE_LIMIT_BYTES = 40 * 1024 * 1024  # measured: 34 to 36
+PRIVATE_LIMIT_BYTES = 27 * 1024 * 1024  # measured: 21 to 23
 # A second. One costs 0.6 ms, so 16 would be 1 % of a core, on any machine. Measured: 6 to 9, also at a load
 # of 18. A busy machine brings processes off their common beat, so no single one is held to the mean.
 WAKES_LIMIT = 16
@@ -25,9 +24,9 @@ WATCH_S = 6.0
 
 
 def private_bytes(pid: int) -> int:
-    """Resident memory without mapped files: how much of those the kernel maps depends on its page cache."""
-    resident, shared = Path(f"/proc/{pid}/statm").read_text().split()[1:3]
-    return (int(resident) - int(shared)) * os.sysconf("SC_PAGE_SIZE")
+    """Without mapped files, and without what it shares with the fork server."""
+    words = Path(f"/proc/{pid}/smaps_rollup").read_text().split()
+    return int(words[words.index("Private_Dirty:") + 1]) * 1024
 
 
 def cpu_s(pid: int) -> float:
@@ -51,7 +50,7 @@ def logged_at(line: str) -> datetime:
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
     """The figures are those of the default settings."""
     directory = tmp_path_factory.mktemp("figures")
-    with running_cluster(directory, settings=("appendonly=no",), secured=False, fork=False) as running:
+    with running_cluster(directory, settings=("appendonly=no",), secured=False) as running:
         yield running
 
 

@@ -19,7 +19,7 @@ from redis.retry import Retry
 from bench.memory_limit import MB
 from chaos import launching
 from chaos.hosts import HUB, host, inside, ip, name
-from deploy.local.processes import is_alive, send_signal
+from deploy.local.processes import command_line, is_alive, send_signal
 from deploy.local.record import existing_record
 from deploy.local.spawn import grapevine_argv
 from tests.cluster.local import grapevine, launched
@@ -61,12 +61,16 @@ def end(key, number=signal.SIGKILL):
     wait_until(lambda: not is_alive(key))
 
 
-def end_router(directory, number):
+def router_in(directory):
     def running():  # a new router may serve before the launcher has written its record
         keys = (each.key for each in existing_record(directory).started if each.kind == "router")
         return next(filter(is_alive, keys), None)
 
-    end(wait_until(running, "the router in the record"), number)
+    return wait_until(running, "the router in the record")
+
+
+def end_router(directory, number):
+    end(router_in(directory), number)
 
 
 @contextmanager
@@ -234,10 +238,8 @@ def test_it_answers_where_a_redis_with_that_bind_does(tmp_path, bind):
             assert answering(PROXY) == answering(ROUTER) == answering(9000) != []
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("forks", [False, True])
-def test_its_processes_need_none_of_their_files(tmp_path, forks):
-    copy, directory = tmp_path / "installed", tmp_path / "cluster"
+def installed_in(copy):
+    """Copies the program, and returns what runs a command. Only `up` uses the copy."""
     for package in ("client", "console", "deploy", "gossip", "node", "router"):
         shutil.copytree(ROOT / package, copy / package, ignore=shutil.ignore_patterns("*.c"))
     entry = shutil.copy(ROOT / "grapevine.py", copy)
@@ -247,6 +249,14 @@ def test_its_processes_need_none_of_their_files(tmp_path, forks):
             [sys.executable, entry, *words] if words[0] == "up" else grapevine_argv(words), check=True
         )
 
+    return run
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("forks", [False, True])
+def test_its_processes_need_none_of_their_files(tmp_path, forks):
+    copy, directory = tmp_path / "installed", tmp_path / "cluster"
+    run = installed_in(copy)
     with (
         launching.launched(directory, [*SMALL, "--set", "http-port=8000", *["--fork"] * forks], run),
         client() as cache,
@@ -260,6 +270,26 @@ def test_its_processes_need_none_of_their_files(tmp_path, forks):
             "FT.CREATE i ON JSON SCHEMA $.t AS t TEXT", "FT.SEARCH i grape", "FT.AGGREGATE i *",
         ):  # fmt: skip
             assert cache.execute_command(*request.split())
+
+
+@pytest.mark.long
+def test_a_process_is_forked_until_an_upgrade(tmp_path):
+    copy, directory = tmp_path / "installed", tmp_path / "cluster"
+    run = installed_in(copy)
+
+    def restart_router():
+        end_router(directory, signal.SIGKILL)
+        assert cache.ping()
+        record, pid = existing_record(directory), router_in(directory).pid
+        assert command_line(pid)[2:4] == [str(copy / "grapevine.py"), "router"]
+        is_forked = f"PPid:\t{record.launcher.pid}\n" not in Path(f"/proc/{pid}/status").read_text()
+        return is_forked, "the next version" in next(directory.glob("router-*/node.log")).read_text()
+
+    with launching.launched(directory, SMALL, run), client() as cache:
+        assert restart_router() == (True, False)
+        with (copy / "router/server.py").open("a") as file:
+            file.write("print('the next version', flush=True)\n")
+        assert restart_router() == (False, True)
 
 
 @pytest.fixture

@@ -6,19 +6,24 @@ Nothing is killed at its limit. `peak_bytes` shows whether the kernel would have
 import os
 import shutil
 import subprocess
-import tempfile
 import threading
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import pytest
 
-from bench.harness.cgroups import own_cgroup
+from bench.harness.cgroups import memory_cgroup, own_cgroup
 from deploy.local.spawn import grapevine_argv
-from node.memory.guests import private_bytes
-from tests.support.waiting import wait_until
 
 ENTER = ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /sys/fs/cgroup && exec "$@"']
+
+
+def anonymous_bytes(pid):
+    """With its part of the pages that forks share."""
+    with suppress(OSError, ValueError):  # it has ended
+        words = Path("/proc", pid, "smaps_rollup").read_text().split()
+        return int(words[words.index("Pss_Anon:") + 1]) << 10
+    return 0
 
 
 class Container:
@@ -40,7 +45,7 @@ class Container:
 
     def count(self):
         pids = list(filter(self._holds, set(os.listdir("/proc")) - self._older))
-        used_bytes = sum(map(private_bytes, pids))
+        used_bytes = sum(map(anonymous_bytes, pids))
         self.peak_bytes = max(self.peak_bytes, used_bytes)
         self._write("cgroup.procs", "\n".join(pids))
         self._write("memory.stat", f"anon {used_bytes}\n")
@@ -61,14 +66,8 @@ def real_container(limit_mb):
     """The directory of a new cgroup below ours."""
     if own_cgroup() is None:
         pytest.skip("needs a memory cgroup that it may write to")
-    group = Path(tempfile.mkdtemp(prefix="grapevine-", dir=own_cgroup()))
-    try:
-        limit = "memory.max" if (group / "memory.max").exists() else "memory.limit_in_bytes"
-        (group / limit).write_text(str(limit_mb << 20))
+    with memory_cgroup(own_cgroup(), limit_mb << 20) as group:
         yield group
-    finally:
-        wait_until(lambda: not (group / "cgroup.procs").read_text())
-        group.rmdir()
 
 
 @contextmanager

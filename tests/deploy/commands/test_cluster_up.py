@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
-    with running_cluster(tmp_path_factory.mktemp("up"), shards=2, secured=False, fork=False) as started:
+    with running_cluster(tmp_path_factory.mktemp("up"), shards=2, secured=False) as started:
         yield started
 
 
@@ -155,12 +155,12 @@ def test_after_down_the_shape_is_remembered(tmp_path: Path) -> None:
     assert f"--shards 2: the cluster in {tmp_path} has --shards 1" in other.stderr
 
 
-@pytest.fixture(params=[(), ("--fork",)], ids=["each by itself", "forked"])
-def saving(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[tuple[int, list[str]]]:
+@pytest.fixture
+def saving(tmp_path: Path) -> Iterator[tuple[int, list[str]]]:
     """A shard with two nodes that saves at its end: its port, and how it is started."""
     port = free_ports(2).start
     words = ["up", "--detach", "--dir", str(tmp_path), "--port", str(port), "--shards", "1", "--no-router"]
-    words += ["--set", "save=3600 1", *request.param]
+    words += ["--set", "save=3600 1"]
     started = grapevine(*words)
     assert started.returncode == 0, started.stderr
     try:
@@ -188,7 +188,7 @@ def test_the_cluster_stops_when_all_processes_are_signalled_together(
     with redis.Redis(port=port) as client:
         client.set("k", "v" * 100_000)
     reported = of_launcher(tmp_path)
-    assert len(reported) == (4 if "--fork" in words else 3)
+    assert len(reported) == 4
     for key in reported:
         send_signal(key, signal.SIGTERM)
     log = tmp_path / "launcher.log"
@@ -199,7 +199,6 @@ def test_the_cluster_stops_when_all_processes_are_signalled_together(
         assert client.get("k") == b"v" * 100_000
 
 
-@pytest.mark.parametrize("saving", [("--fork",)], indirect=True, ids=["forked"])
 def test_nodes_stay_supervised_after_the_fork_server_dies(
     tmp_path: Path, saving: tuple[int, list[str]]
 ) -> None:
