@@ -40,6 +40,7 @@ from node.engine.structures.database cimport (
     Database,
     Part,
     database_add_part,
+    database_first_part,
     database_forget_table,
     database_move_slot,
     database_new,
