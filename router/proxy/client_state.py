@@ -22,9 +22,9 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from node.commands.arguments import shown
-from node.commands.pubsub import SUBSCRIBING, UNSUBSCRIBING
 from node.context import process_with
 from node.engine.proxy.forwarding import Client
+from node.engine.proxy.subscribers import Subscribers
 from node.engine.requests.connection_state import ConnectionState
 from node.engine.structures.whole_databases import prefix_of
 from router.proxy import client_tracking
@@ -83,8 +83,11 @@ class ClientStates:
         self._logins: set[Identity] = set()  # the names and passwords in `_of`, and some former ones
         self._joinable: dict[Identity, NodeConnections] = {}  # the others only keep the clients they have
         self._shared: dict[NodeConnections, SharedSubscriptions] = {}
-        self._subscribers: dict[Client, list[SharedSubscriptions]] = {}  # one for each user that it has been
         self._monitors: dict[Client, Monitor] = {}
+        self.subscribers = Subscribers(
+            self._shared, self._monitors, self.changes, self._shared_for, gets_events
+        )
+        self._subscribers: dict[Client, list[SharedSubscriptions]] = self.subscribers.used
         self._routes = SlotOwners()
         self.silent = SilentPrimaries(start, lambda each: each in self._routes.owners, self._check_monitors)
         self._have_users_changed = False
@@ -378,24 +381,8 @@ class ClientStates:
 
     def speak(self, client: Client) -> None:
         """The client may have changed its protocol."""
-        self._note_listening(client)
+        self.subscribers.note_listening(client)
         self.change(client, resp=client.resp)
-
-    def subscribe(self, client: Client, name: str, words: list[bytes], unnamed_database: int) -> None:
-        """Takes a command that subscribes or unsubscribes. The client stays blocked until its reply."""
-        shared = self._shared_for(client)
-        former = [each for each in self._subscribers.get(client, ()) if each is not shared]
-        self._subscribers[client] = [*former, shared]
-        client_tracking.drop_lead(client, words)
-        kind, names = SUBSCRIBING.get(name), words[1:]
-        if kind is None:
-            self.changes.begin(client, hears_writes=False)
-            for each in former:
-                each.drop(client, UNSUBSCRIBING[name], names)
-            shared.unsubscribe(client, UNSUBSCRIBING[name], names)
-        else:
-            self.changes.begin(client, hears_writes=any(gets_events(kind, each) for each in names))
-            shared.subscribe(client, kind, names, unnamed_database, former)
 
     def _shared_for(self, client: Client) -> SharedSubscriptions:
         """Where the client's present user subscribes. Earlier subscriptions cannot move without a gap."""
@@ -405,7 +392,11 @@ class ClientStates:
         links = self._links_to_listen(client)
         if links not in self._shared:
             self._shared[links] = SharedSubscriptions(
-                links, self._pump, self._start, on_answered=self._on_subscribed, on_stuck=self.changes.forget
+                links,
+                self._pump,
+                self._start,
+                on_answered=self.subscribers.on_answered,
+                on_stuck=self.changes.forget,
             )
         return self._shared[links]
 
@@ -415,15 +406,6 @@ class ClientStates:
         return (
             self.links_for(replace(links.identity, tracking=(), owner=0)) if links.identity.owner else links
         )
-
-    def _on_subscribed(self, client: Client) -> None:
-        for shared in self._subscribers.pop(client):
-            if shared.serves(client):
-                self._subscribers.setdefault(client, []).append(shared)
-            else:
-                shared.forget(client)
-        self._note_listening(client)
-        self.changes.end(client)
 
     def tick(self, now_ms: int) -> None:
         """Applies the timeouts of subscriptions, and closes their node connections if nobody uses them."""
@@ -437,7 +419,7 @@ class ClientStates:
         """MONITOR. Raises CommandError or LoginRefused."""
         self._stop_monitor(client)
         self._monitors[client] = Monitor(client, self._links_to_listen(client), self._pump, self.silent)
-        self._note_listening(client)
+        self.subscribers.note_listening(client)
         try:
             return await self._monitors[client].begin(self._timeout_ms())
         except BaseException:
@@ -447,7 +429,7 @@ class ClientStates:
     def _stop_monitor(self, client: Client) -> None:
         if client in self._monitors:
             self._monitors.pop(client).end()
-            self._note_listening(client)
+            self.subscribers.note_listening(client)
 
     def _stop_listening(self, client: Client) -> None:
         self._stop_monitor(client)
@@ -455,11 +437,7 @@ class ClientStates:
             for shared in self._subscribers.pop(client):
                 shared.forget(client)
             self.changes.forget(client)
-            self._note_listening(client)
-
-    def _note_listening(self, client: Client) -> None:
-        client.subscribed = client.resp == 2 and client in self._subscribers
-        client.listens = client in self._subscribers or client in self._monitors
+            self.subscribers.note_listening(client)
 
     # --- tracking -------------------------------------------------------------------------------------
 

@@ -80,6 +80,7 @@ OVERDUE_TICKS: Final = 10
 IDLE_TICKS: Final = 300  # node connections without clients are closed at this interval
 
 RULES: Final = {name: rule_of(spec) for name, spec in commands_by_name().items()}
+SUBSCRIPTION_COMMANDS: Final = frozenset(name for name, rule in RULES.items() if rule == "subscription")
 DEBUGS_DATA: Final = (b"audit", b"digest", b"reload", b"set-active-expire")
 ONLY_LISTENS: Final = (
     b"ERR Can't execute '%b': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in"
@@ -351,7 +352,10 @@ class Proxy:
     def _handle_in_python(self, client: Client, name: str, words: list[bytes]) -> None:
         """Handles a command that the compiled path passes up. The client is blocked until its reply."""
         self.states.review_logins()
-        if name == "memcached|login":  # the session has already confirmed the login
+        if name in SUBSCRIPTION_COMMANDS:
+            is_unnamed = self._first_database and client.proxy_layout and client.proxy_layout.zero_is_own
+            self.states.subscribers.take(client, name, words, self._first_database if is_unnamed else 0)
+        elif name == "memcached|login":  # the session has already confirmed the login
             self.states.on_login(client, words[0], words[1])
         elif name == "crossslot":  # a report; the client is not blocked
             self._note_crossslot(client, words[0].decode())
@@ -371,9 +375,6 @@ class Proxy:
             name in TRACKING_INFO and not self.states.of(client).identity.tracking
         ):
             self._own(client, name, words)
-        elif RULES[name] == "subscription":
-            is_unnamed = client.proxy_layout is not None and client.proxy_layout.zero_is_own
-            self.states.subscribe(client, name, words, self._first_database if is_unnamed else 0)
         elif name in CHANGES:
             self.states.changes.begin(client, hears_writes=any(word.lower() == b"bcast" for word in words))
             self._begin_task(self._change_state, client, name, words)

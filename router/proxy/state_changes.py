@@ -8,7 +8,7 @@ router holds those requests of other clients that the changing client must hear 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 import trio
 
@@ -25,11 +25,8 @@ MAY_PUBLISH: Final = PUBLISHES | {"eval", "evalsha", "fcall", "exec"}
 RELEASED_NOTE: Final = "released"
 
 
-class Change(NamedTuple):
-    """`hears_writes`: the client will be told of changed keys, and not only of published messages."""
-
-    begun_s: float
-    hears_writes: bool
+# When it began, and whether the client will be told of changed keys, and not only of published messages.
+Change: TypeAlias = tuple[float, bool]
 
 
 class StateChanges:
@@ -49,10 +46,8 @@ class StateChanges:
 
     def begin(self, client: Client, *, hears_writes: bool) -> None:
         """The client has sent a command that changes what it is told."""
-        before = self.changing.get(client)
-        self.changing[client] = Change(
-            trio.current_time(), hears_writes or bool(before and before.hears_writes)
-        )
+        _, has_heard_writes = self.changing.get(client, (0, False))
+        self.changing[client] = trio.current_time(), hears_writes or has_heard_writes
 
     def expect(self, client: Client) -> None:
         """The client has sent a subscription behind a request that is not answered yet."""
@@ -81,7 +76,8 @@ class StateChanges:
             self.forget(client)
 
     async def _await_next_request(self, client: Client, change: Change, taken_bytes: int) -> None:
-        with trio.move_on_at(change.begun_s + PUBLISH_WAIT_S):
+        begun_s, _ = change
+        with trio.move_on_at(begun_s + PUBLISH_WAIT_S):
             while (  # noqa: ASYNC110
                 self.changing.get(client) is change
                 and taken_bytes == client.taken_bytes < client.input_bytes
@@ -104,9 +100,9 @@ class StateChanges:
             return False  # it has waited already
         wait_s = PUBLISH_WAIT_S if name in PUBLISHES else OTHERS_WAIT_S
         ahead = [
-            (other, change.begun_s + wait_s, other.input_bytes)
-            for other, change in self.changing.items()
-            if (is_heard or (may_write and change.hears_writes)) and now_s < change.begun_s + wait_s
+            (other, begun_s + wait_s, other.input_bytes)
+            for other, (begun_s, hears_writes) in self.changing.items()
+            if (is_heard or (may_write and hears_writes)) and now_s < begun_s + wait_s
         ]
         if ahead:
             client.notes = notes = client.notes or {}
@@ -127,7 +123,7 @@ class StateChanges:
 
     def forget(self, client: Client) -> None:
         """Nobody waits for this client any longer."""
-        if self.changing.pop(client, None) is not None:
+        if self.changing.pop(client, None) is not None and self._held:
             self._announce()
 
     def _announce(self) -> None:

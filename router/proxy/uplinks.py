@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import math
-from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from client.resp import encode_bulk, encode_command
+from client.resp import encode_command
 from node.commands.pubsub import SUBSCRIBING, UNSUBSCRIBING
 from node.engine.proxy.messages import ListeningBackend
+from node.engine.proxy.uplink_requests import UplinkRequests
 from node.engine.requests.pubsub import HANDOVER_NOTICE, TAKEOVER_NOTICE
 from node.engine.requests.withheld_channels import PUBLISHES_NOTICE, TOPIC_OF_ALL
 from router.proxy.attempts import Attempts
@@ -26,35 +25,20 @@ if TYPE_CHECKING:
     from router.proxy.pubsub import SharedSubscriptions
 
 
-NAMES_PER_COMMAND: Final = 1_000
 UNANSWERED_MAX: Final = 100_000
 LATE_MS: Final = 500
 HICCUP_MS: Final = 4_000
 ALL_TOPICS: Final = b"\1" * (TOPIC_OF_ALL + 1)
 _SUBSCRIBE: Final = {kind: word.encode() for word, kind in SUBSCRIBING.items()}
 _UNSUBSCRIBE: Final = {kind: word.encode() for word, kind in UNSUBSCRIBING.items()}
-HELLO: Final = encode_command("HELLO")  # every user may send it
 BEGIN_SHARING: Final = encode_command("HELLO", "ROUTER", "SUBSCRIBERS")
 ON_DEMAND: Final = encode_command("HELLO", "ROUTER", "SUBSCRIBERS", "ON-DEMAND")
 TOLD: Final = encode_command("HELLO", "ROUTER", "SUBSCRIBERS", "TOLD")
 COMPLETE: Final = encode_command("HELLO", "ROUTER", "SUBSCRIBERS", "COMPLETE")
-_SHARE: Final = {
-    kind: BEGIN_SHARING.removeprefix(b"*3\r\n") + encode_bulk(word) for kind, word in _SUBSCRIBE.items()
-}
-
-
-def share_commands(kind: int, counts: dict[bytes, int]) -> list[bytes]:
-    """The commands that tell a node how many clients subscribe to each name."""
-    pairs = [encode_bulk(name) + encode_bulk(b"%d" % count) for name, count in counts.items()]
-    commands = []
-    for at in range(0, len(pairs), NAMES_PER_COMMAND):
-        part = pairs[at : at + NAMES_PER_COMMAND]
-        commands.append(b"*%d\r\n%b%b" % (4 + 2 * len(part), _SHARE[kind], b"".join(part)))
-    return commands
 
 
 def plain_commands(kind: int, counts: dict[bytes, int]) -> list[bytes]:
-    """The same for a node of 0.8, which counts the router as one subscriber."""
+    """In place of `share_commands`, for a node of 0.8, which counts the router as one subscriber."""
     return [
         encode_command((_SUBSCRIBE if count else _UNSUBSCRIBE)[kind], name) for name, count in counts.items()
     ]
@@ -65,35 +49,19 @@ def _topics_in(reply: bytes) -> bytes:
     return reply[-2 - TOPIC_OF_ALL : -2] + b"\1"
 
 
-@dataclass(slots=True)
-class _Request:
-    missing_replies: int
-    done: Callable[[Uplink, bytes], None]
-    error: bytes = b""
-
-
-class Uplink:
+class Uplink(UplinkRequests):
     """The connection to one node. It is opened again until `end`.
 
     Attributes:
-        is_in_force: the node has taken all earlier subscriptions on the present connection.
-        wanted: by `topic_of`, whether the node is told of a subscription. It asks before it needs more.
-        is_late: it has let a client wait in vain, so the next ones wait only if they cannot do without it.
         proven_routes: the last slot map after which it has answered. It may owe messages for that one.
     """
 
     def __init__(self, shared: SharedSubscriptions, address: Address) -> None:
-        self.address = address
-        self.backend: ListeningBackend | None = None
-        self.is_in_force = self.is_late = False
-        self.wanted = ALL_TOPICS
+        super().__init__(shared.engine, address, ALL_TOPICS, shared.routes.shares_subscriptions)
         self.proven_routes = SlotOwners()
-        self._shared, self._engine = shared, shared.links.pool.engine
-        self._unanswered: deque[_Request] = deque()
-        self._waits_since_ms = self._engine.monotonic_now_ms
+        self._shared = shared
         self._attempts: Attempts | None = None  # since it was last in force
         self._has_ended = self._has_handed_over = False
-        self._is_offering = False  # it awaits the reply to ON_DEMAND
         shared.start(self._connect)
 
     async def _connect(self) -> None:
@@ -103,7 +71,7 @@ class Uplink:
                 self._attempts = Attempts(links, math.inf, pauses_ms=RECONNECT_PAUSES_MS)
             else:
                 await self._attempts.again()
-            dialed_ms = self._engine.monotonic_now_ms
+            dialed_ms = self.engine.monotonic_now_ms
             try:
                 backend = await links.open(
                     self.address, listens=True, needed=False, identity=Identity(resp=3)
@@ -115,18 +83,18 @@ class Uplink:
             if isinstance(backend, ListeningBackend) and not backend.closing:
                 self._begin(backend)
                 return
-            self.is_late |= self._engine.monotonic_now_ms - dialed_ms < LATE_MS  # `tick` judges a silence
+            self.is_late |= self.engine.monotonic_now_ms - dialed_ms < LATE_MS  # `tick` judges a silence
 
     def _begin(self, backend: ListeningBackend) -> None:
         if self._has_ended:
             self._shared.pump.close(backend, UNUSED)
             return
         self.backend, self._has_handed_over = backend, False
-        backend.on_push = self._on_reply
+        backend.on_push = self.on_reply
         backend.on_resume = partial(self._on_lost, backend.on_resume)
         routes = self._shared.routes
         if routes.shares_subscriptions and self.address != routes.owner(0):
-            self._is_offering, self._waits_since_ms = True, self._engine.monotonic_now_ms
+            self.is_offering, self.waits_since_ms = True, self.engine.monotonic_now_ms
             backend.on_push = partial(self._on_offer_answered, backend)
             backend.say(ON_DEMAND)
         else:
@@ -135,44 +103,19 @@ class Uplink:
     def _on_offer_answered(self, backend: ListeningBackend, reply: bytes) -> None:
         if reply.startswith(b">"):
             return
-        backend.on_push, self._is_offering = self._on_reply, False
+        backend.on_push, self.is_offering = self.on_reply, False
         if reply.startswith(b"$"):
             self.wanted = _topics_in(reply)
         is_unknown = reply.startswith(b"-")  # to a node of 0.9
         self._shared.on_connected(self, backend, [BEGIN_SHARING] * is_unknown)
 
-    def send(self, commands: list[bytes], done: Callable[[Uplink, bytes], None]) -> None:
-        """Calls `done` with the first error, or with nothing, unless there is no connection or it breaks."""
-        if self.backend is None or self._is_offering:
-            return
-        if not self._unanswered:
-            self._waits_since_ms = self._engine.monotonic_now_ms
-        if self._shared.routes.shares_subscriptions:
-            self._unanswered.append(_Request(len(commands) or 1, done))
-            self.backend.say(b"".join(commands) or HELLO)
-        else:  # a plain command has a reply only if it fails
-            self._unanswered.append(_Request(1, done))
-            self.backend.say(b"".join(commands) + HELLO)
-
-    def _on_reply(self, reply: bytes) -> None:
-        if reply.startswith(b">") or not self._unanswered:  # a node that closes says why
-            self._has_handed_over |= reply == HANDOVER_NOTICE
-            if reply.startswith(PUBLISHES_NOTICE):
-                self._shared.disclose(self, _topics_in(reply))
-            elif reply.startswith(TAKEOVER_NOTICE) and self.backend is not None:
-                self._shared.on_takeover(self.backend, int(reply.removeprefix(TAKEOVER_NOTICE)))
-            return
-        request = self._unanswered[0]
-        if reply.startswith(b"-"):
-            request.error = request.error or reply
-            if not self._shared.routes.shares_subscriptions:
-                return
-        request.missing_replies -= 1
-        if not request.missing_replies:
-            self._unanswered.popleft()
-            self._waits_since_ms = self._engine.monotonic_now_ms
-            self.is_late &= bool(request.error)
-            request.done(self, request.error)
+    def on_notice(self, notice: bytes) -> None:
+        """Takes what is neither a message nor the reply to a request."""
+        self._has_handed_over |= notice == HANDOVER_NOTICE
+        if notice.startswith(PUBLISHES_NOTICE):
+            self._shared.disclose(self, _topics_in(notice))
+        elif notice.startswith(TAKEOVER_NOTICE) and self.backend is not None:
+            self._shared.on_takeover(self.backend, int(notice.removeprefix(TAKEOVER_NOTICE)))
 
     @property
     def has_lost_slots(self) -> bool:
@@ -192,11 +135,11 @@ class Uplink:
 
     def tick(self, now_ms: int, timeout_ms: int, *, is_primary: bool) -> None:
         """Notes a silent node. A primary keeps its connection, because it may only be paused."""
-        waits = self._unanswered or self._is_offering or self.backend is None
-        silent_ms = now_ms - self._waits_since_ms if waits else 0
+        waits = self.unanswered or self.is_offering or self.backend is None
+        silent_ms = now_ms - self.waits_since_ms if waits else 0
         # Clients that went on without a primary's new connection would be closed as soon as it is in force.
         self.is_late |= silent_ms > (HICCUP_MS if is_primary and not self.is_in_force else LATE_MS)
-        if (silent_ms > timeout_ms and not is_primary) or len(self._unanswered) > UNANSWERED_MAX:
+        if (silent_ms > timeout_ms and not is_primary) or len(self.unanswered) > UNANSWERED_MAX:
             self.close(TOO_LONG)
 
     def close(self, reason: str) -> None:
@@ -213,11 +156,11 @@ class Uplink:
         if also is not None:
             also(session)
         was_in_force, self.is_in_force, self.backend = self.is_in_force, False, None
-        self.wanted, self._is_offering = ALL_TOPICS, False
-        self._unanswered.clear()
+        self.wanted, self.is_offering = ALL_TOPICS, False
+        self.unanswered.clear()
         self._shared.order.forget(self)
         if was_in_force:
-            self._attempts, self._waits_since_ms = None, self._engine.monotonic_now_ms
+            self._attempts, self.waits_since_ms = None, self.engine.monotonic_now_ms
             if not self._has_handed_over:
                 self._shared.on_lost(self)
         else:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+from collections import Counter
 from contextlib import AsyncExitStack
 
 import pytest
@@ -79,6 +81,37 @@ async def test_steady_work_starts_no_task_and_dials_nothing(shard, monkeypatch):
     assert (tasks, set(shard.node.pump.sessions)) == ([], sessions)
     proxy.states.end_unused()
     assert await pipeline(shard.address, "SELECT 1", "GET k") == [b"OK", b"2"]
+
+
+async def test_the_result_of_a_job_takes_few_python_calls(shard):
+    waiter, worker = await shard.connect(), await shard.connect()
+    calls = []
+
+    async def deliver(name):
+        await say(waiter, f"SUBSCRIBE {name}")
+        assert await say(worker, f"MULTI|SETEX {name} 60 v|PUBLISH {name} v|EXEC") == [b"OK", 1]
+        assert await waiter.reply() == [b"message", name.encode(), b"v"]
+        await say(waiter, f"UNSUBSCRIBE {name}")
+
+    def note_call(frame, event, _):
+        if event == "call" and frame.f_globals["__name__"].startswith("router."):
+            calls.append(frame.f_code.co_qualname)
+
+    await deliver("first")
+    sys.setprofile(note_call)
+    try:
+        for number in range(100):
+            await deliver(f"result:{number}")
+    finally:
+        sys.setprofile(None)
+    assert len(calls) < 100 * 20, Counter(calls)  # 10 for each, and the ticks
+
+
+async def test_one_command_may_subscribe_to_more_names_than_a_node_gets_at_once(shard):
+    names = [f"channel:{number}" for number in range(2001)]
+    listener = await shard.connect(f"SUBSCRIBE {' '.join(names)}")
+    assert [await listener.reply() for _ in names[1:]][-1] == [b"subscribe", b"channel:2000", 2001]
+    assert await pipeline(shard.address, *(f"PUBLISH {name} v" for name in names)) == [1] * len(names)
 
 
 async def test_no_watch_stays_on_a_connection_for_the_next_client(shard):

@@ -1,0 +1,83 @@
+"""Leads each command that subscribes or unsubscribes to the subscriptions of its client's user (subscriptions.pyx)."""
+
+from node.engine.proxy.forwarding cimport Client
+from node.engine.requests.pubsub cimport CHANNELS, PATTERNS, SHARD_CHANNELS
+
+cdef dict SUBSCRIBING = {"subscribe": CHANNELS, "psubscribe": PATTERNS, "ssubscribe": SHARD_CHANNELS}
+cdef dict UNSUBSCRIBING = {"unsubscribe": CHANNELS, "punsubscribe": PATTERNS, "sunsubscribe": SHARD_CHANNELS}
+
+
+cdef class Subscribers:
+    """The clients of a router that have subscriptions, or are about to."""
+
+    cdef readonly dict used  # client -> its SharedSubscriptions, one for each user that it has been
+    cdef dict _shared
+    cdef dict _monitors
+    cdef object _changes
+    cdef object _find_shared
+    cdef object _gets_events
+
+    def __cinit__(self, dict shared not None, dict monitors not None, changes, find_shared, gets_events):
+        """
+        Args:
+            shared: the SharedSubscriptions so far, by Pool.links.
+            monitors: has the clients that have sent MONITOR.
+            changes: the router's StateChanges.
+            find_shared: callable(client) that returns where its present user subscribes, in any case.
+            gets_events: callable(kind, name): whether this subscription may get keyspace events.
+        """
+        self.used = {}
+        self._shared = shared
+        self._monitors = monitors
+        self._changes = changes
+        self._find_shared = find_shared
+        self._gets_events = gets_events
+
+    def take(self, Client client not None, str name not None, list words not None, int unnamed_database):
+        """Takes a command. The client stays blocked until its reply."""
+        cdef list former = self.used.get(client) or []
+        cdef list names = words[1:]
+        shared = self._shared.get(client.pool.links)
+        if shared is None or (former and shared not in former):
+            shared = self._find_shared(client)
+        former = [each for each in former if each is not shared]
+        self.used[client] = [*former, shared]
+        if client.transaction is None:
+            client.lead = None  # it uses up CLIENT CACHING
+
+        kind = SUBSCRIBING.get(name)
+        self._changes.begin(client, hears_writes=kind is not None and self._hears_writes(kind, names))
+        if kind is not None:
+            shared.subscribe(client, kind, names, unnamed_database, former)
+            return
+
+        for each in former:
+            each.drop(client, UNSUBSCRIBING[name], names)
+        shared.unsubscribe(client, UNSUBSCRIBING[name], names)
+
+    cdef bint _hears_writes(self, int kind, list names) except -1:
+        cdef bytes name
+        for name in names:
+            if (kind == PATTERNS or name.startswith(b"__")) and self._gets_events(kind, name):
+                return True
+        return False
+
+    def on_answered(self, Client client not None):
+        """Call it after the reply to a command of `take`."""
+        cdef list kept = []
+        for shared in <list> self.used.pop(client):
+            if shared.serves(client):
+                kept.append(shared)
+            else:
+                shared.forget(client)
+        if kept:
+            self.used[client] = kept
+
+        self.note_listening(client)
+        self._changes.end(client)
+
+    cpdef note_listening(self, Client client):
+        """Call it when the client's protocol, subscriptions or MONITOR have changed."""
+        cdef bint subscribes = client in self.used
+        client.subscribed = subscribes and client.resp == 2
+        client.listens = subscribes or client in self._monitors
