@@ -56,6 +56,8 @@ class Uplink(UplinkRequests):
         proven_routes: the last slot map after which it has answered. It may owe messages for that one.
     """
 
+    address: Address
+
     def __init__(self, shared: SharedSubscriptions, address: Address) -> None:
         super().__init__(shared.engine, address, ALL_TOPICS, shared.routes.shares_subscriptions)
         self.proven_routes = SlotOwners()

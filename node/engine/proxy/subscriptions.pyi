@@ -1,7 +1,6 @@
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from client.topology import Address
 from node.engine.proxy.backends import Backend
 from node.engine.proxy.forwarding import Client
 from node.engine.proxy.uplink_requests import UplinkRequests
@@ -19,7 +18,7 @@ class Change:
     adds: bool
     begun_ms: int
     subscriptions: list[Subscription]
-    awaited: set[Address | None]
+    awaited: set[Any]
 
 class SubscriptionChanges:
     """The subscriptions of the clients of one Identity. See subscriptions.pyx."""
@@ -30,7 +29,7 @@ class SubscriptionChanges:
     counts: tuple[dict[bytes, int], ...]
     confirmed: dict[Client, dict[tuple[int, bytes], Subscription]]
     changes: dict[Client, Change]
-    uplinks: dict[Address | None, Any]
+    uplinks: dict[Any, Any]
     used_ms: int
     def __init__(self, engine: Engine, routes: object, on_answered: Callable[[Client], None]) -> None: ...
     def set_routes(self, routes: object) -> None: ...

@@ -1,8 +1,7 @@
 from collections import deque
 from collections.abc import Callable
-from typing import Self
+from typing import Any, Self
 
-from client.topology import Address
 from node.engine.proxy.messages import ListeningBackend
 from node.engine.requests.engine import Engine
 
@@ -12,7 +11,7 @@ class UplinkRequests:
     """The requests on a connection that subscribes at one node. See uplink_requests.pyx."""
 
     engine: Engine
-    address: Address
+    address: Any
     backend: ListeningBackend | None
     is_shared: bool
     is_in_force: bool
@@ -21,6 +20,6 @@ class UplinkRequests:
     wanted: bytes
     waits_since_ms: int
     unanswered: deque[object]
-    def __init__(self, engine: Engine, address: Address, wanted: bytes, is_shared: bool) -> None: ...
+    def __init__(self, engine: Engine, address: Any, wanted: bytes, is_shared: bool) -> None: ...
     def send(self, commands: list[bytes], done: Callable[[Self, bytes], None]) -> None: ...
     def on_reply(self, reply: bytes) -> None: ...
