@@ -24,7 +24,7 @@ from deploy.local.child import EXIT_S, Child
 from deploy.local.last_save import LastSave
 from deploy.local.life import Stage
 from deploy.local.supervision import TERMINATE_MS
-from deploy.operations.stopping import Unsaved, stop_again
+from deploy.operations.stopping import SaveProgress, Unsaved, stop_again
 from node.lifecycle.stop_mark import mark_stopping
 
 if TYPE_CHECKING:
@@ -148,6 +148,10 @@ async def _ask_to_end(
             await call(address, "SHUTDOWN", *options)
     process.terminate()
     await trio.sleep(TERMINATE_MS / 1000)
+
+    progress = SaveProgress()
+    while last_save is not None and await progress.has_advanced(address):  # noqa: ASYNC110 - another process
+        await trio.sleep(SAVE_RETRY_S)
 
     reported = {Unsaved.SAVING, Unsaved.SERVING}
     while last_save is not None and (unsaved := await last_save.unsaved(plan)) is not None:

@@ -30,7 +30,7 @@ from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import DirectoryLock, RecordError, existing_record, read_record
 from deploy.local.report import Reporter
 from deploy.local.supervision import TERMINATE_MS
-from deploy.operations.stopping import Unsaved, stop_again
+from deploy.operations.stopping import SaveProgress, Unsaved, stop_again
 from node.config.config import ConfigError
 from node.lifecycle.stop_mark import is_stopping
 
@@ -116,9 +116,10 @@ class _SaveWatch:
         self._last_save = last_save
         self._plan = last_save.plan
         self._force = force
+        self._progress = SaveProgress()
 
     async def during(self, stopping: Callable[[], Awaitable[object]]) -> bool:
-        """Whether `stopping` has ended in time. The time that a primary takes to save does not count."""
+        """Whether `stopping` has ended in time. The time that a node takes to save does not count."""
         with trio.move_on_after(LAUNCHER_MS / 1000) as limit:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._watch, limit)
@@ -142,7 +143,7 @@ class _SaveWatch:
             await stop_again(address)
             unsaved = await last_save.unsaved(process)
         is_stuck = unsaved is Unsaved.UNKNOWN or (unsaved is Unsaved.SERVING and self._force)
-        if unsaved is Unsaved.SAVING:
+        if unsaved is Unsaved.SAVING or (unsaved is None and await self._progress.has_advanced(address)):
             limit.deadline = trio.current_time() + LAUNCHER_MS / 1000
         elif unsaved is Unsaved.REFUSED and self._force:
             last_save.discarded.add(process.name)

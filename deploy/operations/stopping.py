@@ -107,6 +107,24 @@ async def find_unsaved(address: Address, *, may_save: bool = True, is_orphan: bo
     return None if found is Unsaved.SERVING and not may_save else found
 
 
+class SaveProgress:
+    """Tells a long snapshot from one that hangs. A replica that is killed in it needs a full sync."""
+
+    def __init__(self) -> None:
+        self._written_keys: dict[Address, str] = {}
+
+    async def has_advanced(self, address: Address) -> bool:
+        """Whether the node's snapshot has got more keys since the last call."""
+        try:
+            info = parse_info(await call(address, "INFO", "persistence"), address)
+        except (NoAnswer, BadView):
+            return False
+
+        before = self._written_keys.get(address)
+        written = self._written_keys[address] = info.get("current_save_keys_processed", "0")
+        return written not in ("0", before)
+
+
 async def stop_again(address: Address, shutdown: Sequence[str] | None = None) -> None:
     """Repeats the stop of a node that has not obeyed SIGTERM, and asks for the same last save.
 

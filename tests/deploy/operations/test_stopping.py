@@ -1,5 +1,7 @@
 """The answers of deploy/operations/stopping.py agree with what a node does when it is stopped."""
 
+import threading
+
 import pytest
 import trio
 
@@ -8,7 +10,8 @@ from client.login import Login, acting_as
 from client.topology import Address
 from deploy.local.last_save import LastSave
 from deploy.local.record import existing_record
-from deploy.operations.stopping import Unsaved, find_unsaved, finds_data_again, stop_again
+from deploy.operations.stopping import SaveProgress, Unsaved, find_unsaved, finds_data_again, stop_again
+from node.snapshots.disk import FreshFile
 from tests.cluster.local import running_cluster
 from tests.support.in_process import call, start_node
 from tests.support.waiting import until
@@ -40,6 +43,24 @@ async def test_a_replica_counts_only_without_its_primary(nursery, tmp_path):
     await call(replica, f"REPLICAOF {primary.host} {primary.port}")
     assert await find_unsaved(replica) is None
     assert await find_unsaved(replica, is_orphan=True) is Unsaved.SERVING
+
+
+async def test_a_snapshot_that_waits_for_its_disk_does_not_advance(nursery, tmp_path, monkeypatch):
+    node, address = await start_node(nursery, tmp_path, "rdbcompression=no")
+    for number in range(20):
+        await call(address, f"SETRANGE {number} 100000 x")
+    progress = SaveProgress()
+    assert not await progress.has_advanced(address)
+
+    is_writing, may_write = threading.Event(), threading.Event()
+    monkeypatch.setattr(FreshFile, "write", lambda *_: (is_writing.set(), may_write.wait()))
+    try:
+        await call(address, "BGSAVE")
+        await until(is_writing.is_set)
+        assert [await progress.has_advanced(address) for _ in range(2)] == [True, False]
+    finally:
+        may_write.set()
+    await until(lambda: not node.persistence.is_saving)
 
 
 @pytest.mark.extended
