@@ -3,7 +3,8 @@
 examine          refuses, or chooses the file to load. It changes nothing
 prepare          records that choice, so that a start after a kill loads the same file
 before_clients   replaces the data, lets all nodes save it, and only then forgets the choice
-before_ready     writes a new drop-in's first dump, while its clients are served
+run              writes a new drop-in's first dump, while its clients are served
+before_ready     waits for that
 """
 
 from __future__ import annotations
@@ -79,7 +80,8 @@ class DumpAtStart(Companion):
         self._record = self._stored or DumpRecord(self._name)
         self._node_files: list[NodeFile] = []
         self._copied: list[CopiedDump] = []
-        self._lacks_first_dump = False
+        self._first_dump_due = trio.Event()
+        self._first_dump_ended = trio.Event()
 
     def examine(self, named_backup: Sequence[Location]) -> None:
         """Refuses the start if it would ignore or overwrite a dump. `named_backup`: with --restore."""
@@ -305,7 +307,7 @@ class DumpAtStart(Companion):
             if not record.loading:
                 # LASTSAVE moves now. Later, a job would take that for the end of its own BGSAVE.
                 write_dump_record(self._directory, replace(record, saved_s=int(time.time())))
-                self._lacks_first_dump = True
+                self._first_dump_due.set()
             elif record.loading == str(path) and (stamp := stamp_of(path)) is not None:
                 is_encrypted = bool(files_of(self._plan).key_name)
                 record = replace(record, own=(stamp,), node_files=stamps_of(found), is_outdated=is_encrypted)
@@ -313,17 +315,21 @@ class DumpAtStart(Companion):
             else:
                 await convert(cluster, replace(record, saved_s=int(time.time())), found)
 
-    async def before_ready(self, cluster: Launched) -> None:
-        """A router may have been quicker, and would also write the dump if this start were interrupted."""
-        if not self._lacks_first_dump:
-            return
-
+    async def run(self, cluster: Launched) -> None:
+        """A router would write the dump too, but from a new snapshot, which costs much more."""
+        await self._first_dump_due.wait()
         with self._writing_dump(cluster), ExitStack() as stack:
             await DumpLocks(self._directory).take(Lock.WRITING, stack)
             record = read_dump_record(self._directory) or self._record
             if not record.saves:
                 found = await find_node_files(self._directory, self._name, files_of(self._plan))
                 await convert(cluster, record, found)
+        self._first_dump_ended.set()
+
+    async def before_ready(self, cluster: Launched) -> None:
+        del cluster
+        if self._first_dump_due.is_set():
+            await self._first_dump_ended.wait()
 
     @contextmanager
     def _writing_dump(self, cluster: Launched) -> Iterator[None]:
