@@ -13,6 +13,7 @@ sleeps often gets it back at once. So, while clients are busy, steps get only a 
 Clients are busy when they send more than QUIET_COMMANDS per ms. One client that sends requests back to back
 is enough. Below that rate (monitoring, a light load), pauses would only leave the node idle. Steps then run
 without pauses and last at least OPEN_STEP_US, because a pass of the event loop costs as much as a short step.
+While no command comes at all, as before a cluster opens to clients, they last IDLE_STEP_US.
 
 A snapshot file also hurries under a light load, because data is at risk and memory is held until it ends.
 Steps are then three times as long, and pause for 1 ms after each LIGHT_RUN_MS. The load is measured in
@@ -39,6 +40,8 @@ BUSY_MS: Final = 10  # clients still count as busy for this long after their las
 QUIET_COMMANDS: Final = 1.5  # per ms
 BURST_COMMANDS: Final = 4  # commands above that rate that make clients count as busy
 OPEN_STEP_US: Final = 300
+IDLE_MS: Final = 15
+IDLE_STEP_US: Final = 1_000
 LIGHT_COMMANDS: Final = 15  # per ms of pause; one client that sends back to back on loopback exceeds it
 LIGHT_RUN_MS: Final = 8
 PAUSE_DECAY: Final = 0.8  # the weight of a pause, compared with the next one
@@ -64,6 +67,7 @@ class Throttle:
     hurries_when_light: bool = False
     _credit_us: float = 0.0
     _busy_ms: int = 0  # when clients were busy last
+    _heard_ms: int = 0  # when a command came last
     _excess: float = 0.0  # commands beyond the quiet rate: a leaky bucket
     _hurry: float = 0.0  # 0 to 1, derived from the pressure
     _pausing: bool = False
@@ -73,6 +77,7 @@ class Throttle:
 
     def __post_init__(self) -> None:
         self._busy_ms = self.seen_ms
+        self._heard_ms = self.seen_ms
         self._credit_us = self.step_us
 
     @property
@@ -89,7 +94,8 @@ class Throttle:
     def limit_us(self) -> float:
         """The processor time of a step. The slice that exceeds it is the step's last."""
         factor = max(1 + (LONGEST - 1) * self._hurry, 3 * self._is_light)
-        return max(self.step_us * factor, OPEN_STEP_US * self.is_open)
+        is_idle = self.seen_ms - self._heard_ms >= IDLE_MS
+        return max(self.step_us * factor, OPEN_STEP_US * self.is_open, IDLE_STEP_US * is_idle)
 
     def rest_ms(self, now_ms: int, commands: int, pressure: float) -> int:
         """Returns the ms to wait before the next step; 0 if a step may begin now.
@@ -101,6 +107,8 @@ class Throttle:
         self._hurry = min(1.0, 2 * pressure)
         share = self.share + (1 - self.share) * self._hurry
         arrived, self.commands = commands - self.commands, commands
+        if arrived:
+            self._heard_ms = now_ms
         self._excess = max(0.0, self._excess + arrived - (now_ms - self.seen_ms) * QUIET_COMMANDS)
         if self._excess > BURST_COMMANDS:
             self._excess = BURST_COMMANDS
