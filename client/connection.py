@@ -28,6 +28,7 @@ from gossip.slots import SLOT_COUNT, slot_of
 
 TIMEOUT_MS: Final = 5_000  # default for connecting, and for each reply
 RECEIVE_BYTES: Final = 64 * 1024
+RECEIVE_BYTES_MAX: Final = 1 << 20  # within a long reply
 REDIRECTS_MAX: Final = 5
 NO_CLUSTER: Final = "ERR This instance has cluster support disabled"
 _CLUSTER: Final = re.compile(rb"\*\d+\r\n\$7\r\ncluster\r\n", re.IGNORECASE)
@@ -164,13 +165,16 @@ class Connection:
     async def _exchange(self, commands: Sequence[bytes], timeout_ms: float) -> list[Reply]:
         whole = False
         replies: list[Reply] = []
+        wanted_bytes = RECEIVE_BYTES
         try:
             with trio.fail_after(timeout_ms / 1000):
                 await self._stream.send_all(b"".join(commands))
                 while len(replies) < len(commands):
-                    data = await self._stream.receive_some(RECEIVE_BYTES)
+                    data = await self._stream.receive_some(wanted_bytes)
                     if not data:
                         raise ConnectionLost(f"{self.address} closed the connection{_last_words(replies)}")
+                    if len(data) == wanted_bytes:
+                        wanted_bytes = min(4 * wanted_bytes, RECEIVE_BYTES_MAX)
                     if self.on_received is not None:
                         self.on_received(len(data))
                     replies += self._parser.feed(data)

@@ -22,11 +22,11 @@ if TYPE_CHECKING:
     from node.config.namespace_definitions import Definition
     from node.engine.data.database_layout import Place
 
-# With the tool and three shards with replicas on two cores.
+# With the tool and a few shards with replicas on two cores. `grapevine bench large` checks them.
 VOTES_S: Final = 0.3
-KEYS_PER_S: Final = 600_000
-BYTES_PER_S: Final = 100_000_000
-SAVED_BYTES_PER_S: Final = 150_000_000
+KEYS_PER_S: Final = 1_000_000
+BYTES_PER_S: Final = 250_000_000
+SAVED_BYTES_PER_S: Final = 250_000_000
 TABLES_BYTES: Final = 8 << 20  # at most, for the slots of one more database and for a piece under way
 
 

@@ -39,6 +39,8 @@ if TYPE_CHECKING:
     from node.engine.requests.session import Session
 
 PIECE_BYTES: Final = 256 << 10  # a few ms of work
+LARGE_PIECE_BYTES: Final = 1 << 20  # for a long copy, in which the requests would cost as much as the keys
+LONG_COPY_BYTES: Final = 16 << 20
 AHEAD_BYTES: Final = 1 << 20  # of the replicas, because other databases' writes queue behind the copy
 PACE_MS: Final = 10_000  # the longest wait for them after one piece
 TAGS: Final = b"TAGS"
@@ -120,7 +122,7 @@ class ShardCopy:
         try:
             writer = self._writer = self._writer or self._begin_snapshot()
             if self._has_more:
-                self._has_more = writer.step(PIECE_BYTES)
+                self._has_more = writer.step(self._piece_bytes(writer))
             elif not writer.waiting_bytes:
                 return []
             return self._renamer.divide(writer.take())
@@ -133,6 +135,10 @@ class ShardCopy:
                 f"ERR the key {quoted(error.args[0])} is named like one of a whole database, so a spread"
                 " database 0 cannot have it: rename or delete it"
             ) from None
+
+    def _piece_bytes(self, writer: SlotWriter) -> int:
+        has_room = self._role.replication.settings.window_bytes >= LONG_COPY_BYTES
+        return LARGE_PIECE_BYTES if has_room and writer.written_bytes >= LONG_COPY_BYTES else PIECE_BYTES
 
     def _begin_snapshot(self) -> SlotWriter:
         source, role = self.change.source, self._role
