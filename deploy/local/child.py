@@ -202,7 +202,11 @@ class Child:
         if self.has_failed and self._core.state is ProcessState.STARTING:
             self.ports.release()  # clients would wait in vain, and an older version binds them itself
 
-        orders = self._core.exited(now_ms(), restarts=self._spawner.restarts and stage.keeps_processes)
+        restarts = self._spawner.restarts and stage.keeps_processes
+        was_stopped = self.process is not None and self.process.returncode == 0
+        orders = self._core.exited(
+            now_ms(), restarts=restarts, hurries=was_stopped and self.plan.kind == "router"
+        )
         if stage.is_starting:
             self._cluster.fail(self._account())
         elif stage.keeps_processes:

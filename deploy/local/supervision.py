@@ -8,7 +8,7 @@ after a long run. The first pause is deliberately not zero: a replica should be 
 old primary returns without data and has to be refused.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
 from typing import Final
 
@@ -76,11 +76,14 @@ class Supervision:
         self._spawned_ms = 0
         self._backoff_ms = BACKOFF_FIRST_MS
 
-    def exited(self, now_ms: int, *, restarts: bool) -> list[Order]:
-        """The process has ended."""
+    def exited(self, now_ms: int, *, restarts: bool, hurries: bool = False) -> list[Order]:
+        """The process has ended. `hurries`: skip the first pause, because its clients wait."""
         if now_ms - self._spawned_ms >= LONG_LIFE_MS:
             self._backoff_ms = BACKOFF_FIRST_MS
-        return self.handle(ProcessEvent.EXIT_AGAIN if restarts else ProcessEvent.EXIT_FINAL, now_ms)
+        skips_pause = hurries and self._backoff_ms == BACKOFF_FIRST_MS
+
+        orders = self.handle(ProcessEvent.EXIT_AGAIN if restarts else ProcessEvent.EXIT_FINAL, now_ms)
+        return [replace(each, timer_ms=0) for each in orders] if skips_pause else orders
 
     def handle(self, event: ProcessEvent, now_ms: int) -> list[Order]:
         """Applies an event, and returns the actions to perform, in order.

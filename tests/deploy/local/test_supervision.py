@@ -90,3 +90,13 @@ def test_backoff_doubles_up_to_its_limit_and_forgives_after_a_long_life() -> Non
     now_ms, wait_ms = live_and_die(core, now_ms, life_ms=LONG_LIFE_MS)
     assert wait_ms == BACKOFF_FIRST_MS
     assert core.lives == 9
+
+
+def test_hurrying_skips_only_the_first_pause() -> None:
+    core = Supervision()
+    core.handle(ProcessEvent.START, 0)
+    waits = []
+    for now_ms in (100, 200, 200 + LONG_LIFE_MS):
+        waits += [each.timer_ms for each in core.exited(now_ms, restarts=True, hurries=True)]
+        core.handle(ProcessEvent.TIMER, now_ms)
+    assert waits == [0, 2 * BACKOFF_FIRST_MS, 0]
