@@ -279,13 +279,14 @@ def test_a_process_is_forked_until_an_upgrade(tmp_path):
 
     def restart_router():
         end_router(directory, signal.SIGKILL)
-        assert cache.ping()
+        with client() as cache:
+            assert cache.ping()
         record, pid = existing_record(directory), router_in(directory).pid
         assert command_line(pid)[2:4] == [str(copy / "grapevine.py"), "router"]
         is_forked = f"PPid:\t{record.launcher.pid}\n" not in Path(f"/proc/{pid}/status").read_text()
         return is_forked, "the next version" in next(directory.glob("router-*/node.log")).read_text()
 
-    with launching.launched(directory, SMALL, run), client() as cache:
+    with launching.launched(directory, SMALL, run):
         assert restart_router() == (True, False)
         with (copy / "router/server.py").open("a") as file:
             file.write("print('the next version', flush=True)\n")
