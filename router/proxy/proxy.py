@@ -121,6 +121,7 @@ class Proxy:
         }
         self._first_identity = cache(self._find_first_identity)
         self._topology: Topology | None = None
+        self._databases = engine.database_layout, engine.changing_databases  # at the last decision
         self._relieved: frozenset[Address] = frozenset()
         self._crossslot = CrossSlotErrors()
         self._needed = trio.Event()  # set when the first node connections are created
@@ -281,10 +282,15 @@ class Proxy:
 
     def apply_settings(self) -> None:
         """Takes the clients of a database that has changed its kind along. Call it after each decision."""
+        conflict = config_set.conflict_of(self._config, "router-proxy-port")
+        databases = self._engine.database_layout, self._engine.changing_databases
+        if databases == self._databases and not conflict and not self._engine.changing_databases:
+            return
+        self._databases = databases
+
         self._first_identity.cache_clear()
         self.states.forget_steps()
         self.states.wake_all()
-        conflict = config_set.conflict_of(self._config, "router-proxy-port")
         for client in self.states.clients():
             links = self.states.of(client)
             identity = self.states.in_database(links.identity, links.identity.database)
