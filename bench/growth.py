@@ -7,7 +7,7 @@ servers run side by side, one with ten times the keys, databases, shards or clie
 *grows* if it is 1.7 times as large there, in the best of several tries. It may do so, at most linearly, if
 
     it grows in the same run of redis-server too. At rest, it may grow by twice as much as there;
-    the thing is shards, and the proxy must ask every primary;
+    the thing is shards, and every primary must be asked;
     OWN_WALKS gives the reason.
 
 The cost is processor time, of the router and of the nodes apart. The exit status is 1 if anything is listed.
@@ -55,17 +55,19 @@ INDEX: Final = (
 REST: Final = "(at rest)"
 CONNECT: Final = "(connect and close)"
 WHOLE_SCAN: Final = "(scan to the end)"
-# The walks that are a command's task here and not in Redis, by the command and the thing.
-OWN_WALKS: Final = {
-    ("memory|compression", "keys"): "it compresses a sample, which has a limit",
-    ("memory|compression", "keys-elsewhere"): "the same",
-    ("memory|compression", "databases"): "the same",
-    ("flushdb", "databases"): "a spread database 0 tells the replicas which whole databases to spare",
-    ("swapdb", "tracking"): "it invalidates the clients' caches, which Redis leaves stale",
-    ("client|kill", "databases"): "the proxy has a node connection for each database in use",
-    ("client|list", "databases"): "the same",
-    ("script|flush", "databases"): "the same",
-}
+VOTED: Final = ("acl|setuser", "acl|deluser", "namespace|set")  # every member learns of the change
+# The costs that may grow although Redis's do not: the commands, the things, and the reason.
+OWN_WALKS: Final = (
+    ("memory|compression", "keys keys-elsewhere databases", "it compresses a sample, which has a limit"),
+    ("memory|purge", "keys keys-elsewhere databases", "it gives back what they have left in malloc's heap"),
+    ("flushdb", "databases", "a spread database 0 tells the replicas which whole databases to spare"),
+    ("flushall flushdb", "watching", "Redis walks the watched keys too, behind a larger constant part"),
+    ("swapdb", "tracking", "it invalidates the clients' caches, which Redis leaves stale"),
+    ("client|kill client|list script|flush", "databases", "the proxy has node connections for each database"),
+    ("client|tracking", "shards", "the proxy gives a tracking client a connection to each primary"),
+    ("cluster|links cluster|nodes cluster|shards cluster|slots", "shards", "the reply lists them"),
+    ("cluster|replicas cluster|slaves", "shards", "they choose their lines from those of CLUSTER NODES"),
+)
 
 
 class Thing(NamedTuple):
@@ -185,14 +187,15 @@ def _at_both(measure: Callable[[Meter, Site], Costs]) -> Callable[[Meter, Sequen
     return lambda meter, pair: [measure(meter, site) for site in pair]
 
 
-def _asks_all(case: Case) -> bool:
-    """Whether the proxy must ask every primary, or the cluster tell every member."""
+def _asks_all(case: Case, site: Site) -> bool:
+    """Whether this site must ask every primary, or tell every member."""
     if (spec := case.spec) is None:
-        return case.name == WHOLE_SCAN
+        return case.name == WHOLE_SCAN and bool(site.node_pids)
+    if spec.group == "search" or "cluster_wide" in spec.internal_flags or spec.name in VOTED:
+        return True
 
     is_fanned_out = spec.fan_out not in (None, "any_primary") or spec.report is not None
-    is_voted = spec.name in ("acl|setuser", "acl|deluser")
-    return is_fanned_out or is_voted or spec.group == "search" or spec.proxy in ("report", "all_primaries")
+    return bool(site.node_pids) and (is_fanned_out or spec.proxy in ("report", "all_primaries"))
 
 
 def cases(seed: int = 0) -> list[Case]:
@@ -280,9 +283,9 @@ def may_grow(case: Case, thing: str, site: Site, ours: Growth, theirs: Growth | 
     """The rule in this module's docstring."""
     if ours.exceeds(LINEAR, 0):
         return False
-    if thing == "shards" and _asks_all(case) and site.node_pids:
+    if thing == "shards" and _asks_all(case, site):
         return True
-    if (case.name, thing) in OWN_WALKS:
+    if any(case.name in names.split() and thing in things.split() for names, things, _ in OWN_WALKS):
         return True
     if theirs is None:
         return False

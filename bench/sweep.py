@@ -35,7 +35,7 @@ SECOND_CALLS: Final = {"info": "memory"}
 
 def why_not(spec: CommandSpec) -> str:
     """Why the command cannot be repeated on a server that goes on serving; empty if it can."""
-    if spec.name in ROUNDS:
+    if spec.name in ROUNDS and spec.name not in CALLS:
         return "needs other commands around it"
     return left_out(spec)
 

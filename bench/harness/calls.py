@@ -156,6 +156,8 @@ _CREATE: Final = "FT.CREATE y PREFIX 1 unused: SCHEMA x TAG"
 # For commands that need others around them: requests that leave the connection as it was. Each has one reply.
 _ROUNDS: Final = {
     "multi exec": "MULTI; SET KEY x; EXEC",
+    "wait": "SET KEY x; WAIT 0 0",
+    "waitaof": "SET KEY x; WAITAOF 0 0 0",
     "discard": "MULTI; DISCARD",
     "watch": "WATCH KEY; UNWATCH",
     "subscribe unsubscribe": "SUBSCRIBE x; UNSUBSCRIBE x",
@@ -166,8 +168,8 @@ _ROUNDS: Final = {
     ),
     "client|pause": "CLIENT PAUSE 0 WRITE; CLIENT UNPAUSE",
     "client|prefix": "CLIENT PREFIX {x}:; RESET",
-    "evalsha": f"SCRIPT LOAD return(1); EVALSHA {_SHA} 0",
-    "evalsha_ro": f"SCRIPT LOAD return(1); EVALSHA_RO {_SHA} 0",
+    "evalsha": f"EVAL return(1) 1 KEY; EVALSHA {_SHA} 1 KEY",
+    "evalsha_ro": f"EVAL_RO return(1) 1 KEY; EVALSHA_RO {_SHA} 1 KEY",
     "script|show": f"SCRIPT LOAD return(1); SCRIPT SHOW {_SHA}",
     "function|load function|delete fcall fcall_ro": f"{_LOAD}; FCALL x 0; FCALL_RO x 0; FUNCTION DELETE x",
     "ft.create ft.dropindex": f"{_CREATE}; FT.DROPINDEX y",
@@ -228,7 +230,7 @@ def make_calls(
     """So many calls of a command.
 
     Args:
-        arguments: as in CALLS, and in place of those.
+        arguments: as in CALLS, in place of those or of a round.
         prefix: of all keys, for example a hash tag.
         node_id: stands for MYID.
     """
@@ -268,7 +270,7 @@ def make_calls(
 
 def _lines_of(spec: CommandSpec, arguments: str | None) -> list[list[str]] | None:
     """The words of each request, if they are written down."""
-    if spec.name in ROUNDS:
+    if arguments is None and spec.name in ROUNDS:
         return [shlex.split(line) for line in ROUNDS[spec.name].split(";")]
 
     arguments = CALLS.get(spec.name) if arguments is None else arguments

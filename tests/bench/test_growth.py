@@ -16,17 +16,27 @@ from bench.harness.sites import Site
 
 COUNT = 40  # of each thing
 NOISE_CALLS = COUNT * 3 // 4  # a walk makes at least one call for each
-NOISE_SHARE = 0.1  # some replies have a line for each command that has run
+NOISE_SHARE = 0.1
 ONLY_STAND_ALONE = {"move", "swapdb"}
 WALKS = ["client|kill", "client|list", "pubsub|channels"]  # as in Redis
-# Only tried. Most wait for a vote, so their counts include the periodic work of a time that varies. A flush
-# would delete the data, and a histogram grows with the commands that have run.
-UNCOUNTED = ("acl|setuser", "acl|deluser", "config|set", "ft.", "namespace|set", "flush", "latency|histogram")
+UNCOUNTED = (
+    # They wait for a vote, so their counts include the periodic work of a time that varies.
+    *("acl|setuser", "acl|deluser", "config|set", "ft.", "namespace|set"),
+    # Their replies grow with what has run, and with how long that took.
+    *("auditlog|get", "commandlog|get", "latency|", "slowlog|get"),
+    "flush",  # it would delete the data
+)
 
 
 def costs_of(case: Case, meter: Meter, site: Site) -> list[float]:
     [costs] = case.measure(meter, (site,))
     return costs
+
+
+def least_costs_of(case: Case, meter: Meter, site: Site) -> list[float]:
+    """INFO asks the nodes only now and then."""
+    tries = [costs_of(case, meter, site) for _ in range(growth.TRIES if case.name == "info" else 1)]
+    return [min(each) for each in zip(*tries, strict=True)]
 
 
 def grows(case: Case, meter: Meter, site: Site, before: list[float]) -> bool:
@@ -55,7 +65,7 @@ def test_every_command_has_a_request_and_none_grows(tmp_path):
                 (proxy,) if is_forwarded or case.name.startswith((REST, *UNCOUNTED)) else (proxy, shard)
             ):
                 with suppress(CommandRefused):
-                    before[case, site] = costs_of(case, meter, site)
+                    before[case, site] = least_costs_of(case, meter, site)
         assert {each.name for each in cases} - {case.name for case, _ in before} == ONLY_STAND_ALONE
 
         growth.prepare(proxy)

@@ -114,12 +114,18 @@ def stages(seed: int) -> list[Stage]:
         # The lifecycle test mostly waits, and has ports of its own.
         [_lifecycle_runs(seed), _searches_on_one_core(seed)],
         [[Pytest("timed", "long", seed, TIMED)]],
-        [[Command("growth", f"{GRAPEVINE} bench growth --seed {seed}")]],
+        [[_growth(seed)]],
         [[Pytest("timed-sanitized", "sanitize", seed, "alone", paths=("tests/node/commands",))]],
         [[Pytest("extended", "long", seed, f"extended and not (gate or seeded or long or {TIMED})")]],
         [[Pytest("jitter", "jitter", seed, "not (long or alone or gate or seeded)", time_share=0.1)]],
         [[Pytest("long", "long", seed, f"long and not ({TIMED})", time_share=1)]],
     ]
+
+
+def _growth(seed: int) -> Command:
+    """The whole sweep takes too long for one night."""
+    things = ("keys,blocked,watching", "keys-elsewhere,subscribed,databases", "idle,tracking", "shards")
+    return Command("growth", f"{GRAPEVINE} bench growth --seed {seed} --things {things[seed % len(things)]}")
 
 
 def _lifecycle_runs(seed: int) -> Lane:
