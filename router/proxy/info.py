@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence, Set
+from functools import cache, cached_property, partial
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 import trio
@@ -48,6 +49,29 @@ PREFIXES: Final = {section: (f"{section}_",) for section in OF_PRIMARIES} | {
 }
 
 
+class _Summary:
+    """What follows from the reports alone. A crowd that connects sends many INFOs between two reports.
+
+    Args:
+        present: the reports of the primaries.
+        ever: those of the former ones too.
+    """
+
+    def __init__(self, present: list[Report], ever: list[Report]) -> None:
+        self.present, self.ever = present, ever
+        self._joined = cache(partial(_joined, present, ever))
+        self.added_fields = cache(partial(_added_fields, present))
+
+    @cached_property
+    def memory(self) -> dict[str, object]:
+        return _memory(self.present)
+
+    def value(self, name: str, own: object, known: Mapping[str, object]) -> object:
+        """Of one field: the known one, or else the primaries' joined, or else the router's own."""
+        value = known[name] if name in known else self._joined(name)
+        return own if value is None else value
+
+
 class PrimaryReports:
     """The last INFO of each primary.
 
@@ -64,6 +88,7 @@ class PrimaryReports:
         self._asking: dict[Address, trio.Event] = {}
         self._answered_s: dict[Address, float] = {}
         self._silent: set[Address] = set()
+        self._summary = _Summary([], [])
 
     async def refresh(self, routes: SlotOwners, ask: Callable[[int, bytes], Awaitable[bytes]]) -> None:
         """Updates the reports, for at most WAIT_S. `ask` sends a request to the primary of a slot."""
@@ -129,15 +154,18 @@ class PrimaryReports:
         """
         present = [self._by_run[run] for run in dict.fromkeys(self._run_at.values()) if run in self._by_run]
         ever = list(self._by_run.values())
+        if (present, ever) != (self._summary.present, self._summary.ever):
+            self._summary = _Summary(present, ever)
+        summary = self._summary
+
         known: dict[str, object] = dict(ONE_SERVER)
-        known |= _memory(present) if "memory" in sections else {}
+        known |= summary.memory if "memory" in sections else {}
         if "compression" in sections:
             sizes = (_total(present, f"compression_{name}_bytes") for name in ("plain", "saved"))
             known["compression_ratio"] = ratio_text(*sizes)
         known |= dict(clients()) if sections.keys() & {"clients", "stats"} else {}
         for section in sections.keys() & PREFIXES.keys():
-            names = (name for each in present for name in each if name.startswith(PREFIXES[section]))
-            sections[section] += [(name, "") for name in dict.fromkeys(names)]
+            sections[section] += summary.added_fields(section)
         for section in sections.keys() & {
             "server",
             "clients",
@@ -146,10 +174,7 @@ class PrimaryReports:
             "replication",
             *OF_PRIMARIES,
         }:
-            sections[section] = [
-                (name, known[name] if name in known else _joined(name, own, present, ever))
-                for name, own in sections[section]
-            ]
+            sections[section] = [(name, summary.value(name, own, known)) for name, own in sections[section]]
         # Lettuce and Predis ask for this section alone, and would read from the replicas that it names.
         if "replication" in sections and len(sections) > 1:
             sections["replication"] += _replicas(present)
@@ -168,14 +193,20 @@ def _total(reports: Iterable[Report], name: str) -> int:
     return sum(int(report.get(name, 0)) for report in reports)
 
 
-def _joined(name: str, own: object, present: Sequence[Report], ever: Sequence[Report]) -> object:
-    """The value of a field whose rule joins the primaries' values; `own` for any other."""
+def _added_fields(reports: Iterable[Report], section: str) -> list[tuple[str, object]]:
+    """The fields of this section that a router lacks, without values."""
+    names = (name for each in reports for name in each if name.startswith(PREFIXES[section]))
+    return [(name, "") for name in dict.fromkeys(names)]
+
+
+def _joined(present: Sequence[Report], ever: Sequence[Report], name: str) -> object | None:
+    """The value of a field whose rule joins the primaries' values; None for any other."""
     rule = rule_of(name)
     if rule not in JOINS:
-        return own
+        return None
     values = [report[name] for report in (ever if rule == "counter" else present) if name in report]
     if not values:
-        return own
+        return None
     if rule == "worst" or not all(value.removeprefix("-").isdecimal() for value in values):
         return next((value for value in values if value not in ("", "ok")), values[0])
     return JOINS[rule](map(int, values))
