@@ -18,6 +18,7 @@ from chaos.launching import READY_S, ServerFailed
 
 BEGIN: Final = signal.SIGRTMIN + 3  # counting begins after the start, which it would slow down
 COUNT_BYTES: Final = 8
+HOOK_MODULE: Final = "sitecustomize"  # Python imports it at its start
 HOOK: Final = f"""
 import mmap, os, signal, sys
 
@@ -43,7 +44,7 @@ class PythonCalls:
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         directory.mkdir()
-        (directory / "sitecustomize.py").write_text(HOOK)
+        (directory / f"{HOOK_MODULE}.py").write_text(HOOK)
 
     @contextmanager
     def hooked(self) -> Iterator[None]:

@@ -27,11 +27,12 @@ def costs(output: str) -> dict[str, list[float]]:
 
 @pytest.mark.extended
 def test_the_sweep_measures_a_command_or_says_why_not(capsys):
-    assert main(["sweep", "--count", "16", "lpop", "config|get", "shutdown", "client|prefix"]) == 0
+    assert main(["sweep", "--count", "16", "lpop", "config|get", "shutdown", "multi", "tag"]) == 0
     output = capsys.readouterr().out
     assert costs(output).keys() == {"lpop", "config get"}
-    assert "administers a server: shutdown" in output
-    assert "refuses the call: client|prefix" in output
+    assert "its cluster or its life: shutdown" in output
+    assert "other commands around it: multi" in output
+    assert "refuses the call: tag" in output
 
 
 @pytest.mark.extended
