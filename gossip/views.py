@@ -37,8 +37,8 @@ class Views:
 
     def __init__(self) -> None:
         self._members: dict[str, tuple[Meta, MemberStatus, MemberView]] = {}
-        self._shards: dict[str, tuple[Value, ShardView]] = {}
-        self._listing: tuple[Mapping[str, Value], dict[str, ShardView]] = ({}, {})  # the last of `shards`
+        self._decided: dict[str, Value] = {}  # the registers that `_shards` reflects
+        self._shards: dict[str, ShardView] = {}
         self._users: tuple[Mapping[str, Value], Mapping[str, str]] = ({}, {})
         self._contents: dict[str, tuple[Value | None, object]] = {}
 
@@ -119,23 +119,23 @@ class Views:
             self._users = values, rules
         return self._users[1]
 
-    def shards(self, decided: Mapping[str, Value]) -> dict[str, ShardView]:
-        """Every shard that has a register, by id, sorted. The caller must not change the result."""
-        if decided == self._listing[0]:  # quick, because equal values are the same objects
-            return self._listing[1]
+    def shards(self, decided: Mapping[str, Value]) -> Mapping[str, ShardView]:
+        """Every shard that has a register, by id, sorted. The next call may change the result."""
+        if not self._decided.keys() <= decided.keys():  # we have moved to another cluster
+            self._decided, self._shards = {}, {}
 
-        kept = self._shards
-        named: dict[str, tuple[Value, ShardView]] = {}
-        for name in sorted(decided):
+        last = self._decided
+        changed = [name for name, value in decided.items() if last.get(name) is not value]
+        count_before = len(self._shards)
+        for name in changed:
+            last[name] = decided[name]
             if is_shard_register(name):
-                shard_id, value = name.removeprefix(SHARD_PREFIX), decided[name]
-                last = kept.get(shard_id)
-                if last is None or last[0] is not value:
-                    last = (value, ShardView.from_data(shard_id, value.data))
-                named[shard_id] = last
-        self._shards = named
-        self._listing = dict(decided), {shard_id: last[1] for shard_id, last in named.items()}
-        return self._listing[1]
+                shard_id = name.removeprefix(SHARD_PREFIX)
+                self._shards[shard_id] = ShardView.from_data(shard_id, decided[name].data)
+
+        if len(self._shards) != count_before:
+            self._shards = {shard_id: self._shards[shard_id] for shard_id in sorted(self._shards)}
+        return self._shards
 
 
 def check_content(name: str, value: Value) -> None:
