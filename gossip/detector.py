@@ -111,6 +111,8 @@ CONFIRMERS: Final = 8
 """About this many members probe a suspect at once to confirm, however large the cluster is."""
 SILENCE_PROBES_MAX: Final = 4
 """Limits urgent probes. If more primaries fall silent, we are probably slow and they use other voters."""
+BUSY_LEASES: Final = 3
+"""After a voter's late reply, the voters count as busy for this many leases."""
 FAREWELLS_MAX: Final = 32
 MAJORITY_HOPS_MAX: Final = 12
 """Enough hops for thousands of members, and few enough that evidence caught in a loop soon ages."""
@@ -158,13 +160,15 @@ class Detector:
         self._rng = rng
         self._out: list[Action] = []
         self._arrivals = Arrivals()
-        self._probes = Probes(self.members, self.awareness, config, rng, self._send, self._arrivals)
+        self._probes = Probes(self.members, self.awareness, config, rng, self._send, self._gets_only_pings)
         self._checked_ms: OrderedDict[str, int] = OrderedDict()
         self._strangers_ms: OrderedDict[str, int] = OrderedDict()
         self._fetch_due_ms = now_ms
         self._catch_up_left = 0
         self._routine_news = TokenBucket(ROUTINE_BURST)
         self._flooded_until_ms = 0
+        self._voters_busy_until_ms = 0
+        self._stall_ms = max(config.stall_ms, config.probe_timeout_ms * 4 // 5)
         self._behind_until_ms = 0  # one lease after our last late timer
         self.majority_ms = 0
         """When a majority of the voters was last known to be reachable, directly or by gossip; 0: never."""
@@ -220,6 +224,10 @@ class Detector:
     def is_catching_up(self) -> bool:
         """Whether there was more news than gossip can carry, so that we rely on state exchanges."""
         return self._catch_up_left > 0
+
+    def is_behind(self, now_ms: int) -> bool:
+        """Whether this process has stalled within the last lease, or its timers are overdue now."""
+        return now_ms < self._behind_until_ms or now_ms - self.next_due_ms() > self._stall_ms
 
     def envelope(self, message: Message, news: tuple[Claim, ...] = ()) -> Envelope:
         """Wraps `message` with our id and vitals."""
@@ -399,6 +407,11 @@ class Detector:
         if listed is not None:
             listed.answered_ms = now_ms
 
+    def answered_late(self, member: str, now_ms: int) -> None:
+        """Notes a reply that took longer than a probe waits. From a voter, it shows that they are busy."""
+        if member in self.voters:
+            self._voters_busy_until_ms = now_ms + BUSY_LEASES * self.config.lease_ms
+
     def report_silent(self, member: str, now_ms: int) -> None:
         """Probes `member` at once, directly and indirectly, because an expected message is overdue."""
         self._now_ms = max(self._now_ms, now_ms)
@@ -494,14 +507,14 @@ class Detector:
     def tick(self, now_ms: int) -> None:
         """Does the work that is due. Drain the socket first, or a waiting reply would count as missed."""
         late_ms = now_ms - self.next_due_ms()
-        if late_ms > max(self.config.stall_ms, self.config.probe_timeout_ms * 4 // 5):
+        if late_ms > self._stall_ms:
             self._was_paused(late_ms)
             self._behind_until_ms = now_ms + self.config.lease_ms
         self._now_ms = max(self._now_ms, now_ms)
         if self._arrivals.gives_up(now_ms):
             self._exchange_due_ms = now_ms  # for the verdicts that we have ignored
         for silent in self._probes.tick(now_ms):
-            if self._leaves_to_others(silent) or (self._slow and self._may_be_busy(silent)):
+            if self._is_excused(silent):
                 continue
             self._changed(self.members.claim(Suspect(silent.id, silent.incarnation, self.me), now_ms))
         for change in self.members.tick(now_ms, self._kept):
@@ -525,14 +538,22 @@ class Detector:
         if len(self.news) and self._gossip_due_ms <= now_ms:
             self._gossip()
 
+    def _gets_only_pings(self, member: Member) -> bool:
+        """A probe that fails sends a dozen datagrams, which is worth it only before an accusation."""
+        return member.id in self._arrivals or self._is_excused(member)
+
+    def _is_excused(self, silent: Member) -> bool:
+        return self._leaves_to_others(silent) or (self._slow and self._may_be_busy(silent))
+
     def _leaves_to_others(self, silent: Member) -> bool:
         """Whether we are a voter of a large cluster who has fallen behind, and so finds everybody silent.
 
         Each false alarm reaches all members twice, which feeds the overload. The silent member's own shard
         still accuses it, so no failover is lost.
         """
-        is_behind = self._now_ms < self._behind_until_ms and self.me in self.voters
-        return is_behind and not self._small and not self._shares_shard(silent)
+        if self._small or self.me not in self.voters or self._shares_shard(silent):
+            return False
+        return self._now_ms < self._behind_until_ms
 
     def _may_be_busy(self, silent: Member) -> bool:
         """Whether to withhold an accusation because a voter may only be overloaded.
@@ -609,6 +630,8 @@ class Detector:
             answered = self._probes.acknowledged(message.sequence)
             if answered is not None:
                 self.answered(answered, self._now_ms)
+            elif self._probes.has_failed(message.sequence):
+                self.answered_late(sender, self._now_ms)
             if message.busy and (listed := self.members.get(sender)) is not None:
                 listed.busy_ms = self._now_ms
                 listed.refuses = message.refuses
@@ -849,8 +872,9 @@ class Detector:
 
     @property
     def _slow(self) -> bool:
-        """Whether this is a large cluster with long timings, as on a crowded machine."""
-        return not self._small and self._gossip_interval_ms > self.config.gossip_interval_ms
+        """Whether this is a large cluster with busy voters, or with long timings as on a crowded machine."""
+        has_long_timings = self._gossip_interval_ms > self.config.gossip_interval_ms
+        return not self._small and (has_long_timings or self._now_ms < self._voters_busy_until_ms)
 
     def _plan_gossip(self) -> None:
         interval_ms = self._gossip_interval_ms

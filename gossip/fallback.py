@@ -9,8 +9,8 @@ So a tunnel lasts only in a direction in which UDP fails, and its receiver knows
 cores it is a network that delays and duplicates, which they tolerate anyway.
 
 A slow member looks like a blocked one, and tunnels double its load. In a large cluster hundreds of members
-would open them to the same voters at once. So there a request is overdue only when it has waited longer than
-the slow answers that UDP has brought lately.
+would open them to the same voters at once. So a request is overdue only when it has waited longer than the
+slow answers that UDP has brought lately.
 
 Rejected: TCP alone while in doubt. After a lost packet or a blip, its retransmissions outlast a lease.
 """
@@ -100,13 +100,13 @@ class Fallback:
         _remember(self._asked_ms, address, now_ms)
         return asked_ms is not None
 
-    def answered(self, address: Address) -> None:
-        """Notes an answer, whichever way it came."""
-        self._asked_ms.pop(address, None)
+    def answered(self, address: Address, now_ms: int) -> int:
+        """Notes an answer, whichever way it came. Returns how long we have waited for it."""
+        return now_ms - self._asked_ms.pop(address, now_ms)
 
-    def answered_by_udp(self, address: Address, now_ms: int) -> None:
-        """Like `answered`, and lets later requests take twice as long before they are overdue."""
-        delay_ms = min(self._memory_ms, now_ms - self._asked_ms.pop(address, now_ms))
+    def note_slow_answer(self, delay_ms: int, now_ms: int) -> None:
+        """Notes the delay of an answer that needed no tunnel. Later requests may take twice as long."""
+        delay_ms = min(delay_ms, self._memory_ms)
         slowest_ms = self._slowest_lately_ms(now_ms)
         if 2 * delay_ms > max(self._overdue_ms, slowest_ms):
             self._slowest_ms = max(delay_ms, slowest_ms)

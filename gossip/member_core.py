@@ -321,6 +321,8 @@ class MemberCore:
             self._out.append(Send(source, self.detector.envelope(answer)))
         elif isinstance(message, LeaseGrant):
             self.detector.answered(sender, now_ms)
+            if now_ms - message.sent_ms > self.config.probe_total_timeout_ms:
+                self.detector.answered_late(sender, now_ms)
             self.voting.on_grant(message, sender, now_ms)
         elif isinstance(message, LeaseRelease):
             self.voting.on_release(message, sender, envelope.vitals.incarnation, now_ms)

@@ -14,7 +14,8 @@ example with a lease grant. Detection is no slower, and a small cluster's idle l
 Source: SWIM (Das, Gupta, Motivala 2002), sections 3.1 and 4.3; Lifeguard (arXiv 1707.00788) for nacks.
 """
 
-from collections.abc import Callable, Container
+from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random
 from typing import Final, TypeAlias
@@ -26,6 +27,7 @@ from gossip.messages import Ack, Address, Message, Nack, Ping, ProbeFor
 
 RELAYS_MAX: Final = 1_024
 """The most relays at a time, each lasting one probe timeout. Further requests are ignored."""
+FAILED_KEPT: Final = 16
 
 Say: TypeAlias = Callable[[Address, Message, str | None], None]
 """Sends a message to an address. The last argument is the receiver's member id, if known."""
@@ -66,7 +68,7 @@ class Probes:
         members: the member list.
         awareness: our health score. It scales our timeouts, and the outcomes of probes change it.
         say: sends a message, and may add news to it.
-        awaited: the members that only get a ping, which cannot fail (arrivals.py).
+        is_spared: whether a member only gets a ping, which cannot fail, because we would not accuse it.
     """
 
     def __init__(
@@ -76,14 +78,15 @@ class Probes:
         config: GossipConfig,
         rng: Random,
         say: Say,
-        awaited: Container[str] = (),
+        is_spared: Callable[[Member], bool] = lambda _member: False,
     ) -> None:
-        self._awaited = awaited
+        self._is_spared = is_spared
         self._members, self._awareness, self._config, self._rng = members, awareness, config, rng
         self._say = say
         self._sequence = rng.getrandbits(32)
         self._probes: dict[int, _Probe] = {}
         self._relays: dict[int, _Relay] = {}
+        self._failed: deque[int] = deque(maxlen=FAILED_KEPT)  # the sequence numbers of our last failed probes
         self._ring: list[str] = []
         self._ring_at = 0
 
@@ -109,6 +112,7 @@ class Probes:
                 self._go_indirect(sequence, probe, now_ms)
             elif probe.indirect and probe.due_ms <= now_ms:
                 del self._probes[sequence]
+                self._failed.append(sequence)
                 target = self._members.get(probe.target)
                 if target is not None and target.status in PRESENT:
                     # If helpers sent not even a nack, the fault is probably on our side.
@@ -156,7 +160,7 @@ class Probes:
 
     def start(self, member: Member, now_ms: int, *, urgent: bool = False) -> None:
         """Starts a probe. An `urgent` one asks the helpers at once and has a shorter timeout."""
-        if member.id in self._awaited:
+        if self._is_spared(member):
             self._say(member.meta.bus_address, Ping(self._next_sequence(), member.id), member.id)
             return
         timeout_ms = self._awareness.stretch_ms(self._config.probe_timeout_ms)
@@ -213,6 +217,10 @@ class Probes:
         if relay is not None:
             self._say(relay.origin, Ack(relay.sequence), None)
         return None if probe is None else probe.target
+
+    def has_failed(self, sequence: int) -> bool:
+        """Whether an ack with this number comes too late for our probe."""
+        return sequence in self._failed
 
     def nacked(self, sequence: int) -> None:
         """Counts a helper's nack, which shows that our own network works."""

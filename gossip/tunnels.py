@@ -24,7 +24,6 @@ from gossip.detector import Detector
 from gossip.errors import PeerError
 from gossip.fallback import BlockProof, Fallback, is_answer, is_request, takes_tunnels
 from gossip.messages import Address, Codec, Envelope, TunnelHello
-from gossip.pacing import SMALL_CLUSTER
 from gossip.transport import FrameReader, connect, framed, send_frame
 
 TUNNELS_MAX: Final = 1_024  # in each direction; a voter needs one for each of up to 500 primaries
@@ -63,6 +62,7 @@ class _Outgoing:
     codec: Codec
     used_ms: int
     is_connected: bool = False
+    slowest_answer_ms: int = 0  # it shows a slow member only if this tunnel turns out to be needless
 
     def put(self, envelope: Envelope) -> None:
         """Queues it for our present cluster. We may have joined another when it leaves."""
@@ -155,6 +155,9 @@ class Tunnels:
             _log.debug("the tunnel to %s:%d has ended: %r", *address, ended.exceptions)
             if self.reaches(address):
                 self._fallback.dismissed(self._host.now_ms())
+                self._fallback.note_slow_answer(
+                    self._outgoing[address].slowest_answer_ms, self._host.now_ms()
+                )
         finally:
             del self._outgoing[address]
 
@@ -195,13 +198,17 @@ class Tunnels:
                 _log.info("UDP arrives again")
 
     def _note_answer(self, sender: str, source: Address, *, by_udp: bool) -> None:
-        members = self._host.detector.members
-        listed = members.get(sender)
+        listed = self._host.detector.members.get(sender)
         address = source if listed is None else listed.meta.bus_address
-        if by_udp and len(members) > SMALL_CLUSTER:
-            self._fallback.answered_by_udp(address, self._host.now_ms())
+        delay_ms = self._fallback.answered(address, self._host.now_ms())
+        if not by_udp:
+            return
+
+        tunnel = self._outgoing.get(address)
+        if tunnel is None:
+            self._fallback.note_slow_answer(delay_ms, self._host.now_ms())
         else:
-            self._fallback.answered(address)
+            tunnel.slowest_answer_ms = max(tunnel.slowest_answer_ms, delay_ms)
 
     def turn_away(self, notice: bytes, source: Address) -> bool:
         """Answers with a recovery's notice if `source` is opening a tunnel. Returns whether it is."""
@@ -259,7 +266,11 @@ class Tunnels:
             datagrams += 1
             if datagrams % DATAGRAMS_PER_TURN == 0:  # a backlog must not delay clients
                 await trio.lowlevel.checkpoint()
-            if not tunnel.is_proven and proof.note_datagram(self._host.now_ms()):
+
+            now_ms = self._host.now_ms()
+            if tunnel.is_proven or self._host.detector.is_behind(now_ms):  # its copy may wait in our socket
+                continue
+            if proof.note_datagram(now_ms):
                 if not self.without_udp():
                     _log.warning("no UDP arrives from %s:%d, so the cluster bus uses TCP", *tunnel.address)
                 tunnel.is_proven = True

@@ -37,7 +37,7 @@ def test_only_a_request_after_an_overdue_one_tries_tunnels() -> None:
     fallback = Fallback(100)
     assert [at_ms for at_ms in (0, 49, 50, 99, 100) if fallback.asked(PEER, at_ms)] == [50, 100]
     assert not fallback.asked(OTHER, 200)
-    fallback.answered(PEER)
+    assert fallback.answered(PEER, 250) == 150
     assert not fallback.asked(PEER, 300)
     assert fallback.asked(OTHER, 300)
 
@@ -76,17 +76,15 @@ def test_neither_a_burst_nor_a_few_lost_packets_prove_anything(arrivals_ms, is_p
 
 def test_after_a_slow_answer_by_udp_silence_must_last_longer_for_a_while() -> None:
     def overdue_after_ms(asked_ms: int) -> int:
-        fallback.answered(OTHER)
+        fallback.answered(OTHER, asked_ms)
         fallback.asked(OTHER, asked_ms)
         return next(each for each in range(9_000) if fallback.asked(OTHER, asked_ms + each))
 
     fallback = Fallback(100)
-    fallback.asked(PEER, 0)
-    fallback.answered_by_udp(PEER, 300)
+    fallback.note_slow_answer(300, 300)
     assert overdue_after_ms(300) == 600
 
-    fallback.asked(PEER, 1_000)
-    fallback.answered_by_udp(PEER, 1_002)  # a quick member says nothing about the busy ones
+    fallback.note_slow_answer(2, 1_002)  # a quick member says nothing about the busy ones
     assert overdue_after_ms(1_100) == 600
     assert overdue_after_ms(300 + 100 * SLOW_ANSWER_TIMEOUTS) == 50
 
