@@ -107,6 +107,7 @@ BENCHMARKS: Final = {
     "kubernetes": Benchmark(
         "write outages of rollouts, drains and a zone failure", "tests.kubernetes.figures"
     ),
+    "largest": Benchmark("250 and 500 shards in the simulator, and their voters' load", "bench.largest"),
     "log": Benchmark("write cost and load time of the append-only log", "bench.log"),
     "losing": Benchmark(
         "latency while ten million members are deleted, expired or replaced", "bench.large_deletes"

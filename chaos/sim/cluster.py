@@ -54,6 +54,7 @@ class Machine:
     def __init__(self, number: int, disk: SavedState, clock: Clock) -> None:
         self.number = number
         self.kind = "node"
+        self.zone = ""
         self.disk = disk
         self.data = DataDisk()
         """The node's data files. `disk` is only the state file."""
@@ -111,6 +112,11 @@ class Cluster:
         bugs: the bugs to plant in every process.
         prefix, subnet: of its processes' names and addresses. A second cluster needs other ones.
     """
+
+    beat_ms = 100
+    """The interval of each node's housekeeping."""
+    has_processors = False
+    """Whether the work on the bus takes time (processor.py)."""
 
     def __init__(
         self,
@@ -185,6 +191,11 @@ class Cluster:
             self.machines.append(Machine(number, EMPTY, Clock(events, *(clocks[number] if clocks else ()))))
         for machine in self.machines[nodes:]:
             machine.kind = "router"
+        self._begin(nodes, voters)
+
+    def _begin(self, nodes: int, voters: int) -> None:
+        """Starts all processes at once. They know each other, and the first `voters` of them vote."""
+        shards = len(self.shards)
         processes = [self._boot(machine, self._blank(machine)) for machine in self.machines]
         chosen = VoterSet(2, tuple(process.id for process in processes[:voters]))
         records = tuple(process.core.detector.records()[0] for process in processes)

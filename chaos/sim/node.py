@@ -57,7 +57,6 @@ NOBODY: Final = 1 << 62
 CACHE_MS: Final = 30
 TWICE: Final = 0.01
 BLOCKING_MS: Final = (0, 3)
-TICK_INTERVAL_MS: Final = 100
 
 
 class Timer:
@@ -426,7 +425,7 @@ class Node:
         self.persistence.tick()
         self.housekeeping.tick()
         self.housekeeping.step()
-        self._later(TICK_INTERVAL_MS, self._beat)
+        self._later(self._process.cluster.beat_ms, self._beat)
 
     async def _blocking(self, work: Callable[..., Any], /, *args: Any) -> Any:
         if not self._at_once:

@@ -18,6 +18,7 @@ from chaos.sim.clock import Clock
 from chaos.sim.events import Events
 from chaos.sim.histories import Key
 from chaos.sim.node import Node, Timer
+from chaos.sim.processor import Datagram, Processor
 from chaos.sim.streams import End
 from chaos.sim.tasks import Pending, run_task
 from gossip.actions import (
@@ -124,7 +125,7 @@ class Process(Membership):
         now_ms = self.now_ms()
         meta = Meta(
             f"10.0.{cluster.subnet}.{machine.number + 1}", 7000 + machine.formats, 17000 + machine.formats,
-            machine.kind, "", saved_state.shard_id, now_ms, "sim",
+            machine.kind, machine.zone, saved_state.shard_id, now_ms, "sim",
             pinned=not config.flag("cluster-allow-replica-migration"),
         )  # fmt: skip
         self.address: Address = meta.bus_address
@@ -134,7 +135,8 @@ class Process(Membership):
         rng: Random = self.events.rng(f"{life} member")
         super().__init__(kind(saved_state, meta, GossipConfig(), rng, now_ms))
         self._rng = self.events.rng(f"{life} disk")
-        self._mail: list[tuple[Envelope, Address]] = []
+        self._mail: list[Datagram] = []
+        self.processor = Processor(self.events, self._receive) if cluster.has_processors else None
         self._promised: dict[int, Pending[Value]] = {}
         self._half_ways: dict[int, Pending[None]] = {}
         self._asked = False
@@ -262,8 +264,14 @@ class Process(Membership):
 
     def deliver(self, envelope: Envelope, source: Address) -> None:
         """A datagram arrives at the socket."""
+        if self.processor is None:
+            self._receive([(envelope, source)])
+        else:
+            self.processor.arrive((envelope, source))
+
+    def _receive(self, datagrams: list[Datagram]) -> None:
         if self.alive and self.joined:
-            self._mail.append((envelope, source))
+            self._mail += datagrams
             if not self.machine.paused:
                 self.wake()
 
@@ -285,7 +293,8 @@ class Process(Membership):
         mail, self._mail = self._mail, []
         for envelope, source in mail:
             self.core.on_message(envelope, source, now_ms)
-        self.core.tick(now_ms)
+        if self.processor is None or not self.processor.is_draining:
+            self.core.tick(now_ms)
         self.settle(heard_only=True)
 
     def settle(self, *, heard_only: bool = False) -> None:
@@ -320,8 +329,9 @@ class Process(Membership):
             node.feed_replicas()
             node.let_replies_leave()
             self._note_leadership()
-        due_ms = core.next_due_ms()
-        self._timer.set(due_ms if due_ms > now_ms else now_ms + 1)
+        if self.processor is None or not self.processor.is_draining:  # else its last turn runs the timers
+            due_ms = core.next_due_ms()
+            self._timer.set(due_ms if due_ms > now_ms else now_ms + 1)
 
     def turn(self) -> None:
         """Call it after a session has executed something. A fault that is armed for mid-turn strikes here."""
@@ -427,7 +437,7 @@ class Process(Membership):
         elif isinstance(action, CheckPort):
             self.cluster.check_port(self, action.address, lambda refused: self._checked(action, refused))
         elif isinstance(action, ExchangeWith):
-            self.cluster.over_connection(self, action.address, self._exchanged)
+            self.cluster.over_connection(self, action.address, self.exchange_with)
         elif isinstance(action, FetchFrom):
             self.cluster.over_connection(self, action.address, self._fetched)
         elif isinstance(action, Announce):
@@ -493,11 +503,16 @@ class Process(Membership):
     def _write(self) -> None:
         """Writes the state file after a delay. A process that has not joined writes nothing new."""
         saved_state = self.core.saved_state() if self.joined else self.machine.disk
+        self._pass_over_state()
         if self.machine.busy_disk:
             delay_ms = 1 + int(BUSY_DISK_MS * self._rng.random() ** 12)
         else:
             delay_ms = self._rng.randint(*(self.machine.slow_disk or DISK_MS))
         self.later(delay_ms, partial(self._written, saved_state))
+
+    def _pass_over_state(self) -> None:
+        if self.processor is not None:
+            self.processor.pass_over(len(self.core.detector.members) + len(self.core.voting.decided))
 
     def _written(self, saved_state: SavedState) -> None:
         if self.machine.disk_fails:
@@ -515,15 +530,18 @@ class Process(Membership):
         self, teller: str, records: tuple[MemberRecord, ...], registers: tuple[RegisterNews, ...]
     ) -> None:
         """Receives the peer's half of a state exchange."""
+        self._pass_over_state()
         self.core.take(teller, records, registers, self.now_ms())
         self.settle()
 
-    def _exchanged(self, other: Process) -> None:
+    def exchange_with(self, other: Process) -> None:
+        """A state exchange."""
         ours, theirs = self.core.half(), other.core.half()
         other.take(self.id, *ours)
         self.take(other.id, *theirs)
 
     def _fetched(self, other: Process) -> None:
+        other._pass_over_state()
         self.take(other.id, (), other.core.half()[1])
 
     # -- actions of the scenario -----------------------------------------------------------------------------
