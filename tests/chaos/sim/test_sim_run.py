@@ -23,7 +23,7 @@ def outcome(scenario: str, seed: int, *bugs: str) -> Outcome:
 @pytest.mark.extended
 @pytest.mark.parametrize(
     "scenario",
-    [pytest.param(name, marks=[pytest.mark.long] * (at % 3 > 0)) for at, name in enumerate(names())],
+    [pytest.param(name, marks=[pytest.mark.long] * (at % 5 > 0)) for at, name in enumerate(names())],
 )
 def test_no_invariant_breaks_under_faults(scenario: str) -> None:
     seed = one_seed(1)
