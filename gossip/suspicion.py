@@ -55,6 +55,14 @@ class Suspicion:
     ceiling_ms: int
     wanted: int
     accusers: dict[str, None] = field(default_factory=dict)
+    _wait_ms: int = field(init=False)  # kept, as each wake-up asks every suspicion, and a zone has hundreds
+
+    def __post_init__(self) -> None:
+        self._update_wait()
+
+    def _update_wait(self) -> None:
+        confirmed = max(0, len(self.accusers) - 1)
+        self._wait_ms = remaining_ms(confirmed, self.wanted, 0, self.floor_ms, self.ceiling_ms)
 
     def confirm(self, accuser: str) -> bool:
         """Counts `accuser`. Returns True if it is new and shortens the wait, so it is worth gossiping.
@@ -64,12 +72,12 @@ class Suspicion:
         if accuser in self.accusers or len(self.accusers) > self.wanted:
             return False
         self.accusers[accuser] = None
+        self._update_wait()
         return True
 
     def due_ms(self) -> int:
         """When the suspicion becomes a verdict, on the clock of `started_ms`."""
-        confirmed = max(0, len(self.accusers) - 1)
-        return self.started_ms + remaining_ms(confirmed, self.wanted, 0, self.floor_ms, self.ceiling_ms)
+        return self.started_ms + self._wait_ms
 
     def on_pause(self, pause_ms: int) -> None:
         """Extends the suspicion by a pause of this process, because a refutation may be waiting unread."""
