@@ -13,6 +13,7 @@ import os
 import stat
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, field, replace
+from functools import lru_cache
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -130,24 +131,30 @@ def read_dump_record(directory: Path) -> DumpRecord | None:
     """None if the cluster in `directory` keeps no dump. Raises Failed if the record cannot be read."""
     path = directory / RECORD_FILE
     try:
-        fields = json.loads(path.read_bytes())
-        if fields.pop("format") != FORMAT:
-            raise ValueError("another version of Grapevine wrote it")
-        record = DumpRecord(**fields)
-        return replace(
-            record,
-            access=record.access and Access(*record.access),
-            original=record.original and Stamp(*record.original),
-            own=tuple(Stamp(*each) for each in record.own),
-            node_files=_stamps(record.node_files),
-            stopped_files=record.stopped_files and _stamps(record.stopped_files),
-        )
+        return _parse_record(path.read_bytes())
     except FileNotFoundError:
         return None
     except OSError as error:
         raise Failed(f"cannot read {path}: {error.strerror}") from None
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise Failed(f"cannot use {path} ({error}): remove it, and start the drop-in again") from None
+
+
+@lru_cache(maxsize=1)  # each INFO reads the file, which seldom changes
+def _parse_record(content: bytes) -> DumpRecord:
+    fields = json.loads(content)
+    if fields.pop("format") != FORMAT:
+        raise ValueError("another version of Grapevine wrote it")
+
+    record = DumpRecord(**fields)
+    return replace(
+        record,
+        access=record.access and Access(*record.access),
+        original=record.original and Stamp(*record.original),
+        own=tuple(Stamp(*each) for each in record.own),
+        node_files=_stamps(record.node_files),
+        stopped_files=record.stopped_files and _stamps(record.stopped_files),
+    )
 
 
 def _stamps(pairs: dict[str, Stamp]) -> dict[str, Stamp]:
