@@ -37,8 +37,8 @@ from router.proxy.server_config import followed_conf, rewrite_conf, stand_alone_
 from router.siblings.clients import tell_siblings
 from router.siblings.links import SiblingLinks, raise_if_silent
 
-# These need no other shard in a transaction, because scripts.py brings a script to the nodes that lack it.
-ON_DEMAND: Final = frozenset({"script|exists", "script|load", "script|show"})
+# It needs no other shard in a transaction, because scripts.py brings a script to the nodes that lack it.
+ON_DEMAND: Final = "script|load"
 
 
 class FirstReply(NamedTuple):
@@ -235,6 +235,6 @@ class AllPrimaries:
 def _name_if_unfinished(words: list[bytes]) -> str:
     """The name of a queued command's row, if the other primaries must run the command too; else ''."""
     spec = find_command(words)
-    if spec is None or spec.fan_out in (None, "any_primary", "running_function") or spec.name in ON_DEMAND:
+    if spec is None or spec.fan_out in (None, "any_primary", "running_function") or spec.name == ON_DEMAND:
         return ""
     return "" if "whole_database" in spec.internal_flags else spec.name  # its database has no other shard
