@@ -69,6 +69,7 @@ RECALLS_FIELD: Final = b"$7\r\nrecalls\r\n:1\r\n"
 TRACKS_NAMES_FIELD: Final = b"$12\r\ntracks_names\r\n:1\r\n"
 STUCK_MS: Final = 200  # no connection is stuck after a shorter silence
 TOKEN_NOTE: Final = "token"  # in Session.notes: the secret with which a connection is recalled
+FENCES_MESSAGES_NOTE: Final = "fences messages"  # likewise: whether its node's HELLO has that field
 
 # A shared connection's node and use: any request, READONLY at a replica, or reads beside throttled writes.
 Place: TypeAlias = tuple[Address, Literal["any", "replica", "bypass"]]
@@ -189,7 +190,12 @@ class NodeConnections:
         """Adopts new routes, and starts to open the missing connections."""
         new = (routes.owners, routes.ranges) != (self._routes.owners, self._routes.ranges)
         began = not self._routes.owners
+        has_new_durability = routes.with_quorum != self._routes.with_quorum
         self._routes = routes
+        if has_new_durability:
+            further = (each for lanes in self._lanes.values() for each in lanes.backends)
+            for backend in (*self._shared.values(), *further):
+                self._let_messages_follow(backend)
         self.spares.apply_owners(routes.owners)
         wanted = self._wanted()
         for place in self._shared.keys() - wanted:
@@ -203,6 +209,11 @@ class NodeConnections:
         if new and not began:
             self.forget_copies()
         self._connect(new_routes=new)
+
+    def _let_messages_follow(self, backend: Backend) -> None:
+        """With a quorum, a node delivers a message while a failover can still undo the write ahead of it."""
+        can_fence = backend.notes is not None and backend.notes[FENCES_MESSAGES_NOTE]
+        backend.fences_messages = can_fence and parse_address(backend.address) not in self._routes.with_quorum
 
     def forget_copies(self) -> None:
         """Invalidates a tracking client's whole cache, because a node's record of its keys is lost."""
@@ -559,7 +570,6 @@ class NodeConnections:
             self.pool.scripts.on_greeting(backend.address, replies[-3])
         if FENCES_FIELD in replies[-3] and not listens:
             backend.resume()
-            backend.fences_messages = FENCES_MESSAGES_FIELD in replies[-3]
         if shared:
             self._prepare_shared(backend, replies[-3])
         return backend
@@ -569,9 +579,12 @@ class NodeConnections:
         if HELLO_FIELD in hello and not self.identity.owner:
             backend.lanes = []
 
+        backend.notes = {FENCES_MESSAGES_NOTE: FENCES_MESSAGES_FIELD in hello}
+        self._let_messages_follow(backend)
+
         if RECALLS_FIELD in hello and (member := process_with(self.pool.engine).cluster) is not None:
             token = secrets.token_hex(16)
-            backend.notes = {TOKEN_NOTE: token}
+            backend.notes[TOKEN_NOTE] = token
             backend.ask(encode_command("HELLO", "ROUTER", "SHARED", member.id, token), lambda _: None)
 
     async def _dial_within_budget(self, address: Address, *, uses_reserve: bool) -> Dialed | None:

@@ -35,6 +35,7 @@ class SlotOwners:
         cluster_id: '' before the first topology.
         slotless: the live nodes whose shard has no slots, or that have no shard.
         unheard: the primaries that gossip suspects, or holds dead.
+        with_quorum: the primaries that acknowledge a write only when their replicas have it.
     """
 
     owners: tuple[Address, ...] = ()
@@ -49,6 +50,7 @@ class SlotOwners:
     slotless: frozenset[Address] = frozenset()
     relieved: frozenset[Address] = frozenset()
     unheard: frozenset[Address] = frozenset()
+    with_quorum: frozenset[Address] = frozenset()
 
     def ranges_of(self, address: Address) -> list[tuple[int, int]]:
         """The first and last slot of each range that this node owns."""
@@ -100,6 +102,9 @@ def routes_of(topology: Topology, zone: str, *, helped: bool = False) -> SlotOwn
         nodes=frozenset(map(member_address, nodes)),
         slotless=frozenset(member_address(each) for each in nodes if each.shard_id not in owners),
         unheard=frozenset(member_address(each) for each in owners.values() if each.status != "alive"),
+        with_quorum=frozenset(
+            member_address(owners[each]) for each in owners if topology.shards[each].quorum
+        ),
         shares_subscriptions=all(
             is_at_least(each.version, SHARES_SINCE) for each in (*nodes, *owners.values())
         ),

@@ -235,6 +235,28 @@ def test_a_pipelined_message_finds_its_write_through_a_change(cluster, connect, 
         done.result()
 
 
+@pytest.mark.long
+def test_a_pipelined_message_waits_until_a_quorum_has_its_write(tmp_path, connect):
+    with running_cluster(tmp_path, shards=1, secured=False) as cluster:
+        primary, replica = shard_events.copies_of(cluster, HERE)
+        publisher, listener = connect(cluster.proxy_port), connect(cluster.proxy_port)
+        listener("SUBSCRIBE changed")
+        publisher("SET key old")  # the router's connection is older than the setting
+        for port in cluster.ports:
+            connect(port)("CONFIG SET write-durability quorum")
+
+        def waits_for_replica():
+            with shard_events.frozen(cluster, replica):
+                began_s = time.monotonic()
+                publisher.send("SET key new", "PUBLISH changed key")
+                listener.read()
+                waited_s = time.monotonic() - began_s
+            publisher.read(), publisher.read()
+            return waited_s > 0.4  # write-quorum-timeout-ms
+
+        wait_until(waits_for_replica, f"the shard of {primary} has a quorum, and the router knows it")
+
+
 @pytest.mark.parametrize("stays", [False, True])
 def test_the_router_stops_logging_in_as_a_deleted_user(cluster, connect, stays):
     cluster.whole()
