@@ -111,7 +111,7 @@ class ForkServer:
         sys.stderr.flush()
         if os.fork() == 0:
             ours.close()
-            for descriptor in private_fds:
+            for descriptor in {*private_fds, *_inherited_fds()}:
                 os.close(descriptor)
             with contextlib.suppress(ConnectionError):  # the launcher was killed
                 _serve(theirs)
@@ -165,6 +165,16 @@ class ForkServer:
 
 
 # --- inside the fork server --------------------------------------------------------------------------
+
+
+def _inherited_fds() -> list[int]:
+    """What the launcher's parent has left open, such as the lock of `flock`. Ours are not inheritable."""
+    found = []
+    for descriptor in map(int, os.listdir("/proc/self/fd")):
+        with contextlib.suppress(OSError):  # that of the listing itself
+            if descriptor > 2 and os.get_inheritable(descriptor):
+                found.append(descriptor)
+    return found
 
 
 def _serve(launcher: socket.socket) -> None:

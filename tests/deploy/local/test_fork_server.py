@@ -48,3 +48,39 @@ def test_a_forked_process_runs_logs_and_exits(tmp_path: Path) -> None:
     assert run.stdout.splitlines() == ["0 2", str(tmp_path / "no" / "such"), "0"]
     assert (tmp_path / "version.log").read_text().startswith("grapevine ")
     assert "--port" in (tmp_path / "wrong.log").read_text()
+
+
+SHOWS_NODE = """
+import os, signal, sys, trio
+from pathlib import Path
+from deploy.local.fork_server import ForkServer
+
+server = ForkServer.fork()
+
+async def main():
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(server.run)
+        log = Path(sys.argv[1], "node.log")
+        node = await server.start(["node", "--port", sys.argv[2], "--dir", sys.argv[1]], log)
+        try:
+            while not log.read_text():
+                await trio.sleep(0.02)
+            node.send_signal(signal.SIGSTOP)  # so that its descriptors stay
+            print(*(os.path.realpath(each) for each in Path(f"/proc/{node.pid}/fd").iterdir()))
+        finally:
+            node.kill()
+        await node.wait()
+        nursery.cancel_scope.cancel()
+
+trio.run(main)
+"""
+
+
+@pytest.mark.extended
+def test_a_forked_process_has_nothing_that_a_spawned_one_lacks(tmp_path: Path) -> None:
+    words = [sys.executable, "-c", SHOWS_NODE, str(tmp_path), str(free_port())]
+    with (tmp_path / "owners.lock").open("w") as lock:
+        shown = subprocess.check_output(words, text=True, timeout=60, pass_fds=[lock.fileno()])
+
+    assert "node.log" in shown
+    assert "owners.lock" not in shown
