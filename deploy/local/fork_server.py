@@ -185,6 +185,8 @@ def _serve(launcher: socket.socket) -> None:
     signal.pthread_sigmask(signal.SIG_BLOCK, LAUNCHERS)
     with contextlib.suppress(OSError):  # `pgrep -f "grapevine up"` should find only the launcher
         show_own_arguments(["grapevine fork server"])
+    with contextlib.suppress(OSError):  # and so should `killall grapevine`. The children inherit this name
+        Path("/proc/self/comm").write_bytes(os.fsencode(Path(sys.executable).name))
 
     children: dict[int, int] = {}  # pid by pidfd
     with selectors.EpollSelector() as selector:

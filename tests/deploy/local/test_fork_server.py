@@ -55,6 +55,7 @@ import os, signal, sys, trio
 from pathlib import Path
 from deploy.local.fork_server import ForkServer
 
+Path("/proc/self/comm").write_text("launcher's name")
 server = ForkServer.fork()
 
 async def main():
@@ -67,6 +68,7 @@ async def main():
                 await trio.sleep(0.02)
             node.send_signal(signal.SIGSTOP)  # so that its descriptors stay
             print(*(os.path.realpath(each) for each in Path(f"/proc/{node.pid}/fd").iterdir()))
+            print(Path(f"/proc/{node.pid}/comm").read_text(), end="")
         finally:
             node.kill()
         await node.wait()
@@ -84,3 +86,4 @@ def test_a_forked_process_has_nothing_that_a_spawned_one_lacks(tmp_path: Path) -
 
     assert "node.log" in shown
     assert "owners.lock" not in shown
+    assert shown.splitlines()[-1] == Path(sys.executable).name
