@@ -41,6 +41,7 @@ from node.engine.structures.members cimport members_count, members_walk
 from node.engine.structures.whole_databases cimport named_database
 from node.engine.requests.databases cimport closed_refusal, is_foreign, layout_of, shares_database, whole_database, whole_scope
 from node.engine.requests.registry cimport FLAG_WRITE, Registry
+from node.engine.requests.routers cimport fence
 from node.engine.commands.scan cimport SCANS_KEYS, Scan, scan_begin_keys, scan_cursor, scan_keys, scan_options, scan_reply
 from node.engine.requests.session cimport Session
 from node.engine.memory.span cimport Span, span_bytes, span_equal, span_is, span_of, span_to_int64
@@ -364,7 +365,7 @@ cdef bint _refused_as_target(Session s, int database, Span name) except -1:
     finally:
         s.database = selected
     if refusal is not None:
-        s.reply_error_bytes(refusal)
+        _refuse_target(s, refusal)
     return refusal is not None
 
 
@@ -372,8 +373,15 @@ cdef bint _refused_as_target(Session s, int database, Span name) except -1:
 cdef bint _refused_as_moving(Session s, uint32_t slot) except -1:
     if not s.engine.cluster or s.apply_stream or (s.engine.migrating_to[slot] < 0 and not s.engine.importing[slot]):
         return False
-    s.reply_error("TRYAGAIN Multiple keys request during rehashing of slot")
+    _refuse_target(s, b"TRYAGAIN Multiple keys request during rehashing of slot")
     return True
+
+
+# A proxy may resend the command, so nothing behind it may overtake it (requests/routers.pyx).
+cdef int _refuse_target(Session s, bytes refusal) except -1:
+    if not s.running_script_or_multi:
+        fence(s, refusal)
+    return s.reply_error_bytes(refusal)
 
 
 cdef int _copy(Session s) except -1:

@@ -2,9 +2,25 @@
 
 import pytest
 
+from gossip.slots import slot_of
 from node.engine.requests.routers import resume
 from tests.support.engines import Clocked
 from tests.support.oracle import request
+
+
+@pytest.mark.parametrize("line", ["MOVE k 1", "COPY k k DB 1"])
+def test_a_refusal_from_inside_a_command_fences_too(line):
+    ours = Clocked("cluster-enabled=yes", "cluster-databases=2")
+    ours.engine.set_owners([b"127.0.0.1:1", b"127.0.0.1:2"])
+    ours.engine.set_self_owner(0, True)
+    ours.engine.set_serving(True)
+    ours.engine.set_slot_range(0, 16_383, 0)
+    assert ours.feed(request([b"SET", b"k", b"v"])) == b"+OK\r\n"
+    ours.session.library_name = b"grapevine-router"
+    ours.engine.set_migrating(slot_of(b"k"), 1)
+
+    assert ours.feed(request(line.encode().split())).startswith(b"-TRYAGAIN Multiple keys")
+    assert ours.feed(request([b"PUBLISH", b"news", b"1"])).startswith(b"-TRYAGAIN An earlier request")
 
 
 def test_a_fence_holds_for_the_rest_of_its_own_pipeline():
