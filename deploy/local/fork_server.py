@@ -102,8 +102,8 @@ class ForkServer:
         """
         for module in (*PROGRAM, *(ON_DEMAND if outlives_upgrade else ())):
             import_module(module)
-        preload()
-        files = None if outlives_upgrade else LoadedFiles()
+        kept = preload()
+        files = None if outlives_upgrade else LoadedFiles(each.path for each in kept.values())
         gc.freeze()  # otherwise the collector would write to shared pages
 
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)

@@ -3,15 +3,17 @@
 import hashlib
 import os
 import sys
+from collections.abc import Iterable
 from pathlib import Path
 
 
 class LoadedFiles:
     """The files of the modules so far, of the interpreter, and of libraries such as OpenSSL."""
 
-    def __init__(self) -> None:
+    def __init__(self, kept_paths: Iterable[str] = ()) -> None:
+        """`kept_paths`: the files of modules that are read, and not imported yet."""
         modules = (getattr(each, "__file__", None) for each in list(sys.modules.values()))
-        paths = {sys.executable, *filter(None, modules), *_mapped_code()}
+        paths = {sys.executable, *filter(None, modules), *kept_paths, *_mapped_code()}
         self._paths = "\0".join(paths)  # a thousand strings would take more memory
         self._digest = self._present_digest()
 

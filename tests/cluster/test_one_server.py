@@ -1,5 +1,6 @@
 """A cluster of `grapevine up` takes what one Redis takes. Each runs on a host of its own."""
 
+import os
 import shutil
 import signal
 import socket
@@ -288,6 +289,13 @@ def test_a_process_is_forked_until_an_upgrade(tmp_path):
 
     with launching.launched(directory, SMALL, run):
         assert restart_router() == (True, False)
+
+        kept = copy / "node/search/words.py"  # it is read, but not imported
+        before = kept.stat()
+        kept.touch()
+        assert restart_router() == (False, False)
+        os.utime(kept, ns=(before.st_atime_ns, before.st_mtime_ns))
+
         with (copy / "router/server.py").open("a") as file:
             file.write("print('the next version', flush=True)\n")
         assert restart_router() == (False, True)
