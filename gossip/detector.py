@@ -168,6 +168,7 @@ class Detector:
         self._routine_news = TokenBucket(ROUTINE_BURST)
         self._flooded_until_ms = 0
         self._voters_busy_until_ms = 0
+        self._overdue_voters_ms: dict[str, int] = {}  # when each was reported silent
         self._stall_ms = max(config.stall_ms, config.probe_timeout_ms * 4 // 5)
         self._behind_until_ms = 0  # one lease after our last late timer
         self.majority_ms = 0
@@ -415,6 +416,9 @@ class Detector:
     def report_silent(self, member: str, now_ms: int) -> None:
         """Probes `member` at once, directly and indirectly, because an expected message is overdue."""
         self._now_ms = max(self._now_ms, now_ms)
+        if member in self.voters and not self._small:
+            self._overdue_voters_ms[member] = self._now_ms
+
         listed = self.members.get(member)
         room = self._small or len(self._probes) < SILENCE_PROBES_MAX
         if listed is not None and listed.status in PRESENT and room:
@@ -530,6 +534,7 @@ class Detector:
         if self._probe_due_ms <= now_ms:
             self._probe_due_ms = self._on_beat(now_ms + self._probe_pause_ms())
             self._probes.next_in_turn(now_ms)
+            self._probe_overdue_voters()
         if self._reconnect_due_ms <= now_ms:
             self._reconnect_due_ms = self._on_beat(now_ms + self.config.reconnect_interval_ms)
             self._reconnect()
@@ -537,6 +542,15 @@ class Detector:
             self._exchange(now_ms)
         if len(self.news) and self._gossip_due_ms <= now_ms:
             self._gossip()
+
+    def _probe_overdue_voters(self) -> None:
+        """A silence is reported once, when a busy voter is still excused. Its turn may be minutes away."""
+        for voter, reported_ms in list(self._overdue_voters_ms.items()):
+            listed = self.members.get(voter)
+            if listed is None or listed.status is not MemberStatus.ALIVE or listed.heard_ms >= reported_ms:
+                del self._overdue_voters_ms[voter]
+            elif not self._is_excused(listed):
+                self._probes.start(listed, self._now_ms)
 
     def _gets_only_pings(self, member: Member) -> bool:
         """A probe that fails sends a dozen datagrams, which is worth it only before an accusation."""
