@@ -646,6 +646,8 @@ class Detector:
                 self.answered(answered, self._now_ms)
             elif self._probes.has_failed(message.sequence):
                 self.answered_late(sender, self._now_ms)
+            elif self._slow:  # a plain ping has no probe
+                self.answered(sender, self._now_ms)
             if message.busy and (listed := self.members.get(sender)) is not None:
                 listed.busy_ms = self._now_ms
                 listed.refuses = message.refuses

@@ -43,3 +43,10 @@ def test_a_voter_whose_renewal_is_overdue_is_accused_after_a_lease_of_silence(is
 
     run(core, START_MS + SLOW.lease_ms + 2 * SLOW.probe_interval_ms, answering=others)
     assert listed.status is (MemberStatus.SUSPECT if is_frozen else MemberStatus.ALIVE)
+
+
+def test_the_answer_to_a_plain_ping_counts_as_a_round_trip() -> None:
+    """CLUSTER NODES shows it as the last pong."""
+    core, voter, others = cluster_of(20, we_vote=False)
+    run(core, START_MS + 40 * SLOW.probe_interval_ms, answering=(voter, *others))
+    assert [each.id for each in core.members if not each.answered_ms] == []
