@@ -200,7 +200,7 @@ async def _poll(
     silent_first = sorted(addresses, key=lambda where: isinstance(last[where], NodeView))
     for first in range(0, len(silent_first), POLLS_AT_ONCE):
         found |= await observe_all(silent_first[first : first + POLLS_AT_ONCE], timeout_ms)
-        if any(isinstance(view, str) for view in found.values()):
+        if any(isinstance(view, str) and not _refuses_login(view) for view in found.values()):
             break
     return last | found
 
