@@ -23,7 +23,7 @@ from node.config.config_file import read_typed
 
 NODES_PER_CORE: Final = 22
 GROWTH: Final = 1.5  # more members also bring each member more news, so the timings outgrow their number
-FACTOR_MAX: Final = 8  # a frozen primary is then still replaced before Redis would notice it
+FACTOR_MAX: Final = 8  # a frozen primary then takes 20 to 30 s to replace
 CATCH_UP_S: Final = 6.0  # 180 members wait 10 s for the next start before they accuse (gossip/arrivals.py)
 CATCH_UP_POLL_S: Final = 0.1
 
