@@ -80,7 +80,7 @@ def _request(voter: Service, primary: str, number: int) -> bytes:
 async def _answering_s(voter: Service, count: int) -> float:
     """The processor time until the voter has got `count` datagrams in all, and answered them."""
     began_s = time.thread_time()
-    while voter.statistics().datagrams_in < count:  # noqa: ASYNC110 (it runs in this thread, at the next pass)
+    while voter.statistics().datagrams_in < count:  # it runs in this thread, at the next pass
         await trio.lowlevel.checkpoint()
     return time.thread_time() - began_s
 
@@ -114,8 +114,8 @@ def main(words: Sequence[str] | None = None) -> int:
             for step in LargeCluster(shape, options.seed).routine():
                 load = step.voter_datagrams_per_s
                 print(
-                    f"{shape}: {step.name}: {step.took_ms / 1000:.1f} s, {step.failovers} new terms; a voter gets"
-                    f" up to {load:,} datagrams a second, {load / capacity:.0%} of that",
+                    f"{shape}: {step.name}: {step.took_ms / 1000:.1f} s, {step.failovers} new terms;"
+                    f" a voter gets up to {load:,} datagrams a second, {load / capacity:.0%} of that",
                     flush=True,
                 )
         except Violation as violation:
