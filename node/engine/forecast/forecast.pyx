@@ -5,6 +5,7 @@ without a write are found by a walk in the background, because they take room ev
 """
 
 from cpython.bytearray cimport PyByteArray_AS_STRING
+from cpython.set cimport PySet_GET_SIZE
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memset
 
@@ -103,7 +104,7 @@ cdef class Forecast(BaseForecast):
 
     # A database that changes its kind arrives in replica mode, piece by piece. A new sample after each would walk all keys again.
     cdef inline bint _is_passive(self) noexcept:
-        return self.keyspace.replica_mode | self.engine.loading or (self.is_passive and len(self.engine.changing_databases) > 0)
+        return self.keyspace.replica_mode | self.engine.loading or (self.is_passive and PySet_GET_SIZE(self.engine.changing_databases) > 0)
 
     cdef inline bint _is_ready(self) noexcept:
         if self.has_marks or self.namespaces is not self.keyspace.namespaces or self.is_passive != self._is_passive():
