@@ -63,6 +63,11 @@ class Syncing:
         self._work_us += BUSY_POLL_US
         return self._work_us
 
+    def calm_down(self) -> None:
+        """A light load: one command after a long pause. Without any, a few steps would write everything."""
+        self.now_ms += 100
+        self.client.feed(b"*1\r\n$4\r\nPING\r\n")
+
     def step(self, *, busy: bool) -> tuple[int | None, int]:
         """Lets the feeder go on; when it wants to be called again, and how many bytes it wrote."""
         if busy:
@@ -106,14 +111,14 @@ def test_beside_busy_clients_it_rests(syncing: Syncing) -> None:
 
 
 def test_with_nobody_busy_it_goes_on_at_once(syncing: Syncing) -> None:
-    syncing.now_ms += 100
+    syncing.calm_down()
     for _ in range(8):
         assert syncing.step(busy=False)[0] == 0
         syncing.drain()
 
 
 def test_a_replica_without_room_gets_no_more_until_it_has_some(syncing: Syncing) -> None:
-    syncing.now_ms += 100
+    syncing.calm_down()
     while True:
         rest_ms, written = syncing.step(busy=False)
         if not written:
