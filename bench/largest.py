@@ -123,3 +123,7 @@ def main(words: Sequence[str] | None = None) -> int:
             return 1
         gc.collect()
     return 0
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())
