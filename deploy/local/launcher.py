@@ -175,9 +175,14 @@ class Launcher:
 
     async def _abandon_children(self) -> None:
         with trio.CancelScope(shield=True):
-            async with trio.open_nursery() as nursery:
-                for child in self.cluster.children:
-                    nursery.start_soon(child.abandon)
+            async with trio.open_nursery() as listening:
+                if self._spawner.fork_server is not None:  # only it reports the exits
+                    listening.start_soon(self._spawner.fork_server.run)
+
+                async with trio.open_nursery() as nursery:
+                    for child in self.cluster.children:
+                        nursery.start_soon(child.abandon)
+                listening.cancel_scope.cancel("all are abandoned")
 
     async def _end_without_directory(self, launcher: trio.CancelScope) -> None:
         cluster = self.cluster
