@@ -76,6 +76,10 @@ class DumpAtStart(Companion):
         self._name = config.text("dbfilename")
         self._has_log = config.flag("appendonly")
         self._has_dump = is_drop_in(plan.settings) and bool(self._name)
+        # `before_clients` has each primary save, so the data is safe without a second copy.
+        self.defers_replicas = (
+            origin is Stage.CREATING and self._has_dump and _is_content_with_snapshots(config)
+        )
         self._stored = read_dump_record(plan.directory) if self._has_dump else None
         self._record = self._stored or DumpRecord(self._name)
         self._node_files: list[NodeFile] = []
@@ -358,6 +362,12 @@ class DumpAtStart(Companion):
             if (self._record.loading or is_missing) and not await save_now(plan.address_of(node.port)):
                 raise Failed(f"{node.name} cannot save its data: see {plan.process_directory(node)}/node.log")
         return await find_node_files(self._directory, self._name, files_of(plan))
+
+
+def _is_content_with_snapshots(config: Config) -> bool:
+    """Whether an acknowledged write needs neither a log nor a replica."""
+    needs_replica = config.text("write-durability") != "async" or config.integer("min-replicas-to-write") > 0
+    return not needs_replica and not config.flag("appendonly")
 
 
 def _check_place_of_redis(redis_path: str) -> None:

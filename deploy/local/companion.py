@@ -15,6 +15,9 @@ class Companion:
     holds_clients = False
     """Whether this start needs `before_clients`."""
 
+    defers_replicas = False
+    """Whether the replicas of a new cluster start only after that step, with the routers."""
+
     async def before_clients(self, cluster: Launched) -> None:
         """The nodes serve, and the routers have not started. Failed fails the start."""
 

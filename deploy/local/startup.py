@@ -81,10 +81,12 @@ class Startup:
         cluster = self._cluster
         await end_witness(cluster)
         if self._holders:  # the routers' clients would miss their keys, and their writes would fail a restore
-            await self._prepare_without_clients()
+            plan = self._plan_without_clients()
+            await self._prepare_without_clients(plan)
             self._open()
-            for child in cluster.children_of("router"):
-                child.start()
+            for child in cluster.children:
+                if child.plan not in plan.nodes():
+                    child.start()
         else:
             await self._start_processes(cluster.children)
 
@@ -98,19 +100,26 @@ class Startup:
         else:
             await self._become_ready(forming)
 
-    async def _prepare_without_clients(self) -> None:
+    async def _prepare_without_clients(self, plan: ClusterPlan) -> None:
         cluster = self._cluster
         async with trio.open_nursery() as nursery:
             await nursery.start(run_witness, cluster, self._spawner)
             try:
-                await self._start_processes(cluster.children_of("node"))
-                await self._form(replace(cluster.plan, router_port=0, memcached_port=0, own_ports=()))
+                await self._start_processes([each for each in cluster.children if each.plan in plan.nodes()])
+                await self._form(plan)
                 for companion in self._holders:
                     await companion.before_clients(cluster)
             except Failed as error:  # the nursery would wrap it
                 cluster.fail(str(error))
             nursery.cancel_scope.cancel("the witness may end")
         await end_witness(cluster)
+
+    def _plan_without_clients(self) -> ClusterPlan:
+        """A deferred replica does not start yet. With a copy of the empty shard, it could win an election."""
+        plan = replace(self._cluster.plan, router_port=0, memcached_port=0, own_ports=())
+        if any(each.defers_replicas for each in self._holders):
+            return replace(plan, replicas=0, ports=plan.ports[: plan.shards])
+        return plan
 
     def _open(self) -> None:
         """From here on, no later start sets the data aside. Raises Failed."""

@@ -136,7 +136,7 @@ def router_fails(home, start):
 def launcher_dies(home, start):
     with ThreadPoolExecutor(1) as pool:
         first = pool.submit(grapevine, *start)
-        wait_until(lambda: (record := read_record(home)) and len(record.started) == 2)
+        wait_until(lambda: (record := read_record(home)) and record.started)
         kill(existing_record(home).launcher)
     assert first.result().returncode == 1
     assert "run grapevine down" in grapevine(*start).stderr
