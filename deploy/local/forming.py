@@ -80,7 +80,8 @@ class Forming:
                 if step.ready:
                     return
 
-                self._cluster.reporter.progress(f"waiting for {self._awaited()}")
+                if self._cluster.stage is not Stage.SERVING:  # nothing would clear the line any more
+                    self._cluster.reporter.progress(f"waiting for {self._awaited()}")
                 await self._send_all(step.commands)
                 rest_ms = (
                     CROWDED_PAUSES * pause_ms(count) if self._is_crowded else count * POLL_PER_PROCESS_MS

@@ -97,8 +97,18 @@ class Startup:
             )
             cluster.handle(LifeEvent.READY)
             report_ready(cluster, forming.seen)
+            if not cluster.record.formed:
+                await self._finish_first_start()
         else:
             await self._become_ready(forming)
+
+    async def _finish_first_start(self) -> None:
+        """A replica's first copy may take longer than an adoption waits, and `scale` waits for the record."""
+        cluster = self._cluster
+        forming = Forming(cluster, cluster.plan, before_serving=lambda: None)
+        await forming.run()
+        if not forming.waiting_for or forming.takes_writes:
+            cluster.set_record(replace(cluster.record, formed=True))
 
     async def _prepare_without_clients(self, plan: ClusterPlan) -> None:
         cluster = self._cluster

@@ -10,7 +10,9 @@ from pathlib import Path
 import pytest
 
 from client.ports import free_ports
+from client.topology import parse_fields
 from deploy.local.first_start import OPENED_FILE
+from deploy.local.record import existing_record
 from deploy.local.spawn import grapevine_argv
 from tests.cluster.asking import last
 from tests.cluster.local import grapevine
@@ -132,6 +134,24 @@ def test_a_crash_loses_no_key(server, moment, victim):
         launcher.terminate()  # it ends by itself, unless it has just become ready
 
     server.up()
+    server.check_copies()
+
+
+@pytest.mark.long
+def test_a_new_launcher_finishes_the_start_after_a_long_first_sync(server):
+    with server.launcher() as launcher:
+        server.wait_for("asks for a full sync")
+        replica_pid = int(parse_fields(last(server.replica, "INFO server").encode())["process_id"])
+        os.kill(replica_pid, signal.SIGSTOP)
+        launcher.kill()
+
+    try:
+        server.up()
+        assert not existing_record(server.home).formed
+    finally:
+        os.kill(replica_pid, signal.SIGCONT)
+
+    wait_until(lambda: existing_record(server.home).formed, "the end of the start, which `scale` waits for")
     server.check_copies()
 
 
