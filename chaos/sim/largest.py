@@ -20,7 +20,8 @@ from chaos.sim.processor import Processor
 from gossip.shape import SHAPE_REGISTER, Shape, wanting
 from gossip.timer_alignment import IDLE_BEAT_MS
 from gossip.topology import SLOT_COUNT, SLOTS_REGISTER
-from gossip.votes import VoterSet
+from gossip.votes import Plain, VoterSet
+from node.slots.shape_planner import first_slots
 
 ZONES: Final = ("a", "b", "c")
 SETTINGS: Final = ("failover-patience-ms=3000",)  # the default, which other simulations turn off
@@ -190,6 +191,11 @@ class LargeCluster(Cluster):
         if not is_decided and not first.core.voting.registers.proposal_count:
             first.ask(SLOTS_REGISTER, self._share_slots)
         return is_decided
+
+    def _share_slots(self, data: Plain) -> Plain:
+        """In equal shares, as the launcher does. Any other would make `scale` move more than it must."""
+        shares = zip(first_slots(len(self.shards)), self.shards, strict=True)
+        return data or tuple((slots[0], slots[-1], shard) for slots, shard in shares)
 
     def serves_all_slots(self) -> bool:
         """Whether each slot's primary would execute a write, and knows the newest slot map."""
