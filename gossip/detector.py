@@ -102,6 +102,8 @@ ROUTINE_BURST: Final = 5
 """More routine updates in a row than this count as a flood."""
 FLOOD_PAUSES: Final = 3
 """In a flood, fetches and exchanges are this many pauses (pacing.py) apart. As many quiet ones end it."""
+FLOOD_STRETCH_MAX: Final = 3
+CROWDED_STRETCH_MAX: Final = 6
 MEMBERS_PER_HUB: Final = 16
 CATCH_UP_EXCHANGES: Final = 2
 """After a flood of news (broadcast.py) we exchange state often, until this many bring nothing new."""
@@ -145,6 +147,7 @@ class Detector:
         self.serial = 0
         """The serial of our state file as it is on disk."""
         self.voters: tuple[str, ...] = ()
+        self.has_slot_map = False
         self.config = config
         self.awareness = Awareness(config.awareness_max)
         self.members = Members(
@@ -606,9 +609,14 @@ class Detector:
             self._out.append(ExchangeWith(self._rng.choice(present).meta.bus_address))
 
     def _flood_pause_ms(self) -> int:
-        """The time between two fetches or exchanges in a flood. It grows when we are slow."""
-        stretch = 1 + min(2, self.awareness.score)
-        return stretch * FLOOD_PAUSES * pause_ms(len(self.members))
+        """The time between two fetches or exchanges in a flood. It grows when we or the voters are slow."""
+        are_voters_busy = self._now_ms < self._voters_busy_until_ms
+        stretch = FLOOD_STRETCH_MAX if are_voters_busy else min(FLOOD_STRETCH_MAX, 1 + self.awareness.score)
+
+        # On a crowded machine, exchanges take the voters' processor time. Only the first slot map is urgent.
+        if self.has_slot_map:
+            stretch = max(stretch, self._gossip_interval_ms // self.config.gossip_interval_ms * 3 // 4)
+        return min(stretch, CROWDED_STRETCH_MAX) * FLOOD_PAUSES * pause_ms(len(self.members))
 
     def _plan_catch_up(self) -> None:
         least_ms = max(CATCH_UP_PAUSE_MS_MIN, self._flood_pause_ms())

@@ -778,6 +778,7 @@ class MemberCore:
         """Passes the registers to the detector. Observers get them with the next topology."""
         self._registers_moved = False
         decided = self.voting.decided
+        self.detector.has_slot_map = SLOTS_REGISTER in decided
         self.detector.set_decided(
             self.voting.voter_set.everyone(),
             min(INTEGER_MAX, sum([value.version for value in decided.values()])),

@@ -674,8 +674,8 @@ class Node:
                 self._housekeeping_due.set()
 
     def _idle_beat_ms(self) -> int:
-        """Once there are slots to serve, keys and pauses must end on time, whatever the timings are."""
-        if self.service is None or self.service.core.topology.ranges():
+        """Keys must expire on time, whatever the cluster's timings are."""
+        if self.service is None or self.replication.copy.has_keys():
             return IDLE_BEAT_MS
         return self.service.config.idle_beat_ms
 
