@@ -24,9 +24,9 @@ if TYPE_CHECKING:
 
 # With the tool and a few shards with replicas on two cores. `grapevine bench large` checks them.
 VOTES_S: Final = 0.3
-KEYS_PER_S: Final = 1_000_000
-BYTES_PER_S: Final = 250_000_000
-SAVED_BYTES_PER_S: Final = 250_000_000
+KEYS_PER_S: Final = 600_000
+BYTES_PER_S: Final = 120_000_000
+SAVED_BYTES_PER_S: Final = 120_000_000
 TABLES_BYTES: Final = 8 << 20  # at most, for the slots of one more database and for a piece under way
 
 
