@@ -102,8 +102,10 @@ ROUTINE_BURST: Final = 5
 """More routine updates in a row than this count as a flood."""
 FLOOD_PAUSES: Final = 3
 """In a flood, fetches and exchanges are this many pauses (pacing.py) apart. As many quiet ones end it."""
-FLOOD_STRETCH_MAX: Final = 3
+BUSY_STRETCH_MAX: Final = 3
+"""That time grows up to so many times while we or the voters are slow."""
 CROWDED_STRETCH_MAX: Final = 6
+"""With long timings it grows by three quarters of their factor, up to this. The share was found by trial."""
 MEMBERS_PER_HUB: Final = 16
 CATCH_UP_EXCHANGES: Final = 2
 """After a flood of news (broadcast.py) we exchange state often, until this many bring nothing new."""
@@ -148,6 +150,7 @@ class Detector:
         """The serial of our state file as it is on disk."""
         self.voters: tuple[str, ...] = ()
         self.has_slot_map = False
+        """Whether we know any decided slot map. The core sets it."""
         self.config = config
         self.awareness = Awareness(config.awareness_max)
         self.members = Members(
@@ -611,11 +614,12 @@ class Detector:
     def _flood_pause_ms(self) -> int:
         """The time between two fetches or exchanges in a flood. It grows when we or the voters are slow."""
         are_voters_busy = self._now_ms < self._voters_busy_until_ms
-        stretch = FLOOD_STRETCH_MAX if are_voters_busy else min(FLOOD_STRETCH_MAX, 1 + self.awareness.score)
+        stretch = BUSY_STRETCH_MAX if are_voters_busy else min(BUSY_STRETCH_MAX, 1 + self.awareness.score)
 
         # On a crowded machine, exchanges take the voters' processor time. Only the first slot map is urgent.
         if self.has_slot_map:
-            stretch = max(stretch, self._gossip_interval_ms // self.config.gossip_interval_ms * 3 // 4)
+            timing_factor = self._gossip_interval_ms // self.config.gossip_interval_ms
+            stretch = max(stretch, timing_factor * 3 // 4)
         return min(stretch, CROWDED_STRETCH_MAX) * FLOOD_PAUSES * pause_ms(len(self.members))
 
     def _plan_catch_up(self) -> None:
