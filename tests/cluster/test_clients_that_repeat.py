@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 
 import pytest
+import redis
 
 from client.resp import ErrorReply
 from gossip.slots import slot_of
@@ -38,13 +39,20 @@ def connect():
         yield lambda port: Connection(stack.enter_context(socket.create_connection(("127.0.0.1", port), 30)))
 
 
+def shows_no_lease(node):
+    try:
+        return not node.info("cluster")["grapevine_has_lease"]
+    except redis.TimeoutError:  # a reply that is unsent when the lease ends waits for the next lease
+        return False
+
+
 @contextmanager
 def without_lease(cluster, primary):
     with ExitStack() as stack:
         for port in set(cluster.ports) - {primary}:
             stack.enter_context(shard_events.frozen(cluster, port))
-        node = cluster.node(primary)
-        wait_until(lambda: not node.info("cluster")["grapevine_has_lease"], "the lease has ended")
+        node = cluster.node(primary, socket_timeout=LEASE_S)
+        wait_until(lambda: shows_no_lease(node), "the lease has ended")
         yield
         time.sleep(LEASE_S)  # the length of the trouble
 
