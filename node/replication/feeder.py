@@ -52,7 +52,6 @@ from node.replication.data_set import keep_backlog
 from node.replication.events import ReplicationListener
 from node.replication.history import Continue, Full, History, Ring
 from node.replication.link import END_CAPABILITY, RANKING_CAPABILITY
-from node.replication.older_compression import OlderCompression
 from node.replication.replica_databases import ReplicaDatabases
 from node.replication.replicator import STREAM_DATABASE
 from node.replication.sessions import Sessions
@@ -173,7 +172,6 @@ class Feeder:
         self._round: _Round | None = None
         self._waiters: list[Waiter] = []
         self._pinged_ms: int | None = None
-        self._older_compression = OlderCompression(engine)
         self._refusals_noted: set[str] = set()
         # The offset since which the stream has not used each feature. An entry is deleted when the feature is
         # used, and added again when a replica that lacks the feature is admitted.
@@ -228,7 +226,6 @@ class Feeder:
         if replica.member_id and self.may_be_deposed():
             raise CommandError("MASTERDOWN this primary has no lease, so another one may have newer writes")
         if isinstance(decision, Continue):
-            self._older_compression.note([replica], self._clock_ms())
             return self._continue(session, replica, decision)
         if asked_id != "?":
             self.refused_partial_count += 1
@@ -240,9 +237,6 @@ class Feeder:
         if replica.functions_only:
             return self._send_functions(session, replica)
         self._check_capabilities(replica)
-        if (refusal := self._older_compression.refusal(replica, self._clock_ms())) is not None:
-            self._refuse(replica, refusal)
-        self._older_compression.note([replica], self._clock_ms())
         if "eof" not in replica.capabilities and self.spool is None:
             raise CommandError(
                 "ERR this node sends its data without a length: announce REPLCONF capa eof first"
@@ -402,7 +396,6 @@ class Feeder:
             text = f"the replica was silent for more than {settings.timeout_ms} ms (repl-timeout)"
             self._drop(session_id, ReplicaEvent.SILENT, text)
         self.check_ring()
-        self._older_compression.note(self.source.attached(), now_ms)
         is_due = self._pinged_ms is None or now_ms >= self._pinged_ms + settings.ping_period_ms
         pings = pings and not self.may_have_successor
         if pings and is_due and any(True for _ in self.source.attached()):

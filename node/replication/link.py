@@ -47,7 +47,7 @@ SEARCH_CAPABILITIES = ("search-1", "search-2", "search-3", "search-4")
 RANKING_CAPABILITY = SEARCH_CAPABILITIES[1]
 END_CAPABILITY = "stream-end"  # ours: +CONTINUE also names the offset at which the stream ends
 FLUSH_CAPABILITY = "flush-1"  # ours: it knows the FLUSHDB that spares other databases
-COMPRESSION_CAPABILITY = "compression-2"  # ours: it can compress hashes, JSON documents and long strings
+COMPRESSION_CAPABILITY = "compression-2"  # ours: without it, a primary of 0.10 compresses only short strings
 LINE_BYTES_MAX = 8 << 10  # handshake replies have about a hundred bytes, but errors may quote input
 OFFSET_MAX = (1 << 63) - 1
 

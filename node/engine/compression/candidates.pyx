@@ -56,7 +56,7 @@ cdef inline void _drop(Candidates self, int place, uint64_t hash) noexcept:
 
 # A request or a reply holds a large value for a moment, and so does the command that stores it.
 cdef inline bint _is_in_use(Candidates self, int place, Entry *entry) noexcept:
-    if entry_encoding(entry) not in (ENCODING_LARGE, ENCODING_OBJECT) or self._packer.short_strings_only:
+    if entry_encoding(entry) not in (ENCODING_LARGE, ENCODING_OBJECT):
         return False
     return obstacle(self._keyspace, place, entry, self._packer.len_bytes_min) == IN_USE
 

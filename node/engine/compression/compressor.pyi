@@ -22,17 +22,12 @@ class Compressor:
     def plain_bytes(self) -> int:
         """The memory that the data would use without compression."""
     @property
-    def short_saved_bytes(self) -> int:
-        """What compression saves in strings below 64 KiB, which are all that version 0.8 compresses."""
-    @property
     def compressible_bytes(self) -> int:
         """An estimate of what further compression would free."""
     def detach(self) -> None:
         """Leaves the keyspace, which refers to it in a cycle. Compressed values are unreadable afterwards."""
     def set_limit(self, limit_bytes: int, evicts: bool) -> None:
         """Takes the evictor's limit, 0 for none, and whether keys are evicted at it."""
-    def set_short_strings_only(self, is_on: bool) -> None:
-        """If on, only strings below 64 KiB are compressed, and `work_some` makes the others plain."""
     def compress_all(self) -> None:
         """For the debug mode."""
     def work_some(self) -> bool:

@@ -16,7 +16,7 @@ from libc.stdint cimport int64_t, uint16_t, uint32_t, uint64_t
 
 from node.engine.compression.candidates cimport KEY_WORK, Candidates
 from node.engine.compression.dictionaries cimport EXPANSION_MAX, INCOMPRESSIBLE, PLAIN_PARTS, SHRINKS, Dictionaries
-from node.engine.compression.packer cimport Packer, is_short_string, now_ns
+from node.engine.compression.packer cimport Packer, now_ns
 from node.engine.compression.texts cimport TEXT_BYTES_MIN
 from node.engine.data.backlog cimport COMPRESSING_PARTS
 from node.engine.data.entries cimport (
@@ -112,11 +112,6 @@ cdef class Compressor(BaseCompressor):
         self.limit_bytes = self.dictionaries.limit_bytes = self.candidates.limit_bytes = limit_bytes
         self.evicts = evicts
 
-    def set_short_strings_only(self, bint is_on):
-        if is_on != self.packer.short_strings_only:
-            self._follow_writes(False)
-        self.packer.short_strings_only = is_on
-
     # --- back to plain -----------------------------------------------------------------------------------
 
     cdef Entry *plain_copy(self, const Entry *entry) except NULL:
@@ -164,13 +159,12 @@ cdef class Compressor(BaseCompressor):
         self.owed_bytes = max(min(self.owed_bytes + grown_bytes, <int64_t> self.keyspace.wanted_bytes() - self.limit_bytes), <int64_t> 0)
         return twin
 
-    # Turned off, it stops where a value would cost other keys their place. For an older replica, they must give way.
+    # No value becomes plain where it would cost other keys their place.
     cdef bint _fits_plain(self, const Entry *entry) noexcept:
         cdef int64_t room_bytes = self.limit_bytes - <int64_t> self.keyspace.wanted_bytes()
-        cdef int64_t need_bytes = -self.limit_bytes // COMPRESSING_PARTS if self.is_on else compressed_saved_bytes(entry)
-        return self.limit_bytes == 0 or room_bytes >= need_bytes
+        return self.limit_bytes == 0 or room_bytes >= compressed_saved_bytes(entry)
 
-    # Makes the values plain that must not stay compressed. Returns whether there is more to do.
+    # Makes values plain after compression was turned off. Returns whether there is more to do.
     cdef bint _decompress_some(self) except -1:
         cdef Entry *found[GATHER_MAX]
         cdef uint32_t index
@@ -180,7 +174,7 @@ cdef class Compressor(BaseCompressor):
             work += KEY_WORK
             for index in range(self.keyspace.walk(self.walked_place, &self.walked_cursor, found)):
                 work += KEY_WORK
-                if not is_compressed(found[index]) or (self.is_on and is_short_string(found[index])):
+                if not is_compressed(found[index]):
                     continue
                 if not self._fits_plain(found[index]):
                     return self.counts.value_count < value_count
@@ -364,7 +358,7 @@ cdef class Compressor(BaseCompressor):
             self.detach()
             return False
         try:
-            if not self.is_on or (self.packer.short_strings_only and self.counts.saved_bytes > self.counts.short_saved_bytes):
+            if not self.is_on:
                 return self._decompress_some()
             return self._try_some()
         except MemoryError:  # both are tried again later
@@ -393,10 +387,6 @@ cdef class Compressor(BaseCompressor):
     @property
     def plain_bytes(self):
         return max(<int64_t> self.keyspace.wanted_bytes() + self.counts.saved_bytes, <int64_t> 0)
-
-    @property
-    def short_saved_bytes(self):
-        return self.counts.short_saved_bytes
 
     @property
     def factor(self):

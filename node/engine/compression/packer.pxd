@@ -5,8 +5,7 @@ from posix.time cimport CLOCK_MONOTONIC, clock_gettime, timespec
 
 from node.engine.compression.dictionaries cimport Dictionaries
 from node.engine.data.keyspace cimport Key, Keyspace
-from node.engine.memory.entry cimport TYPE_STRING, Entry, entry_string_bytes, entry_type
-from node.engine.structures.compressed cimport SHORT_STRING_BYTES_MAX
+from node.engine.memory.entry cimport Entry
 
 
 @cython.final
@@ -14,7 +13,6 @@ cdef class Packer:
     cdef Keyspace keyspace
     cdef Dictionaries dictionaries
     cdef Py_ssize_t len_bytes_min
-    cdef bint short_strings_only  # a replica cannot compress other values
     # Of the last `pack`.
     cdef int64_t work
     cdef int64_t saved_bytes
@@ -32,10 +30,6 @@ cdef class Packer:
     # A string or document is inline at any length. A reply would pin a large one, and its limit assumes that pins cost no memory.
     # A hash table may come as a run.
     cdef Entry *brief_copy(self, const Entry *entry) except NULL
-
-
-cdef inline bint is_short_string(const Entry *entry) noexcept:
-    return entry_type(entry) == TYPE_STRING and entry_string_bytes(entry) <= SHORT_STRING_BYTES_MAX
 
 
 cdef inline int64_t now_ns() noexcept:

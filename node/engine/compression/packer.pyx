@@ -131,8 +131,6 @@ cdef class Packer:
         self.keyspace, self.dictionaries = keyspace, Dictionaries(keyspace, False)
 
     cdef bint is_candidate(self, int place, Entry *entry) noexcept:
-        if self.short_strings_only and not is_short_string(entry):
-            return False
         return obstacle(self.keyspace, place, entry, self.len_bytes_min) == NO_OBSTACLE
 
     cdef int pack(self, int place, Entry *entry) except -1:

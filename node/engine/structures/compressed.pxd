@@ -5,12 +5,12 @@ from node.engine.memory.entry cimport Entry, is_compressed
 
 cdef enum:
     DICTIONARIES_MAX = 1024  # a CompressedWord has ten bits for the number
-    SHORT_STRING_BYTES_MAX = 65535  # version 0.8 compresses only strings, and only up to this length
+    SHORT_STRING_BYTES_MAX = 65535
 
 cdef struct CompressedCounts:
     int64_t value_count
     int64_t saved_bytes  # what they would take beyond their present size if they were plain
-    int64_t short_saved_bytes  # the part of that which short strings save
+    int64_t short_saved_bytes  # the part of that which short strings save. No search index makes those plain
     uint32_t users[DICTIONARIES_MAX]  # the values that need each dictionary
 
 

@@ -32,7 +32,6 @@ SHELLS = (
     "feeder",
     "replicator",
     "manager",
-    "older_compression",
     "received_requests",
     "replica_databases",
     "replica_of",

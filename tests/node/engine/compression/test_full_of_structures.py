@@ -1,4 +1,4 @@
-"""A full node holds more hashes, documents and pages, also beside an index or an older replica."""
+"""A full node holds more hashes, documents and pages, also beside an index."""
 
 import json
 import random
@@ -7,9 +7,6 @@ import pytest
 
 from node.engine.data.audit import audit
 from node.engine.data.digest import digest
-from node.replication.link import COMPRESSION_CAPABILITY
-from node.replication.older_compression import RETURN_MS, OlderCompression
-from node.replication.source import Replica
 from tests.support.engines import Clocked
 from tests.support.records import record
 
@@ -54,10 +51,6 @@ def used_bytes(node):
     return node.engine.keyspace.memory()["used_bytes"]
 
 
-def replica(*capabilities, port=7000):
-    return Replica(1, "", 0, port=port, member_id="m", capabilities=frozenset(capabilities))
-
-
 @pytest.mark.parametrize("kind", KINDS)
 def test_it_holds_twice_as_much(kind):
     node = fill(node_with(), kind)
@@ -97,53 +90,3 @@ def test_a_new_index_that_does_not_fit_stays_near_the_limit(is_replica):
     node.engine.evictor.set_limit(8 * LIMIT)
     rest(node)
     assert node.value(b"FT.SEARCH", b"i", b"*", b"LIMIT", b"0", b"0") == [node.engine.keyspace.size(0)]
-
-
-@pytest.mark.parametrize("kind", ["session", "page"])
-def test_an_older_replica_gets_only_what_it_can_hold(kind):
-    node = fill(node_with(), kind)
-    older, compressor = OlderCompression(node.engine), node.engine.keyspace.compressor
-    assert "Upgrade it" in older.refusal(replica(), 0)
-    redis = Replica(1, "", 0, port=7000)
-    for other in (replica(COMPRESSION_CAPABILITY), replica(port=0), redis):
-        assert older.refusal(other, 0) is None
-    older.note([], RETURN_MS - 1)
-    while compressor.value_count:
-        rest(node)
-    assert older.refusal(replica(), 0) is None
-    fill(node, kind)
-    assert compressor.plain_bytes <= 1.01 * LIMIT
-    older.note([replica(COMPRESSION_CAPABILITY)], RETURN_MS)
-    fill(node, kind)
-    assert compressor.plain_bytes > 2 * LIMIT
-
-
-def test_a_demoted_primary_compresses_all_that_its_successor_may_send():
-    node = node_with()
-    older, keyspace = OlderCompression(node.engine), node.engine.keyspace
-    older.note([replica()], 0)
-    for is_replica, compressed_count in ((False, 0), (True, 1)):
-        node.call(b"HSET", b"zeros", b"f", bytes(900))
-        keyspace.replica_mode = is_replica
-        older.note([], 1)
-        keyspace.compressor.compress_all()
-        assert keyspace.compressor.value_count == compressed_count
-
-
-@pytest.mark.parametrize("policy", ["noeviction", "volatile-lru"])
-def test_writes_go_on_beside_an_older_replica_that_can_never_fit(policy):
-    node = node_with(policy)
-    node.pipeline(list(map(KINDS["session"], range(1_500))))
-    older = OlderCompression(node.engine)
-
-    def is_admitted():
-        for _ in range(100):
-            if older.refusal(replica(), 0) is None:
-                return True
-            rest(node)
-        return False
-
-    assert not is_admitted()
-    assert node.call(*KINDS["session"](1_500)) == b":2\r\n"
-    node.engine.evictor.set_policy("allkeys-lru")
-    assert is_admitted()
