@@ -8,17 +8,6 @@ from node.engine.redis_version import VALKEY_VERSION as VALKEY_VERSION  # noqa: 
 GRAPEVINE_VERSION: Final = "0.11.0"  # a test keeps it equal to pyproject.toml's
 # The version that memcached clients get. Some use it to detect the meta commands.
 MEMCACHED_VERSION: Final = "1.6.22"
-# Older members understand neither slot migrations nor their records in the replication stream.
-SLOTS_MOVE_SINCE: Final = (0, 2)
-
-
-def takes_moving_slots(version: str) -> bool:
-    """Whether a member of this version can be in a shard that gives or gets slots (CLUSTER MIGRATESLOTS).
-
-    Args:
-        version: as the member reports it. A malformed version counts as a newer one.
-    """
-    return is_at_least(version, SLOTS_MOVE_SINCE)
 
 
 def numbers_of(version: str) -> tuple[int, ...]:

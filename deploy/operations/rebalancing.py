@@ -25,7 +25,6 @@ from deploy.operations.scale_memory import check_moves
 from gossip.slots import slot_ranges
 from node.slots.shape_planner import PlannedNode, some
 from node.slots.slot_balance import Move, plan_moves
-from node.version import takes_moving_slots
 
 if TYPE_CHECKING:
     from deploy.local.report import InteractiveReporter
@@ -90,7 +89,6 @@ class _Rebalance:
         if not moves:
             self._reporter.note(f"all {len(wanted)} shards are already balanced")
             return
-        check_versions(moves, views)
         check_copies(missed_replicas(views.values(), moves))
         crowding = await check_moves(views.values(), nodes, moves)
         show_moves(self._reporter, nodes, moves, views)
@@ -172,22 +170,4 @@ def check_copies(missed: Sequence[str]) -> None:
         raise Failed(
             f"slots would move to a shard that lacks a replica, so nothing is moved: bring {some(missed)}"
             " back, or replace it first"
-        )
-
-
-def check_versions(moves: Sequence[Move], views: Mapping[Address, NodeView]) -> None:
-    """
-    Raises:
-        Failed: a node of one of these shards is too old for slot migration.
-    """
-    shards = {each for move in moves for each in (move.source, move.target)}
-    old = [
-        f"{view.address} runs {view.version}"
-        for view in views.values()
-        if not shards.isdisjoint((view.id, view.primary_id)) and not takes_moving_slots(view.version)
-    ]
-    if old:
-        raise Failed(
-            f"slots cannot move while nodes run an older version ({', '.join(old)}): upgrade them first,"
-            " replicas before primaries"
         )

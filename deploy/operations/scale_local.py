@@ -60,7 +60,7 @@ from deploy.local.resizing import RESIZE, answering_port
 from deploy.local.tls_files import ca_file
 from deploy.operations.consent import is_accepted
 from deploy.operations.placement import repair_placement
-from deploy.operations.rebalancing import check_copies, check_versions, room_warning, see, show_moves
+from deploy.operations.rebalancing import check_copies, room_warning, see, show_moves
 from deploy.operations.scale_memory import check_new_shape
 from gossip.pacing import pause_ms
 from gossip.shape import Shape, ShapeError
@@ -222,7 +222,6 @@ async def forecast(plan: ClusterPlan, record: ClusterRecord, shape: Shape) -> Fo
         if change
         else "no node starts or stops"
     )
-    check_versions(moves, views)
     text = f"to {shape}: {nodes_text}, {sum(len(move.slots) for move in moves)} slots move"
     if down:
         text += f"; down, and removed with their files: {some([f'node-{port}' for port in down])}"

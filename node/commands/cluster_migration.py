@@ -101,8 +101,6 @@ async def _import(role: ShardRole, source: MemberView, ranges: Ranges) -> Reply:
             raise CommandError(f"ERR {where} did not answer in time: check CLUSTER MIGRATION STATUS ALL")
     except OSError as error:
         raise CommandError(f"ERR cannot reach {where}: {error}") from None
-    if replies[0] == b"-ERR syntax error":
-        raise CommandError(f"ERR {where} runs an older version: send it CLUSTER MIGRATESLOTS")
     if not replies[0].startswith(b"+"):
         reason = replies[0][1:].decode("utf-8", "replace").removeprefix("ERR ")
         raise CommandError(f"ERR {where} cannot export: {reason}")

@@ -14,12 +14,11 @@ from __future__ import annotations
 from collections.abc import Container, Iterable
 from typing import Final
 
-from gossip.topology import ShardView, Topology
+from gossip.topology import ShardView
 from node.engine.requests.reply import CommandError
 from node.kinds.change import UNDER_WAY
 from node.slot_databases import spread_count
 from node.slots.slot_host import SlotHost
-from node.version import takes_moving_slots
 
 NOT_NOW: Final = "TRYAGAIN this node does not lead its shard just now"
 MIXED_DATABASES: Final = (
@@ -27,18 +26,16 @@ MIXED_DATABASES: Final = (
 )
 
 
-def check_export(node: SlotHost, moves: Iterable[tuple[list[int], str]], outgoing: set[int]) -> None:
+def check_export(node: SlotHost, moves: Iterable[list[int]], outgoing: set[int]) -> None:
     """Refuses migrations that may not begin here.
 
     Args:
-        moves: slots, each with the id of the target primary.
+        moves: the slots of each.
         outgoing: the slots of the exports that run.
     """
     _check_replicas(node)
     leaving = outgoing | node.routes.leaving
-    for slots, target in moves:
-        if problem := too_old(node.topology, node.id, target):
-            raise CommandError(f"ERR {problem}")
+    for slots in moves:
         for slot in slots:
             if slot in node.routes.migrating:
                 raise CommandError(
@@ -103,22 +100,6 @@ def check_databases(node: SlotHost, source_count: int) -> None:
 def may_import(node: SlotHost, epoch: int) -> bool:
     """Whether an import may continue. `epoch` is our shard's epoch when the import began."""
     return node.election.leads and node.election.shard.epoch == epoch and node.has_lease
-
-
-def too_old(topology: Topology, source_id: str, target_id: str) -> str:
-    """Names a member of either shard whose version lacks slot migration; '' if there is none.
-
-    Once promoted, such a replica would lack the imported slots, or serve the exported ones.
-    """
-    shards = {topology.members[each].shard_id for each in (source_id, target_id) if each in topology.members}
-    for member in topology.members.values():
-        concerned = member.id in (source_id, target_id) or member.shard_id in shards - {""}
-        if concerned and member.usable and member.kind == "node" and not takes_moving_slots(member.version):
-            return (
-                f"Member {member.id} ({member.host}:{member.port}) runs Grapevine {member.version}, which"
-                " does not understand slots on their way: restart it with this version, then move them"
-            )
-    return ""
 
 
 def _check_replicas(node: SlotHost) -> None:

@@ -218,7 +218,7 @@ class Reconciler:
         node, name = self._node, f"{self._rng.getrandbits(160):040x}"
         try:
             self._migrations.begin([(name, tuple(slot_ranges(line.slots)), line.whom)])
-        except CommandError:  # a tool is moving the slots by hand, or a member is too old
+        except CommandError:  # a tool is moving the slots by hand
             await node.background_jobs.pause(REFUSED_MS)
             raise
         export = next(each for each in self._migrations.history if each.name == name)

@@ -39,7 +39,7 @@ from node.replication.received_requests import run_received
 from node.replication.write_throttle import Lag
 from node.shard_state import EVAL_SCRIPTS, sent_with_slots
 from node.slot_databases import spread_count
-from node.slots.move_rules import may_export, too_old
+from node.slots.move_rules import may_export
 from node.slots.saved_first import until_saved
 from node.slots.slot_host import SlotHost
 from node.slots.slot_register import await_owners, gift, handover
@@ -214,8 +214,6 @@ class SlotExport:
             if node.service.now_ms() - began_ms > READY_MS:
                 raise MigrationAborted(f"the target is not ready: {_text(answer)}")
             await node.background_jobs.pause(RETRY_INTERVAL_MS)
-        if answer.startswith(b"-ERR syntax error"):
-            raise MigrationAborted("the target runs an older version without cluster-databases: upgrade it")
         if not answer.startswith(b"+"):
             raise MigrationAborted(f"the target refuses: {_text(answer)}")
         self._target_shard = _text(answer)
@@ -245,12 +243,6 @@ class SlotExport:
                 while rest and sum(map(len, piece)) + len(rest[0]) <= PIECE_BYTES:
                     piece.append(rest.pop(0))
                 answer = await self._send_request(b"STATE", kind, *piece)
-                if answer.startswith(b"-ERR syntax error"):
-                    log.warning(
-                        "%s runs an older version, which does not take over functions, scripts and tags"
-                        " with slots: load them there yourself", self.target_id,
-                    )  # fmt: skip
-                    break
                 if kind == EVAL_SCRIPTS and answer.startswith(b"-ERR this node does not know"):
                     break
                 if not answer.startswith(b"+"):
@@ -404,8 +396,6 @@ class SlotExport:
         self.has_turn = True
         del node.replication.throttling.moves[self]  # the target reads nothing during the votes
         self._check()
-        if problem := too_old(node.topology, node.id, self.target_id):  # an older member has joined since
-            raise MigrationAborted(problem)
         mark = f"{self.name} {self._target_shard} {write_ranges(self.ranges)}"
         change = handover(self._slots, shard.id, self._target_shard, self._may_give)
         began_ms = 0

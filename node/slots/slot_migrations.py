@@ -51,9 +51,7 @@ class SlotMigrations:
         Raises:
             CommandError: a move is not allowed, or the limit of background jobs is reached.
         """
-        check_export(
-            self._node, ((slots_in(ranges), target) for _name, ranges, target in moves), self.outgoing()
-        )
+        check_export(self._node, (slots_in(ranges) for _name, ranges, _target in moves), self.outgoing())
         if not self._node.background_jobs.has_room_for(len(moves)):
             raise CommandError(
                 "ERR too many changes of the cluster are under way on this node;"

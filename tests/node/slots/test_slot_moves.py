@@ -184,13 +184,6 @@ async def test_scripts_go_with_the_slots_once(shards, autojump_clock, step):
     assert shards.steps[shards.steps.index("STATE") - 1] == ("OWNED" if step == "ACCEPT" else step)
 
 
-async def test_a_target_of_an_older_version_gets_the_slots_without_scripts(shards, autojump_clock):
-    shards.source.call("SCRIPT LOAD return(1)")
-    shards.at("STATE", lambda: b"-ERR syntax error")
-    await assert_moved(shards, await move(shards))
-    assert shards.steps.count("STATE") == 1
-
-
 async def test_large_slots_go_in_pieces(shards, autojump_clock, monkeypatch):
     monkeypatch.setattr(slot_export, "PIECE_BYTES", 18)
     monkeypatch.setattr(slot_export, "NEAR_BYTES", 1)
@@ -263,20 +256,6 @@ async def test_the_flush_of_a_whole_database_reaches_the_target_or_ends_the_move
         each.node.engine.keyspace.exists(0, b"{db1}:own") for each in (shards.source, shards.target)
     )
     assert shards.target.node.engine.keyspace.exists(0, b"{db2}:own") == (moved == 2)
-
-
-async def test_a_member_that_is_too_old_stops_a_move_whenever_it_comes(shards, autojump_clock):
-    shards.member_changes = {"e": {"version": "0.1.0"}}
-    shards.at("DATA", shards.publish)
-    await assert_stayed(shards, await move(shards), "Member e ")
-    with pytest.raises(CommandError, match="Member e "):
-        await move(shards)
-    shards.member_changes = {
-        "e": {"version": "0.1.0", "status": "dead"},
-        "f": {"version": "0.1.0", "kind": "router"},
-    }
-    shards.publish()
-    await assert_moved(shards, await move(shards), "new")
 
 
 async def test_a_slot_takes_part_in_one_move_at_a_time(shards):

@@ -50,7 +50,7 @@ class Voters:
         self.topology = topology_of(SHARDS, BEFORE)
         self.registers = {shard_register(name): each.to_data() for name, each in self.topology.shards.items()}
         self.registers[SLOTS_REGISTER] = BEFORE
-        self.steps, self.lagging, self.member_changes, self._hooks = [], set(), {}, {}
+        self.steps, self.lagging, self._hooks = [], set(), {}
         self.majority, self.notify = True, Mock()
         self.source, self.target = Primary(self, "s"), Primary(self, "t")
         self.publish()
@@ -98,7 +98,7 @@ class Voters:
     def publish(self):
         shards = {name: ShardView.from_data(name, self.registers[shard_register(name)]) for name in SHARDS}
         ranges = ranges_from_data(self.registers[SLOTS_REGISTER])
-        self.topology = replace(topology_of(SHARDS, ranges, **self.member_changes), shards=shards)
+        self.topology = replace(topology_of(SHARDS, ranges), shards=shards)
         self.client_topology = self.topology
         for node in (self.source, self.target):
             node.election.shard = shards[node.election.shard.id]
