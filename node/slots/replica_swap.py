@@ -16,7 +16,6 @@ from typing import NamedTuple
 from client.inspection.placement import Place
 from gossip.topology import Topology
 from node.slots.placement_repair import Copy, next_repair
-from node.version import is_at_least
 
 
 class Swap(NamedTuple):
@@ -92,14 +91,14 @@ def _replicas(topology: Topology, shard_id: str) -> set[str]:
 
 
 def _copies_at_rest(topology: Topology) -> list[Copy]:
-    """The nodes of the shards with slots; none while one is down, lags, or is too old to do its part."""
+    """The nodes of the shards with slots; none while one is down or lags."""
     owners = {shard_id for _, _, shard_id in topology.ranges()}
     copies = []
     for _, member in sorted(topology.members.items()):
         shard = topology.shards.get(member.shard_id)
         if shard is None or shard.id not in owners or member.status == "left":
             continue
-        if not (member.usable and member.id in shard.in_sync and is_at_least(member.version, (0, 9))):
+        if not (member.usable and member.id in shard.in_sync):
             return []
         copies.append(Copy(member.id, Place(member.machine, member.zone), shard.primary, member.movable))
     return copies

@@ -25,7 +25,6 @@ from gossip.shape import Shape, Wish
 from gossip.topology import SLOT_COUNT, ShardView, Topology
 from node.slots.placement_repair import Copy, next_repair
 from node.slots.slot_balance import Move, plan_moves
-from node.version import is_at_least
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +40,7 @@ class PlannedNode:
         promotable: False with `replica-priority 0`.
         last_choice: its disk fails or has failed lately.
         needs_replica: it is a primary that commits nothing without a replica, not even a slot's handover.
-        machine: '' for all nodes or none. Without machines, the plan places replicas as version 0.8 does.
+        machine: '' for all nodes or none. Without machines, only zones keep copies apart.
         pinned: it does not move just to keep copies apart.
     """
 
@@ -109,11 +108,6 @@ class ShapeStep:
 def nodes_in(topology: Topology, spare: Collection[str] = ()) -> list[PlannedNode]:
     """The live nodes of a topology. Every member numbers them in the same way."""
     members = [each for each in topology.members.values() if each.kind == "node" and each.usable]
-    # Older members would undo a plan that differs from theirs. In one zone, they go by addresses.
-    versions = {each.version for each in members}
-    by_machine = all(is_at_least(each, (0, 9)) for each in versions)
-    is_one_zone = len({each.zone for each in members}) < 2
-    by_host = not by_machine and is_one_zone and all(is_at_least(each, (0, 7)) for each in versions)
     nodes = []
     for number, member in enumerate(sorted(members, key=lambda each: (each.port, each.id))):
         led, shard = topology.shard_led_by(member.id), topology.shards.get(member.shard_id)
@@ -126,14 +120,14 @@ def nodes_in(topology: Topology, spare: Collection[str] = ()) -> list[PlannedNod
                 number,
                 follows,
                 _slots_in(ranges),
-                member.host if by_host else member.zone,
+                member.zone,
                 behind=bool(follows) and shard is not None and member.id not in shard.in_sync,
                 spare=member.id in spare,
                 orphaned=led is None and shard is not None and not follows,
                 promotable=member.promotable,
                 last_choice=member.last_choice,
                 needs_replica=led is not None and led.quorum and len(led.in_sync) > 1,
-                machine=member.machine if by_machine else "",
+                machine=member.machine,
                 pinned=member.pinned,
             )
         )
