@@ -27,7 +27,7 @@ from client.errors import Failed
 from client.inspection.node_view import NodeView, observe_all
 from client.ports import BUS_OFFSET, can_bind, is_free
 from client.resp import ErrorReply
-from client.slot_moves import Interrupted, is_moving, move_slots, repeated_failure
+from client.slot_moves import Interrupted, is_moving, repeated_failure
 from client.text import many
 from client.topology import Address
 from deploy.advice.parameter_checks import check_parameters
@@ -315,7 +315,6 @@ class _Scaling:
         self._shape = shape
         self._reporter = reporter
         self._refusal = ""
-        self._by_hand = False  # older members lack CLUSTER SHAPE, so this command takes each step
         self._slots_moving = 0
 
     def _plan(self) -> ClusterPlan:
@@ -346,8 +345,6 @@ class _Scaling:
 
     async def _withdraw(self) -> None:
         """Withdraws the target, so that the cluster does not go on by itself, and lets migrations end."""
-        if self._by_hand:
-            return
         await self._want("NONE")
         with trio.move_on_after(ORDER_MS / 1000):  # migrations that await a vote end within seconds
             while await self._any_moving(self._plan()):  # noqa: ASYNC110 (it polls other processes)
@@ -357,10 +354,8 @@ class _Scaling:
         """Sends CLUSTER SHAPE. Raises Failed if the voters do not accept it."""
         plan = self._plan()
         await self._send(Command(await answering_port(plan), ("CLUSTER", "SHAPE", *words)), plan)
-        self._by_hand = "unknown subcommand" in self._refusal.lower()
-        if self._refusal and not self._by_hand:
+        if self._refusal:
             raise Failed(f"cannot set the target shape{self._refusal}")
-        self._refusal = ""
 
     async def _any_moving(self, plan: ClusterPlan) -> bool:
         return any([await is_moving(address) for address in _places(plan).values()])
@@ -406,20 +401,20 @@ class _Scaling:
                     POLL_INTERVAL_S + 6 * pause_ms(plan.node_count) / 1000
                 )  # each poll loads every node
             else:
-                await self._do(step, plan, views, stop)
+                await self._start_or_stop(step, plan, views)
 
     def _settled(self, views: Mapping[int, NodeView]) -> bool:
         """Whether the members report that the shape is reached. A removed member reports no shape."""
         reported = [view.shape for view in views.values() if view.shape is not None]
         reached = all(_numbers(self._shape) == (each.shards, each.replicas) for each in reported)
-        return self._by_hand or (bool(reported) and reached and not any(each.to_do for each in reported))
+        return bool(reported) and reached and not any(each.to_do for each in reported)
 
     def _waits(self, step: ScaleStep, views: Mapping[int, NodeView]) -> str:
         """Describes what we are waiting for; '' if this command must take the next step."""
         unsaved = [f"node-{port}" for port, view in views.items() if view.owned and _has_to_save(view)]
         if step.retire and unsaved:  # the files of the nodes that go are deleted
             return f"{some(unsaved)} to save the slots that have arrived"
-        if step.waiting_for or self._by_hand or step.start:
+        if step.waiting_for or step.start:
             return step.waiting_for
         if step.retire and self._settled(views):
             return ""
@@ -432,22 +427,11 @@ class _Scaling:
         part = 1 - moving / self._slots_moving if moving else None
         self._reporter.progress(f"scaling to {self._shape}: {waits}", part)
 
-    async def _do(
-        self, step: ScaleStep, plan: ClusterPlan, views: dict[int, NodeView], stop: trio.Event
-    ) -> None:
+    async def _start_or_stop(self, step: ScaleStep, plan: ClusterPlan, views: dict[int, NodeView]) -> None:
         if step.start:
             ports = ports_for_new_nodes(plan, step.start)
             self._reporter.progress(f"starting {many(step.start, 'node')}")
             await resize(self._directory, self._shape, sorted([*plan.node_ports, *ports]))
-        elif step.commands:
-            self._reporter.progress("assigning replicas")
-            for command in step.commands:
-                await self._send(command, plan)
-            await trio.sleep(POLL_INTERVAL_S)
-        elif step.moves:
-            await move_slots(
-                step.moves, {view.id: view.address for view in views.values()}, self._reporter, stop
-            )
         elif step.retire:
             self._reporter.progress(f"stopping {many(len(step.retire), 'node')}")
             await self._retire(step.retire, plan, views)
