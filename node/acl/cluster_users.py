@@ -7,9 +7,8 @@ The register holds the rules as ACL LIST shows them, so passwords are hashed. A 
 configuration is valid until the cluster decides on a user of that name. After some thousand names, new users
 share registers (user_lists.py).
 
-An older member skips each rule that it cannot read, so a bare `db=1` would leave the user all databases
-there. The register therefore holds all permissions of such a user in one word, and an older member allows
-it nothing: `on #hash with-databases:OWN;SELECTOR;...`, each part percent-encoded.
+The register holds all permissions of a user with database rules in one word, so that a reader which skips
+unknown rules allows it nothing: `on #hash with-databases:OWN;SELECTOR;...`, each part percent-encoded.
 
 A member that starts or joins may have missed decisions. Its users are unconfirmed until it has exchanged its
 state with another member, and its client ports wait for that.
@@ -28,8 +27,6 @@ from urllib.parse import quote, unquote
 
 import trio
 
-from client.call import call
-from client.connection import NoAnswer
 from client.login import MEMBER_USER, acting_as
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import USER_PREFIX
@@ -39,25 +36,19 @@ from node.acl.user_lists import all_users, read_list, register_of, with_user
 from node.acl.users import DEFAULT, NO_DEFAULT, NO_SPACES, RULE_FOR_ABSENT
 from node.engine.memory.checkpoints import when_open
 from node.engine.requests.reply import OK, Reply
-from node.network.endpoints import member_address
 from node.network.inquiry import SILENT, ask_members
-from node.version import is_at_least
 
 if TYPE_CHECKING:
     from gossip.service import Service
-    from gossip.topology import MemberView
     from gossip.votes import Plain
     from node.acl.users import Users
 
-SINCE_VERSION: Final = (0, 2)  # older members do not know these registers, and would request them forever
 _NAME_CHARACTERS_MAX: Final = 100
 CONFIRM_S: Final = 2.0  # then the ports open anyway: an operator must be able to reach a member that is alone
 RETRY_S: Final = 0.25
 CATCH_UP_S: Final = 3.0  # the first member to answer may have been away, too
 SHARE_S: Final = 0.5  # per member: the members' user is proposed within this, so that few propose at once
-ASK_MS: Final = 500  # for a member's answer about its version
-CHECK_MS: Final = 2_000  # for its answer about its login
-_DATABASE_RULE: Final = re.compile(r"(?:^|[ (])(?:db=|resetdbs)", re.IGNORECASE)
+CHECK_MS: Final = 2_000  # for a member's answer about its login
 _LIMITED: Final = "with-databases:"
 
 log = logging.getLogger("grapevine.acl")
@@ -142,9 +133,6 @@ class ClusterUsers:
         for name, rules in decided.items():
             if self._known.get(name) != rules:
                 if rules:
-                    if f" {_LIMITED}" in self._known.get(name, "") and f" {_LIMITED}" not in rules:
-                        # An older member drops the limit whenever it changes the user.
-                        log.warning("user %s is no longer limited to some databases", name)
                     put(self._account(name, rules))
                 else:
                     self._users.remove([name])
@@ -217,13 +205,10 @@ class ClusterUsers:
         """ACL SETUSER for all members.
 
         Raises:
-            ChangeRefused: the rules are invalid, or some members are too old.
+            ChangeRefused: the rules are invalid.
             NoMajority: see Service.propose.
         """
-        self._check_versions()
         check_name(name)
-        if _DATABASE_RULE.search(" ".join(rules)):
-            await self._check_database_rules()
         # Even a refused proposal takes a register, so refuse a wrong rule before. Removals need the user.
         self._with_rules(
             self._users.new_account(name), [rule for rule in rules if rule[:1] not in ("<", "!")]
@@ -243,7 +228,6 @@ class ClusterUsers:
         A name that this member does not know is deleted too. Another member may have just created it, or
         have it in its own configuration.
         """
-        self._check_versions()
         if DEFAULT in names:
             raise ChangeRefused(NO_DEFAULT)
         if MEMBER_USER in names:
@@ -359,46 +343,6 @@ class ClusterUsers:
             except RuleError as reason:
                 log.warning("user %s: %s", name, reason)
         return account
-
-    def _check_versions(self) -> None:
-        older = sorted(
-            f"{member.host}:{member.port}"
-            for member in self._service.topology.members.values()
-            if member.status != "left" and not is_at_least(member.version, SINCE_VERSION)
-        )
-        if older:
-            raise ChangeRefused(
-                "users are the same at all members, and some are of a version without users: upgrade"
-                f" {', '.join(older)} first"
-            )
-
-    async def _check_database_rules(self) -> None:
-        """Refuses database rules while a member cannot read them: it would deny the user everything.
-
-        Such members may report our version number, so each is asked. One that does not answer is safe all
-        the same, by the form of the register.
-        """
-        older: list[str] = []
-
-        async def ask(member: MemberView) -> None:
-            try:
-                reply = await call(member_address(member), "ACL", "GETUSER", DEFAULT, timeout_ms=ASK_MS)
-            except NoAnswer as reason:
-                log.info("cannot tell whether a member supports ACL rules for databases: %s", reason)
-                return
-            if isinstance(reply, list) and b"databases" not in reply:
-                older.append(f"{member.host}:{member.port}")
-
-        with acting_as(self._users.member_login):
-            async with trio.open_nursery() as nursery:
-                for member in self._service.topology.members.values():
-                    if member.usable and member.id != self._service.id:
-                        nursery.start_soon(ask, member)
-        if older:
-            raise ChangeRefused(
-                "some members do not support ACL rules for databases:"
-                f" upgrade {', '.join(sorted(older))} first"
-            )
 
 
 def _locked_out(member: str, problem: str) -> ChangeRefused:

@@ -9,7 +9,6 @@ from gossip.register import ChangeRefused
 from node.acl.cluster_users import CATCH_UP_S, CONFIRM_S
 from node.acl.rules import Account, RuleError, joined_selectors
 from tests.node.acl.parts import Member, client, valid_passwords
-from tests.support.in_process import start_scripted
 
 
 async def test_a_change_builds_on_what_the_cluster_decided_and_holds_at_once():
@@ -25,22 +24,17 @@ async def test_a_change_builds_on_what_the_cluster_decided_and_holds_at_once():
 
 
 async def test_changes_that_would_break_the_cluster_are_refused():
-    member, mixed = (
-        Member(b={"version": "0.1.0", "status": "left"}, c={"version": "0.2"}),
-        Member(b={"version": "0.1.0"}),
-    )
+    member = Member()
     for change, arguments, text in (
         (member.users.set_user, ("a b", []), "spaces"),
         (member.users.set_user, ("a" * 101, []), "at most"),
         (member.users.set_user, ("app", ["?"]), "Syntax"),
         (member.users.set_user, ("default", [">a"]), "masterauth"),
         (member.users.delete, (["default"],), "cannot be removed"),
-        (mixed.users.set_user, ("app", []), "upgrade b:7000 first"),
-        (mixed.users.delete, (["app"],), "upgrade b:7000 first"),
     ):
         with pytest.raises(ChangeRefused, match=text):
             await change(*arguments)
-    assert member.topology.users == mixed.topology.users == {}
+    assert member.topology.users == {}
     for name in ("default", "a" * 100):
         await member.users.set_user(name, ["-keys"])
     await Member("masterauth=a").users.set_user("default", [">a"])
@@ -100,31 +94,17 @@ async def test_a_member_asks_living_members_until_one_answers_and_then_follows(n
 
 
 @pytest.mark.parametrize("rules", ["~a) ~%;b db=1 +@all -keys (~c +get)", "~a +ping (~* db=1 +@all)"])
-async def test_an_older_member_allows_nothing_to_a_user_with_a_database_limit(rules, caplog):
+async def test_the_permissions_of_a_user_with_a_database_limit_are_stored_as_one_word(rules):
     member, other = Member(members="a"), Member()
     await member.users.set_user("app", ["on", ">a", *rules.split()])
     other.decide(**member.topology.users)
     other.users.apply_register()
     expected = Account("app").changed(joined_selectors(["on", ">a", *rules.split()]), member.users.catalogue)
     assert other.node.users.accounts["app"].describe() == expected.describe()
-    # An older member skips the last word, and is left with the login. It writes that back with any change.
     login, _, last = member.topology.users["app"].rpartition(" ")
     assert login == expected.login_rules
     with pytest.raises(RuleError, match="Syntax"):
         expected.changed([last], member.users.catalogue)
-    other.decide(app=login)
-    other.users.apply_register()
-    assert "app is no longer limited" in caplog.text
-
-
-async def test_database_rules_wait_until_all_members_support_them(nursery):
-    older = await start_scripted(nursery, lambda _command: b"*2\r\n$5\r\nflags\r\n*0\r\n")
-    member = Member(members="ab", b={"host": "127.0.0.1", "port": older.port})
-    for rules in (["db=1"], ["(resetdbs", "+get)"]):
-        with pytest.raises(ChangeRefused, match=f"upgrade 127.0.0.1:{older.port} first"):
-            await member.users.set_user("app", rules)
-    await member.users.set_user("app", ["alldbs", "~db=1"])
-    assert "dbs" not in member.topology.users["app"]
 
 
 @pytest.mark.parametrize("databases", ["alldbs", "db=0"])
