@@ -47,7 +47,6 @@ def _set(session: Session, args: list[bytes]) -> Reply:
     namespaces = node_of(session).namespaces
     with _refusing():
         definition = parse_definition(_words(args))
-        namespaces.check_members()
         return _change(session, partial(namespaces.catalog.after_set, new=definition), lambda: OK)
 
 

@@ -29,7 +29,6 @@ from node.config.config import Config, StartError
 from node.config.namespace_definitions import Definition, Definitions, from_text, to_text
 from node.config.parameter_kinds import BadValue
 from node.namespaces.catalog import Catalog
-from node.version import is_at_least
 
 if TYPE_CHECKING:
     from gossip.topology import Topology
@@ -40,7 +39,6 @@ if TYPE_CHECKING:
 FILE: Final = "namespaces.json"
 FILE_FORMAT: Final = 1
 RETRY_MS: Final = 1_000
-SINCE: Final = (0, 7)
 NAMESPACES_FIELD: Final = b"namespaces-1"
 NAMESPACES_COMMAND: Final = (b"REPLCONF", b"capa", NAMESPACES_FIELD, b"capa")
 
@@ -140,15 +138,6 @@ class NamespaceManager:
             self.encoded = None
         elif text.encode() != self.encoded:
             self._install(from_text(text))
-
-    def check_members(self) -> None:
-        """Raises BadValue if a member would ignore namespaces. One that is down counts: it may return."""
-        for member in self.voters.topology.members.values() if self.voters else ():
-            if member.status != "left" and not is_at_least(member.version, SINCE):
-                raise BadValue(
-                    f"{member.host}:{member.port} runs version {member.version}, which has no namespaces:"
-                    " upgrade it first"
-                )
 
     async def change_in_cluster(self, edit: Edit) -> None:
         """Returns when the change is decided, and the members that answer have installed it.

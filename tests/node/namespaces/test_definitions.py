@@ -181,14 +181,6 @@ def test_a_second_line_of_the_same_name_gets_a_warning(tmp_path: Path) -> None:
     assert "an earlier line for the namespace 'a' is ignored" in warning
 
 
-async def test_an_older_member_prevents_a_definition(nursery, tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.setattr("node.cluster.announcement.GRAPEVINE_VERSION", "0.6.0")
-    _, address = await start_node(nursery, tmp_path, "cluster-enabled=yes")
-    refusal, listed = await pipeline(address, "NAMESPACE SET a DB 1", "NAMESPACE LIST")
-    assert f"{address.port} runs version 0.6.0" in refusal.text
-    assert listed == []
-
-
 async def test_a_stand_alone_replica_gets_and_saves_the_changes(
     nursery: trio.Nursery, tmp_path: Path
 ) -> None:

@@ -1,7 +1,6 @@
 """How changes of namespaces last, and reach members, replicas and following clusters."""
 
 import json
-from types import SimpleNamespace
 
 import pytest
 
@@ -14,7 +13,6 @@ from node.namespaces.manager import FILE, missing_namespaces, namespace_facts, r
 from tests.node.follow.clusters import run, start_ours
 from tests.support.in_process import call
 from tests.support.oracle import Ours
-from tests.support.views import topology_of
 from tests.support.waiting import until
 
 
@@ -163,17 +161,6 @@ async def test_a_following_cluster_decides_on_its_sources_changes_until_that_suc
     follower.namespaces.receive(b"late PREFIX l:")
     await until(lambda: follower.namespaces._followed is None)
     assert names(follower) == ["own"]
-
-
-def test_a_member_that_has_left_does_not_count_as_an_older_one():
-    node = Ours()
-    node.cluster = node.namespaces.voters = SimpleNamespace(
-        topology=topology_of({}, (), free="ab", b={"status": "left", "version": "0.6.0"})
-    )
-    node.namespaces.check_members()
-    node.cluster.topology = topology_of({}, (), free="ab", b={"status": "dead", "version": "0.6.0"})
-    with pytest.raises(BadValue, match="b:7000 runs version"):
-        node.namespaces.check_members()
 
 
 def test_an_engine_without_a_node_has_no_namespaces_to_pass_on():
