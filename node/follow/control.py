@@ -43,7 +43,7 @@ async def start(manager: FollowManager, wanted: FollowSetting, *, replaces: bool
     present = await _read(manager)
     if probes:
         wanted = replace(wanted, source_id=await _probe(manager, wanted))
-    statuses = await _ask_nodes(manager, refuse_older=True)
+    statuses = await _ask_nodes(manager)
     same = not set(present.seeds).isdisjoint(wanted.seeds)
     if present.source_id and wanted.source_id:
         same = present.source_id == wanted.source_id
@@ -94,7 +94,6 @@ async def fence(manager: FollowManager, writes_to: str, tickets: Sequence[str] =
         _check_ticket(found, tickets)
         return FollowSetting("fenced", writes_to=writes_to, tickets=_after(found, ticket))
 
-    await _ask_nodes(manager, refuse_older=True)
     await _decide(manager, await _read(manager), close)
     return OK
 
@@ -221,22 +220,16 @@ def _live_nodes(manager: FollowManager) -> list[MemberView]:
     return [each for each in manager.role.topology.members.values() if each.kind == "node" and each.usable]
 
 
-async def _ask_nodes(manager: FollowManager, *, refuse_older: bool = False) -> dict[str, FollowStatus]:
+async def _ask_nodes(manager: FollowManager) -> dict[str, FollowStatus]:
     """The status of the live nodes that reply, by member id."""
-    statuses, older = {}, []
+    statuses = {}
 
     async def ask(member: MemberView) -> None:
         reply = await manager.peers.ask(member, (b"FOLLOW", b"STATUS"))
         if isinstance(reply, bytes):
             statuses[member.id] = parse_status(reply)
-        elif isinstance(reply, ErrorReply) and reply.text.startswith("ERR unknown command"):
-            older.append(f"{member.host}:{member.port}")
 
     await manager.jobs.together(ask(each) for each in _live_nodes(manager) if each.id != manager.role.id)
-    if older and refuse_older:
-        raise CommandError(
-            f"ERR not applied: {', '.join(sorted(older))} would go on taking writes. Upgrade first"
-        )
     return {**statuses, manager.role.id: manager.status()}
 
 
