@@ -43,6 +43,7 @@ from node.replication.settings import ReplicationSettings
 VALKEY_READ = b"9.0.0"  # announced to a Valkey primary, which then sends the format of this version
 RDB_13_CAPABILITY = "rdb-13"  # for a Grapevine primary; other servers ignore it
 # Ours: the replica keeps search indexes. There is one for each SEARCH_LEVEL.
+# A primary of 0.10 creates only the indexes that all its replicas announce.
 SEARCH_CAPABILITIES = ("search-1", "search-2", "search-3", "search-4")
 RANKING_CAPABILITY = SEARCH_CAPABILITIES[1]
 END_CAPABILITY = "stream-end"  # ours: +CONTINUE also names the offset at which the stream ends

@@ -30,7 +30,7 @@ from node.engine.structures.whole_databases import home_of
 from node.network.endpoints import member_address
 from node.network.member_pool import MemberPool
 from node.search.catalog import Catalog, CatalogChange, Edits, decode, in_register, overlaid
-from node.search.fan_out import TEMPORARY, UNREADABLE, FanOut, member_refusal
+from node.search.fan_out import TEMPORARY, FanOut, member_refusal
 from node.search.shard import Shard
 from node.version import is_at_least
 
@@ -163,27 +163,18 @@ class ClusterCatalog:
                     " upgrade it first"
                 )
 
-    async def check_members(self) -> dict[str, int]:
-        """Returns the SEARCH_LEVEL of each running node, by address.
-
-        Raises:
-            CommandError: a running node could not take part in searches.
-        """
-        refusals, levels = [], {}
+    async def check_members(self) -> None:
+        """Raises CommandError if a running node refuses this one, and so could not take part in searches."""
+        refusals = []
 
         async def check(member: MemberView) -> None:
             reply = await self._ask(member, b"VERSION")
-            if isinstance(reply, int):
-                levels[str(member_address(member))] = reply
-            elif isinstance(reply, ErrorReply) and reply.text.startswith(UNREADABLE):
-                levels[str(member_address(member))] = 1
-            elif isinstance(reply, ErrorReply) and not reply.text.encode().startswith(TEMPORARY):
+            if isinstance(reply, ErrorReply) and not reply.text.encode().startswith(TEMPORARY):
                 refusals.append(member_refusal(str(member_address(member)), reply))
 
         await self.jobs.within(ANSWER_MS, self.jobs.together(map(check, self._other_nodes())))
         if refusals:
             raise refusals[0]
-        return levels
 
     async def _ask(self, member: MemberView, *args: bytes) -> object:
         with contextlib.suppress(NoAnswer):  # it learns the catalog by gossip when it returns

@@ -40,7 +40,7 @@ TEMPORARY: Final = (b"TRYAGAIN ", b"CLUSTERDOWN ", b"LOADING ", b"BUSY ", b"MAST
 def member_refusal(who: str, reply: ErrorReply) -> CommandError:
     """Explains a member's error reply to FT._SHARD."""
     if reply.text.startswith("ERR unknown command"):
-        return CommandError(f"ERR {who} runs a version without search indexes: upgrade it first")
+        return CommandError(f"ERR {who} lacks FT._SHARD, which searches need: check its rename-command")
     if reply.text.startswith(UNREADABLE):
         return CommandError(f"ERR {who} runs a version that cannot read this search: upgrade it first")
     if reply.code in ("NOAUTH", "NOPERM"):

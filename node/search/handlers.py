@@ -192,7 +192,7 @@ def add_synonyms(session: Session, args: list[bytes]) -> Reply:
     if schema.version == 1:
         raise CommandError(f"ERR FT.SYNUPDATE {NEEDS_VERSION_2}")
     change = adding_synonyms((session.database_number, schema.name), *parse_synonyms(schema, args))
-    return service_of(session).change(session, change, 3, "synonyms")
+    return service_of(session).change(session, change)
 
 
 def list_synonyms(session: Session, args: list[bytes]) -> Reply:
@@ -211,7 +211,7 @@ def set_alias(session: Session, args: list[bytes]) -> Reply:
     change = aliasing(
         session.database_number, alias, schema.name, replaces=args[0].upper() == b"FT.ALIASUPDATE"
     )
-    return service.change(session, change, 2, "aliases")
+    return service.change(session, change)
 
 
 def delete_alias(session: Session, args: list[bytes]) -> Reply:
@@ -221,4 +221,4 @@ def delete_alias(session: Session, args: list[bytes]) -> Reply:
         raise CommandError("ERR Alias does not exist")
     require(session, args, schema)
     change = aliasing(session.database_number, args[1], None, replaces=True)
-    return service_of(session).change(session, change, 2, "aliases")
+    return service_of(session).change(session, change)

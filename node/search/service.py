@@ -11,7 +11,6 @@ import functools
 import logging
 import secrets
 from collections.abc import Callable, Container, Iterable, Iterator
-from itertools import takewhile
 from typing import TYPE_CHECKING, Final, Literal
 
 from msgspec.structs import replace
@@ -22,7 +21,6 @@ from node.engine.memory.checkpoints import is_halted
 from node.engine.requests.databases import read_refusal
 from node.engine.requests.reply import OK, CommandError, Reply
 from node.engine.structures.whole_databases import prefix_of
-from node.replication.link import SEARCH_CAPABILITIES
 from node.search.catalog import (
     Catalog,
     CatalogChange,
@@ -44,7 +42,7 @@ from node.search.merging import Steps
 from node.search.node_indexes import NodeIndexes, within
 from node.search.query import Query
 from node.search.schema import encode_schema
-from node.snapshots.saved_indexes import CATALOG_COMMAND, SEARCH_LEVEL
+from node.snapshots.saved_indexes import CATALOG_COMMAND
 
 if TYPE_CHECKING:
     from node.engine.requests.engine import Engine
@@ -82,9 +80,6 @@ def service_of(session: Session) -> SearchService:
     return current_service(session.engine)
 
 
-_VERSION_OF_LEVEL: Final[dict[int, Literal[1, 2]]] = {1: 1, 2: 2, 3: 2}  # for members of older versions
-
-
 class SearchService:
     """A method that takes a session returns what its handler must return, or raises CommandError."""
 
@@ -110,50 +105,33 @@ class SearchService:
         return [built[key].schema for key in sorted(built) if key[0] == session.database_number]
 
     def create(self, session: Session, schema: Schema) -> Reply:
-        """The index gets the newest version that all members know, if that has all its options."""
         check_schema(schema)
-
-        def change(levels: dict[str, int]) -> CatalogChange:
-            if not schema.fits_version_1:
-                _require(levels, 2, "these options")
-            lowest = min(levels.values(), default=SEARCH_LEVEL)
-            encoded = encode_schema(replace(schema, version=_VERSION_OF_LEVEL.get(lowest, schema.version)))
-            return creating(Definition(session.database_number, schema.name, encoded, secrets.token_bytes(8)))
-
-        return self._change(session, change)
+        new = Definition(session.database_number, schema.name, encode_schema(schema), secrets.token_bytes(8))
+        return self.change(session, creating(new))
 
     def alter(self, session: Session, schema: Schema) -> Reply:
         """Replaces the index of this name, which is then built again."""
         check_schema(schema)
         old = self.indexes.catalog[session.database_number, schema.name]
         new = replace(old, schema=encode_schema(schema), id=secrets.token_bytes(8))
-        level = 4 if schema.version == 3 else schema.version
-        return self.change(session, altering(old, new), level, f"indexes of version {schema.version}")
+        return self.change(session, altering(old, new))
 
-    def change(self, session: Session, change: CatalogChange, level: int, what: str) -> Reply:
-        """Changes the catalog if all members have this SEARCH_LEVEL. `what` names the feature in errors."""
-
-        def checked(levels: dict[str, int]) -> CatalogChange:
-            _require(levels, level, what)
-            return change
-
-        return self._change(session, checked)
-
-    def _change(self, session: Session, change: Callable[[dict[str, int]], CatalogChange]) -> Reply:
-        """`change` gets the SEARCH_LEVEL of the other members, by address."""
+    def change(self, session: Session, change: CatalogChange) -> Reply:
+        """Changes the catalog: by vote in cluster mode, otherwise at once."""
         cluster = self.cluster
         if cluster is None or session.apply_stream:
             try:
-                return self._commit(session, change(self._check_replicas())(self.indexes.catalog))
+                return self._commit(session, change(self.indexes.catalog))
             except ChangeRefused as refusal:
                 raise CommandError(f"ERR {refusal}") from None
 
         if session.prefix:
             cluster.check_versions()
-            return self._decide(session, cluster, change({}))
+            return self._decide(session, cluster, change)
 
         async def job() -> Reply:
-            await cluster.change(change(await cluster.check_members()))
+            await cluster.check_members()
+            await cluster.change(change)
             return OK
 
         return cluster.jobs.start(session, job)
@@ -172,20 +150,6 @@ class SearchService:
             return OK
 
         return cluster.jobs.start(session, job)
-
-    def _check_replicas(self) -> dict[str, int]:
-        """In a replication group, a failover to an older version would lose the index."""
-        member, levels = node_with(self._engine).cluster, {}
-        for replica in member.replication.feeder.source.attached() if member else ():
-            if replica.member_id and SEARCH_CAPABILITIES[0] not in replica.capabilities:
-                raise CommandError(
-                    f"ERR {replica.address}:{replica.port} runs a version without search indexes: upgrade it"
-                    " first"
-                )
-            if replica.member_id:
-                known = takewhile(replica.capabilities.__contains__, SEARCH_CAPABILITIES)
-                levels[f"{replica.address}:{replica.port}"] = len(list(known))
-        return levels
 
     def drop(self, session: Session, name: bytes, delete_keys: bool) -> Reply:
         """The index must exist. It is dropped after its keys, so a command that failed can be repeated."""
@@ -420,9 +384,3 @@ class SearchService:
             yield "search_fanout_retries", fan_out.retries
             yield "search_fanout_failures", fan_out.failures
             yield "search_partial_results", fan_out.partial_results
-
-
-def _require(levels: dict[str, int], needed: int, what: str) -> None:
-    for address, level in levels.items():
-        if level < needed:
-            raise CommandError(f"ERR {address} runs a version without {what}: upgrade it first")

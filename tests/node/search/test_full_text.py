@@ -12,10 +12,8 @@ import trio
 from client.connection import Connection
 from client.resp import ErrorReply, encode_command
 from client.topology import Address
-from node.replication.link import SEARCH_CAPABILITIES
 from node.search.catalog import Definition
 from node.search.cursors import CURSORS_MAX
-from node.search.fan_out import UNREADABLE
 from node.search.local_index import LocalIndex
 from node.search.schema import decode_schema, encode_schema
 from node.search.schema_parser import parse_schema
@@ -245,15 +243,6 @@ async def test_highlights_are_bounded_and_mark_what_matched(nursery, tmp_path) -
     assert "exceeds" in (await send(address, "FT.SEARCH i z HIGHLIGHT TAGS", "<" * 1024, ">" * 1024)).text
 
 
-@pytest.mark.parametrize("group", [False, True])
-async def test_a_member_without_synonyms_prevents_them(nursery, tmp_path, monkeypatch, group) -> None:
-    monkeypatch.setattr("node.replication.link.SEARCH_CAPABILITIES", SEARCH_CAPABILITIES[:2])
-    monkeypatch.setattr("node.commands.search_shard.SEARCH_LEVEL", 2)
-    address = (await start_ours(nursery, tmp_path, 1, group=group, replica=True)).address
-    assert await call(address, "FT.CREATE i SCHEMA title TEXT WEIGHT 2") == b"OK"
-    assert "without synonyms" in (await send(address, "FT.SYNUPDATE i g cap hat")).text
-
-
 async def test_forgotten_cursors_are_bounded(nursery, tmp_path) -> None:
     address = await fill((await start_node(nursery, tmp_path))[1])
     aggregate = "FT.AGGREGATE i * WITHCURSOR COUNT 1"
@@ -278,20 +267,6 @@ async def test_a_stored_index_of_version_1_matches_as_it_did(nursery, tmp_path) 
     stored = msgspec.msgpack.encode({"name": b"i", "key_type": "HASH", "prefixes": [b""], "fields": [field]})
     assert search_service(node.engine).load(msgspec.msgpack.encode([Definition(0, b"i", stored, b"1")])) == []
     await check_version_1(address)
-
-
-@pytest.mark.parametrize("group", [False, True])
-async def test_an_older_member_gets_only_indexes_of_version_1(nursery, tmp_path, monkeypatch, group) -> None:
-    async def older(*_: object) -> ErrorReply:
-        return ErrorReply(UNREADABLE)
-
-    monkeypatch.setattr("node.replication.link.SEARCH_CAPABILITIES", SEARCH_CAPABILITIES[:1])
-    monkeypatch.setattr("node.search.cluster_catalog.ClusterCatalog._ask", older)
-    address = (await start_ours(nursery, tmp_path, 1, group=group, replica=True)).address
-    assert await call(address, "FT.CREATE i SCHEMA title TEXT") == b"OK"
-    await check_version_1(address)
-    for line in ("FT.CREATE j SCHEMA at GEO", "FT.CREATE j SCHEMA title TEXT WEIGHT 2", "FT.ALIASADD x i"):
-        assert "upgrade it first" in (await send(address, line)).text
 
 
 def test_version_1_refuses_a_schema_that_it_would_match_differently() -> None:
@@ -335,15 +310,6 @@ async def test_a_stored_index_of_version_2_matches_as_it_did(nursery, tmp_path) 
     stored = msgspec.msgpack.encode([{"name": b"i", "fields": [field], "version": 2}])
     assert search_service(node.engine).load(msgspec.msgpack.encode([Definition(0, b"i", stored, b"1")])) == []
     assert await call(address, "FT.ALTER i SCHEMA ADD more TEXT") == b"OK"
-    await check_version_2(address)
-
-
-@pytest.mark.parametrize("group", [False, True])
-async def test_beside_0_6_new_indexes_have_version_2(nursery, tmp_path, monkeypatch, group) -> None:
-    monkeypatch.setattr("node.replication.link.SEARCH_CAPABILITIES", SEARCH_CAPABILITIES[:3])
-    monkeypatch.setattr("node.commands.search_shard.SEARCH_LEVEL", 3)
-    address = (await start_ours(nursery, tmp_path, 1, group=group, replica=True)).address
-    assert await call(address, "FT.CREATE i SCHEMA title TEXT") == b"OK"
     await check_version_2(address)
 
 

@@ -258,7 +258,7 @@ async def test_the_internal_command_does_not_extend_a_users_permissions(nursery,
 async def test_a_member_without_the_internal_command_prevents_an_index(nursery, tmp_path) -> None:
     ours = await start_ours(nursery, tmp_path, 2)
     ours.nodes[1].engine.renamed = {b"ft._shard": None}
-    assert f"{ours.addresses[1]} runs a version without" in await refusal(ours.address, CREATE)
+    assert f"{ours.addresses[1]} lacks FT._SHARD" in await refusal(ours.address, CREATE)
     assert await call(ours.address, "FT._LIST") == []
 
 
@@ -363,12 +363,6 @@ async def test_an_older_node_prevents_an_index_in_a_whole_database(nursery, tmp_
         msgspec.msgpack.decode(
             encode_request(ShardRequest("stats", 1, b"i", b"", whole=True)), type=ShardRequest
         )
-
-
-async def test_an_older_replica_prevents_an_index_in_a_group(nursery, tmp_path, monkeypatch) -> None:
-    monkeypatch.setattr("node.replication.link.SEARCH_CAPABILITIES", ())
-    group = await start_ours(nursery, tmp_path, 1, group=True, replica=True)
-    assert f"{group.addresses[1]} runs a version without" in await refusal(group.address, CREATE)
 
 
 @pytest.mark.parametrize("module", ["Vk-Search", "ft_index0"])
