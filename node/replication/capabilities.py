@@ -3,7 +3,7 @@
 The RDB formats of Redis and Valkey have diverged since version 11 (node/engine/data/rdb.pyx), so a primary
 must identify each replica. It uses the commands that the replica sends before PSYNC:
 
-    REPLCONF grapevine ...            Grapevine; with `capa rdb-13`, a version that has idempotent streams
+    REPLCONF grapevine ...            Grapevine
     REPLCONF version 9.1.2            Valkey since 8
     REPLCONF capa rdb-channel-repl    Redis since 8 (8.6 sends the same handshake as 8.0)
     only a listening port             an older server: see `ReplicationSettings.assumed_rdb_version`
@@ -15,7 +15,6 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from node.replication.link import RDB_13_CAPABILITY
 from node.replication.source import Replica
 
 # RDB versions as in node/engine/data/rdb.pyx, which a core may not import.
@@ -52,8 +51,7 @@ IDEMPOTENCY: Final = Feature(
     (VERSION_IDEMPOTENCY,),
     "stream",
     "idempotency data",
-    "follow with this version of Grapevine or with Redis 8.6 (set repl-assumed-version to 8.6), or delete the"
-    " stream",
+    "follow with Grapevine or with Redis 8.6 (set repl-assumed-version to 8.6), or delete the stream",
 )
 
 
@@ -80,7 +78,6 @@ class Capabilities:
 
 
 GRAPEVINE = Capabilities("Grapevine", VERSION_IDEMPOTENCY)
-OLDER_GRAPEVINE = Capabilities("an older Grapevine", VERSION_FIELDS)
 VALKEY_9 = Capabilities("Valkey 9", VERSION_VALKEY)
 FILE = Capabilities("a file", VERSION_ANY)
 
@@ -93,7 +90,7 @@ def capabilities_of(replica: Replica, announced_version: str, assumed_rdb_versio
         assumed_rdb_version: the RDB version that every Redis replica is assumed to load.
     """
     if replica.member_id:
-        return GRAPEVINE if RDB_13_CAPABILITY in replica.capabilities else OLDER_GRAPEVINE
+        return GRAPEVINE
     if announced_version:
         major = announced_version.split(".", 1)[0]
         if major.isdecimal() and len(major) < 10 and int(major) >= 9:

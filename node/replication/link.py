@@ -41,7 +41,7 @@ from node.replication.second_copy import SecondCopy
 from node.replication.settings import ReplicationSettings
 
 VALKEY_READ = b"9.0.0"  # announced to a Valkey primary, which then sends the format of this version
-RDB_13_CAPABILITY = "rdb-13"  # for a Grapevine primary; other servers ignore it
+RDB_13_CAPABILITY = "rdb-13"  # a Grapevine primary before 0.11 asks for it; other servers ignore it
 # Ours: the replica keeps search indexes. There is one for each SEARCH_LEVEL.
 # A primary of 0.10 creates only the indexes that all its replicas announce.
 SEARCH_CAPABILITIES = ("search-1", "search-2", "search-3", "search-4")
