@@ -25,9 +25,7 @@ async def set_at_process(address: Address, pairs: Collection[tuple[str, str]]) -
     """Like `config_set`, but a proxy takes it for itself and not for the whole cluster."""
     reply = await _ask(address, "GRAPEVINE", "CONFIG", "LOCAL", *chain(*pairs))
     if isinstance(reply, ErrorReply):
-        if "unknown subcommand" not in reply.text:
-            raise Refused(f"{address}: {reply.text}")
-        await config_set(address, pairs)  # it is older than 0.7.0
+        raise Refused(f"{address}: {reply.text}")
 
 
 def has_settings(view: NodeView | str) -> bool:
@@ -36,7 +34,7 @@ def has_settings(view: NodeView | str) -> bool:
 
 
 def member_with_settings(members: Views) -> Address | None:
-    """A member to send GRAPEVINE CONFIG to; None if all that answer are older or stand-alone."""
+    """A member to send GRAPEVINE CONFIG to; None if all that answer are stand-alone, or other servers."""
     able = [each for each in members.values() if isinstance(each, NodeView) and has_settings(each)]
     return min(able, key=lambda each: (each.loading, not each.serving)).address if able else None
 
@@ -49,7 +47,7 @@ async def cluster_settings(members: Views) -> dict[str, str]:
 async def settings_at(address: Address) -> dict[str, str]:
     """The settings that override this process's configuration at its next start.
 
-    A stand-alone or older process has none. Raises Refused if it may have some, and does not tell them.
+    A stand-alone process has none. Raises Refused if it may have some, and does not tell them.
     """
     reply = await _ask(address, "GRAPEVINE", "CONFIG", "GET")
     if isinstance(reply, list):
@@ -69,10 +67,7 @@ async def values_at(view: NodeView, *patterns: str) -> dict[str, str]:
     if isinstance(reply, list):
         return as_dict(reply)
     why = reply.text if isinstance(reply, ErrorReply) else f"{reply!r:.80}"
-    is_older = "CONFIG takes" in why or "unknown subcommand" in why
-    raise Refused(
-        f"{view.address}: {'a proxy before 0.8 shows only those of a primary' if is_older else why}"
-    )
+    raise Refused(f"{view.address}: {why}")
 
 
 async def configured_at(address: Address, names: Sequence[str]) -> dict[str, str]:
@@ -87,7 +82,7 @@ def check_words(values: Mapping[str, str | None]) -> list[str]:
 
 
 async def check_at(address: Address, values: Mapping[str, str | None]) -> bool:
-    """Raises Refused if this member would refuse these settings. False if it cannot tell, as before 0.8."""
+    """Raises Refused if this member would refuse these settings. False if it cannot tell."""
     match await _ask(address, "GRAPEVINE", "CONFIG", *check_words(values)):
         case [int(), bytes(name), bytes(why)]:
             raise Refused(f"{name.decode()}: {address} refuses it: {why.decode()}")
@@ -101,30 +96,12 @@ async def set_in_cluster(members: Views, pairs: Sequence[tuple[str, str]]) -> li
     Raises:
         Refused: nothing has changed, unless the text says so.
     """
-    notes = _silent(await _cluster_config(members, "SET", *chain(*pairs)))
-    for view in _older(members):
-        outcome = "keeps its value until it is upgraded"
-        if view.role != "router":
-            try:
-                await config_set(view.address, pairs)
-                outcome = "loses the value if it restarts before its upgrade"
-            except Refused as error:
-                outcome += f" ({error})"
-        notes.append(f"{view.address} runs an older version, and {outcome}")
-    return notes
+    return _silent(await _cluster_config(members, "SET", *chain(*pairs)))
 
 
 async def reset_in_cluster(members: Views, names: Sequence[str]) -> list[str]:
     """Like `set_in_cluster`, but every member returns to the value of its own configuration."""
-    notes = _silent(await _cluster_config(members, "RESET", *names))
-    return notes + [
-        f"{view.address} runs an older version, and keeps its value until it restarts"
-        for view in _older(members)
-    ]
-
-
-def _older(members: Views) -> list[NodeView]:
-    return [each for each in members.values() if isinstance(each, NodeView) and not has_settings(each)]
+    return _silent(await _cluster_config(members, "RESET", *names))
 
 
 def _silent(unconfirmed: Mapping[str, str]) -> list[str]:
@@ -138,9 +115,7 @@ def _silent(unconfirmed: Mapping[str, str]) -> list[str]:
 async def _cluster_config(members: Views, *words: str) -> dict[str, str]:
     address = member_with_settings(members)
     if address is None:
-        raise Refused(
-            "the members are older than 0.7.0, and have no settings of a whole cluster: upgrade them"
-        )
+        raise Refused("no member of a Grapevine cluster answers, and only those have settings")
     reply = await _ask(address, "GRAPEVINE", "CONFIG", *words)
     if not isinstance(reply, list):
         raise Refused(reply.text.removeprefix("ERR ") if isinstance(reply, ErrorReply) else f"{reply!r:.80}")

@@ -52,7 +52,6 @@ from client.inspection.node_view import NodeView
 from client.inspection.survivors import survey_members
 from client.ports import BUS_OFFSET
 from client.resp import ErrorReply
-from client.settings import has_settings
 from client.topology import parse_info
 from deploy.local.adoption import Adopted
 from deploy.local.processes import ProcessKey, command_line, is_alive, send_signal
@@ -790,9 +789,8 @@ class Promote(Event):
         # A follower keeps the users that it had before, even if the source has deleted them meanwhile.
         await spare.send_to(spare.nodes[:1], "ACL", "DELUSER", *(each.name for each in User().items()))
         for item in Setting().items():  # nor does it copy settings, so the operator repeats them
-            if has_settings(spare.nodes[0]):
-                (state,) = world.model.states[item]
-                await spare.send_to(spare.nodes[:1], *Setting().giving(item, state).words)
+            (state,) = world.model.states[item]
+            await spare.send_to(spare.nodes[:1], *Setting().giving(item, state).words)
         sides = (source.url, "--source-cacert", ca_file(source.directory), *spare.access)
         await spare.command("follow", *sides, "--replace")
         await world.writers.progress(100)

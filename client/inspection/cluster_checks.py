@@ -143,17 +143,6 @@ def _settings(views: Sequence[NodeView]) -> Iterator[Finding]:
             f"{_named(members)} cannot apply the cluster's setting of {names.replace(',', ', ')}",
             "The log has the reason. Remove the cause and set it again, or run grapevine config reset.",
         )
-    older = [each for each in views if not has_settings(each)]
-    if older and any(each.number("grapevine_settings_count") for each in views):
-        yield Finding(
-            f"the cluster has settings, which the older version of {_named(older)} does not take over",
-            "Finish the upgrade.",
-        )
-    if older and any(any(node_usage(each.info)) for each in views):
-        yield Finding(
-            f"the cluster has namespaces, which the older version of {_named(older)} ignores",
-            "As a primary, that version evicts keys with EVICT no. Upgrade it.",
-        )
 
 
 def _differences(views: Sequence[NodeView]) -> Iterator[Finding]:

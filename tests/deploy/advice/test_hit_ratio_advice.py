@@ -39,7 +39,7 @@ def usage(**given):
 
 def cluster(first, second=None):
     infos = {A: first, B: first if second is None else second}
-    current = {"grapevine_settings_revision": "0"}  # without it, a member counts as one of 0.6
+    current = {"grapevine_settings_revision": "0"}
     return {
         each.address: replace(each, info=current | infos.get(each.address, {}))
         for each in node_views(ADDRESSES)
