@@ -9,11 +9,11 @@ from typing import Final
 from client.inspection.node_view import Views
 from console.authentication import HttpRefusal, Json, browser_address
 from console.sessions import LoginSession
-from deploy.operations.audit_entries import TOO_OLD, collect, merged
+from deploy.operations.audit_entries import collect, merged
 from node.config.redis_conf import BY_ANY_NAME
 from node.recorders.audit_log import AuditLog, command_text
 
-_STATUSES: Final = {"NOAUTH": 401, "WRONGPASS": 401, "NOPERM": 403, TOO_OLD: 409}
+_STATUSES: Final = {"NOAUTH": 401, "WRONGPASS": 401, "NOPERM": 403}
 _NO_FIELDS: Final = ("name", "sure", "typed", "db")
 
 

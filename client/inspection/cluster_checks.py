@@ -368,11 +368,6 @@ def _exposed_databases(views: Sequence[NodeView]) -> Iterator[Finding]:
                     " Database 0 lists them, so clearing it key by key erases them",
                     f"To keep them apart, run: {command}",
                 )
-            elif view.version.startswith("0.8."):  # older nodes do not report their databases
-                findings[number] = Finding(
-                    f"clearing database 0 at a node of version {view.version} erases database {number} too",
-                    f"Upgrade the nodes, or run: {command}",
-                )
     return (findings[number] for number in sorted(findings))
 
 

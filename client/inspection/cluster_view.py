@@ -125,7 +125,7 @@ def build_rows(views: Views) -> list[Row]:
 def _shards(answered: Sequence[NodeView]) -> dict[str, int]:
     """The number of each shard by its primary's id.
 
-    The members tell it. Those before 0.8 do not, so their shards get the free numbers in the order of slots.
+    The members tell it. Shards that have none get the free numbers in the order of slots.
     """
     lines = {line.id: line for view in answered for line in view.lines if line.slots}
     numbers: dict[str, int] = {}

@@ -39,7 +39,7 @@ def machine_loss(members: Views) -> MachineLoss:
                 why = f"without {machine}, shard {numbers.get(primary_id, '?')} has no copy that can lead"
                 return MachineLoss(False, why)
     if any("grapevine_is_voter" not in each.info for each in views):
-        return MachineLoss(None, "every shard would keep a copy, but members before 0.8 do not say who votes")
+        return MachineLoss(None, "every shard would keep a copy, but not all members say whether they vote")
     voters = max(each.number("grapevine_voters") for each in views)
     for machine in machines:
         votes = sum(each.number("grapevine_is_voter") for each in views if _machine(each) != machine)

@@ -141,8 +141,8 @@ def write_refusal(info: Mapping[str, str]) -> str:
 
 def disk_failure(info: Mapping[str, str]) -> str:
     """Why a node with this INFO cannot write the files that it needs as a primary; '' if it can."""
-    before_0_9 = "cannot write the AOF" if info.get("aof_last_write_status") == "err" else ""
-    return info.get("grapevine_disk_failure", before_0_9)
+    as_redis_says = "cannot write the AOF" if info.get("aof_last_write_status") == "err" else ""
+    return info.get("grapevine_disk_failure", as_redis_says)
 
 
 def is_left_out(replica_id: str, info: Mapping[str, str]) -> bool:

@@ -84,8 +84,6 @@ def client_address(record: MemberRecord) -> Address:
 
 async def _report(address: Address, timeout_ms: float) -> SurvivorReport:
     reply = await call(address, "CLUSTER", "RECOVERY", "REPORT", timeout_ms=timeout_ms)
-    if isinstance(reply, ErrorReply) and "unknown subcommand" in reply.text.lower():
-        raise _NoReport("it runs a version without recovery: upgrade it")
     if not isinstance(reply, bytes):
         raise _NoReport(reply.text if isinstance(reply, ErrorReply) else "it sends no report")
     try:

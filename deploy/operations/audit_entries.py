@@ -17,7 +17,6 @@ from node.recorders.audit_log import REFUSED, Entry
 ROWS_MAX: Final = 200
 ENTRIES_MAX: Final = 10_000  # of all members together
 SAME_MS: Final = 2_000  # lines of different processes within this time may be about one request
-TOO_OLD: Final = "has no AUDITLOG: upgrade it"
 
 Line: TypeAlias = tuple[str, bool, Entry]
 """The process, whether clients pass through it (a router or a console), and its entry."""
@@ -37,8 +36,7 @@ async def collect(members: Views) -> tuple[list[Line], list[str]]:
             failures.append(str(error))
             return
         if isinstance(reply, ErrorReply):
-            is_old = reply.text.startswith("ERR unknown command")
-            failures.append(f"{view.address} {TOO_OLD}" if is_old else f"{view.address}: {reply.text}")
+            failures.append(f"{view.address}: {reply.text}")
         for entry in filter(None, map(_read_entry, reply if isinstance(reply, list) else ())):
             lines.append((str(view.address), view.role == "router", entry))
 

@@ -56,8 +56,8 @@ def everywhere(**info):
     return {address: replace(view, info=INFO | info) for address, view in SAFE.items()}
 
 
-def with_queue(version, **info):
-    views = {address: replace(view, version=version) for address, view in everywhere(**info).items()}
+def with_queue(**info):
+    views = everywhere(**info)
     return telling(A, telling(C, views, whole_db1="keys=7,bytes=9"), whole_db1="keys=7,bytes=9")
 
 
@@ -162,10 +162,9 @@ def on_hosts(hosts):
         ),
         (telling(A, **lately("unfollowed_moved")), "has answered MOVED 2 times"),
         (telling(A, spread_db1="keys=7,bytes=9"), ""),
-        (with_queue("0.9.0"), ""),
-        (with_queue("0.8.0"), "erases database 1 too.*spread-databases 0$"),
-        (with_queue("0.8.0", grapevine_databases_setting="0"), ""),
-        (with_queue("0.9.0", grapevine_databases_spread="0 1 2"), "stored as whole.*spread-databases .0 2"),
+        (with_queue(), ""),
+        (with_queue(grapevine_databases_spread="0 1 2", grapevine_databases_setting="0 1 2"), ""),
+        (with_queue(grapevine_databases_spread="0 1 2"), "stored as whole.*spread-databases .0 2"),
         (
             telling(A, hidden_db1="keys=7,bytes=9"),
             "database 1 is whole, but has 7 keys.*spread-databases .0 1",

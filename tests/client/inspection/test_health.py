@@ -52,7 +52,7 @@ def changed(address, **fields):
         (changed(C, writes_refused="NOREPLICAS"), ""),
         (changed(A, info={"rdb_last_bgsave_status": "err"}), "SAVE_FAILED"),
         (changed(C, info={"grapevine_disk_failure": "full"}), "DISK_FAILED"),
-        (changed(C, info={"aof_last_write_status": "err"}), "DISK_FAILED"),  # a member of 0.8
+        (changed(C, info={"aof_last_write_status": "err"}), "DISK_FAILED"),  # as Redis says it
         (changed(A, info={"grapevine_in_sync": HEALTHY[A].id}), "NOT_IN_SYNC"),
         (changed(A, info={"grapevine_in_sync": f"{HEALTHY[A].id},{HEALTHY[C].id}"}), ""),
         (changed(A, data_bytes=90, **NO_EVICTION), "MEMORY_NEARLY_FULL"),

@@ -34,7 +34,7 @@ def test_each_shard_needs_a_copy_and_the_voters_a_majority(hosts, voters, answer
     assert str(machine_loss(cluster(hosts, voters))) == f"can I lose a machine? {answer}"
 
 
-def test_a_replica_without_its_link_is_no_copy_and_older_members_leave_it_open():
+def test_a_replica_without_its_link_is_no_copy_and_an_unknown_vote_leaves_it_open():
     views = cluster("a b c d", "1110")
     last = max(views)
     assert machine_loss({**views, last: replace(views[last], link_up=False)}).is_survived is False
