@@ -72,8 +72,7 @@ async def _check_writes(found: Survey) -> list[Finding]:
 
 
 def _check_votes_and_routers(found: Survey) -> Iterator[Finding]:
-    # A member before 0.8 does not say whether it votes.
-    votes = sum(int(each.info.get("grapevine_is_voter", 1)) for each in found.elsewhere)
+    votes = sum(each.number("grapevine_is_voter") for each in found.elsewhere)
     if 2 * votes <= (voters := max(each.number("grapevine_voters") or each.voters for each in found.views)):
         yield Finding(
             f"{votes} of {voters} voters are no majority, unless its processes hand over their votes: stop"

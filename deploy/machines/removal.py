@@ -77,10 +77,10 @@ async def remove(
 
 
 def _member_to_ask(found: Survey) -> NodeView:
-    """A node that stays. Older ones hand over too, but cannot be told who leaves."""
-    able = [each for each in found.elsewhere if each.role != "router" and is_at_least(each.version, (0, 9))]
+    """A node that stays."""
+    able = [each for each in found.elsewhere if each.role != "router"]
     if not able:
-        raise Failed("a node on another machine must run 0.9 or later: upgrade first")
+        raise Failed("no node on another machine answers")
     # A primary that was cut off refutes its removal by 0.9 when it returns.
     return min(able, key=lambda each: (not is_at_least(each.version, (0, 10)), not each.owned, each.loading))
 
@@ -165,11 +165,6 @@ class _Removal:
                 await self._forget(member_id, view.address)
                 if view.role == "router":
                     await self._drain_router(view.address)
-                    if not is_at_least(view.version, (0, 9)):
-                        self.reporter.warn(
-                            f"stop the router {view.address} for good now: if version {view.version} starts"
-                            " again, it accepts clients that it cannot serve"
-                        )
         finally:
             await self._end_with(self.after)
         self.reporter.note(f"{self.machine} is removed{': you can shut it down' if leaving else ''}")
