@@ -50,8 +50,7 @@ WRITE_MS: Final = 60_000
 POLL_INTERVAL_S: Final = 0.2
 SYNC_S: Final = 60.0  # time for the replicas to sync, plus one second per SYNC_BYTES
 SYNC_BYTES: Final = 10_000_000
-STRAYS_SINCE: Final = (0, 8)
-REPLACE_SINCE: Final = (0, 9)  # also of users and settings in backups
+USERS_SINCE: Final = (0, 9)  # older backups have neither users nor settings
 RETRY: Final = "run it again with --replace"
 
 
@@ -176,7 +175,7 @@ async def replace_all(address: Address, source: BackupSource, reporter: Reporter
 def _examine(members: Members, source: BackupSource, wish: RestoreWish, reporter: Reporter) -> list[Finding]:
     """Returns what the restore would delete or evict. Raises Failed if it cannot work."""
     order, manifest = wish.order, source.manifest
-    if (wish.users or wish.settings) and not (manifest and is_at_least(manifest.grapevine, REPLACE_SINCE)):
+    if (wish.users or wish.settings) and not (manifest and is_at_least(manifest.grapevine, USERS_SINCE)):
         raise Failed(f"{source.place} has no users or settings: only a backup of 0.9 or later carries them")
     try:
         if order is None:
@@ -209,10 +208,6 @@ def _rehearse(
     present = sum(each.keys for each in shards)
     if present and order.needs_empty_cluster:
         raise Failed(f"the cluster has {present} keys, and a restore needs an empty one, or --replace")
-    if older := [each for each in shards if not is_at_least(each.version, REPLACE_SINCE)]:
-        if order.needs_empty_cluster:
-            return []
-        raise Failed(f"--replace and --db need version 0.9: upgrade {older[0].address}")
     primaries = trio.run(_ask_primaries, members, order, reporter)
     _check_databases(primaries, source, order)
     keys, doubts = rehearse(source, order, primaries, reporter)
@@ -351,17 +346,12 @@ async def _open(members: Members, reporter: Reporter, options: Sequence[str]) ->
 
 
 def _check_databases(primaries: Sequence[Primary], source: BackupSource, order: RestoreOrder) -> None:
-    there = min(int(each.facts.get("database-count", each.number("databases"))) for each in primaries)
+    there = min(each.number("database-count") for each in primaries)
     if order.databases is None and source.manifest is not None and source.manifest.databases > there:
-        remedy = "raise databases" if all(map(_translates, primaries)) else "upgrade the nodes"
         raise Failed(
             f"{source.place} has keys in database {source.manifest.databases - 1}, but the number of"
-            f" databases here is {there}: {remedy}"
+            f" databases here is {there}: raise databases"
         )
-
-
-def _translates(primary: Primary) -> bool:
-    return "database-count" in primary.facts
 
 
 async def _load(primaries: Sequence[Primary], source: BackupSource, reporter: Reporter) -> int:
@@ -370,15 +360,13 @@ async def _load(primaries: Sequence[Primary], source: BackupSource, reporter: Re
     await _feed_all([(each, _parts_for(each, source)) for each in primaries], progress)
 
     if changes_slots := any(each.facts.get("changes-slots") for each in primaries):
-        if not all(map(_translates, primaries)):
-            raise Failed("a database has another kind than in the backup: first upgrade all nodes to 0.9")
         await _feed_all([(each, _other_parts(each, source)) for each in primaries], progress)
 
     before = sum(each.number("keys") for each in primaries)
     if source.manifest is not None and _taken(primaries) < source.manifest.reachable_keys:
         shares = [
             (each, source.parts if changes_slots else _parts_for(each, source, strays=True))
-            for each in filter(_knows_strays, primaries)
+            for each in primaries
         ]
         await _feed_all(shares, progress, strays=True)
     return sum(each.number("keys") for each in primaries) - before
@@ -395,14 +383,10 @@ async def _feed_all(
                 nursery.start_soon(_feed, primary, parts, progress, strays)
 
 
-def _knows_strays(primary: Primary) -> bool:
-    return is_at_least(str(primary.facts["version"]), STRAYS_SINCE)
-
-
 async def _feed(primary: Primary, parts: Sequence[SnapshotFile], progress: _Progress, strays: bool) -> None:
     for part in parts:
         slots = ("STRAYS" if strays else "OWNED", write_slots(_chosen(part, strays)))
-        await primary.ask("BACKUP", "FILE", str(part.path), *(slots if _knows_strays(primary) else ()))
+        await primary.ask("BACKUP", "FILE", str(part.path), *slots)
         try:
             # A hung store must not delay a cancellation. The generator closes its file when it is freed.
             content = part.pieces(PIECES_AHEAD * PIECE_BYTES)

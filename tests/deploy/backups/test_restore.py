@@ -112,8 +112,7 @@ async def shards(nursery, tmp_path, monkeypatch):
     def answer(number, replies, command):
         word = command.split()[1]
         run.received[number].append(word)
-        usual = {"slots": WHOLE.shards[number].slots, "databases": 1, "keys": 7, "expired": 0}
-        usual["version"] = "0.8.0"
+        usual = {"slots": WHOLE.shards[number].slots, "database-count": 16, "keys": 7, "expired": 0}
         return replies[word].pop(0) if replies.get(word) else usual
 
     async def run(**second):
