@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
 from itertools import pairwise
 from statistics import fmean
 from typing import TYPE_CHECKING, Final, cast
@@ -78,7 +77,7 @@ def compression_in_use(shards: Sequence[NodeView]) -> CompressionAdvice | None:
 async def compression_advice(
     shards: Sequence[NodeView], total: Measured | None, namespaces: Mapping[str, Measured] | None = None
 ) -> CompressionAdvice | None:
-    """Lets each primary try a sample of its values. None without keys, with tiering or older nodes."""
+    """Lets each primary try a sample of its values. None without keys, with tiering, or at other servers."""
     in_use, holding = compression_in_use(shards), [each for each in shards if each.keys]
     if not holding or any("tiering_state" in each.info for each in shards):
         return in_use
@@ -90,7 +89,7 @@ async def compression_advice(
     async def ask(view: NodeView) -> None:
         try:
             tried.append((view, await _trial(view)))
-        except Failed as error:  # an older version, no permission, or no library
+        except Failed as error:  # another kind of server, no permission, or no library
             failures.append(str(error))
 
     async with trio.open_nursery() as nursery:
@@ -106,13 +105,7 @@ async def compression_advice(
 
 
 async def _trial(view: NodeView) -> Trial:
-    ask = partial(call_ok, view.address, "MEMORY", "COMPRESSION", timeout_ms=TRIAL_TIMEOUT_MS)
-    try:
-        reply = await ask("DETAILS")
-    except Failed as error:
-        if "wrong number of arguments" not in str(error):
-            raise
-        reply = await ask()  # version 0.8
+    reply = await call_ok(view.address, "MEMORY", "COMPRESSION", "DETAILS", timeout_ms=TRIAL_TIMEOUT_MS)
     words = cast("list[bytes]", reply)
     return {name.decode(): int(value) for name, value in zip(words[::2], words[1::2], strict=True)}
 
@@ -156,9 +149,6 @@ def _sum(trials: Sequence[Trial], field: str) -> int:
 
 
 def _on_obstacles(trials: Sequence[Trial]) -> Iterator[str]:
-    if not all(each.keys() >= OBSTACLES.keys() for each in trials):
-        yield "Version 0.8 compresses only strings of 128 to 65,535 bytes."
-        return
     sizes = {text: _sum(trials, field) for field, text in OBSTACLES.items()}
     plain_bytes = max(_sum(trials, "plain.bytes"), sum(sizes.values()))
     if (rest_bytes := plain_bytes - sum(sizes.values())) > max(sizes.values()):

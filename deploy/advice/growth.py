@@ -91,7 +91,7 @@ def _parts(
     usages: Mapping[str, Usage], growing: set[str], trial: Mapping[str, int]
 ) -> Iterator[tuple[str, _Part]]:
     counted_bytes = sum(each.bytes for each in usages.values())
-    has_details = any(field.startswith("saved.bytes.") for field in trial)  # from version 0.9 on
+    has_details = any(field.startswith("saved.bytes.") for field in trial)  # none if nothing is saved
     for name, usage in usages.items():
         share = usage.bytes / counted_bytes
         plain_bytes, compressed_bytes = share * trial["plain.bytes"], share * trial["compressed.bytes"]

@@ -34,7 +34,6 @@ RELEVANT: Final = (
     *("write-quorum", "maxclients", "client-allow", "protected-mode", "tls-auth-clients"),
     *("tiering-max-bytes", "maxclients-reserved", "priority-subnets"),
 )
-_BEFORE_0_9: Final = {"maxclients-reserved": "0", "priority-subnets": ""}
 DATA_FILES: Final = ("*.rdb", "appendonlydir/*")
 _EVICTS: Final = "evicts"
 
@@ -108,10 +107,10 @@ async def check_parameters(
 
     async def ask(view: NodeView) -> None:
         with suppress(Failed):
-            now = _BEFORE_0_9 | await values_at(view, *RELEVANT)
+            now = await values_at(view, *RELEVANT)
             resets = list(values.keys() - given.keys())
             then = {**now, **(await configured_at(view.address, resets) if resets else {}), **given}
-            if now.keys() < set(RELEVANT):  # an older version
+            if now.keys() < set(RELEVANT):  # another kind of server
                 return
             host = await _own_host(view.address, {each.address.host for each in views})
             before = _troubles(view, now, view.replicas_online, host, len(views))

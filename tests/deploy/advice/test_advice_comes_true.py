@@ -34,10 +34,10 @@ def node_with(compression="no", namespaces=()):
     return node
 
 
-def advice_of(node, *options):
+def advice_of(node):
     fields = info(node) | node_fields(node.engine.keyspace.forecast.report())
     view = parse_view(Address("127.0.0.1", 1), fields, None, (), ())
-    words = node.value(b"MEMORY", b"COMPRESSION", *options)
+    words = node.value(b"MEMORY", b"COMPRESSION", b"DETAILS")
     trial = dict(zip(map(bytes.decode, words[::2]), words[1::2], strict=True))
     measured = hit_ratio_advice({view.address: view})
     return advice_from([(view, trial)], measured.total, measured.namespaces)
@@ -82,7 +82,7 @@ def test_each_kind_of_value_gains_what_was_foreseen(kind):
         write(node, *KINDS[kind])
     held = on.engine.keyspace.compressor.plain_bytes / LIMIT
     assert held > 1.3
-    assert advice_of(off, b"DETAILS").factor == pytest.approx(held, rel=0.2)
+    assert advice_of(off).factor == pytest.approx(held, rel=0.2)
 
 
 # Each has namespaces, and for each prefix the number of keys that the application asks for, and their values.
@@ -129,13 +129,13 @@ def test_namespaces_gain_the_keys_and_hits_that_were_foreseen(sharing):
     namespaces, prefixes = SHARINGS[sharing]
     off, on = node_with("no", namespaces), node_with("yes", namespaces)
     before, after = hit_ratio_of(off, prefixes), hit_ratio_of(on, prefixes)
-    advice = advice_of(off, b"DETAILS")
+    advice = advice_of(off)
     assert advice.factor == pytest.approx(on.engine.keyspace.size(0) / off.engine.keyspace.size(0), rel=0.15)
     assert (advice.hit_ratio or before) == pytest.approx(after, abs=0.08)
     assert ("a quota limits `a`" in advice.sentence) == (namespaces[0].quota_bytes > 0)
 
 
-def test_a_quota_counts_without_the_details_that_older_nodes_lack():
+def test_a_quota_can_be_why_compression_would_not_pay():
     node = node_with(namespaces=[quota("k", 20)])
     node.pipeline(writes(range(900)))
     assert advice_of(node).sentence.startswith("Compression would not pay: a quota limits `k`")
@@ -162,7 +162,7 @@ def test_it_says_why_compression_would_not_pay(count, command, why):
     if why == "search indexes":
         assert node.feed(b"FT.CREATE i SCHEMA n NUMERIC\r\n") == b"+OK\r\n"
     write(node, count, command)
-    assert re.search(rf"would not pay.* memory, [\d.]+% is in {why}", advice_of(node, b"DETAILS").sentence)
+    assert re.search(rf"would not pay.* memory, [\d.]+% is in {why}", advice_of(node).sentence)
 
 
 def test_a_trial_outlives_the_keys_that_it_has_chosen():
