@@ -295,7 +295,6 @@ class LeaseHolder:
         self._attempts = 0
         self._valid_until_ms = 0
         self._answered_ms: dict[str, int] = {}  # by voter: the send time of the newest request it answered
-        self._extend_unconfirmed: set[str] = set()  # voters of a version that demands no confirmations
 
     @property
     def shard_id(self) -> str:
@@ -335,7 +334,6 @@ class LeaseHolder:
             self._voters = voters
             self._order = _beginning_with(self._me, voters.everyone())
             self._answered_ms = {voter: at for voter, at in self._answered_ms.items() if voter in self._order}
-            self._extend_unconfirmed.intersection_update(self._order)
         self._revalue()
 
     def give_back(self, now_ms: int) -> int:
@@ -369,8 +367,8 @@ class LeaseHolder:
         retry_ms = self._lease_ms // (10 if self._attempts <= RETRIES_SOON else 4)
         if self._attempts >= RETRIES_SOON + RETRIES_LATER:
             self._attempts = RETRIES_SOON
-            answered = self.confirmed_ms > now_ms - self._lease_ms
-            if answered or self._extend_unconfirmed:
+            is_answered = self.confirmed_ms > now_ms - self._lease_ms
+            if is_answered:
                 retry_ms = 2 * self._lease_ms
         self._asked_ms = now_ms
         self._due_ms = now_ms + max(retry_ms, retry_ms_min)
@@ -382,15 +380,11 @@ class LeaseHolder:
                 return tuple(ranked[:count])
         return self._order
 
-    def answered(self, voter: str, sent_ms: int, *, demands_confirmation: bool) -> None:
+    def answered(self, voter: str, sent_ms: int) -> None:
         """Notes that a voter granted or refused the request sent at `sent_ms`."""
         if voter not in self._order or not self._answered_ms.get(voter, 0) < sent_ms <= self._asked_ms:
             return
         self._answered_ms[voter] = sent_ms
-        if demands_confirmation:
-            self._extend_unconfirmed.discard(voter)
-        else:
-            self._extend_unconfirmed.add(voter)
 
     def granted(
         self, voter: str, shard_id: str, epoch: int, sent_ms: int, granted_ms: int, now_ms: int

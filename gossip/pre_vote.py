@@ -10,8 +10,7 @@ The verdict is:
     no     the time rose at so many voters that no majority is left: the primary is renewing its lease
     open   anything else: a lease is running out, or the voters are unreachable
 
-Safety never depends on the verdict, because voters check the lease again when they accept. So a voter whose
-version does not support pre-votes counts as a yes.
+Safety never depends on the verdict, because voters check the lease again when they accept.
 
 Source: Ongaro, "Consensus: Bridging Theory and Practice", section 9.6.
 """

@@ -377,7 +377,7 @@ class Voting:
                 vote.answered(sender, grant.sent_ms, grant.wait_ms, now_ms, grant.leased_epoch)
                 self._count_pre_vote(vote)
             return
-        self.held.answered(sender, grant.sent_ms, demands_confirmation=grant.wait_ms >= 0)
+        self.held.answered(sender, grant.sent_ms)
         if grant.granted_ms > 0:
             had_lapsed = 0 < self.held.valid_until_ms <= now_ms - self._config.lease_ms
             self.held.granted(sender, grant.shard_id, grant.epoch, grant.sent_ms, grant.granted_ms, now_ms)

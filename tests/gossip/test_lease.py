@@ -260,7 +260,7 @@ def test_a_member_that_gets_no_majority_for_long_is_silent_for_long_enough_that_
         if lease.renewals(now_ms):
             asked.append(now_ms)
             for voter in "abcd":
-                lease.answered(voter, now_ms, demands_confirmation=True)
+                lease.answered(voter, now_ms)
             for voter in "ab":
                 lease.granted(voter, "s", 1, now_ms, LEASE_MS, now_ms)
     pauses = [after - before for before, after in pairwise(asked)]

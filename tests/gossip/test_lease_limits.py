@@ -57,7 +57,7 @@ def test_retries_slow_down_and_pause_so_that_a_minoritys_grants_run_out(holder):
     gaps_ms, now_ms = [], NOW_MS
     for _ in range(RETRIES_SOON + 2 * RETRIES_LATER):
         for voter in "ab":
-            holder.answered(voter, now_ms, demands_confirmation=True)
+            holder.answered(voter, now_ms)
         gaps_ms.append(holder.next_due_ms() - now_ms)
         now_ms += gaps_ms[-1]
         assert (holder.renewals(now_ms - 2, 1), holder.renewals(now_ms)) == ((), VOTERS.voters)
@@ -135,21 +135,19 @@ def test_only_answers_of_voters_to_real_requests_confirm_them(holder):
         ("b", NOW_MS, NOW_MS),
         ("b", 1, NOW_MS),
     ):
-        holder.answered(voter, sent_ms, demands_confirmation=True)
+        holder.answered(voter, sent_ms)
         assert holder.confirmed_ms == confirmed_ms
     for voters in (VoterSet(2, ("a", "c", "d")), VOTERS):
         holder.serve("s", 2, voters, NOW_MS)
         assert holder.confirmed_ms == 0
 
 
-@pytest.mark.parametrize(
-    ("demanding", "answers", "gap_ms"), [("abc", False, 250), ("ab", False, 2_000), ("abc", True, 2_000)]
-)
-def test_a_cut_off_primary_needs_no_pause_if_all_grants_run_out_anyway(holder, demanding, answers, gap_ms):
+@pytest.mark.parametrize(("answers", "gap_ms"), [(False, 250), (True, 2_000)])
+def test_a_cut_off_primary_needs_no_pause_if_all_grants_run_out_anyway(holder, answers, gap_ms):
     now_ms = NOW_MS
     for _ in range(RETRIES_SOON + RETRIES_LATER - 1):
         for voter in "abc" if answers or now_ms == NOW_MS else "":
-            holder.answered(voter, now_ms, demands_confirmation=voter in demanding)
+            holder.answered(voter, now_ms)
         holder.renewals(now_ms := holder.next_due_ms())
     assert holder.next_due_ms() - now_ms == gap_ms
 
