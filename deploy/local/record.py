@@ -165,8 +165,6 @@ def write_record(directory: Path, record: ClusterRecord) -> None:
         OSError: it could not be written, and is unchanged.
     """
     fields = asdict(record)
-    if not record.router_index:  # 0.7 refuses a field that it does not know
-        del fields["router_index"]
     if not record.own_ports:
         del fields["own_ports"]
     number = FORMAT_WITH_OWN_PORTS if record.own_ports else FORMAT
