@@ -172,6 +172,7 @@ def _certificate(
             critical=True,
         )
     )
+
     if issuer is not None:
         made = made.add_extension(
             x509.SubjectAlternativeName([_general_name(each) for each in names]), critical=False

@@ -37,12 +37,14 @@ def crowded_settings(plan: ClusterPlan, cores: int) -> list[str]:
     factor = min(FACTOR_MAX, ceil((plan.node_count / (NODES_PER_CORE * cores)) ** GROWTH))
     if factor == 1 or plan.engine == MEMCACHED:
         return []
+
     default = GossipConfig()
     timings_ms = {
         "lease-ms": default.lease_ms,
         "probe-interval-ms": default.probe_interval_ms,
         "probe-timeout-ms": default.probe_timeout_ms,
     }
+
     named = set(last_settings(plan.settings))
     if (shared := own_config(plan.directory)).exists():
         lines = read_typed(shared).lower().splitlines()

@@ -56,6 +56,7 @@ async def require_password(members: Sequence[Address], wanted: WantedPassword) -
         return
     if present is not None and (digest in present or not wanted.is_new):
         return
+
     rules = [*["resetpass"] * wanted.replaces, f"#{digest.decode()}"]
     try:
         reply = await call(members[0], "ACL", "SETUSER", "default", *rules, timeout_ms=VOTE_MS)
@@ -67,6 +68,8 @@ async def require_password(members: Sequence[Address], wanted: WantedPassword) -
             raise kind(f"the user default has not got its password: {reply.text}{advice}")
     except NoAnswer as error:
         raise Unconfirmed(f"cannot give the user default its password: {error}") from None
+
+    # The members learn of the vote one by one.
     try:
         with trio.fail_after(VOTE_MS / 1000):
             for address in members:
@@ -91,6 +94,7 @@ async def password_hint(member: Address, directory: Path) -> list[str]:
         present = await _passwords(member) if own else None
     except (Failed, OSError):
         return []
+
     if not own or _digest(own) in (present or ()):
         return []
     if present is None:

@@ -31,13 +31,16 @@ def choose_endpoints(asked: EndpointPorts, known: EndpointPorts, record: Cluster
         if asked != NOWHERE:
             raise PlanError("--no-router: the primary, reader and Sentinel ports need a router")
         return NOWHERE
+
     nodes = range(record.port, record.port + record.shards * (1 + record.replicas))
     named = _ports_in_settings(asked, record)
     taken = {record.router_port, *asked.ports(), *known.ports(), *(() if record.host else nodes)}
     taken.update(port for port in named if port)
+
     usual_ports = USUAL.ports()
     if record.host:  # the primary endpoint uses the nodes' port, on the router's address
         usual_ports = record.port, record.port + 1, USUAL.sentinel
+
     chosen = []
     for setting, wanted, before, usual in zip(named, asked.ports(), known.ports(), usual_ports, strict=True):
         port = setting

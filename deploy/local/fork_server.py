@@ -136,6 +136,8 @@ class ForkServer:
                     child.ended(message["status"])
                 else:
                     self._early[message["ended"]] = message["status"]
+
+        # The server has died, and reports no more exits.
         await self._answers.aclose()
         async with trio.open_nursery() as nursery:
             for child in self._children.values():
@@ -155,6 +157,7 @@ class ForkServer:
                 raise ForkServerDied("the fork server has died") from None
         if "error" in answer:
             raise OSError(answer["error"], os.strerror(answer["error"]), str(log))
+
         child = Forked(answer["pid"])
         status = self._early.pop(child.pid, None)
         if status is None:
@@ -222,11 +225,13 @@ def _fork(wanted: dict[str, Any], launcher: socket.socket, ours: Sequence[int]) 
     except OSError as error:
         launcher.send(json.dumps({"error": error.errno}).encode())
         return 0
+
     if pid == 0:
         launcher.close()
         for descriptor in ours:
             os.close(descriptor)
         _become(wanted["words"], log)
+
     os.close(log)
     launcher.send(json.dumps({"pid": pid}).encode())
     return pid
@@ -242,10 +247,12 @@ def _become(words: list[str], log: int) -> None:
         signal.signal(signal.SIGINT, signal.default_int_handler)
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, LAUNCHERS)
+
         for stream in (1, 2):
             os.dup2(log, stream)
         null = os.open(os.devnull, os.O_RDONLY)
         os.dup2(null, 0)
+
         sys.argv = ["grapevine", *words]
         with contextlib.suppress(OSError):  # ps then shows the launcher's command line
             show_own_arguments(grapevine_argv(words))

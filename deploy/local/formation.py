@@ -84,6 +84,7 @@ class Formation:
             return FormationStep((), f"{_some(silent)} to answer")
         if plan.engine == MEMCACHED:  # memcached nodes are independent
             return FormationStep((), "")
+
         if not self._assign and not all(views[each.port].removed for each in plan.nodes()):
             views = {port: view for port, view in views.items() if not view.removed}
             self._processes = [each for each in plan.processes() if each.port in views]
@@ -149,6 +150,7 @@ class Formation:
         waiting: list[str] = []
         slot_map: list[str] = []  # one proposal for all slots: separate ones would contend
         first_node = views[self._plan.node_ports[0]]
+
         for process in self._plan.nodes():
             view = views[process.port]
             primary = views[self._plan.primary_port(process.shard)]
@@ -163,6 +165,7 @@ class Formation:
                 if view.slots_of(primary.id):
                     due.append(Command(process.port, ("CLUSTER", "REPLICATE", primary.id)))
                 waiting.append(f"{process.name} to follow node-{self._plan.primary_port(process.shard)}")
+
         if slot_map:
             due.append(Command(self._plan.node_ports[0], ("CLUSTER", "ASSIGNSLOTS", *slot_map)))
         if not waiting:
@@ -179,6 +182,7 @@ class Formation:
         """Gives a role to one member that has had none for IDLE_MS. The next poll handles the next one."""
         idle, orphans = self._idle(views), self._orphans(views)
         self._idle_since_ms = {port: self._idle_since_ms.get(port, now_ms) for port in [*orphans, *idle]}
+
         leaders = [view for view in views.values() if view.owned]
         led = sum(last - first + 1 for view in leaders for first, last in view.owned)
         due = [port for port, since_ms in self._idle_since_ms.items() if now_ms - since_ms >= IDLE_MS]
@@ -186,6 +190,7 @@ class Formation:
             return self._fresh([Command(due[0], ("CLUSTER", "FAILOVER", "TAKEOVER"))], now_ms)
         if not due or led < SLOT_COUNT:
             return ()
+
         followers = Counter(view.primary_id for view in views.values())
         poorest = min(leaders, key=lambda view: (followers[view.id], view.address))
         return self._fresh([Command(due[0], ("CLUSTER", "REPLICATE", poorest.id))], now_ms)
@@ -242,26 +247,32 @@ class Formation:
         for process in self._processes:
             if not views[process.port].covers_all_slots:
                 return f"{process.name} to learn the slot map"
+
         replicas = [each for each in self._nodes if views[each.port].role == "replica"]
         behind = [each.name for each in replicas if not views[each.port].link_up or views[each.port].loading]
         if behind:
             return f"{_some(behind)} to be in sync"
+
         idle = self._idle(views)
         if idle:
             return f"{_some([each.name for each in self._nodes if each.port in idle])} to get a role"
+
         online = sum(views[each.port].replicas_online for each in self._nodes)
         if online < len(replicas):
             return (
                 f"{len(replicas) - online} of {len(replicas)} replicas to be counted in sync by their primary"
             )
+
         for process in self._processes:
             if not views[process.port].serving:
                 return f"{process.name} to serve"
+
         for awaited in self._unhealthy(views):
             if self._refusing_since_ms is None:
                 self._refusing_since_ms = now_ms
             if self._assign or now_ms - self._refusing_since_ms < REFUSING_MS:
                 return awaited
+
         voters = [views[each.port].voters for each in self._processes]
         able_count = sum(not self._plan.is_further_router(each) for each in self._processes)
         if able_count >= VOTERS_MIN and 0 < min(voters) < VOTERS_MIN:

@@ -61,11 +61,13 @@ class LastSave:
             views = [
                 each for each in (await observe_all(nodes, ASK_MS)).values() if isinstance(each, NodeView)
             ]
+
         with trio.move_on_after(ASK_MS / 1000), suppress(Failed):  # else the configuration decides
             if then is not None and views:
                 then |= await settings_at(views[0].address)
         if then is not None and then["appendonly"] == "yes" and "save" not in (shutdown or ()):
             dumps = {}
+
         configured = plan.engine != MEMCACHED and (then is None or saves_at_stop(then, shutdown))
         keeps = dict.fromkeys(nodes, configured)
 

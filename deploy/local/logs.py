@@ -37,6 +37,7 @@ def shorten(log: Path, bytes_max: int) -> bool:
     """
     if not 0 < bytes_max < (log.stat().st_size if log.exists() else 0):
         return False
+
     try:
         with log.open("rb") as source, old_log(log).open("wb") as target:
             while source.tell() < os.fstat(source.fileno()).st_size:

@@ -22,6 +22,7 @@ def member_to_ask(address: Address, directory: Path) -> Address:
         return address
     if record is None or record.launcher is None or not is_alive(record.launcher):
         return address
+
     plan = record.plan(directory)
     nodes = [plan.address_of(port) for port in plan.node_ports]
     if address not in (plan.address_of(record.port), *nodes):

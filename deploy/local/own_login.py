@@ -32,6 +32,7 @@ def enter_own(directory: Path, settings: Sequence[str] = ()) -> None:
         speak_as_in(directory, config)
     except ValueError as error:
         raise ConfigError(str(error)) from None
+
     if _keeps_login:
         return
     if (password := read_password(directory)) and config.text("masteruser") != MEMBER_USER:

@@ -50,6 +50,7 @@ def own_ports_for(record: ClusterRecord, count: int) -> tuple[int, ...]:
         raise PlanError(f"--routers {count}: with --engine memcached, up --threads gives a cache more cores")
     if not record.router_port:
         raise PlanError(f"--routers {count}: the cluster has no router; start it with up --router-port")
+
     ports = list(record.own_ports[:count])
     while len(ports) < count:
         _check_http_port(record, len(ports))

@@ -209,6 +209,7 @@ class ClusterPlan:
             raise PlanError(f"--shards {self.shards}: with cluster mode disabled there is one shard")
         if self.endpoints is not None:
             check_endpoints(self.endpoints, self)
+
         for setting in self.settings:
             if "=" not in setting[1:]:
                 raise PlanError(f"--set {setting}: write it as name=value")
@@ -218,6 +219,7 @@ class ClusterPlan:
             raise PlanError(f"--shards {self.shards}: choose 1 to {SHARDS_MAX}")
         if not 0 <= self.replicas <= REPLICAS_MAX:
             raise PlanError(f"--replicas {self.replicas}: choose 0 to {REPLICAS_MAX}")
+
         self._check_memcached()
         highest = PORT_MAX - BUS_OFFSET - self.node_count + 1
         if not 1 <= self.port <= highest:
@@ -227,6 +229,7 @@ class ClusterPlan:
             )
         if not 0 <= self.router_port <= PORT_MAX - BUS_OFFSET:
             raise PlanError(f"--router-port {self.router_port}: choose 1 to {PORT_MAX - BUS_OFFSET}")
+
         if self.host:
             self._check_host()
             return

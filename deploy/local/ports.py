@@ -49,6 +49,7 @@ async def check_ports(plan: ClusterPlan, running: Container[str] = ()) -> None:
         each: plan.client_address_of(each.port) for each in plan.processes() if each.name not in running
     }
     _check_addresses(address.host for address in wanted.values())
+
     has_router = has_running_router(plan, running)
     if plan.memcached_port and not has_router:
         host = plan.host or LOCAL_HOST
@@ -60,6 +61,7 @@ async def check_ports(plan: ClusterPlan, running: Container[str] = ()) -> None:
             raise PortTaken(
                 f"port {plan.proxy_port}, for plain clients, is taken: set another router-proxy-port"
             )
+
     places = [(each.kind, address) for each, address in wanted.items()]
     if plan.own_ports and not has_router:
         check_shared_ports(plan)
@@ -67,6 +69,8 @@ async def check_ports(plan: ClusterPlan, running: Container[str] = ()) -> None:
     taken = [(kind, address) for kind, address in places if not is_free(address.port, address.host)]
     if not taken:
         return
+
+    # Say who has the first of them, because the remedy depends on that.
     kind, address = taken[0]
     option = "--router-port" if kind == "router" else "--port"
     view = (await observe_all([address], PROBE_TIMEOUT_MS))[address]
@@ -78,6 +82,7 @@ async def check_ports(plan: ClusterPlan, running: Container[str] = ()) -> None:
             f"a {name} cluster is already running on port {address.port} (process {view.pid}): "
             f"use it, {stop}, or choose another {option}"
         )
+
     if isinstance(view, NodeView):
         who = f"a {'Grapevine node' if view.version else 'Redis server'} (process {view.pid})"
     elif can_bind(address.port, socket.SOCK_STREAM, address.host):

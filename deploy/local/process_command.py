@@ -32,12 +32,14 @@ def process_words(plan: ClusterPlan, process: ProcessPlan) -> list[str]:
         words[1:1] = ["--set", setting]
     if (key := encryption_key(plan.directory)).exists():
         words[1:1] = ["--set", f"encryption-key-file={key.absolute()}"]
+
     if (shared := own_config(plan.directory)).exists():
         words += ["--config", str(shared)]
         for setting in password_settings(plan.directory):
             words[1:1] = ["--set", setting]
     elif password := read_password(plan.directory):
         words += ["--config", str(write_process_config(plan.process_directory(process), password))]
+
     with suppress(ConfigError):  # the process reports it
         bind = shared_config(plan.directory, plan.settings).text("bind")
         if not plan.host and (completed := with_loopback(bind)) != bind:

@@ -42,6 +42,7 @@ def with_proxy_port(
     given = last_settings(record.settings)
     if PROXY_PORT in last_settings(named) or not record.router_port:
         return record
+
     host, before = record.host or LOCAL_HOST, proxy_port_in(record.settings)
     if is_new:
         # With the last three, a proxy would refuse all clients.
@@ -51,6 +52,7 @@ def with_proxy_port(
             return record
     elif not before or _is_ours(before, record):
         return record
+
     if any_port or not _is_ours(USUAL_PORT, record):
         while collides(port := reserve_ports(1).start, record) or not can_bind(
             port, socket.SOCK_STREAM, host
@@ -58,6 +60,7 @@ def with_proxy_port(
             pass
     else:
         port = USUAL_PORT
+
     others = (each for each in record.settings if PROXY_PORT not in last_settings([each]))
     return replace(record, settings=(f"{PROXY_PORT}={port}", *others))
 

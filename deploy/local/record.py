@@ -125,6 +125,7 @@ def read_record(directory: Path) -> ClusterRecord | None:
         raise RecordError(
             f"{path} is damaged ({error}): stop what still runs, then remove the directory or choose another"
         ) from None
+
     copied = _locks_another(record.launcher, directory / LAUNCHER_LOCK)
     if copied or any(_locks_another(each.key, directory / each.name / LOCK_FILE) for each in record.started):
         return replace(record, launcher=None, started=())
@@ -253,6 +254,7 @@ class DirectoryLock:
             descriptor = os.open(directory / LAUNCHER_LOCK, os.O_RDWR | os.O_CREAT, 0o644)
         except OSError as error:
             raise cannot_write(directory, error) from None
+
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:

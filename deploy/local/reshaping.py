@@ -77,10 +77,12 @@ def shape_of(views: Collection[NodeView], shards: int | None, planned_replicas: 
     wanted = next((view.shape for view in views if view.shape is not None), None)
     if wanted is not None:
         return Shape(wanted.shards, wanted.replicas)
+
     primaries = sum(bool(view.owned) for view in views)
     others = [view for view in views if view.role != "router" and not view.owned]
     count = sum(bool(view.primary_id) or shards in (None, primaries) for view in others)
     count += len(dead_nodes(views))
+
     replicas = count // max(1, primaries)
     if planned_replicas is not None:
         counts = Counter(view.primary_id for view in others if view.primary_id)
@@ -130,6 +132,7 @@ def shortages(
     namespace_change: Counter[tuple[str, str]] = Counter()
     models: dict[str, NodeView] = {}  # a node that is yet to start will be set up like the one that feeds it
     rooms: dict[str, int] = {}
+
     for move in moves:
         source = by_id[move.source]
         whole = sum(slot_bytes[slot] for slot in owned[move.source])
@@ -141,6 +144,7 @@ def shortages(
             namespace_change[move.target, name] += round(usage.bytes * part)
         models[move.target] = by_id.get(move.target, source)
         rooms[move.target] = models[move.target].room_for(source)
+
     found = []
     for target, model in models.items():
         held_bytes = change[target] + (model.data_bytes if target in by_id else 0)
@@ -159,6 +163,7 @@ def shortages(
                 f"about {_megabytes(held_bytes)} do not fit into the {_megabytes(rooms[target])} of"
                 f" {names.get(target, 'a new node')}, so {outcome}"
             )
+
         for name, usage in node_usage(model.info):
             held_bytes = namespace_change[target, name] + (usage.bytes if target in by_id else 0)
             if namespace_change[target, name] > 0 and 0 < usage.maxmemory < held_bytes:
@@ -193,24 +198,30 @@ def next_step(
     removed = [port for port, view in views.items() if view.removed]
     if 0 < len(removed) < len(views):  # it would never join again
         return ScaleStep(retire=tuple(removed))
+
     owners = {line.address for view in views.values() for line in view.lines if line.slots}
     replaced = [port for port in down if port in places and port not in views and places[port] not in owners]
     ports = sorted(places.keys() - replaced) if views else sorted(places)
+
     met = {
         line.address for port, view in views.items() for line in view.lines if line.address != places[port]
     }
     strangers = [port for port in ports if places[port] not in met]  # no member knows these
     if strangers and len(views) > 1 and len(ports) > shape.nodes:
         return ScaleStep(retire=tuple(strangers[: len(ports) - shape.nodes]))
+
     silent = [f"node-{port}" for port in ports if port not in views]
     if silent:
         return ScaleStep(waiting_for=f"{some(silent)} to answer")
     if len(ports) < shape.nodes:
         return ScaleStep(start=shape.nodes - len(ports))
+
     ids = {views[port].id for port in ports}
     lonely = [f"node-{port}" for port in ports if not ids <= views[port].known_ids]
     if lonely:
         return ScaleStep(waiting_for=f"{some(lonely)} to meet the others")
+
+    # All nodes run and know each other, so the members' own plan says what is left.
     step = shape_planner.next_step(nodes_of(views, zones), shape)
     port_of = {view.id: port for port, view in views.items()}
     commands = [

@@ -49,6 +49,7 @@ class Resizing:
             except RecordError as error:
                 cluster.reporter.note(str(error))
                 continue
+
             if wanted is None or cluster.stage is not Stage.SERVING:
                 continue
             if wanted.own_ports:
@@ -74,6 +75,7 @@ class Resizing:
         child.ports.stop()
         child.hints.cancel()
         await self._clear(child.plan)
+
         cluster.children.remove(child)
         cluster.record = replace(
             cluster.record,
@@ -89,11 +91,13 @@ class Resizing:
         await end_children(cluster, [before])
         if cluster.stage.is_ending:
             return
+
         self._set_own_ports((own_port,))
         child = Child(cluster, replace(before.plan, port=own_port), self._spawner)
         child.ports, child.hints = before.ports, before.hints
         cluster.children.remove(before)
         self._begin_child(child, nursery)
+
         with trio.move_on_after(FORM_MS / 1000):  # no other router can bind its ports before
             await child.answered.wait()
 
@@ -106,6 +110,7 @@ class Resizing:
         await child.attend_router(nursery)
         if cluster.stage.is_ending:
             return
+
         cluster.plan = replace(cluster.plan, seed=seed)
         self._set_own_ports((*cluster.plan.own_ports, own_port))
         self._begin_child(child, nursery)

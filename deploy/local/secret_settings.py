@@ -33,6 +33,7 @@ def move_secrets_to_file(words: Sequence[str], directory: Path) -> list[str]:
         if kept[-1:] != ["--set"] or not _is_secret(name):
             kept.append(word)
             continue
+
         kept.pop()
         if name == "user":
             lines.append(user_line(value))
@@ -41,6 +42,7 @@ def move_secrets_to_file(words: Sequence[str], directory: Path) -> list[str]:
         if parameter.kind.adds_up:  # in a file it would add to the earlier value, which --set replaces
             lines.append(parameter_line(parameter.name, ""))
         lines.append(parameter_line(parameter.name, value))
+
     file, data = directory.absolute() / SECRETS_FILE, "".join(f"{line}\n" for line in lines).encode()
     if not lines:
         file.unlink(missing_ok=True)

@@ -36,6 +36,7 @@ def for_existing_cluster(changes: Sequence[str], before: Sequence[str]) -> tuple
     kept = [each for each in changes if not each.startswith(_DEFAULT_USER) or each in before]
     left_out = "the line for the user default is ignored, because the cluster has that user: use ACL SETUSER"
     message = left_out if len(kept) < len(changes) else ""
+
     named = last_settings(changes)
     if last_settings(before).get("masteruser") == MEMBER_USER and not _replaces_login(named, before):
         kept = [each for each in kept if _LOGIN.isdisjoint(last_settings([each]))]
@@ -88,6 +89,7 @@ def with_member_login(settings: Sequence[str], *, own: bool = False) -> tuple[st
             f"masteruser={MEMBER_USER}",
             f"masterauth={password}",
         )
+
     if (own and _LOGIN.isdisjoint(last)) or disables_for_members(settings):
         return (*settings, f"masteruser={MEMBER_USER}", f"masterauth={secrets.token_hex(32)}")
     if last.get("requirepass") and not (last.get("masterauth") or last.get("primaryauth")):

@@ -80,6 +80,7 @@ class Startup:
     async def _start(self) -> None:
         cluster = self._cluster
         await end_witness(cluster)
+
         if self._holders:  # the routers' clients would miss their keys, and their writes would fail a restore
             plan = self._plan_without_clients()
             await self._prepare_without_clients(plan)

@@ -236,9 +236,11 @@ def with_free_ports(options: UpOptions) -> UpOptions:
     # Only the number of processes matters here, so no named port may collide with the default ones.
     bare = replace(options, port=None, router_port=None, memcached_port=None, endpoints=NOWHERE, settings=())
     plan = resolve(bare, None, ROUTER_PORT).plan(options.directory)
+
     settings = last_settings(options.settings)
     named = {options.router_port, options.memcached_port, *options.endpoints.ports()}
     named |= {int(value) for name, value in settings.items() if name.endswith("-port") and value.isdecimal()}
+
     # With --host or --threads, the ports on both sides of --port are in use too.
     node_count = plan.node_count + 2
     try:
@@ -250,6 +252,7 @@ def with_free_ports(options: UpOptions) -> UpOptions:
         raise PortTaken(
             f"--port 0 finds no ports for {plan.node_count} nodes ({error}): name a port"
         ) from None
+
     options = replace(options, port=ports[1])
     if options.engine == MEMCACHED or options.router_port == NO_ROUTER:
         return options
@@ -257,6 +260,7 @@ def with_free_ports(options: UpOptions) -> UpOptions:
         options = replace(options, router_port=options.router_port or ports[node_count])
     if not plan.plain:
         return options
+
     free = (0, 0, ports[-1]) if options.host else ports[-len(ENDPOINT_PARAMETERS) :]
     wishes = zip(ENDPOINT_PARAMETERS, options.endpoints.ports(), free, strict=True)
     chosen = (asked or (0 if name in settings else port) for name, asked, port in wishes)
@@ -271,21 +275,25 @@ def find_router_port(options: UpOptions, record: ClusterRecord | None, running: 
         return NO_ROUTER
     if options.router_port is not None or (record is not None and record.router_port == NO_ROUTER):
         return NO_ROUTER
+
     if record is not None and (
         record.host
         or has_running_router(record.plan(options.directory), running)
         or is_free(record.router_port)
     ):
         return record.router_port
+
     first = options.port or (record.port if record else PORT)
     plain = options.cluster_mode is False if record is None else record.plain
     if options.host:  # the router has its own address, so the port is free
         return first - 1 if plain else first  # with cluster mode disabled, `first` forwards to the primary
+
     shards = options.shards or (record.shards if record else 1 if plain else SHARDS)
     replicas = (record.replicas if record else REPLICAS) if options.replicas is None else options.replicas
     # The plan refuses impossible numbers, for which no port can be searched.
     ports = record.ports if record else ()
     nodes = ClusterPlan(shards, replicas, first, NO_ROUTER, options.directory, ports=ports).node_ports
+
     if plain:  # the usual port is an endpoint for clients, which never use the router's own port
         for each in range(nodes[-1] + 1, PORT_MAX - BUS_OFFSET + 1):
             if each not in options.endpoints.ports() and is_free(each):

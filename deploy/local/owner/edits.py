@@ -95,6 +95,7 @@ def follow_edits(
         edited.add(USER + MEMBER_USER)
     if "requirepass" in edited:
         settings = without_member_login(settings)
+
     kept = [each for each in settings if key_of(each) not in edited]
     defaults = [f"{key}={value}" for key, value in PRESET.items() if key in edited & deleted]
     return Edited((*kept, *defaults, *(each for each in lines if key_of(each) in edited)), held)
