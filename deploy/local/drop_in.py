@@ -126,7 +126,8 @@ def data_of_redis(config: Config) -> Path | None:
         ) from None
 
     if config.flag("appendonly"):
-        log, name = directory / config.text("appenddirname"), config.text("appendfilename")
+        log = directory / config.text("appenddirname")
+        name = config.text("appendfilename")
         if log in found and log / f"{name}.manifest" in log.iterdir():
             return log
         if directory / name in found:

@@ -120,7 +120,8 @@ class Formation:
 
     def _unfinished_scaling(self, views: Mapping[int, NodeView]) -> list[str]:
         """A sentence if the plan has more shards than the cluster, which has no wanted shape to go by."""
-        shards, plan = sum(bool(view.owned) for view in views.values()), self._plan
+        shards = sum(bool(view.owned) for view in views.values())
+        plan = self._plan
         if not 0 < shards < plan.shards or any(view.shape for view in views.values()):
             return []
         finish = f"grapevine scale --dir {plan.directory} --shards N"
@@ -180,7 +181,8 @@ class Formation:
 
     def _replacement(self, views: Mapping[int, NodeView], now_ms: int) -> tuple[Command, ...]:
         """Gives a role to one member that has had none for IDLE_MS. The next poll handles the next one."""
-        idle, orphans = self._idle(views), self._orphans(views)
+        idle = self._idle(views)
+        orphans = self._orphans(views)
         self._idle_since_ms = {port: self._idle_since_ms.get(port, now_ms) for port in [*orphans, *idle]}
 
         leaders = [view for view in views.values() if view.owned]

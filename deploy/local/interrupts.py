@@ -11,7 +11,8 @@ import trio
 async def until_interrupted(work: Callable[[trio.Event], Awaitable[int]]) -> int:
     """Runs `work` with an event that SIGINT and SIGTERM set. Returns its exit status."""
     stop = trio.Event()
-    status, failure = 130, None
+    status = 130
+    failure = None
 
     async def listen(task_status: trio.TaskStatus[None]) -> None:
         with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as arriving:

@@ -50,7 +50,8 @@ class LastSave:
     @classmethod
     async def ask(cls, plan: ClusterPlan, shutdown: Sequence[str] | None = None) -> LastSave:
         """Asks the nodes. It takes a few times ASK_MS at most."""
-        found, then = cls(plan, shutdown, _has_asked=True), _next_parameters(plan)
+        found = cls(plan, shutdown, _has_asked=True)
+        then = _next_parameters(plan)
         nodes = {plan.address_of(each.port): each for each in plan.nodes()}
         dump_name = then["dbfilename"] if then is not None else ""
         dumps = {at: plan.process_directory(node) / dump_name for at, node in nodes.items() if dump_name}
@@ -142,7 +143,8 @@ class LastSave:
         """See `find_unsaved`."""
         if process.kind == "router" or self.plan.engine == MEMCACHED:
             return None
-        address, is_orphan = self.plan.address_of(process.port), process.port in self._orphans
+        address = self.plan.address_of(process.port)
+        is_orphan = process.port in self._orphans
         return await find_unsaved(address, may_save=self.may_save(process), is_orphan=is_orphan)
 
     def missing_snapshots(self) -> list[str]:

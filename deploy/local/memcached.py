@@ -24,9 +24,8 @@ def memcached_row(row: Row) -> Row:
 def pymemcache(kind: str, servers: str, plan: ClusterPlan) -> str:
     """The Python code that creates a pymemcache client. `kind`: its class, with the module."""
     module, name = kind.rsplit(".", 1)
-    ssl, context = (
-        ("import ssl; ", ", tls_context=ssl.create_default_context()") if plan.memcached_tls else ("", "")
-    )
+    ssl = "import ssl; " if plan.memcached_tls else ""
+    context = ", tls_context=ssl.create_default_context()" if plan.memcached_tls else ""
     return f"{ssl}from {module} import {name}; cache = {name}({servers}{context})"
 
 

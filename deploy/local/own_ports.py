@@ -93,7 +93,8 @@ def _suits(port: int, record: ClusterRecord) -> bool:
 
 def with_free_own_ports(record: ClusterRecord) -> ClusterRecord:
     """Replaces the own ports that were taken while the routers were stopped. Raises PortTaken."""
-    ports, others = list(record.own_ports), replace(record, own_ports=())
+    ports = list(record.own_ports)
+    others = replace(record, own_ports=())
     for index, port in enumerate(record.own_ports):
         if not _suits(port, others):
             ports[index] = _next_port(replace(record, own_ports=tuple(ports)))
@@ -109,7 +110,8 @@ def with_routers(
         asked: None keeps the number.
         running: the names of the processes that already run.
     """
-    known, runs = router_count(record), has_running_router(record.plan(directory), running)
+    known = router_count(record)
+    runs = has_running_router(record.plan(directory), running)
     if asked is not None:
         check_router_count(asked)
     if asked is None or asked == known:

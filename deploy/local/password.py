@@ -90,7 +90,8 @@ def write_process_config(directory: Path, password: str) -> Path:
     Raises:
         OSError: it could not be written.
     """
-    file, typed = directory / "auth.conf", password_file(directory.parent)
+    file = directory / "auth.conf"
+    typed = password_file(directory.parent)
     lines = [parameter_line(name, password) for name in _PARAMETERS]
     if not file.exists():
         _write(file, "".join(f"{line}\n" for line in lines))

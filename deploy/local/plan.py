@@ -333,7 +333,8 @@ class ClusterPlan:
 
     def nodes(self) -> Iterator[ProcessPlan]:
         for index, port in enumerate(self.node_ports):
-            shard, primary = index % self.shards, index < self.shards
+            shard = index % self.shards
+            primary = index < self.shards
             yield ProcessPlan(f"node-{port}", "node", port, shard, primary)
 
     def router(self) -> ProcessPlan | None:
@@ -365,7 +366,8 @@ class ClusterPlan:
         """The process's zone; '' without zones. A shard's n-th copy is n zones after its primary's."""
         if not self.zones:
             return ""
-        index, names = self.index_of(process), list(dict.fromkeys(self.zones))
+        index = self.index_of(process)
+        names = list(dict.fromkeys(self.zones))
         if len(names) < len(self.zones):
             return self.zones[index] if index < len(self.zones) else names[index % len(names)]
         copy, shard = divmod(index, self.first_shards or self.shards)

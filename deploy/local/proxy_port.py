@@ -43,7 +43,8 @@ def with_proxy_port(
     if PROXY_PORT in last_settings(named) or not record.router_port:
         return record
 
-    host, before = record.host or LOCAL_HOST, proxy_port_in(record.settings)
+    host = record.host or LOCAL_HOST
+    before = proxy_port_in(record.settings)
     if is_new:
         # With the last three, a proxy would refuse all clients.
         if record.plain or record.routers > 1 or given.get("rename-command") or given.get("rename-commands"):
@@ -54,10 +55,9 @@ def with_proxy_port(
         return record
 
     if any_port or not _is_ours(USUAL_PORT, record):
-        while collides(port := reserve_ports(1).start, record) or not can_bind(
-            port, socket.SOCK_STREAM, host
-        ):
-            pass
+        port = reserve_ports(1).start
+        while collides(port, record) or not can_bind(port, socket.SOCK_STREAM, host):
+            port = reserve_ports(1).start
     else:
         port = USUAL_PORT
 

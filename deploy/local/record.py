@@ -190,7 +190,8 @@ class WantedNodes:
 
 def write_wanted(directory: Path, wanted: WantedNodes) -> None:
     """Raises OSError: it could not be written."""
-    path, content = _wanted_path(directory), json.dumps(asdict(wanted)).encode()
+    path = _wanted_path(directory)
+    content = json.dumps(asdict(wanted)).encode()
     try:
         replace_file(path, content, beside=directory / "wanted.tmp")  # the launcher writes cluster.tmp
     except OSError as error:

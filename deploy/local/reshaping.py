@@ -126,7 +126,8 @@ def shortages(
     Args:
         slot_bytes: the size of each slot. Only the proportions within a shard count.
     """
-    by_id, names = {view.id: view for view in views}, {node.id: node.name for node in nodes}
+    by_id = {view.id: view for view in views}
+    names = {node.id: node.name for node in nodes}
     owned = {node.id: node.slots for node in nodes}
     change: Counter[str] = Counter()
     namespace_change: Counter[tuple[str, str]] = Counter()

@@ -94,7 +94,8 @@ class Resizing:
 
         self._set_own_ports((own_port,))
         child = Child(cluster, replace(before.plan, port=own_port), self._spawner)
-        child.ports, child.hints = before.ports, before.hints
+        child.ports = before.ports
+        child.hints = before.hints
         cluster.children.remove(before)
         self._begin_child(child, nursery)
 

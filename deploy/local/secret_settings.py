@@ -43,7 +43,8 @@ def move_secrets_to_file(words: Sequence[str], directory: Path) -> list[str]:
             lines.append(parameter_line(parameter.name, ""))
         lines.append(parameter_line(parameter.name, value))
 
-    file, data = directory.absolute() / SECRETS_FILE, "".join(f"{line}\n" for line in lines).encode()
+    file = directory.absolute() / SECRETS_FILE
+    data = "".join(f"{line}\n" for line in lines).encode()
     if not lines:
         file.unlink(missing_ok=True)
         return kept

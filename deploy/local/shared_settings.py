@@ -122,7 +122,8 @@ def _changes_nothing(line: str, config: Config) -> bool:
     from node.acl.rules import Account, CommandCatalogue, RuleError  # noqa: PLC0415  loads the engine
 
     name, *rules = line.split()
-    catalogue, usual = CommandCatalogue((), lambda _: 0), Account.default()
+    catalogue = CommandCatalogue((), lambda _: 0)
+    usual = Account.default()
     try:
         described = Account(name).changed(rules, catalogue).describe()
     except RuleError:  # also for any single command, which the empty catalogue lacks

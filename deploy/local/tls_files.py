@@ -42,7 +42,8 @@ def speak_as_in(directory: Path, config: Config) -> None:
     if not ca_file(directory).exists():
         return
 
-    files, ca = tls_directory(directory), config.text("tls-ca-cert-file") or str(ca_file(directory))
+    files = tls_directory(directory)
+    ca = config.text("tls-ca-cert-file") or str(ca_file(directory))
     kind = "tls-client" if config.text("tls-client-cert-file") else "tls"
     try:
         context = trusting(

@@ -243,11 +243,11 @@ def with_free_ports(options: UpOptions) -> UpOptions:
 
     # With --host or --threads, the ports on both sides of --port are in use too.
     node_count = plan.node_count + 2
+    port_count = node_count + plan.routers + len(ENDPOINT_PARAMETERS)
     try:
-        while named.intersection(
-            ports := reserve_ports(node_count + plan.routers + len(ENDPOINT_PARAMETERS))
-        ):
-            pass
+        ports = reserve_ports(port_count)
+        while named.intersection(ports):
+            ports = reserve_ports(port_count)
     except (OSError, ValueError) as error:
         raise PortTaken(
             f"--port 0 finds no ports for {plan.node_count} nodes ({error}): name a port"

@@ -92,7 +92,9 @@ def _is_needed(plan: ClusterPlan, router: ProcessPlan) -> bool:
 
 def _without_clients(plan: ClusterPlan) -> ClusterPlan:
     """Raises OSError if no port is free."""
-    while (port := reserve_ports(1).start) in (*plan.node_ports, *plan.router_ports):
-        pass
+    port = reserve_ports(1).start
+    while port in (*plan.node_ports, *plan.router_ports):
+        port = reserve_ports(1).start
+
     settings = tuple(each for each in plan.settings if _FOR_CLIENTS.isdisjoint(last_settings([each])))
     return replace(plan, router_port=port, own_ports=(), memcached_port=0, endpoints=None, settings=settings)

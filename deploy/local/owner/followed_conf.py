@@ -56,7 +56,8 @@ class FollowedConf(Companion):
         """Raises ConfigError, PlanError or Failed."""
         self.options = options
         self.known = known
-        self.record = self._recorded = None if known is None else read_conf_record(options.directory)
+        self._recorded = None if known is None else read_conf_record(options.directory)
+        self.record = self._recorded
         self.notes: list[str] = []
         self._is_restart = False  # a stopped drop-in starts with the file
         self._moves: list[tuple[Path, Path]] = []
@@ -68,7 +69,8 @@ class FollowedConf(Companion):
         config = Config.load(options.config_file, options.settings)
         own = {name: config.show(name) or "" for name in (*_PORTS, *OF_THE_LAUNCHER)}
         own["dir"] = str(Path(config.text("dir")).absolute())
-        now = self.record = ConfRecord(str(options.config_file.absolute()), list(options.file_settings), own)
+        now = ConfRecord(str(options.config_file.absolute()), list(options.file_settings), own)
+        self.record = now
         last = self._recorded if self._recorded is not None and self._recorded.path == now.path else None
 
         self.notes += _renames_at_nodes(config)
