@@ -40,6 +40,11 @@ def now_ms() -> int:
     return int(trio.current_time() * 1000)
 
 
+def _may_fork(fork_server: ForkServer, stage: Stage) -> bool:
+    """All processes of one start run the same code. Later ones get that of an upgrade."""
+    return stage.is_starting or not fork_server.is_outdated()
+
+
 @dataclass(slots=True)
 class Spawner:
     """How the processes are started. Each gets its own session, so Ctrl-C reaches only the launcher.
@@ -58,7 +63,7 @@ class Spawner:
         """Raises OSError."""
         path = log_path(cluster.plan, process)
         path.parent.mkdir(exist_ok=True)  # not the cluster's directory: a new one would have no password
-        if self.fork_server is not None and (cluster.stage.is_starting or not self.fork_server.is_outdated()):
+        if self.fork_server is not None and _may_fork(self.fork_server, cluster.stage):
             try:
                 return await self.fork_server.start(process_words(cluster.plan, process), path)
             except ForkServerDied as error:

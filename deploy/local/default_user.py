@@ -54,16 +54,17 @@ async def require_password(members: Sequence[Address], wanted: WantedPassword) -
         present = await _passwords(members[0])
     except Failed:  # our user may not ask, and the cluster is not open: the configuration decides
         return
-    if present is not None and (digest in present or not wanted.is_new):
+    is_in_force = present is not None and digest in present
+    may_be_revoked = present is not None and not wanted.is_new
+    if is_in_force or may_be_revoked:
         return
 
     rules = [*["resetpass"] * wanted.replaces, f"#{digest.decode()}"]
     try:
         reply = await call(members[0], "ACL", "SETUSER", "default", *rules, timeout_ms=VOTE_MS)
         if isinstance(reply, ErrorReply):
-            advice = ". Send ACL SETUSER default '>PASSWORD' as a user who may" * reply.text.startswith(
-                "NOPERM"
-            )
+            is_denied = reply.text.startswith("NOPERM")
+            advice = ". Send ACL SETUSER default '>PASSWORD' as a user who may" if is_denied else ""
             kind = Failed if reply.text.startswith(("NOPERM", "ERR")) else Unconfirmed
             raise kind(f"the user default has not got its password: {reply.text}{advice}")
     except NoAnswer as error:

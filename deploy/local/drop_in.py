@@ -70,9 +70,9 @@ def with_preset(options: UpOptions, known: ClusterRecord | None) -> UpOptions:
             return _for_new_cluster(options)
         require_drop_in(known.settings, options.directory)
 
-    if known is not None and is_drop_in(known.settings) and options.router_port is None:
-        return replace(options, router_port=known.router_port)
-    return options
+    if known is None or not is_drop_in(known.settings):
+        return options
+    return replace(options, router_port=known.router_port) if options.router_port is None else options
 
 
 def _for_new_cluster(options: UpOptions) -> UpOptions:

@@ -57,14 +57,18 @@ def _ports_in_settings(asked: EndpointPorts, record: ClusterRecord) -> list[int 
     ports: list[int | None] = []
     for name, option in zip(ENDPOINT_PARAMETERS, asked.ports(), strict=True):
         value = settings.get(name)
-        if value is not None and (not value.isdecimal() or int(value) > PORT_MAX):
+        if value is None:
+            ports.append(None)
+            continue
+
+        if not value.isdecimal() or int(value) > PORT_MAX:
             raise PlanError(f"--set {name}={value}: choose a port up to {PORT_MAX}, or 0 for none")
-        if value is not None and option not in (0, int(value)):
+        if option not in (0, int(value)):
             raise PlanError(
                 f"--{name.removeprefix('router-')} {option} contradicts --set {name}={value}: use --set"
                 f" {name}={option} instead"
             )
-        ports.append(None if value is None else int(value))
+        ports.append(int(value))
     return ports
 
 

@@ -94,7 +94,8 @@ class Formation:
             return FormationStep((), f"{_some(loading)} to load data")
 
         # In a large cluster the members take many seconds to hear of each other. The votes run meanwhile.
-        if self._assign and self._have_joined(views) and (step := self._assignment(views, now_ms)):
+        may_assign = self._assign and self._have_joined(views)
+        if may_assign and (step := self._assignment(views, now_ms)):
             return step
 
         ids = {views[each.port].id for each in self._nodes}
@@ -213,9 +214,8 @@ class Formation:
         """The nodes that lack a role, unless the cluster's wanted shape is complete without them."""
         idle = self._without_role(views)
         shape = next((view.shape for view in views.values() if view.shape is not None), None)
-        is_complete = shape is not None and len(self._nodes) - len(idle) >= shape.shards * (
-            1 + shape.replicas
-        )
+        busy_count = len(self._nodes) - len(idle)
+        is_complete = shape is not None and busy_count >= shape.shards * (1 + shape.replicas)
         return [] if is_complete else idle
 
     def _without_role(self, views: Mapping[int, NodeView]) -> list[int]:

@@ -66,7 +66,8 @@ class LastSave:
         with trio.move_on_after(ASK_MS / 1000), suppress(Failed):  # else the configuration decides
             if then is not None and views:
                 then |= await settings_at(views[0].address)
-        if then is not None and then["appendonly"] == "yes" and "save" not in (shutdown or ()):
+        starts_from_log = then is not None and then["appendonly"] == "yes"
+        if starts_from_log and "save" not in (shutdown or ()):
             dumps = {}
 
         configured = plan.engine != MEMCACHED and (then is None or saves_at_stop(then, shutdown))

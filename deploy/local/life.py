@@ -77,4 +77,5 @@ def find_origin(*, is_running: bool, is_formed: bool, was_opened: bool, has_data
     """
     if is_running:
         return Stage.ADOPTING
-    return Stage.STARTING if is_formed or (was_opened and has_data) else Stage.CREATING
+    may_hold_writes = is_formed or (was_opened and has_data)
+    return Stage.STARTING if may_hold_writes else Stage.CREATING

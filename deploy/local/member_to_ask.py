@@ -7,7 +7,6 @@ import trio
 from client.inspection.discovery import first_answering
 from client.topology import Address
 from deploy.local.adoption import find_running
-from deploy.local.processes import is_alive
 from deploy.local.record import RecordError, existing_record, read_record
 
 
@@ -20,7 +19,7 @@ def member_to_ask(address: Address, directory: Path) -> Address:
         record = read_record(directory)
     except RecordError:  # the command may concern another cluster
         return address
-    if record is None or record.launcher is None or not is_alive(record.launcher):
+    if record is None or not record.is_supervised():
         return address
 
     plan = record.plan(directory)

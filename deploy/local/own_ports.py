@@ -61,14 +61,14 @@ def own_ports_for(record: ClusterRecord, count: int) -> tuple[int, ...]:
 def _check_http_port(record: ClusterRecord, index: int) -> None:
     """Raises PortTaken if this new router could not start. It would fail each later `up` too."""
     first = last_settings(record.settings).get("http-port", "")
-    if not (index and first.isdecimal() and int(first)):
+    has_pages = first.isdecimal() and int(first) > 0
+    if not (index and has_pages):
         return
+
     port = int(first) - index
-    if (
-        port < 1
-        or collides(port, record)
-        or not can_bind(port, socket.SOCK_STREAM, record.host or LOCAL_HOST)
-    ):
+    host = record.host or LOCAL_HOST
+    is_usable = port >= 1 and not collides(port, record) and can_bind(port, socket.SOCK_STREAM, host)
+    if not is_usable:
         raise PortTaken(
             f"further routers count their http-port down from {first}, and port {port} is taken: free it, or"
             " set another http-port"

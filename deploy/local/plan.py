@@ -203,7 +203,8 @@ class ClusterPlan:
     own_ports: tuple[int, ...] = ()
 
     def __post_init__(self) -> None:
-        if self.engine == MEMCACHED and (self.replicas or self.router_port or self.plain):
+        needs_cluster = self.replicas or self.router_port or self.plain
+        if self.engine == MEMCACHED and needs_cluster:
             raise PlanError("--engine memcached: its nodes have no replicas, no router and no cluster mode")
         if self.plain and self.shards != 1:
             raise PlanError(f"--shards {self.shards}: with cluster mode disabled there is one shard")
@@ -245,7 +246,8 @@ class ClusterPlan:
     def _check_memcached(self) -> None:
         if not self.memcached_port:
             return
-        if not self.router_port or self.plain or self.engine == MEMCACHED:
+        has_cluster_router = self.router_port and not self.plain and self.engine != MEMCACHED
+        if not has_cluster_router:
             raise PlanError(f"--memcached-port {self.memcached_port}: requires a router")
         others = {*self.router_ports, *(() if self.host else self.node_ports)}
         if self.memcached_port in others | {port + BUS_OFFSET for port in others}:
@@ -499,11 +501,15 @@ def _applies(plan: ClusterPlan, process: ProcessPlan, name: str) -> bool:
 def _own_form(plan: ClusterPlan, process: ProcessPlan, setting: str) -> str:
     """The user's setting, with a port or a directory that no other process has."""
     name, value = _parted(setting)
-    if name == "http-port" and value.isdecimal() and int(value):
+    opens_pages = name == "http-port" and value.isdecimal() and int(value) > 0
+    if opens_pages:
         return f"http-port={int(value) + plan.http_offset(process)}"
-    if name == "rename-command" and process.kind == "node" and plan.router_port and plan.carries:
+
+    is_behind_proxy = process.kind == "node" and plan.router_port and plan.carries
+    if name == "rename-command" and is_behind_proxy:
         pairs = [pair for pair in rename_pairs(value) if pair[0].lower() not in SENT_BY_PROXIES]
         return f"rename-command={' '.join(map(Renames().join, pairs))}"
+
     if name == "tiering-dir" and is_outside_dir(value):
         return f"tiering-dir={Path(value, process.name)}"
     return setting

@@ -31,7 +31,8 @@ def choose_router_port(avoid: Sequence[int]) -> int:
         PortTaken: none of the next hundred ports is free.
     """
     for port in range(ROUTER_PORT, ROUTER_PORT + ROUTER_PORTS_TRIED):
-        if port not in avoid and not is_beside_bus(port, avoid) and is_free(port):
+        collides = port in avoid or is_beside_bus(port, avoid)
+        if not collides and is_free(port):
             return port
     raise PortTaken(
         f"no free port for the router from {ROUTER_PORT} to {ROUTER_PORT + ROUTER_PORTS_TRIED - 1}: "
@@ -112,7 +113,8 @@ def check_shared_ports(plan: ClusterPlan, held: Container[int] = ()) -> None:
     ports = dict(zip(ENDPOINT_PARAMETERS, plan.endpoints.ports(), strict=True)) if plan.endpoints else {}
     ports |= {name: config.integer(name) for name in SHARED_PARAMETERS if name in config.given}
     for name, port in ports.items():
-        if port and port not in held and not can_bind(port, socket.SOCK_STREAM, plan.host or LOCAL_HOST):
+        is_needed = port and port not in held
+        if is_needed and not can_bind(port, socket.SOCK_STREAM, plan.host or LOCAL_HOST):
             raise PortTaken(f"port {port} is taken by another program: stop it or set another {name}")
 
 

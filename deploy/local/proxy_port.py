@@ -6,7 +6,7 @@ Both are ordinary settings in cluster.json, so a cluster from an earlier version
 from __future__ import annotations
 
 import socket
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
@@ -24,7 +24,8 @@ DATABASES: Final = 16
 def with_room_to_spread(record: ClusterRecord) -> ClusterRecord:
     """A new cluster's record, in which each database can be spread."""
     given = last_settings(record.settings)
-    if record.plain or record.engine != "redis" or record.routers > 1 or DATABASES_LIMIT in given:
+    is_redis_cluster = not record.plain and record.engine == "redis" and record.routers <= 1
+    if not is_redis_cluster or DATABASES_LIMIT in given:
         return record
     return replace(record, settings=(f"{DATABASES_LIMIT}={DATABASES}", *record.settings))
 
@@ -46,10 +47,8 @@ def with_proxy_port(
     host = record.host or LOCAL_HOST
     before = proxy_port_in(record.settings)
     if is_new:
-        # With the last three, a proxy would refuse all clients.
-        if record.plain or record.routers > 1 or given.get("rename-command") or given.get("rename-commands"):
-            return record
-        if given.get("tls-auth-clients-user", "off") != "off":
+        has_other_entrance = record.plain or record.routers > 1
+        if has_other_entrance or _would_refuse_clients(given):
             return record
     elif not before or _is_ours(before, record):
         return record
@@ -65,6 +64,12 @@ def with_proxy_port(
     return replace(record, settings=(f"{PROXY_PORT}={port}", *others))
 
 
+def _would_refuse_clients(given: Mapping[str, str]) -> bool:
+    """Whether a proxy with these settings would refuse all clients."""
+    renames = given.get("rename-command") or given.get("rename-commands")
+    return bool(renames) or given.get("tls-auth-clients-user", "off") != "off"
+
+
 def _is_ours(port: int, record: ClusterRecord) -> bool:
     """Claims the port, so that no cluster that starts at the same time chooses it too."""
     host = record.host or LOCAL_HOST
@@ -78,7 +83,8 @@ def collides(port: int, record: ClusterRecord) -> bool:
     members = {record.router_port, *record.own_ports, *nodes}
     taken = {*members, *(each + BUS_OFFSET for each in members), record.memcached_port}
     for name, value in last_settings(record.settings).items():
-        if name.endswith("-port") and name != PROXY_PORT and value.isdecimal():
+        is_other_port = name.endswith("-port") and name != PROXY_PORT
+        if is_other_port and value.isdecimal():
             taken.update(range(int(value), int(value) + (len(members) if name == "http-port" else 1)))
     return port in taken
 

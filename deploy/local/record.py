@@ -24,7 +24,7 @@ from typing import Any, Final, Self
 
 from client.topology import EndpointPorts
 from deploy.local.plan import ClusterPlan
-from deploy.local.processes import ProcessKey, open_files
+from deploy.local.processes import ProcessKey, is_alive, open_files
 from gossip.state import LOCK_FILE, replace_file
 from node.config.siblings import LAUNCHER_LOCK
 
@@ -83,6 +83,10 @@ class ClusterRecord:
             memcached_port=self.memcached_port, routers=self.routers, memcached_tls=self.memcached_tls,
             router_index=self.router_index, own_ports=self.own_ports,
         )  # fmt: skip
+
+    def is_supervised(self) -> bool:
+        """Whether its launcher still runs."""
+        return self.launcher is not None and is_alive(self.launcher)
 
     def with_started(self, new: Started) -> Self:
         """The record with this process in place of an earlier one of the same name."""

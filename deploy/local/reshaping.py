@@ -208,7 +208,8 @@ def next_step(
         line.address for port, view in views.items() for line in view.lines if line.address != places[port]
     }
     strangers = [port for port in ports if places[port] not in met]  # no member knows these
-    if strangers and len(views) > 1 and len(ports) > shape.nodes:
+    has_surplus = len(views) > 1 and len(ports) > shape.nodes
+    if strangers and has_surplus:
         return ScaleStep(retire=tuple(strangers[: len(ports) - shape.nodes]))
 
     silent = [f"node-{port}" for port in ports if port not in views]

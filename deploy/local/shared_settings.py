@@ -90,9 +90,12 @@ def with_member_login(settings: Sequence[str], *, own: bool = False) -> tuple[st
             f"masterauth={password}",
         )
 
-    if (own and _LOGIN.isdisjoint(last)) or disables_for_members(settings):
+    needs_own_user = (own and _LOGIN.isdisjoint(last)) or disables_for_members(settings)
+    if needs_own_user:
         return (*settings, f"masteruser={MEMBER_USER}", f"masterauth={secrets.token_hex(32)}")
-    if last.get("requirepass") and not (last.get("masterauth") or last.get("primaryauth")):
+
+    has_member_password = last.get("masterauth") or last.get("primaryauth")
+    if last.get("requirepass") and not has_member_password:
         return (*settings, f"masterauth={last['requirepass']}")
     return tuple(settings)
 

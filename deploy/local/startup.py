@@ -196,7 +196,8 @@ class Startup:
         """A replica would replace a primary that starts much later. The usual voters begin."""
         starting: list[Child] = []
         for child in sorted(children, key=lambda each: (each.plan.shard, not each.plan.primary)):
-            if pauses and len(starting) >= STARTS_AT_ONCE and child.plan.shard != starting[-1].plan.shard:
+            is_batch_full = pauses and len(starting) >= STARTS_AT_ONCE
+            if is_batch_full and child.plan.shard != starting[-1].plan.shard:
                 with trio.move_on_after(CATCH_UP_S):
                     for each in starting:
                         await each.answered.wait()

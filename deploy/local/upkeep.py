@@ -37,7 +37,8 @@ async def watch_disk(cluster: Launched) -> OSError:
             return error
 
         free_bytes = disk.f_bavail * disk.f_frsize
-        if disk.f_blocks and not full and free_bytes < FULL_BYTES:
+        lacks_space = disk.f_blocks > 0 and free_bytes < FULL_BYTES  # some file systems report no size
+        if lacks_space and not full:
             full = True
             cluster.reporter.note(
                 f"the disk of {cluster.plan.directory} is full: the cluster keeps serving, but logs are"

@@ -130,7 +130,9 @@ def _new_cluster(options: UpOptions, free_router_port: int) -> ClusterRecord:
 def _new_memcached_nodes(options: UpOptions) -> ClusterRecord:
     threads = _given_or(options.threads, 1)
     _check_threads(options, MEMCACHED, threaded=threads != 1)
-    if options.replicas or options.router_port or options.cluster_mode is not None or options.restore:
+    asks_for_processes = options.replicas or options.router_port
+    needs_cluster = asks_for_processes or options.cluster_mode is not None or options.restore
+    if needs_cluster:
         raise PlanError(
             "--engine memcached: its nodes have no replicas, no router, no cluster mode and no backups"
         )
@@ -273,14 +275,11 @@ def find_router_port(options: UpOptions, record: ClusterRecord | None, running: 
         return record.router_port
     if MEMCACHED in (options.engine, None if record is None else record.engine):
         return NO_ROUTER
-    if options.router_port is not None or (record is not None and record.router_port == NO_ROUTER):
+    had_no_router = record is not None and record.router_port == NO_ROUTER
+    if options.router_port is not None or had_no_router:
         return NO_ROUTER
 
-    if record is not None and (
-        record.host
-        or has_running_router(record.plan(options.directory), running)
-        or is_free(record.router_port)
-    ):
+    if record is not None and _keeps_router_port(record, options.directory, running):
         return record.router_port
 
     first = options.port or (record.port if record else PORT)
@@ -299,3 +298,10 @@ def find_router_port(options: UpOptions, record: ClusterRecord | None, running: 
             if each not in options.endpoints.ports() and is_free(each):
                 return each
     return choose_router_port(nodes)
+
+
+def _keeps_router_port(record: ClusterRecord, directory: Path, running: Container[str]) -> bool:
+    """Whether the router can have the port of its last start. With --host, that is on its own address."""
+    if record.host:
+        return True
+    return has_running_router(record.plan(directory), running) or is_free(record.router_port)

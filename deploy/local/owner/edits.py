@@ -118,11 +118,14 @@ def _keeps_out(rules: str) -> bool:
 def _drops_password(
     key: str, before: Mapping[str, str], after: Mapping[str, str], default_in: Callable[[str], str | None]
 ) -> bool:
-    if key == "aclfile" and before.get(key) and after.get(key):
+    replaces_aclfile = key == "aclfile" and before.get(key) and after.get(key)
+    if replaces_aclfile:
         old = default_in(before[key])
         new = default_in(after[key])
         return old is not None and new is not None and _keeps_out(old) and not _keeps_out(new)
-    if key == DEFAULT_USER and after.get("aclfile") and _keeps_out(default_in(after["aclfile"]) or ""):
+
+    is_left_to_aclfile = key == DEFAULT_USER and after.get("aclfile")
+    if is_left_to_aclfile and _keeps_out(default_in(after["aclfile"]) or ""):
         return False
     return _guards(before, key) and not _guards(after, key)
 
@@ -142,7 +145,8 @@ def describe_changes(before: Mapping[str, str], after: Mapping[str, str]) -> Ite
             continue
 
         parameter = BY_ANY_NAME.get(key)
-        if parameter is None or parameter.secret or parameter.confidential:
+        may_be_secret = parameter is None or parameter.secret or parameter.confidential
+        if may_be_secret:
             yield f"{key} is {'changed' if old and new else 'added' if new else 'removed'}"
         else:
             yield f"{key} changes from {old!r} to {new!r}"

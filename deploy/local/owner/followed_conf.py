@@ -61,9 +61,9 @@ class FollowedConf(Companion):
         self.notes: list[str] = []
         self._is_restart = False  # a stopped drop-in starts with the file
         self._moves: list[tuple[Path, Path]] = []
-        if options.config_file is None or not (
-            options.drop_in if known is None else is_drop_in(known.settings)
-        ):
+
+        is_for_drop_in = options.drop_in if known is None else is_drop_in(known.settings)
+        if options.config_file is None or not is_for_drop_in:
             return
 
         config = Config.load(options.config_file, options.settings)
@@ -133,14 +133,16 @@ class FollowedConf(Companion):
                 self.notes.append(f"warning: the drop-in goes on with its data in {options.directory}")
 
         is_edited = last is not None and any(last.own[name] != now.own[name] for name in _PORTS)
-        if is_edited and options.router_port is None and options.port != ANY_PORT:
+        options_choose_port = options.router_port is not None or options.port == ANY_PORT
+        if is_edited and not options_choose_port:
             has_tls = options.tls or ca_file(options.directory).exists()
             self.options = replace(options, router_port=port_of_redis(config, tls=has_tls))
             return
 
         port = options.router_port or known.router_port
         named = config.integer("tls-port") or config.integer("port")
-        if (is_edited or (last is None and not config.given.isdisjoint(_PORTS))) and named != port:
+        is_newly_named = is_edited or (last is None and not config.given.isdisjoint(_PORTS))
+        if is_newly_named and named != port:
             self.notes.append(
                 f"warning: the port is {port}, not {named} of {now.path}: --router-port moves it"
             )
@@ -189,7 +191,9 @@ class FollowedConf(Companion):
                 await _hand_back_settings(cluster, node, self.record)
                 await _correct_users(cluster, node, self.record)
                 await _correct_password(cluster, node, self.record)
-            if (self.record.rewritten or self.record.edited) and read_conf_record(directory) == self.record:
+
+            has_changes = self.record.rewritten or self.record.edited
+            if has_changes and read_conf_record(directory) == self.record:
                 write_conf_record(directory, replace(self.record, rewritten={}, edited=[]))
         except (Failed, ConfigError, OSError) as error:
             cluster.reporter.note(f"warning: the cluster may override lines of {self.record.path}: {error}")
@@ -240,7 +244,8 @@ async def _correct_password(cluster: Launched, node: Address, record: ConfRecord
     """As `_correct_users`, for `requirepass`. An edit still counts if the start that saw it was cut short."""
     lines = by_key(record.settings)
     password = lines.get("requirepass")
-    if not password or DEFAULT_USER in lines or lines.get("aclfile"):
+    is_overridden = DEFAULT_USER in lines or lines.get("aclfile")
+    if not password or is_overridden:
         return
 
     if "requirepass" in record.edited:

@@ -27,7 +27,8 @@ class RollingEdits:
         self.lines = settings_of(Config.load(file, typed)) if file else ()
 
         record = read_conf_record(directory)
-        self._record = record if record and file and record.path == str(file.absolute()) else None
+        is_followed = record and file and record.path == str(file.absolute())
+        self._record = record if is_followed else None  # None: the cluster does not follow this file
 
     def without_deleted(self, settings: Sequence[str], note: Callable[[str], None]) -> Sequence[str]:
         """The cluster's settings without those of deleted lines. `lines` loses the edits that are held."""
