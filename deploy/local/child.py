@@ -6,6 +6,7 @@ import math
 import subprocess
 from collections.abc import Callable
 from dataclasses import dataclass
+from enum import Enum
 from pathlib import Path
 from typing import Final
 
@@ -80,6 +81,10 @@ class Spawner:
             )
 
 
+class _News(Enum):
+    EXITED = "exited"  # the stage decides which ProcessEvent that is, at the time when it is handled
+
+
 class Child:
     """One process of the cluster, across its restarts. `keep` must run."""
 
@@ -93,7 +98,7 @@ class Child:
         self._spawner = spawner
         self._core = Supervision()
         self._ended = trio.Event()
-        self._events, self._arriving = trio.open_memory_channel[ProcessEvent | None](EVENTS_MAX)  # None: exit
+        self._events, self._arriving = trio.open_memory_channel[ProcessEvent | _News](EVENTS_MAX)
         self._trouble = ""  # why the process could not be spawned
 
     def start(self) -> None:
@@ -154,7 +159,7 @@ class Child:
     async def _next_orders(self, deadline: float) -> list[Order]:
         with trio.move_on_at(deadline):
             event = await self._arriving.receive()
-            return self._exited() if event is None else self._core.handle(event, now_ms())
+            return self._exited() if event is _News.EXITED else self._core.handle(event, now_ms())
         return self._core.handle(ProcessEvent.TIMER, now_ms())
 
     async def _spawn(self, nursery: trio.Nursery) -> None:
@@ -166,7 +171,7 @@ class Child:
         except OSError as error:
             self.process = None
             self._trouble = f"{error.strerror}: {error.filename or cluster.plan.directory}"
-            self._events.send_nowait(None)
+            self._events.send_nowait(_News.EXITED)
             return
 
         key = key or identify(self.process.pid)
@@ -180,7 +185,7 @@ class Child:
             nursery.start_soon(self._greet, process)
             await process.wait()
             nursery.cancel_scope.cancel("it has ended")
-        await self._events.send(None)
+        await self._events.send(_News.EXITED)
 
     async def _greet(self, process: Running) -> None:
         """Waits until the process answers. Any reply counts, even LOADING."""

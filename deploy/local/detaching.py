@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from deploy.local.record import cannot_write
-from deploy.local.report import InteractiveReporter, PipeReporter, Reporter, relay
+from deploy.local.report import InteractiveReporter, PipeReporter, Reporter, StartOutcome, relay
 
 
 def run_detached(
@@ -44,7 +44,7 @@ def run_detached(
     os.close(writing)
     os.close(log)
     try:
-        ready = relay(reading, reporter)
+        outcome = relay(reading, reporter)
     except KeyboardInterrupt:
         reporter.quiet()
         os.kill(pid, signal.SIGINT)  # safe: the pid of an unreaped child cannot be reused
@@ -52,9 +52,9 @@ def run_detached(
         reporter.failed("interrupted before it was ready")
         return 130
 
-    if ready is None:
+    if outcome is StartOutcome.SILENT:
         reporter.failed(f"the launcher exited without a message: see {directory / 'launcher.log'}")
-    if not ready:
+    if outcome is not StartOutcome.READY:
         os.waitpid(pid, 0)
         return 1
     return 0

@@ -15,6 +15,7 @@ import sys
 import time
 from collections.abc import Sequence
 from dataclasses import asdict
+from enum import Enum
 from typing import IO, Final, Protocol
 
 from client.inspection.cluster_view import Row
@@ -107,12 +108,16 @@ class Log:
                 self._unsaid = self._unsaid[os.write(sys.stdout.fileno(), self._unsaid) :]
 
 
-def relay(descriptor: int, reporter: Reporter) -> bool | None:
-    """Passes the pipe's messages to `reporter`.
+class StartOutcome(Enum):
+    """How the start of a detached launcher has ended."""
 
-    Returns:
-        True if the cluster is ready, False after a reported failure, None if the pipe closed first.
-    """
+    READY = "ready"
+    FAILED = "failed"  # it has reported why
+    SILENT = "silent"  # the pipe closed without either message
+
+
+def relay(descriptor: int, reporter: Reporter) -> StartOutcome:
+    """Passes the pipe's messages to `reporter`, until the start has ended."""
     with os.fdopen(descriptor) as pipe:
         for line in pipe:
             message = json.loads(line)
@@ -122,10 +127,10 @@ def relay(descriptor: int, reporter: Reporter) -> bool | None:
                 reporter.note(message["note"])
             elif "failed" in message:
                 reporter.failed(message["failed"])
-                return False
+                return StartOutcome.FAILED
             elif "ready" in message:
                 reporter.ready(
                     [Row(**row) for row in message["ready"]], message["hints"], plain=message["plain"]
                 )
-                return True
-    return None
+                return StartOutcome.READY
+    return StartOutcome.SILENT
