@@ -90,14 +90,14 @@ class Child:
 
     def __init__(self, cluster: Launched, process: ProcessPlan, spawner: Spawner) -> None:
         self.plan = process
-        self.process: Running | None = None
-        self.answered = trio.Event()
+        self.process: Running | None = None  # the latest run; None before it, or if it could not be spawned
+        self.answered = trio.Event()  # set at the first answer on its port, and never cleared
         self.ports = KeptPorts()  # only a router uses them
-        self.hints = trio.CancelScope()  # the same
+        self.hints = trio.CancelScope()  # ends the repetition of a router's hints
         self._cluster = cluster
         self._spawner = spawner
         self._core = Supervision()
-        self._ended = trio.Event()
+        self._ended = trio.Event()  # the supervision has ended; the process may still run
         self._events, self._arriving = trio.open_memory_channel[ProcessEvent | _News](EVENTS_MAX)
         self._trouble = ""  # why the process could not be spawned
 

@@ -48,7 +48,7 @@ class Forked:
     def __init__(self, pid: int) -> None:
         self.pid = pid
         self._key = identify(pid)  # None: it has ended already
-        self.returncode: int | None = None
+        self.returncode: int | None = None  # None while it runs, and if its status is unknown
         self._ended = trio.Event()
 
     def ended(self, status: int | None) -> None:
@@ -85,11 +85,11 @@ class ForkServer:
     """The launcher's handle on the fork server. Call `fork` before any thread starts, then run `run`."""
 
     def __init__(self, end: socket.socket, files: LoadedFiles | None) -> None:
-        self._end = end
-        self._files = files
-        self._children: dict[int, Forked] = {}
+        self._end = end  # the launcher's end of the socket pair
+        self._files = files  # the code that the server has loaded; None: it is never outdated
+        self._children: dict[int, Forked] = {}  # the running ones, by pid
         self._early: dict[int, int] = {}  # exit statuses that arrived before `start` had returned
-        self._asking = trio.Lock()
+        self._asking = trio.Lock()  # one request at a time, because answers do not name theirs
         self._answers, self._answered = trio.open_memory_channel[dict[str, Any]](1)
 
     @classmethod

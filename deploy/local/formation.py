@@ -66,10 +66,10 @@ class Formation:
         self._empty = empty
         self._assign = assign
         self._processes = list(plan.processes())  # without those that the cluster has removed
-        self._nodes = list(plan.nodes())
-        self._sent_ms: dict[Command, int] = {}
-        self._idle_since_ms: dict[int, int] = {}
-        self._refusing_since_ms: int | None = None
+        self._nodes = list(plan.nodes())  # the nodes among those
+        self._sent_ms: dict[Command, int] = {}  # when each command was last sent
+        self._idle_since_ms: dict[int, int] = {}  # by port: since when it lacks a role or a primary
+        self._refusing_since_ms: int | None = None  # when the cluster first served without being healthy
 
     def next(self, views: Mapping[int, NodeView], now_ms: int) -> FormationStep:
         """Decides the next step from one poll of the processes.

@@ -52,12 +52,13 @@ class Forming:
         self._before_serving = before_serving
         self._adopts = cluster.stage is Stage.ADOPTING
         self._formation = Formation(plan, assign=not cluster.record.formed, empty=not self._adopts)
+        # The plan's port, by address.
         self._ports = {plan.address_of(each.port): each.port for each in plan.processes()}
         self._is_crowded = bool(crowded_settings(cluster.plan, usable_cores()))
-        self._refusals: dict[str, str] = {}
-        self._loaded: dict[int, int] = {}
-        self._setbacks = dict.fromkeys(self._ports.values(), 0)
-        self._admitted_s = trio.current_time()
+        self._refusals: dict[str, str] = {}  # the error of each command whose last try failed
+        self._loaded: dict[int, int] = {}  # by port: how far it had loaded at the last poll
+        self._setbacks = dict.fromkeys(self._ports.values(), 0)  # by port: how often its loading began anew
+        self._admitted_s = trio.current_time()  # the last time that not all processes refused our login
         self.seen: dict[Address, NodeView | str] = dict.fromkeys(self._ports, "no answer")
         self.waiting_for = "the processes to answer"
 

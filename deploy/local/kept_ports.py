@@ -18,8 +18,8 @@ class KeptPorts:
     """The listeners of one router, from each of its runs to the next."""
 
     def __init__(self) -> None:
-        self._listeners: list[socket.socket] = []
-        self._running = trio.CancelScope()
+        self._listeners: list[socket.socket] = []  # copies of those that the router has sent last
+        self._running = trio.CancelScope()  # `stop` cancels it
 
     async def run(
         self, directory: Path, name: str, note: Callable[[str], None], task_status: trio.TaskStatus[None]

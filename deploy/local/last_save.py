@@ -40,7 +40,7 @@ class LastSave:
     is_empty: bool = False
     primaries: set[int] = field(default_factory=set)
     discarded: set[str] = field(default_factory=set)
-    _has_asked: bool = False
+    _has_asked: bool = False  # False: no node was running, so none was asked
     _savers: set[int] = field(default_factory=set)  # ports of the nodes whose last save may be the only copy
     _orphans: set[int] = field(default_factory=set)  # ports of the replicas whose primary did not answer
     _in_memory: list[str] = field(default_factory=list)  # primaries whose data the next start does not find

@@ -30,13 +30,13 @@ class Launched:
 
     def __init__(self, plan: ClusterPlan, record: ClusterRecord, reporter: Reporter, stage: Stage) -> None:
         self.plan = plan
-        self.record = record
+        self.record = record  # may be newer than cluster.json, until `keep_record` has written it
         self.reporter = reporter
         self.stage = stage
-        self.children: list[Child] = []
+        self.children: list[Child] = []  # one for each process of the plan, running or not
         self.failure = ""
-        self._stage_changed = trio.Event()
-        self._record_changed = trio.Event()
+        self._stage_changed = trio.Event()  # set, and replaced by a new one, at each event
+        self._record_changed = trio.Event()  # set while the record has changes that are not written
 
     def children_of(self, kind: Kind) -> list[Child]:
         return [each for each in self.children if each.plan.kind == kind]

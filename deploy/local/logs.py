@@ -55,7 +55,7 @@ class LogTail:
 
     def __init__(self, log: Path) -> None:
         self._log = log
-        self._offset = log.stat().st_size if log.exists() else 0
+        self._offset = log.stat().st_size if log.exists() else 0  # the bytes that are read already
 
     def read(self) -> str:
         """The text since the last call."""

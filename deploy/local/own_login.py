@@ -8,7 +8,7 @@ from deploy.local.password import read_password, shared_config
 from deploy.local.tls_files import speak_as_in
 from node.config.config import ConfigError
 
-_keeps_login = False
+_keeps_login = False  # the user has named this process's login
 
 
 def keep_login() -> None:

@@ -60,8 +60,8 @@ class ClusterRecord:
     port: int
     router_port: int
     formed: bool = False
-    launcher: ProcessKey | None = None
-    started: tuple[Started, ...] = field(default=())
+    launcher: ProcessKey | None = None  # None after an orderly end; otherwise it may have died
+    started: tuple[Started, ...] = field(default=())  # the latest run of each process, which may have ended
     settings: tuple[str, ...] = ()
     zones: tuple[str, ...] = ()
     endpoints: EndpointPorts | None = None
@@ -71,7 +71,7 @@ class ClusterRecord:
     host: str = ""  # the first address, if each process has its own
     engine: str = "redis"
     memcached_port: int = 0  # the routers' port for memcached clients
-    routers: int = 1
+    routers: int = 1  # more only for --threads; see ClusterPlan
     memcached_tls: bool = False  # memcached clients speak TLS
     router_index: int = 0  # see ClusterPlan
     own_ports: tuple[int, ...] = ()  # of the routers that share `router_port`

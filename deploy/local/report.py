@@ -63,7 +63,7 @@ class PipeReporter:
     """Sends messages to the process that waits for the launcher, and logs those worth keeping."""
 
     def __init__(self, descriptor: int) -> None:
-        self._pipe: IO[str] | None = os.fdopen(descriptor, "w")
+        self._pipe: IO[str] | None = os.fdopen(descriptor, "w")  # None once nobody waits for messages
         self._log = Log()
 
     def _send(self, message: dict[str, object]) -> None:
@@ -97,7 +97,7 @@ class Log:
     """A detached launcher's log, on standard output. While the disk is full, lines wait in a buffer."""
 
     def __init__(self) -> None:
-        self._unsaid = b""
+        self._unsaid = b""  # the lines that could not be written yet
 
     def say(self, text: str) -> None:
         line = f"{time.strftime('%Y-%m-%d %H:%M:%S')} {text}\n".encode()

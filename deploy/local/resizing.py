@@ -32,7 +32,7 @@ class Resizing:
     def __init__(self, cluster: Launched, spawner: Spawner) -> None:
         self._cluster = cluster
         self._spawner = spawner
-        self._requested = trio.Event()
+        self._requested = trio.Event()  # a signal has come since the last request was read
 
     def request(self) -> None:
         """The launcher has got the signal RESIZE."""

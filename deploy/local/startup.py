@@ -54,8 +54,9 @@ class Startup:
         self._companions = companions
         self._restored = restored
         self._confirm = confirm
-        self._origin = cluster.stage
-        self._holders = [each for each in companions if each.holds_clients]
+        self._origin = cluster.stage  # the stage in which the launcher began
+        self._holders = [each for each in companions if each.holds_clients]  # these act before any client may
+        # Whether clients may have written since this start began.
         self.has_admitted_clients = self._origin is not Stage.CREATING and not self._holders
 
     async def run(self) -> None:

@@ -73,8 +73,8 @@ class Supervision:
     def __init__(self) -> None:
         self.state = ProcessState.IDLE
         self.lives = 0  # how often it was started
-        self._spawned_ms = 0
-        self._backoff_ms = BACKOFF_FIRST_MS
+        self._spawned_ms = 0  # when its latest run began
+        self._backoff_ms = BACKOFF_FIRST_MS  # the pause after its next exit
 
     def exited(self, now_ms: int, *, restarts: bool, hurries: bool = False) -> list[Order]:
         """The process has ended. `hurries`: skip the first pause, because its clients wait."""

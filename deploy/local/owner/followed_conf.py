@@ -56,10 +56,12 @@ class FollowedConf(Companion):
         """Raises ConfigError, PlanError or Failed."""
         self.options = options
         self.known = known
+        # The record on disk before this start.
         self._recorded = None if known is None else read_conf_record(options.directory)
         self.record = self._recorded
         self.notes: list[str] = []
         self._is_restart = False  # a stopped drop-in starts with the file
+        # The old and the new path of each moved file, for `take_back`.
         self._moves: list[tuple[Path, Path]] = []
 
         is_for_drop_in = options.drop_in if known is None else is_drop_in(known.settings)

@@ -34,7 +34,7 @@ class SharedLog(Companion):
     def __init__(self, handler: LogFileHandler, reporter: Reporter, plan: ClusterPlan) -> None:
         self._handler = handler
         self._reporter = reporter
-        self._tails: dict[str, LogTail] = {}
+        self._tails: dict[str, LogTail] = {}  # by the process's name
         self._follow(plan)
 
     async def run(self, cluster: Launched) -> None:
