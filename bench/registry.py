@@ -75,6 +75,12 @@ BENCHMARKS: Final = {
     ),
     "moves": _section("slot migration beside redis-cli --cluster reshard", 80, sections.slot_moves),
     "outages": _section("idle cost and failover times", 560, sections.outages),
+    "sentinel": Benchmark(
+        "a drop-in beside Redis with Sentinel, through kills and restarts",
+        section=sections.beside_sentinel,
+        about_s=240,
+        is_optional=True,
+    ),
     "large": Benchmark(
         "a drop-in of 4 GB from take-over to flush; needs 17 GB of memory",
         "bench.large_drop_in",

@@ -13,7 +13,15 @@ from pathlib import Path
 from statistics import mean
 from typing import Any, Final
 
-from bench import cores, exchange_tables, large_drop_in, rate_limits, readme_table, shape_tables
+from bench import (
+    cores,
+    exchange_tables,
+    large_drop_in,
+    rate_limits,
+    readme_table,
+    sentinel_table,
+    shape_tables,
+)
 from bench.harness import plots
 from bench.harness.markdown import table
 from bench.harness.paired import Ratio
@@ -97,6 +105,10 @@ def shapes_part(data: Data) -> Part:
 
 def rate_limits_part(data: Data) -> Part:
     return rate_limits.page_lines(data), {}
+
+
+def sentinel_part(data: Data) -> Part:
+    return sentinel_table.page_lines(data), {}
 
 
 def large_part(data: Data) -> Part:
@@ -468,6 +480,7 @@ PARTS: Final[Sequence[tuple[str, str, Callable[[Data], Part]]]] = (
     ("routes", "Proxy and primary endpoint", routes_part),
     ("moves", "Slot migration", moves_part),
     ("outages", "Idle cost and failover", outages_part),
+    ("sentinel", "A drop-in beside Redis with Sentinel", sentinel_part),
     ("large", "The routine of a large drop-in", large_part),
 )
 INTRODUCTION: Final = """# Results

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import asdict, dataclass, field
+from importlib.util import find_spec
 from pathlib import Path
 from statistics import fmean
 from typing import Final
@@ -299,6 +300,15 @@ def outages(place: Workspace) -> Figures:
             f" {member.resident_bytes / (1 << 20):.0f} MB"
         )
     return failover.as_json(up_s, members, found)
+
+
+def beside_sentinel(place: Workspace) -> Figures:
+    if find_spec("redis") is None:
+        raise LoadFailed("redis-py is not installed (pip install redis)")
+
+    from bench import sentinel  # noqa: PLC0415  the other sections work without redis-py
+
+    return sentinel.measure(place.directory, quick=place.quick)
 
 
 def large_routine(place: Workspace) -> Figures:

@@ -38,7 +38,9 @@ def build_parser() -> argparse.ArgumentParser:
         description=f"Runs all benchmarks beside the peers, in about {total_s // 60 + 1} minutes.",
         epilog=f"sections:\n{about}",
     )
-    parser.add_argument("sections", nargs="*", metavar="SECTION", help="only these (default: all but large)")
+    parser.add_argument(
+        "sections", nargs="*", metavar="SECTION", help="only these (default: all but sentinel and large)"
+    )
     parser.add_argument(
         "--out", type=Path, default=Path("bench/results/all"), metavar="DIR",
         help="where to write the figures, a JSON file for each section (default: %(default)s)",
@@ -88,7 +90,7 @@ def main(words: Sequence[str] | None = None) -> int:
                     used = [grapevine_kind()]
                 if chosen == "shapes":
                     used = compared_kinds()
-                if chosen in ("exchanges", "cores", "large"):
+                if chosen in ("exchanges", "cores", "sentinel", "large"):
                     used = exchanges.compared_kinds()
                 if chosen in ("peers", "memcached"):
                     used += filter(None, [memcached_kind()])
