@@ -71,8 +71,8 @@ class S3Prefix(Kind):
 BACKUP_PARAMETERS: Final = (
     Parameter(
         "snapshot-retention-limit", Integer(0, KEEP_MAX), 0, unit="days", grapevine_only=True,
-        doc="How many of the daily automatic backups are kept. Use the same value on all nodes: the primary"
-        " of slot 0 starts each backup, and every node deletes its own old files. 0: no automatic backups.",
+        doc="How many of the daily automatic backups are kept. Use the same value on all nodes, because each"
+        " deletes its own old files. 0: no automatic backups.",
     ),
     Parameter(
         "snapshot-window", DailyWindow(), "03:00-04:00", grapevine_only=True,
@@ -82,7 +82,6 @@ BACKUP_PARAMETERS: Final = (
     Parameter(
         "snapshot-target", S3Prefix(), "", grapevine_only=True, confidential=True,
         doc="Write automatic backups below `s3://BUCKET/PREFIX` instead of to the nodes' disks. Use the same"
-        " value on all nodes. The endpoint and credentials come from the node's environment, as for the AWS"
-        " CLI. Needs the extra `s3`.",
+        " value on all nodes. Needs the extra `s3`, and credentials (docs/operate/backup.md).",
     ),
 )  # fmt: skip

@@ -28,9 +28,8 @@ class EventClasses(Kind):
 MESSAGE_PARAMETERS: Final = (
     Parameter(
         "notify-keyspace-events", EventClasses(), "",
-        doc="Keyspace events to publish, one letter per class (docs/use/pubsub.md); `A` stands for all"
-        " classes but `n`, `m`, `o` and `c`. Include a letter for channels: `K` (named by key), `E` (named by"
-        " event), or `S`, `T`, `I`, `V` (the fields of hashes). Empty: off.",
+        doc="Keyspace events to publish, one letter per class (docs/use/pubsub.md), and at least one for a"
+        " kind of channel. Empty: off.",
     ),
     Parameter(
         "tracking-table-max-keys", Integer(0, INT64_MAX), 1_000_000, unit="keys",

@@ -197,7 +197,6 @@ NAMESPACE_PARAMETERS: Final = (
     Parameter(
         "namespace", NamespaceLines(), "", runtime=False, grapevine_only=True, compared=True,
         doc="Defines a namespace with the arguments of `NAMESPACE SET`, such as `jobs PREFIX rq: EVICT no`"
-        " (docs/use/namespaces.md). Repeat it for each one. `NAMESPACE SET` and `DEL` override the line of"
-        " the same name.",
+        " (docs/use/namespaces.md). Repeat it for each one.",
     ),
 )  # fmt: skip

@@ -116,8 +116,7 @@ PROCESS_PARAMETERS = (
     ),
     Parameter(
         "hz", Integer(0, INT32_MAX, taken=(1, 500)), 10, unit="1/s", compared=False,
-        doc="How often per second background work runs (active expiry, closing idle clients). A higher value"
-        " frees expired keys sooner and uses more CPU when idle.",
+        doc="How often per second background work runs (active expiry, closing idle clients).",
     ),
     Parameter(
         "loglevel", Choice(tuple(LOG_LEVELS)), "notice", compared=False,
@@ -131,8 +130,7 @@ PROCESS_PARAMETERS = (
     ),
     Parameter(
         "logfile", _TEXT, "", runtime=False, per_process=True,
-        doc="Log to this file instead of standard error. You can move it at any time (logrotate); the next"
-        " log line creates a new file.",
+        doc="Log to this file instead of standard error. You can move it at any time (logrotate).",
     ),
     Parameter(
         "daemonize", _YES_NO, False, runtime=False, per_process=True,
@@ -145,18 +143,17 @@ PROCESS_PARAMETERS = (
     ),
     Parameter(
         "shutdown-timeout", Integer(0), 5, unit="s",
-        doc="How long a node waits at shutdown for its replicas to catch up, and a router for its clients"
-        " to get their replies. While no replica has all writes, the time starts again whenever one makes"
-        " progress.",
+        doc="How long a node waits at shutdown for its replicas to catch up, and a router for its clients to"
+        " get their replies.",
     ),
 )  # fmt: skip
 
 CLIENT_PARAMETERS = (
     Parameter(
         "maxclients", Integer(1, 4294967295, taken=(1, INT32_MAX)), 10000, unit="connections",
-        doc="Maximum number of connections. Further clients get an error and are disconnected. An idle"
-        " connection costs a file descriptor and a few KB. A router does not count its connections to nodes."
-        " Members and administrators still get in (docs/operate/troubleshooting.md).",
+        doc="Maximum number of connections. An idle connection costs a file descriptor and a few KB. A"
+        " router does not count its connections to nodes. Members and administrators still get in"
+        " (docs/operate/troubleshooting.md).",
     ),
     Parameter(
         "maxclients-reserved", Integer(0, 4294967295, taken=(0, INT32_MAX)), 0, unit="connections",
@@ -170,8 +167,7 @@ CLIENT_PARAMETERS = (
     ),
     Parameter(
         "tcp-keepalive", Integer(0), 300, unit="s",
-        doc="Idle time before the kernel sends keepalive probes. A shorter time detects dead peers sooner"
-        " and sends more packets. Applies to new connections. 0: off.",
+        doc="Idle time before the kernel sends keepalive probes. Applies to new connections. 0: off.",
     ),
     Parameter(
         "tcp-backlog", Integer(0), 511, unit="connections", runtime=False,
@@ -180,12 +176,11 @@ CLIENT_PARAMETERS = (
     ),
     Parameter(
         "proto-max-bulk-len", Memory(1 << 20), 512 << 20, unit="bytes",
-        doc="Maximum size of one argument. The node allocates memory only as the bytes arrive.",
+        doc="Maximum size of one argument.",
     ),
     Parameter(
         "client-query-buffer-limit", Memory(1 << 20), 1 << 30, unit="bytes",
-        doc="Maximum input of one client that waits to be executed. The node disconnects a client that"
-        " exceeds it.",
+        doc="Maximum input of one client that waits to be executed.",
     ),
     Parameter(
         "client-output-buffer-limit", Limits(),
@@ -218,9 +213,8 @@ MEMORY_PARAMETERS = (
     ),
     Parameter(
         "memory-limit", MemoryOrAuto(), -1, unit="bytes", grapevine_only=True, not_shared=OWN_VALUE,
-        doc="Memory limit for the whole process. Near it the node frees memory, and then evicts keys or"
-        " refuses writes (docs/operate/memory.md). `auto`: the limit of its cgroup or container, if there"
-        " is one. 0: no limit.",
+        doc="Memory limit for the whole process (docs/operate/memory.md). `auto`: the limit of its cgroup or"
+        " container, if there is one. 0: no limit.",
     ),
     Parameter(
         "maxmemory-clients", MemoryOrPercent(), 0, unit="bytes",
@@ -230,9 +224,9 @@ MEMORY_PARAMETERS = (
     ),
     Parameter(
         "maxmemory-policy", Choice(EVICTION_POLICIES), "allkeys-s3fifo",
-        doc="Which keys the node evicts at `maxmemory` (docs/operate/memory.md). The `volatile-*` policies"
-        " evict only keys with an expiry. `s3fifo` keeps scans from displacing popular keys; the others"
-        " work as in Redis. `noeviction` refuses writes that could need memory.",
+        doc="Which keys the node evicts at `maxmemory` (docs/operate/memory.md). `s3fifo` keeps scans from"
+        " displacing popular keys; the others work as in Redis. `noeviction` refuses writes that could need"
+        " memory.",
     ),
     Parameter(
         "maxmemory-samples", Integer(1, 64), 16,
@@ -319,13 +313,12 @@ ENCODING_PARAMETERS = (
 SCRIPT_PARAMETERS = (
     Parameter(
         "busy-reply-threshold", Integer(0, INT64_MAX), 5000, unit="ms", alias="lua-time-limit",
-        doc="Other clients wait while a script runs. After this time they get a BUSY error, and SCRIPT KILL"
-        " can stop the script. 0: never.",
+        doc="After a script has run this long, other clients get a BUSY error, and SCRIPT KILL can stop the"
+        " script. 0: never.",
     ),
     Parameter(
         "script-memory-limit", Memory(1 << 20), 256 << 20, unit="bytes", grapevine_only=True,
-        doc="Memory limit for all scripts and functions together, separate from `maxmemory`. A script that"
-        " exceeds it fails with an error.",
+        doc="Memory limit for all scripts and functions together, separate from `maxmemory`.",
     ),
 )  # fmt: skip
 
@@ -340,7 +333,7 @@ MONITORING_PARAMETERS = (
     Parameter(
         "slowlog-max-len", Integer(0, INT64_MAX), 128, unit="calls",
         alias="commandlog-slow-execution-max-len", compared=False,
-        doc="Number of entries in the slow log; the oldest are dropped. Each keeps up to 4 KB of arguments.",
+        doc="Number of entries in the slow log. Each keeps up to 4 KB of arguments.",
     ),
     Parameter(
         "commandlog-request-larger-than", Integer(-1, INT64_MAX), 1 << 20, unit="bytes", compared=False,
@@ -348,7 +341,7 @@ MONITORING_PARAMETERS = (
     ),
     Parameter(
         "commandlog-large-request-max-len", Integer(0, INT64_MAX), 128, unit="calls", compared=False,
-        doc="Number of entries in the log of large requests; the oldest are dropped.",
+        doc="Number of entries in the log of large requests.",
     ),
     Parameter(
         "commandlog-reply-larger-than", Integer(-1, INT64_MAX), 1 << 20, unit="bytes", compared=False,
@@ -356,7 +349,7 @@ MONITORING_PARAMETERS = (
     ),
     Parameter(
         "commandlog-large-reply-max-len", Integer(0, INT64_MAX), 128, unit="calls", compared=False,
-        doc="Number of entries in the log of large replies; the oldest are dropped.",
+        doc="Number of entries in the log of large replies.",
     ),
     Parameter(
         "latency-monitor-threshold", Integer(0, INT64_MAX), 0, unit="ms", compared=False,
@@ -380,7 +373,7 @@ MONITORING_PARAMETERS = (
     Parameter(
         "http-port", _PORT, 0, runtime=False, grapevine_only=True,
         doc="HTTP port for /metrics (Prometheus), /healthz and /readyz. A router also serves the web console"
-        " there, at /console. `grapevine up` gives its processes consecutive ports. 0: off.",
+        " there, at /console. 0: off.",
     ),
 )  # fmt: skip
 
@@ -395,9 +388,8 @@ REPLICATION_PARAMETERS = (
     ),
     Parameter(
         "repl-backlog-size", Memory(1), 1 << 20, unit="bytes",
-        doc="Size of the replication backlog, from which a replica catches up after a short disconnection."
-        " Multiply the write rate (bytes per second) by the longest disconnection that should not need a"
-        " full sync. Values under 16 KB count as 16 KB.",
+        doc="Size of the replication backlog. Multiply the write rate (bytes per second) by the longest"
+        " disconnection that should not need a full sync. Values under 16 KB count as 16 KB.",
     ),
     Parameter(
         "repl-diskless-load",
@@ -412,15 +404,13 @@ REPLICATION_PARAMETERS = (
     Parameter(
         "repl-assumed-version", Choice(("7.2", "7.4", "8.6")), "7.2", grapevine_only=True,
         doc="Oldest version among the Redis replicas, which do not report theirs. The node refuses a replica"
-        " while it holds data that this version cannot load. Hash fields with a TTL need `7.4` (Redis 8 is"
-        " recognized without it), and streams with idempotency data need `8.6`.",
+        " while it holds data that this version cannot load (docs/reference/compatibility.md).",
     ),
     Parameter(
         "repl-throttling-enabled", _YES_NO, True, grapevine_only=True,
-        doc="Slows down writing clients while a replica, or the target of a slot move, makes progress but has"
-        " filled half of `client-output-buffer-limit replica`. With `no`, it is dropped at the limit and"
-        " starts again. Writers wait only for replicas that the shard needs, and for at most `repl-timeout`"
-        " in ten times that long. Valkey's default is `no`.",
+        doc="Slows down writing clients while a replica, or the target of a slot move, makes progress but"
+        " has filled half of `client-output-buffer-limit replica` (docs/reference/replication.md). With `no`,"
+        " it is dropped at the limit and starts again. Valkey's default is `no`.",
     ),
     Parameter(
         "repl-timeout", Integer(1), 60, unit="s",
@@ -469,10 +459,8 @@ DURABILITY_PARAMETERS = (
     ),
     Parameter(
         "write-durability", Choice(("async", "quorum", "fsync")), "async", grapevine_only=True,
-        doc="When a write is acknowledged (docs/operate/durability.md). `async`: once the primary has"
-        " executed it. `quorum` (cluster only): once every member of the shard's in-sync set has it, so"
-        " that it survives a failover. `fsync`: once they have it on disk; needs `appendonly yes`. Use"
-        " the same value on all nodes of a shard.",
+        doc="When a write is acknowledged (docs/operate/durability.md). `quorum` needs a cluster, and"
+        " `fsync` also `appendonly yes`. Use the same value on all nodes of a shard.",
     ),
     Parameter(
         "write-quorum", Integer(1, 6), 2, unit="copies", grapevine_only=True,
@@ -491,8 +479,7 @@ DURABILITY_PARAMETERS = (
 CLUSTER_PARAMETERS = (
     Parameter(
         "zone", _TEXT, "", alias="availability-zone", grapevine_only=True, not_shared=OWN_VALUE,
-        doc="Failure domain of this node, such as a rack. Voters and the copies of a shard are spread over"
-        " zones (docs/use/endpoints.md).",
+        doc="Failure domain of this node, such as a rack (docs/use/endpoints.md).",
     ),
     Parameter(
         "machine", _TEXT, "", grapevine_only=True, not_shared=OWN_VALUE,
@@ -515,7 +502,7 @@ CLUSTER_PARAMETERS = (
         "spread-databases", DatabaseNumbers(), "", grapevine_only=True,
         doc="The databases of a cluster that use all shards, such as `1` or `0 2`, or `none`. Each of the"
         " others is whole: it lives on one shard, where any keys go together (docs/use/endpoints.md). Change"
-        " it with `grapevine config set`, which checks that no key is lost. Empty: database 0 is spread.",
+        " it with `grapevine database`. Empty: database 0 is spread.",
     ),
     Parameter(
         "spread-databases-limit", Integer(1, 1024), 1, runtime=False, grapevine_only=True, compared=True,
@@ -598,8 +585,7 @@ FAILOVER_PARAMETERS = (
         "probe-interval-ms", Integer(10, 60000), 400, unit="ms", runtime=False,
         grapevine_only=True, compared=True,
         doc="Interval at which a member probes one random other member. Detecting a failure takes about this"
-        " interval plus the probe timeout plus the suspicion time. Probing costs one small packet per"
-        " interval, at any cluster size.",
+        " interval plus the probe timeout plus the suspicion time.",
     ),
     Parameter(
         "probe-timeout-ms", Integer(5, 60000), 100, unit="ms", runtime=False, grapevine_only=True,
@@ -611,9 +597,8 @@ FAILOVER_PARAMETERS = (
         doc="A primary holds clients after this long without contact with a majority of the voters. A frozen"
         " or partitioned primary is replaced only when its lease has expired, so a short lease gives fast"
         " failover and a long one tolerates a bad network. The lease is renewed after two fifths of this"
-        " time; below 1000, a pause of half a second may stop a primary for one round trip. Members may"
-        " have different values, for example during a rolling change. Must be at least 2 x"
-        " `probe-interval-ms`.",
+        " time; below 1000, a pause of half a second may stop a primary for one round trip. Members may have"
+        " different values. Must be at least 2 x `probe-interval-ms`.",
     ),
     Parameter(
         "failover-patience-ms", Integer(0, 600000), 3000, unit="ms", grapevine_only=True,
@@ -642,8 +627,8 @@ ROUTER_PARAMETERS = (
     ),
     Parameter(
         "router-proxy-port", _PORT, 0, runtime=False, grapevine_only=True,
-        doc="A second port of a router, which forwards commands in any `router-mode`. Clients without cluster"
-        " support see one server there. It uses TLS if the router has no plain `port`. 0: off.",
+        doc="A second port of a router, which forwards commands in any `router-mode`. It uses TLS if the"
+        " router has no plain `port`. 0: off.",
     ),
     Parameter(
         "router-own-port", _PORT, 0, runtime=False, grapevine_only=True, per_process=True,
@@ -684,14 +669,13 @@ ROUTER_PARAMETERS = (
     ),
     Parameter(
         "router-split-batches", _YES_NO, True, grapevine_only=True,
-        doc="In a spread database, the proxy splits a transaction by slot if it has only reads, or only"
-        " unconditional sets, deletes and expiries. It is then atomic within each slot. `no`: such a"
-        " transaction fails with `CROSSSLOT`, like any other with keys of several slots.",
+        doc="In a spread database, the proxy splits a simple transaction by slot (docs/use/endpoints.md)."
+        " `no`: it fails with `CROSSSLOT`, like any other with keys of several slots.",
     ),
     Parameter(
         "router-hot-key-ms", Integer(0, 1000), 0, unit="ms", grapevine_only=True,
-        doc="With `router-mode proxy`, how long a router may answer GET of a hot key from its own cache."
-        " Reads may be this stale after a write that did not pass through this router. 0: off.",
+        doc="With `router-mode proxy`, how long a router may answer GET of a hot key from its own cache"
+        " (docs/use/tags.md). 0: off.",
     ),
     Parameter(
         "hot-key-replica-ms", Integer(0, 10000), 0, unit="ms", grapevine_only=True,
@@ -739,12 +723,11 @@ MEMCACHED_PARAMETERS = (
     ),
     Parameter(
         "memcached-unixsocket", _TEXT, "", runtime=False, grapevine_only=True,
-        doc="Path of a Unix socket for the memcached protocols, like `memcached -s`. Empty: none.",
+        doc="Path of a Unix socket for the memcached protocols, like `memcached -s`.",
     ),
     Parameter(
         "memcached-port-shared", _YES_NO, False, runtime=False, grapevine_only=True,
-        doc="Share the memcached ports with other routers on this machine. The kernel spreads connections"
-        " over the routers, so one port can use several cores.",
+        doc="Share the memcached ports with other routers on this machine.",
     ),
     Parameter(
         "item-size-max", Memory(1 << 10, 1 << 30), 1 << 20, unit="bytes", grapevine_only=True,
@@ -754,6 +737,6 @@ MEMCACHED_PARAMETERS = (
     Parameter(
         "memcached-nodes", _TEXT, "", grapevine_only=True, compared=False,
         doc="Nodes that memcached auto discovery (`config get cluster`) returns, as `host:port` separated by"
-        " spaces. Clients spread their keys over them. Empty: only this node.",
+        " spaces. Empty: only this node.",
     ),
 )  # fmt: skip

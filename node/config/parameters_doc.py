@@ -32,11 +32,13 @@ bytes 80 to a0 and ad as `\\XHH`. `CONFIG REWRITE` fails if the next start would
 writes the users of an included file only if they have changed.
 
 Each entry begins with its default and, in brackets, its allowed values.
+`0+` means from 0 to the largest signed integer, of 32 or 64 bits.
 `python -m node.config.parameters_doc` generates this page.
 """
 
 
 _EMPTY = '""'
+_TYPE_LIMITS = (2**31 - 1, 2**63 - 1)  # they say nothing about what a parameter is for
 _REST = """\
 ## The rest of a redis.conf
 
@@ -106,10 +108,8 @@ def _values(parameter: Parameter) -> str:
     match parameter.kind:
         case Memory(low=low):
             return f"memory, from {low}" if low else "memory"
-        case Integer(taken=(low, high)):
-            return f"{low} to {high}{unit}"
-        case Integer(low=low, high=high):
-            return f"{low} to {high}{unit}"
+        case Integer(taken=(low, high)) | Integer(low=low, high=high):
+            return f"{low}+{unit}" if high in _TYPE_LIMITS else f"{low} to {high}{unit}"
         case Choice(words=words):
             return ", ".join(words)
         case EventClasses():

@@ -53,9 +53,8 @@ PERSISTENCE_PARAMETERS: Final = (
     Parameter(
         "save", SaveRules(), "",
         doc="When the node writes a snapshot to `dbfilename`, as pairs of seconds and changes. `900 1 300"
-        " 10` saves after 900 s if there was one change, and after 300 s if there were ten. With any rule"
-        " the node also saves at a graceful shutdown. Empty (the default, unlike Redis): only on SAVE and"
-        " BGSAVE.",
+        " 10` saves after 900 s if there was one change, and after 300 s if there were ten. With any rule the"
+        " node also saves at a graceful shutdown. Empty: only on SAVE and BGSAVE.",
     ),
     Parameter(
         "dbfilename", FileName(optional=True), "dump.rdb", runtime=False,
@@ -69,13 +68,12 @@ PERSISTENCE_PARAMETERS: Final = (
     ),
     Parameter(
         "rdbcompression", _YES_NO, True,
-        doc="Compress long strings in snapshots (LZF). This saves disk space and costs CPU time.",
+        doc="Compress long strings in snapshots (LZF).",
     ),
     Parameter(
         "rdb-dialect", Choice(("redis", "valkey")), "redis", grapevine_only=True,
         doc="Format of hash fields with a TTL in snapshot files, AOF base files, backups and DUMP payloads."
-        " Redis 7.4 and later read `redis`, Valkey 9 reads `valkey`, and Grapevine reads both. Replication"
-        " and MIGRATE choose the format automatically.",
+        " Grapevine reads both. Replication and MIGRATE choose the format automatically.",
     ),
     Parameter(
         "rdbchecksum", _YES_NO, True, runtime=False,
@@ -88,8 +86,8 @@ PERSISTENCE_PARAMETERS: Final = (
     Parameter(
         "appendonly", _YES_NO, False,
         doc="Write every change to the append-only log in `appenddirname`, and load that log at the start"
-        " instead of `dbfilename`. Replies wait until the kernel has the change, so killing the process"
-        " loses no acknowledged write (docs/operate/persistence.md).",
+        " instead of `dbfilename`. Killing the process then loses no acknowledged write"
+        " (docs/operate/persistence.md).",
     ),
     Parameter(
         "appendfsync", Choice(("no", "everysec", "always")), "everysec",
@@ -134,10 +132,7 @@ PERSISTENCE_PARAMETERS: Final = (
     ),
     Parameter(
         "encryption-key-file", _TEXT, "", grapevine_only=True, not_shared=LOCAL_FILE,
-        doc="File with the keys for encryption at rest (AES-256-GCM) of snapshots, the append-only log,"
-        " backups and the state file. Each line holds 32, 48 or 64 hexadecimal digits (`openssl rand -hex"
-        " 32`), or `none` for unencrypted files. The first key encrypts new files; all keys decrypt."
-        " Replacing the file or setting it again reloads it. Empty: no encryption"
-        " (docs/operate/security.md).",
+        doc="File with the keys for encryption at rest, in the form of `gossip-key-file`. The first key"
+        " encrypts new files; all keys decrypt. Empty: no encryption (docs/operate/security.md).",
     ),
 )  # fmt: skip

@@ -123,8 +123,7 @@ SECURITY_PARAMETERS: Final = (
     Parameter(
         "iam-key-file", _TEXT, "", grapevine_only=True, not_shared=LOCAL_FILE,
         doc="File with the keys that verify AWS IAM tokens sent as passwords"
-        " (docs/operate/elasticache-api.md). `grapevine"
-        " manage` writes it. Empty: no IAM authentication.",
+        " (docs/operate/elasticache-api.md). `grapevine manage` writes it.",
     ),
     Parameter(
         "client-allow", _NETWORKS, "", grapevine_only=True, confidential=True,
@@ -135,7 +134,7 @@ SECURITY_PARAMETERS: Final = (
     Parameter(
         "priority-subnets", Networks(commas=True), "", confidential=True,
         doc="Networks whose clients may use the connections of `maxclients-reserved`, separated by spaces or"
-        " commas. They get no other privilege. Empty: none, and nothing is reserved.",
+        " commas. They get no other privilege.",
     ),
     Parameter(
         "http-allow", _NETWORKS, "", grapevine_only=True, confidential=True,
@@ -160,7 +159,7 @@ SECURITY_PARAMETERS: Final = (
     ),
     Parameter(
         "acllog-max-len", Integer(0, INT64_MAX), 128, unit="entries", compared=False,
-        doc="Number of entries in `ACL LOG`; the oldest are dropped.",
+        doc="Number of entries in `ACL LOG`.",
     ),
     Parameter(
         "protected-mode", YesNo(), False,

@@ -44,7 +44,7 @@ SERVICE_PARAMETERS: Final = (
     Parameter(
         "unixsocket", _TEXT, "", runtime=False,
         doc="Path of a Unix socket for clients. With `port 0` a stand-alone node opens no plain TCP port."
-        " `grapevine up` gives the socket to the router. Empty: none.",
+        " `grapevine up` gives the socket to the router.",
     ),
     Parameter(
         "unixsocketperm", FileMode(), 0, runtime=False,

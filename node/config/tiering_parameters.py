@@ -21,7 +21,7 @@ TIERING_PARAMETERS: Final = (
     ),
     Parameter(
         "tiering-max-bytes", Memory(0), 0, unit="bytes", grapevine_only=True,
-        doc="Size limit of the file in `tiering-dir`; at least 16mb. Values fill up to 7/8 of it.",
+        doc="Size limit of the file in `tiering-dir`; at least 16mb.",
     ),
     Parameter(
         "debug-tiering", YesNo(), False, grapevine_only=True, compared=False,

@@ -31,7 +31,7 @@ TLS_PARAMETERS: Final = (
     Parameter(
         "tls-cluster", _YES_NO, False,
         doc="Use TLS and `tls-port` for all requests between members: PUBLISH, MIGRATE, backups and routers."
-        " Always on without a plain port. Requires `gossip-key-file`, which encrypts the cluster bus.",
+        " Always on without a plain port. Requires `gossip-key-file`.",
     ),
     Parameter(
         "tls-client-cert-file", _TEXT, "", not_shared=LOCAL_FILE,
@@ -52,20 +52,19 @@ TLS_PARAMETERS: Final = (
     ),
     Parameter(
         "tls-cert-file", _TEXT, "", not_shared=LOCAL_FILE,
-        doc="Server certificate and its intermediate certificates, in PEM format. Setting it again reloads"
-        " the file.",
+        doc="Server certificate and its intermediate certificates, in PEM format.",
     ),
     Parameter(
         "tls-key-file", _TEXT, "", not_shared=LOCAL_FILE,
-        doc="Private key of `tls-cert-file`. Setting it again reloads the file.",
+        doc="Private key of `tls-cert-file`.",
     ),
     Parameter(
         "tls-key-file-pass", _TEXT, "", secret=True,
-        doc="Passphrase of `tls-key-file`. Empty: none.",
+        doc="Passphrase of `tls-key-file`.",
     ),
     Parameter(
         "tls-ca-cert-file", _TEXT, "", not_shared=LOCAL_FILE,
-        doc="CA certificates that verify clients and other nodes. Setting it again reloads the file.",
+        doc="CA certificates that verify clients and other nodes.",
     ),
     Parameter(
         "tls-ca-cert-dir", _TEXT, "", not_shared=LOCAL_FILE,
@@ -101,7 +100,7 @@ TLS_PARAMETERS: Final = (
     ),
     Parameter(
         "tls-session-caching", _YES_NO, True, compared=False,
-        doc="Let clients resume a TLS session, which shortens the handshake.",
+        doc="Let clients resume a TLS session.",
     ),
     Parameter(
         "tls-session-cache-size", Integer(0, INT64_MAX), 20480, unit="sessions", compared=False,
