@@ -1,7 +1,8 @@
 """An ordinary Django application: cache and sessions in database 1, Celery's jobs in database 0.
 
     grapevine up --detach
-    grapevine config set spread-databases 1
+    grapevine database whole 0
+    grapevine database spread 1
     pip install django celery
 
     cd examples

@@ -56,8 +56,9 @@ def test_the_cache_uses_all_shards_and_no_job_is_lost(tmp_path):
 
     with running_cluster(tmp_path / "cluster", settings=("appendonly=no",), secured=False) as cluster:
         router = ("--port", str(cluster.router_port))
-        changed = grapevine("config", "set", "spread-databases", "1", *router)
-        assert changed.returncode == 0, changed.stderr
+        for change in (("whole", "0"), ("spread", "1")):
+            changed = grapevine("database", *change, *router)
+            assert changed.returncode == 0, changed.stderr
         with running(f"django_celery.py runserver --noreload 127.0.0.1:{web}", cluster.proxy_port, log):
             wait_until(is_up, "Django", within_s=LIMIT_S, describe=log.read_text)
             assert shards_with_pages() == 3
