@@ -16,7 +16,7 @@ from itertools import count
 from pathlib import Path
 from socket import SOCK_STREAM
 from tempfile import TemporaryDirectory
-from typing import Final
+from typing import Any, Final
 
 import redis
 
@@ -109,7 +109,7 @@ def _writing(client: redis.Redis, history: History) -> Iterator[None]:
 
 
 def _lost_count(client: redis.Redis, writes: Sequence[Write]) -> int:
-    found: dict[bytes, bytes | None] = {}
+    found: dict[bytes, Any] = {}  # bytes or None, because the client decodes nothing
     for first in range(0, len(writes), BATCH):
         keys = [each.key for each in writes[first : first + BATCH]]
         found.update(zip(keys, client.mget(keys), strict=True))
