@@ -271,10 +271,7 @@ class ClientStates:
         for links in self.all_links():
             links.apply_routes(routes)
         for shared in [each for each in self._shared.values() if each.routes != routes]:
-            if shared.can_follow(routes):
-                shared.apply_routes(routes)
-            else:
-                self._shared.pop(shared.links).end()
+            shared.apply_routes(routes)
         if owners != routes.owners:
             self._check_monitors()
 

@@ -12,8 +12,6 @@ what they missed.
 Ordinary channels come and go quickly, so only their source and the nodes that have asked for their slot are
 told of them. A node asks before its first message there (node/engine/requests/withheld_channels.pyx).
 
-Nodes of 0.8 send relayed messages too. While there is one, only the sources have a subscription.
-
 Rejected: subscribing at one node, which saves requests. Messages have no numbers, so a move to another node
 would lose or repeat some.
 """
@@ -35,7 +33,7 @@ from router.proxy.attempts import timed_out
 from router.proxy.key_events import as_of_zero, gets_events, name_at_nodes
 from router.proxy.message_order import MessageOrder
 from router.proxy.retries import REFUSALS
-from router.proxy.uplinks import ALL_TOPICS, COMPLETE, TOLD, Uplink, plain_commands
+from router.proxy.uplinks import ALL_TOPICS, COMPLETE, TOLD, Uplink
 
 if TYPE_CHECKING:
     from client.topology import Address
@@ -102,9 +100,7 @@ class SharedSubscriptions(SubscriptionChanges):
 
     def on_withdrawn(self, uplink: Uplink, error: bytes) -> None:
         """A node has answered a change that no client waits for."""
-        # A node of 0.8 refuses it to a user who lacks UNSUBSCRIBE. The name stays there, and nothing is lost.
-        if self.routes.shares_subscriptions:
-            _reopen_after_error(uplink, error)
+        _reopen_after_error(uplink, error)
 
     def _close_clients(self, may_miss: Callable[[Subscription], bool]) -> None:
         for client, known in self.confirmed.items():
@@ -115,16 +111,11 @@ class SharedSubscriptions(SubscriptionChanges):
 
     def commands_for(self, uplink: Uplink, kind: int, counts: dict[bytes, int]) -> list[bytes]:
         """What tells this node of these numbers of clients."""
-        if self.routes.shares_subscriptions:
-            return share_commands(kind, among(uplink.wanted, kind, counts))
-        its_names = (name for name in counts if uplink.address in _sources(self.routes, kind, name))
-        return plain_commands(kind, {name: counts[name] for name in its_names})
+        return share_commands(kind, among(uplink.wanted, kind, counts))
 
     def on_connected(self, uplink: Uplink, backend: ListeningBackend, commands: list[bytes]) -> None:
         """Gives a new connection its subscriptions, behind the commands that prepare it."""
-        shares = self.routes.shares_subscriptions
         backend.receivers, backend.on_event = self.receivers, self._on_event
-        backend.skips_published = not shares and uplink.address != self.routes.owner(0)
         for kind in KINDS:
             commands += self.commands_for(uplink, kind, self.counts[kind])
         uplink.send(commands, partial(self._on_subscribed, list(self.changes.values())))
@@ -184,10 +175,7 @@ class SharedSubscriptions(SubscriptionChanges):
         routes = self.routes
         if address in routes.owners:
             self._close_clients(
-                lambda each: (
-                    (routes.shares_subscriptions and each.kind != SHARD_CHANNELS)
-                    or address in _sources(routes, each.kind, each.name)
-                )
+                lambda each: each.kind != SHARD_CHANNELS or address in _sources(routes, each.kind, each.name)
             )
 
     def on_lost(self, uplink: Uplink) -> None:
@@ -201,7 +189,7 @@ class SharedSubscriptions(SubscriptionChanges):
                 change.awaited.add(address)  # until the next review
 
     def apply_routes(self, routes: SlotOwners) -> None:
-        """Adopts a new slot map, for which `can_follow` holds."""
+        """Adopts a new slot map."""
         before = self.routes
         self.set_routes(routes)
         self._choose_uplinks()
@@ -213,19 +201,8 @@ class SharedSubscriptions(SubscriptionChanges):
             for change in list(self.changes.values()):
                 self.review(change)
 
-    def can_follow(self, routes: SlotOwners) -> bool:
-        """Whether its clients would get each message once under this slot map too."""
-        before = self.routes
-        if before.shares_subscriptions or routes.shares_subscriptions:
-            return before.shares_subscriptions == routes.shares_subscriptions
-        return before.owner(0) == routes.owner(0) and all(
-            _sources(before, kind, name) == _sources(routes, kind, name)
-            for kind in KINDS
-            for name in self.counts[kind]
-        )
-
     def _choose_uplinks(self) -> None:
-        wanted = {*self.routes.owners, *(self.routes.nodes if self.routes.shares_subscriptions else ())}
+        wanted = {*self.routes.owners, *self.routes.nodes}
         for address in self.uplinks.keys() - wanted:
             self.uplinks.pop(address).end()
         for address in wanted.difference(self.uplinks):

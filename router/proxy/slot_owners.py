@@ -3,19 +3,16 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from client.topology import Address
 from node.network.endpoints import member_address
-from node.version import is_at_least
 from router.node_identity import cluster_named_in, is_stranger
 from router.routes import owners_of
 from router.single_shard import nearest_first, readable
 
 if TYPE_CHECKING:
     from gossip.topology import Topology
-
-SHARES_SINCE: Final = (0, 9)
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,7 +28,6 @@ class SlotOwners:
         ranges: (first slot, last slot, owner index).
         relieved: the former primaries that have handed over by plan, and so will answer what they got.
         nodes: all that live, also replicas and those without slots.
-        shares_subscriptions: they all know HELLO ROUTER SUBSCRIBERS.
         cluster_id: '' before the first topology.
         slotless: the live nodes whose shard has no slots, or that have no shard.
         unheard: the primaries that gossip suspects, or holds dead.
@@ -45,7 +41,6 @@ class SlotOwners:
     slots: tuple[int, ...] = ()
     ranges: tuple[tuple[int, int, int], ...] = ()
     nodes: frozenset[Address] = frozenset()
-    shares_subscriptions: bool = True
     cluster_id: str = ""
     slotless: frozenset[Address] = frozenset()
     relieved: frozenset[Address] = frozenset()
@@ -104,8 +99,5 @@ def routes_of(topology: Topology, zone: str, *, helped: bool = False) -> SlotOwn
         unheard=frozenset(member_address(each) for each in owners.values() if each.status != "alive"),
         with_quorum=frozenset(
             member_address(owners[each]) for each in owners if topology.shards[each].quorum
-        ),
-        shares_subscriptions=all(
-            is_at_least(each.version, SHARES_SINCE) for each in (*nodes, *owners.values())
         ),
     )

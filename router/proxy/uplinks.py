@@ -8,7 +8,6 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from client.resp import encode_command
-from node.commands.pubsub import SUBSCRIBING, UNSUBSCRIBING
 from node.engine.proxy.messages import ListeningBackend
 from node.engine.proxy.uplink_requests import UplinkRequests
 from node.engine.requests.pubsub import HANDOVER_NOTICE, TAKEOVER_NOTICE
@@ -29,19 +28,10 @@ UNANSWERED_MAX: Final = 100_000
 LATE_MS: Final = 500
 HICCUP_MS: Final = 4_000
 ALL_TOPICS: Final = b"\1" * (TOPIC_OF_ALL + 1)
-_SUBSCRIBE: Final = {kind: word.encode() for word, kind in SUBSCRIBING.items()}
-_UNSUBSCRIBE: Final = {kind: word.encode() for word, kind in UNSUBSCRIBING.items()}
 BEGIN_SHARING: Final = encode_command("HELLO", "ROUTER", "SUBSCRIBERS")
 ON_DEMAND: Final = encode_command("HELLO", "ROUTER", "SUBSCRIBERS", "ON-DEMAND")
 TOLD: Final = encode_command("HELLO", "ROUTER", "SUBSCRIBERS", "TOLD")
 COMPLETE: Final = encode_command("HELLO", "ROUTER", "SUBSCRIBERS", "COMPLETE")
-
-
-def plain_commands(kind: int, counts: dict[bytes, int]) -> list[bytes]:
-    """In place of `share_commands`, for a node of 0.8, which counts the router as one subscriber."""
-    return [
-        encode_command((_SUBSCRIBE if count else _UNSUBSCRIBE)[kind], name) for name, count in counts.items()
-    ]
 
 
 def _topics_in(reply: bytes) -> bytes:
@@ -59,7 +49,7 @@ class Uplink(UplinkRequests):
     address: Address
 
     def __init__(self, shared: SharedSubscriptions, address: Address) -> None:
-        super().__init__(shared.engine, address, ALL_TOPICS, shared.routes.shares_subscriptions)
+        super().__init__(shared.engine, address, ALL_TOPICS)
         self.proven_routes = SlotOwners()
         self._shared = shared
         self._attempts: Attempts | None = None  # since it was last in force
@@ -94,13 +84,12 @@ class Uplink(UplinkRequests):
         self.backend, self._has_handed_over = backend, False
         backend.on_push = self.on_reply
         backend.on_resume = partial(self._on_lost, backend.on_resume)
-        routes = self._shared.routes
-        if routes.shares_subscriptions and self.address != routes.owner(0):
+        if self.address != self._shared.routes.owner(0):
             self.is_offering, self.waits_since_ms = True, self.engine.monotonic_now_ms
             backend.on_push = partial(self._on_offer_answered, backend)
             backend.say(ON_DEMAND)
         else:
-            self._shared.on_connected(self, backend, [BEGIN_SHARING] * routes.shares_subscriptions)
+            self._shared.on_connected(self, backend, [BEGIN_SHARING])
 
     def _on_offer_answered(self, backend: ListeningBackend, reply: bytes) -> None:
         if reply.startswith(b">"):

@@ -10,6 +10,5 @@ class ListeningBackend(Backend):
 
     receivers: tuple[dict[bytes, dict[Session | Callable[[Backend, bytes], None], None]], ...] | None
     on_event: Callable[[], None]
-    skips_published: bool
     hold: Callable[[bytes], None] | None
     def deliver(self, message: bytes) -> None: ...

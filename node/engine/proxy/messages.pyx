@@ -47,7 +47,6 @@ cdef class ListeningBackend(Backend):
 
     cdef public tuple receivers  # by kind: name -> dict whose keys are clients, or callables(backend, message)
     cdef public object on_event  # callable(), before a keyspace event is passed on
-    cdef public bint skips_published  # what clients publish on ordinary channels arrives on another connection too
     cdef public object hold  # callable(message) that keeps the messages for `deliver`; None: they pass
     cdef Buf message  # owned
 
@@ -89,8 +88,6 @@ cdef class ListeningBackend(Backend):
             channel = _take_bulk(&rest)
         if begins(channel, b"__keyspace@", 11) or begins(channel, b"__keyevent@", 11) or begins(channel, b"__subkey", 8):
             self.on_event()
-        elif self.skips_published and kind != SHARD_CHANNELS:
-            return 0
         receivers = (<dict> self.receivers[kind]).get(span_bytes(name))
         return 0 if receivers is None else self._deliver(receivers, message)
 

@@ -311,7 +311,7 @@ cdef class SubscriptionChanges:
         cdef list for_all = share_commands(kind, changed) if len(topics) == 1 else None
         for uplink in self.uplinks.values():
             if _wants(uplink, topics):
-                uplink.send(for_all if for_all and uplink.is_shared else self.commands_for(uplink, kind, changed), done)
+                uplink.send(for_all or self.commands_for(uplink, kind, changed), done)
         return topics
 
 

@@ -8,7 +8,6 @@ cdef class UplinkRequests:
     cdef readonly Engine engine
     cdef readonly object address
     cdef public object backend  # a ListeningBackend, or None
-    cdef public bint is_shared  # the node knows HELLO ROUTER SUBSCRIBERS
     cdef public bint is_in_force
     cdef public bint is_late
     cdef public bint is_offering

@@ -13,13 +13,12 @@ class UplinkRequests:
     engine: Engine
     address: Any
     backend: ListeningBackend | None
-    is_shared: bool
     is_in_force: bool
     is_late: bool
     is_offering: bool
     wanted: bytes
     waits_since_ms: int
     unanswered: deque[object]
-    def __init__(self, engine: Engine, address: Any, wanted: bytes, is_shared: bool) -> None: ...
+    def __init__(self, engine: Engine, address: Any, wanted: bytes) -> None: ...
     def send(self, commands: list[bytes], done: Callable[[Self, bytes], None]) -> None: ...
     def on_reply(self, reply: bytes) -> None: ...

@@ -61,11 +61,10 @@ cdef class UplinkRequests:
         wanted: by `topic_of`, whether the node is told of a subscription. It asks before it needs more.
     """
 
-    def __init__(self, Engine engine not None, address, bytes wanted not None, bint is_shared):
+    def __init__(self, Engine engine not None, address, bytes wanted not None):
         self.engine = engine
         self.address = address
         self.wanted = wanted
-        self.is_shared = is_shared
         self.waits_since_ms = engine.monotonic_ms
         self.unanswered = deque()
 
@@ -78,14 +77,11 @@ cdef class UplinkRequests:
             self.waits_since_ms = self.engine.monotonic_ms
 
         request = Request.__new__(Request)
-        request.missing_replies = max(len(commands), 1) if self.is_shared else 1
+        request.missing_replies = max(len(commands), 1)
         request.done = done
         request.error = b""
         self.unanswered.append(request)
-        if self.is_shared:
-            self.backend.say(b"".join(commands) or HELLO)
-        else:  # a plain command has a reply only if it fails
-            self.backend.say(b"".join(commands) + HELLO)
+        self.backend.say(b"".join(commands) or HELLO)
 
     def on_reply(self, bytes reply not None):
         """Takes all that arrives, except messages."""
@@ -97,8 +93,6 @@ cdef class UplinkRequests:
         request = self.unanswered[0]
         if reply.startswith(b"-"):
             request.error = request.error or reply
-            if not self.is_shared:
-                return
         request.missing_replies -= 1
         if request.missing_replies == 0:
             self.unanswered.popleft()

@@ -189,31 +189,6 @@ async def test_a_subscriber_outlives_a_primary_that_has_handed_over(cluster):
     assert await cluster.outcome() == [b"subscribe", b"d", 2]
 
 
-async def test_an_older_node_gets_plain_subscriptions_until_it_is_upgraded(cluster):
-    cluster.promote("a", version="0.8.0")
-    confirmation = b">3\r\n$10\r\nssubscribe\r\n$1\r\nc\r\n:1\r\n"
-    cluster.replies["a"] = [b"-MOVED 1 127.0.0.1:%d\r\n" % cluster.ports["b"], confirmation]
-    await cluster.send("SSUBSCRIBE c")
-    assert (await cluster.outcome(), cluster.received) == ([b"ssubscribe", b"c", 1], ["a", "a"])
-    await cluster.last_stream.socket.send(b">3\r\n$8\r\nsmessage\r\n$1\r\nc\r\n$1\r\nm\r\n")
-    assert await cluster.outcome() == [b"smessage", b"c", b"m"]
-    cluster.promote("a")
-    assert await cluster.outcome() == CLOSED
-
-
-async def test_a_subscriber_stays_if_an_older_node_refuses_to_unsubscribe_another(cluster):
-    cluster.promote("a", version="0.8.0")
-    cluster.replies["a"] = [b"", b"", b"-NOPERM no permissions to run the 'unsubscribe' command\r\n", b""]
-    await cluster.send("SUBSCRIBE stays")
-    await cluster.outcome()
-    async with await trio.open_tcp_stream(*cluster.client.stream.socket.getpeername()) as other:
-        await other.send_all(b"SUBSCRIBE leaves\r\n")
-        assert b"leaves" in await other.receive_some()
-    await until(lambda: len(cluster.received) == 3, "the router has unsubscribed")
-    await cluster.send("SUBSCRIBE more")
-    assert await cluster.outcome() == [b"subscribe", b"more", 2]
-
-
 async def test_a_client_cannot_share_subscriptions(cluster):
     await cluster.send("CLIENT SETNAME grapevine-router|HELLO ROUTER SUBSCRIBERS")
     assert "only a node" in str(await cluster.outcome(2))
