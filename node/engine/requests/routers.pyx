@@ -119,10 +119,8 @@ def send_throttle_notices(sessions):
     cdef Session session
     cdef bytes notice = THROTTLE_NOTICE
     for session in sessions:
-        # A router of 0.7 tells no layout. It ignores this notice, except that it would pass it on to a tracking client.
-        if _may_be_shared(session) and (session.tracking is None or session.proxy_layout is not None):
-            if session.engine.has_room_to_push(len(notice)):
-                session.push(span_of(<const char *> notice, len(notice)))
+        if _may_be_shared(session) and session.engine.has_room_to_push(len(notice)):
+            session.push(span_of(<const char *> notice, len(notice)))
 
 
 def send_flush_notices(sessions, long long mark):

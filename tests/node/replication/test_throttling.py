@@ -203,13 +203,11 @@ def test_its_end_does_not_end_the_pause_of_a_shutdown(primary: Primary) -> None:
 
 
 def test_routers_are_warned_before_writers_wait(primary: Primary) -> None:
-    """Only a router of 0.7 tells no layout. It would take the notice for an invalidation."""
-    writer, router, tracking, older_tracking = (primary.connect()[0] for _ in range(4))
+    writer, router, tracking = (primary.connect()[0] for _ in range(3))
     tracks = b"CLIENT TRACKING ON\r\n"
     for link, greeting in (
         (router, b""),
         (tracking, tracks + b"HELLO ROUTER DATABASES 16 1 0 0\r\n"),
-        (older_tracking, tracks),
     ):
         link.sendall(b"HELLO 3 SETNAME %b\r\n%bHELLO ROUTER RESUME\r\nPING\r\n" % (ROUTER_NAME, greeting))
         replies = b""
@@ -224,4 +222,4 @@ def test_routers_are_warned_before_writers_wait(primary: Primary) -> None:
     while not (tracking_notice := received(tracking)):
         primary.turn(0)
         assert primary.now_ms < 5_000
-    assert (notice, tracking_notice, received(older_tracking)) == (THROTTLE_NOTICE, THROTTLE_NOTICE, b"")
+    assert (notice, tracking_notice) == (THROTTLE_NOTICE, THROTTLE_NOTICE)
