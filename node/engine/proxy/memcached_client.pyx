@@ -59,6 +59,8 @@ from node.engine.requests.resp cimport resp_bulk, resp_prefixed
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from cpython.object cimport PyObject
 
+from node.engine.requests.dispatch import is_memcached_read
+
 cdef enum:
     END_BYTES = 5  # the length of "END" and CRLF, which closes a list of values
 
@@ -155,7 +157,7 @@ cdef class MemcachedClient(Client):
             own.argc = self.argc
             if not (<reads_fn> own.shared.reads_meta)(own):  # invalid; `_answer` parses it again and sends the error
                 return self._answer(line, raw)
-        if self.engine.pause_mode != PAUSE_NONE and self._is_paused(FLAG_WRITE):  # a node of 0.7 holds every MEMCACHED
+        if self.engine.pause_mode != PAUSE_NONE and self._is_paused(0 if is_memcached_read(span_bytes(raw)) else FLAG_WRITE):
             return WAITS
         if self.pool.changing and line.verb != VERB_GET and line.verb != VERB_GETS and self.pool.holds(self, "memcached", True):
             return self._wait_for_replies(0)

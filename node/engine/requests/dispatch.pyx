@@ -257,8 +257,13 @@ cdef inline bint _is_paused(Session session, Command command, uint32_t flags) ex
 cdef bint _is_write(Session session, Command command, uint32_t flags) except -1:
     if command.name == "memcached":
         line = span_bytes(span_of(session.argv[1].at, min(session.argv[1].len_bytes, <Py_ssize_t> MEMCACHED_LINE_BYTES)))
-        return MEMCACHED_READ.match(line) is None
+        return not is_memcached_read(line)
     return flags & (FLAG_WRITE | FLAG_MAY_REPLICATE) != 0
+
+
+def is_memcached_read(bytes request not None):
+    """Whether a pause of writes lets it pass. A proxy asks too: what only a node held would block a shared connection."""
+    return MEMCACHED_READ.match(request, 0, MEMCACHED_LINE_BYTES) is not None
 
 
 # -------------------------------------------------------------------------------------------- transactions

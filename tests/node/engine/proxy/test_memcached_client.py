@@ -38,6 +38,31 @@ def test_each_key_lives_on_one_node_with_flags_and_cas(routed: Routed) -> None:
     )
 
 
+@pytest.mark.parametrize(
+    ("line", "is_held"),
+    [
+        (b"get a b", False),
+        (b"gets a", False),
+        (b"mg a v", False),
+        (b"mg a v T30", True),
+        (b"mg a N30", True),
+        (b"gat 30 a", True),
+        (b"delete a", True),
+    ],
+)
+def test_a_pause_of_writes_holds_what_the_nodes_would_hold(
+    routed: Routed, line: bytes, is_held: bool
+) -> None:
+    at_node = routed.nodes[0].redis()
+    for engine in (routed.engine, *(node.engine for node in routed.nodes)):
+        engine.pause(1 << 60, False, "client")
+
+    client = routed.connect()
+    reply = client.feed(line + b"\r\n")
+    at_node.feed(request([b"MEMCACHED", line + b"\r\n"]))
+    assert (reply == b"", client.client.stalled, at_node.stalled) == (is_held,) * 3
+
+
 def test_answers_come_in_order(routed: Routed) -> None:
     client = routed.connect()
     said = client.feed(
