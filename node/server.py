@@ -300,6 +300,7 @@ class Node:
     def _stay(self) -> None:
         """Serves on after a shutdown that has failed or was aborted. The next one takes every step again."""
         self._stop, self._leaving, self._drain_scope = trio.Event(), trio.CancelScope(), trio.CancelScope()
+        self.engine.unpause("shutdown")  # that of a Departure, which outlasts its run
         self.replication.stay()
         if self.service is not None:
             self.service.set_stopping(False)

@@ -888,7 +888,7 @@ class Persistence(DataFiles):
 
     async def _reload(self, save: bool) -> Reply:
         engine = self._engine
-        engine.pause(FOREVER_MS, False, "shutdown")
+        engine.pause(FOREVER_MS, False, "reload")
         try:
             if save and (trouble := await self._write(self._begin())):
                 return Failure(f"ERR {trouble}".encode())
@@ -912,6 +912,5 @@ class Persistence(DataFiles):
                 engine.effects.reset(engine.effects.offset + 1)
             return OK
         finally:
-            if not self._ending:
-                engine.unpause("shutdown")
-                self._pump.resume_stalled()
+            engine.unpause("reload")
+            self._pump.resume_stalled()

@@ -405,12 +405,12 @@ class ReplicationManager:
             self._pause_writes()
 
     def _pause_writes(self) -> None:
-        self._engine.pause(FOREVER_MS, False, "shutdown")
+        self._engine.pause(FOREVER_MS, False, "last save")
 
     def stay(self) -> None:
         """Resumes replication and writes after an aborted shutdown."""
         self.ending = self._frozen = False
-        self._engine.unpause("shutdown")
+        self._engine.unpause("last save")
         self.pump.resume_stalled()
         self._connect()
 

@@ -408,7 +408,7 @@ class SlotExport:
 
         if recent_halt_ms(node.engine, node.service.now_ms()) > DRAIN_MS // 10:
             await self._run_received()
-            node.engine.pause(node.service.now_ms() + HOLD_MS, True, "failover")
+            node.engine.pause(node.service.now_ms() + HOLD_MS, True, "slot move")
         try:
             await node.service.propose(shard_register(shard.id), gift(node.id, shard, mark))
             try:
@@ -425,7 +425,7 @@ class SlotExport:
             if node.handing_over:  # `observe` did nothing, and clients resume here if the failover fails
                 node.route()
             node.engine.release_slots(list(self.ranges))
-            node.engine.unpause("failover")
+            node.engine.unpause("slot move")
             node.replication.pump.resume_stalled()
 
     async def _run_received(self) -> None:

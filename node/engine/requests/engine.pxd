@@ -25,7 +25,7 @@ cdef enum:
     PAUSE_NONE = 0
     PAUSE_WRITE = 1
     PAUSE_ALL = 2
-    PAUSE_OWNERS = 5
+    PAUSE_OWNERS = 9  # the length of PAUSE_OWNERS_BY_NAME
     PAUSED_BY_FAILOVER = 0
 
 

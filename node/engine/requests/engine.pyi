@@ -15,6 +15,8 @@ from node.engine.requests.session import Session
 from node.engine.requests.waiters import Waiters
 from node.engine.structures.effects import Effects
 
+PAUSE_OWNERS_BY_NAME: tuple[str, ...]
+
 class Engine:
     keyspace: Keyspace
     registry: Registry

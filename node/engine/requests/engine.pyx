@@ -7,7 +7,7 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from cpython.object cimport PyObject
 from cpython.bytearray cimport PyByteArray_AS_STRING
 from libc.limits cimport INT_MAX
-from libc.stdint cimport INT64_MIN, UINT64_MAX, int16_t, int64_t, uint64_t
+from libc.stdint cimport INT64_MAX, INT64_MIN, UINT64_MAX, int16_t, int64_t, uint64_t
 from libc.stdlib cimport calloc, free
 from libc.string cimport memset
 
@@ -38,20 +38,28 @@ log = logging.getLogger("grapevine.engine")
 cdef enum:
     HTTP_LOGGED_EVERY_MS = 60_000
 
-# Sources of a client pause: a member in a failover or without a majority, CLIENT PAUSE, FAILOVER of a stand-alone node
-# or a member's handover of slots, a shutdown, and the start of a backup. PAUSED_BY_FAILOVER is the index of the first.
-PAUSE_OWNERS_BY_NAME = ("leadership", "client", "failover", "shutdown", "backup")
+# Each reason to pause clients has its own owner, so that the end of one never ends another.
+PAUSE_OWNERS_BY_NAME = (
+    "leadership",  # a member in a failover, or without a majority. PAUSED_BY_FAILOVER is its index
+    "client",  # CLIENT PAUSE
+    "failover",  # FAILOVER of a stand-alone node
+    "slot move",  # the vote on slots that a member gives away
+    "shutdown",  # the wait for a replica that has all writes
+    "last save",  # the snapshot before the process ends
+    "reload",  # DEBUG RELOAD
+    "backup",  # the wait for the common instant of all shards
+    "throttle",  # a replica catches up
+)
+assert len(PAUSE_OWNERS_BY_NAME) == PAUSE_OWNERS
 
-# Throttled writers share the pause of a shutdown, which also holds only writes, and always has a later end than this.
-cdef int THROTTLE_OWNER = PAUSE_OWNERS_BY_NAME.index("shutdown")
-cdef int64_t THROTTLED_UNTIL_MS = <int64_t> 1 << 61
+cdef int THROTTLE_OWNER = PAUSE_OWNERS_BY_NAME.index("throttle")
 
 
 # Whether there is a pause other than that of throttled writers.
 cdef bint _stands_still(Engine engine) noexcept:
     cdef int owner
     for owner in range(PAUSE_OWNERS):
-        if engine.pauses[owner].mode != PAUSE_NONE and engine.pauses[owner].until_ms != THROTTLED_UNTIL_MS:
+        if engine.pauses[owner].mode != PAUSE_NONE and owner != THROTTLE_OWNER:
             return True
     return False
 
@@ -323,9 +331,9 @@ cdef class Engine:
     def throttle(self, bint holds):
         """Begins or ends a short pause of writes, which lets a replica catch up. Other pauses continue."""
         if holds:
-            self.pause(THROTTLED_UNTIL_MS, False, "shutdown")
-        elif self.pauses[THROTTLE_OWNER].until_ms == THROTTLED_UNTIL_MS:
-            self.unpause("shutdown")
+            self.pause(INT64_MAX, False, "throttle")
+        elif self.pauses[THROTTLE_OWNER].mode != PAUSE_NONE:
+            self.unpause("throttle")
 
     cdef int review_pauses(self) noexcept:
         """Clears the expired pauses, and returns the current PAUSE_* mode."""

@@ -12,11 +12,11 @@ from hypothesis import strategies as st
 from node.command_table import command
 from node.commands import commands_by_name
 from node.engine.requests import basics
-from node.engine.requests.engine import Engine
+from node.engine.requests.engine import PAUSE_OWNERS_BY_NAME, Engine
 from node.engine.requests.reply import Status
 from node.engine.requests.session import Session
 
-OWNERS = ("leadership", "client", "failover", "shutdown")
+OWNERS = tuple(each for each in PAUSE_OWNERS_BY_NAME if each != "throttle")  # that one lets keys expire
 NOTHING, WRITES, EVERYTHING = 0, 1, 2
 ROLE_FLAGS = commands_by_name()["role"].internal_flags
 
@@ -57,7 +57,7 @@ def test_a_held_command_is_kept_for_later() -> None:
     assert session.feed(b"") == b"+done\r\n"
 
 
-@pytest.mark.parametrize(("owner", "other"), list(permutations(OWNERS, 2)))
+@pytest.mark.parametrize(("owner", "other"), list(permutations(PAUSE_OWNERS_BY_NAME, 2)))
 def test_nobody_ends_anothers_pause(owner: str, other: str) -> None:
     engine = make()
     engine.pause(60, False, owner)

@@ -45,6 +45,45 @@ async def test_a_signal_after_a_failed_shutdown_waits_for_replicas_again(nursery
     assert await call(address, "SHUTDOWN ABORT") == b"OK"
 
 
+async def waiting_for_a_replica(nursery, directory, monkeypatch):
+    """A node whose shutdown has paused writes, and its address."""
+    node, address = await start_node(nursery, directory, "shutdown-timeout=600", "enable-debug-command=yes")
+    monkeypatch.setattr(type(node.replication.feeder.source), "behind", lambda *_: [Replica()])
+    node.stop_at_signal("SIGTERM", False)
+    await waiting.until(lambda: node.engine.paused)
+    return node, address
+
+
+async def test_the_end_of_a_reload_lets_no_write_into_a_shutdown(nursery, tmp_path, monkeypatch):
+    node, address = await waiting_for_a_replica(nursery, tmp_path, monkeypatch)
+    assert await call(address, "DEBUG RELOAD") == b"OK"
+    assert node.engine.paused
+
+    assert await call(address, "SHUTDOWN ABORT") == b"OK"
+    assert not node.engine.paused
+
+
+async def test_an_abort_lets_no_write_into_a_reload(nursery, tmp_path, monkeypatch):
+    node, address = await waiting_for_a_replica(nursery, tmp_path, monkeypatch)
+    load = node.persistence._load
+    has_saved = trio.Event()
+    may_load = trio.Event()
+
+    async def load_later(**options):
+        has_saved.set()
+        await may_load.wait()
+        return await load(**options)
+
+    monkeypatch.setattr(node.persistence, "_load", load_later)
+    async with trio.open_nursery() as clients:
+        clients.start_soon(call, address, "DEBUG RELOAD")
+        await waiting.until(has_saved.is_set)
+        assert node.abort_stop()
+        assert node.engine.paused, "the load would drop a write that the snapshot lacks"
+        may_load.set()
+    assert not node.engine.paused
+
+
 class Replica:
     """One that never catches up."""
 

@@ -6,6 +6,7 @@ from contextlib import ExitStack
 
 import pytest
 
+from node.engine.requests.engine import PAUSE_OWNERS_BY_NAME
 from node.engine.requests.rate_limits import set_rate_limit
 from node.engine.sockets.pump import Pump, boottime_ms
 from tests.support.oracle import Ours
@@ -46,7 +47,7 @@ def node():
 
 
 @pytest.mark.parametrize("resets", [False, True])
-@pytest.mark.parametrize("owner", ["leadership", "failover", "shutdown", "backup", "client"])
+@pytest.mark.parametrize("owner", PAUSE_OWNERS_BY_NAME)
 def test_only_client_pause_drops_a_write_and_any_pause_withdraws_a_pop(node, owner, resets):
     node.send_and_close("RPUSH jobs 1")
     node.engine.pause(boottime_ms() + 600_000, False, owner)
