@@ -18,8 +18,7 @@ def is_stranger(named: object, cluster_id: str, *, is_dead: bool) -> bool:
     """Whether the server at a member's address must get no client's request.
 
     Args:
-        named: the `cluster_id` of its reply to HELLO. None from a stand-alone server or a node of 0.8, and
-            without a login.
+        named: the `cluster_id` of its reply to HELLO. None from a stand-alone server, and without a login.
         cluster_id: ours.
         is_dead: gossip holds the member dead. That alone proves nothing, as only datagrams may be blocked.
     """

@@ -14,9 +14,7 @@ from node.cluster.shard_register import promotion, renewal
 from node.cluster.shard_role import ShardRole
 from node.engine.requests.reply import CommandError
 from node.slots.slot_register import nomination
-from node.version import is_at_least
 
-SAYS_RELEASED_SINCE: Final = (0, 7)
 JOIN_SET_MS: Final = 2_000  # a replica that has just caught up is voted into the in-sync set in this time
 
 
@@ -76,9 +74,8 @@ async def _ask_to_hand_over(role: ShardRole) -> bool:
         NoMajority: as `Membership.propose`.
         CommandError: this node has left its shard, or has begun to shut down.
     """
-    shard_id, primary = role.election.shard.id, role.topology.members.get(role.election.shard.primary)
-    # An older primary sends FORCE itself, without RELEASED, and then waits for us.
-    if primary is None or not is_at_least(primary.version, SAYS_RELEASED_SINCE):
+    shard_id = role.election.shard.id
+    if role.election.shard.primary not in role.topology.members:
         return False
 
     async def wait_while(condition: Callable[[], bool]) -> None:

@@ -52,7 +52,7 @@ WAITING_BYTES_MAX: Final = 32 << 20
 PIECE_BYTES: Final = 256 << 10  # sent in one pass of the event loop
 DIAL_TIMEOUT_S: Final = 2.0
 PAUSE_S: Final = 0.2  # after a link broke
-OLDER_PAUSE_S: Final = 10.0  # after a member refused the login, or turned out not to support RELAY
+REFUSED_PAUSE_S: Final = 10.0  # after a member refused the login or RELAY
 ANSWER_BYTES_MAX: Final = 4096
 PROBE_BYTES: Final = 256 << 10  # a link asks again whether its node is quiet, when it keeps this much
 KEPT_BYTES_MAX: Final = 4 << 20  # it has had no answer, so it sends them
@@ -304,10 +304,10 @@ class _Link:
                 log.warning(
                     "cannot relay messages to %s:%d: it refuses masteruser and masterauth", *self.address
                 )
-                return OLDER_PAUSE_S
+                return REFUSED_PAUSE_S
             if not answer.endswith(b"+OK\r\n"):
-                log.info("cannot relay messages to %s:%d: its version does not support them", *self.address)
-                return OLDER_PAUSE_S
+                log.info("cannot relay messages to %s:%d: it answers %.100r", *self.address, answer)
+                return REFUSED_PAUSE_S
             await connection.send(_NO_REPLIES + _PROBE)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._read_notices, connection)

@@ -59,7 +59,7 @@ RETRY_WITHOUT_DISK_MS: Final = (
     30_000  # such a primary cannot withdraw a nomination, and each try holds clients
 )
 POLL_INTERVAL_MS: Final = 1
-FORCE: Final = (b"GRAPEVINE", b"CLUSTER", b"FAILOVER", b"FORCE")
+FORCE: Final = encode_command(b"GRAPEVINE", b"CLUSTER", b"FAILOVER", b"FORCE", b"RELEASED")
 QUESTION: Final = encode_command(b"ROLE")  # answered even while clients are held; we read its first word
 
 
@@ -217,9 +217,7 @@ class PlannedFailover:
         node, line = self._node, self._line
         assert line is not None
         try:
-            answer = await line.ask(encode_command(*FORCE, b"RELEASED"), b"\r\n")
-            if answer.startswith(b"-ERR syntax"):  # a member of 0.6, which never asks its primary first
-                answer = await line.ask(encode_command(*FORCE), b"\r\n")
+            answer = await line.ask(FORCE, b"\r\n")
         except OSError as error:
             answer = f"-{error}".encode()
         while node.topology.shards[self._shard.id].primary == node.id:

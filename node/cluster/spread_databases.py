@@ -26,7 +26,6 @@ from node.databases import SETTING, layout_of, memcached_conflict, used_places
 from node.engine.data.database_layout import DatabaseLayout, Place
 from node.kinds.change import UNDER_WAY
 from node.network.endpoints import member_address
-from node.version import is_at_least
 
 if TYPE_CHECKING:
     from gossip.service import Service
@@ -34,7 +33,6 @@ if TYPE_CHECKING:
     from node.config.config import Config
     from node.engine.requests.session import Session
 
-SINCE: Final = (0, 8)
 CHECK_MS: Final = 4_000  # for all members to answer one check
 FREEZE_S: Final = 8.0  # then any member ends it. Below router-timeout-ms, so that held writes still succeed
 POLL_S: Final = 0.02
@@ -91,13 +89,10 @@ async def check_members(service: Service, revision: int, text: str | None) -> No
     """Returns when no member objects to this value, each having applied this revision of the settings.
 
     Raises:
-        SetError: one objects, is too old, or does not answer.
+        SetError: one objects, or does not answer.
     """
     topology = service.topology
     members = [each for each in topology.members.values() if each.status != "left"]
-    for member in members:
-        if not is_at_least(member.version, SINCE):
-            raise SetError(SETTING, f"{member.host}:{member.port} runs version {member.version}: upgrade it")
     primaries = {topology.shards[shard].primary for _, _, shard in topology.ranges()}
     reasons: list[tuple[bool, str]] = []
     places = trio.CapacityLimiter(ASKED_AT_ONCE)

@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, Protocol
 
 from client.connection import NoAnswer
-from client.resp import ErrorReply, Reply
+from client.resp import Reply
 from node.engine.requests.reply import OK, CommandError
 from node.engine.requests.reply import Reply as Answer
 from node.network.endpoints import member_address
@@ -101,8 +101,6 @@ class ClusterTags:
         answer = await self._ask(shard_id, words)
         if isinstance(answer, int):
             confirmed[shard_id] = answer
-        elif isinstance(answer, ErrorReply) and answer.text.startswith("ERR unknown command"):
-            confirmed[shard_id] = int(words[2])  # older software, which has no tagged keys
 
     def _missing(self, confirmed: Mapping[str, int], version: int) -> list[str]:
         """The shards that may serve keys, and have not confirmed `version` yet."""
@@ -177,8 +175,6 @@ class NodeTags(ClusterTags):
                 log.info(
                     "tags were invalidated while this node did not serve (reported by shard %s)", shard_id
                 )
-        elif isinstance(answer, ErrorReply) and answer.text.startswith("ERR unknown command"):
-            answered.append(shard_id)
 
 
 class Peers(Protocol):

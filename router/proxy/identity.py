@@ -52,10 +52,9 @@ class Identity:
     def greeting(self, *, reading: bool = False, connection: int = 0, shared: bool = False) -> list[bytes]:
         """The commands that set up a connection. The first and the last three may fail.
 
-        The first leaves the counting and limiting of requests to us, which nodes of 0.8 do not understand.
-        The last three set the connection's name, with HELLO because every user may send that; tell the
-        layout, which nodes of 0.7 do not understand; and check that the node responds, because the kernel
-        accepts connections for a paused process.
+        The first leaves the counting and limiting of requests to us. The last three set the connection's
+        name, with HELLO because every user may send that; tell the layout; and check that the node
+        responds, because the kernel accepts connections for a paused process.
 
         Args:
             connection: the node's client id of the connection that receives the invalidations.

@@ -188,6 +188,6 @@ class Monitoring:
             [reply] = ReplyParser().feed(encoded)
             if not isinstance(reply, ErrorReply):
                 found[f"primary {address}"] = reply
-            elif not reply.text.startswith((reports.NO_SAMPLES, reports.OLDER_NODE)):
+            elif not reply.text.startswith((reports.NO_SAMPLES, reports.DISABLED)):
                 raise CommandError(encoded[1:-2])
         return reports.JOINS[join](found, words) if found else run_here(client, words)

@@ -150,5 +150,5 @@ JOINS: Final[dict[ReportJoin, Join]] = {
     "sums": _sums,
     "memory_stats": _memory_stats,
 }
-OLDER_NODE: Final = "ERR unknown command"  # AUDITLOG, of a primary of 0.6
+DISABLED: Final = "ERR unknown command"  # of a primary whose rename-command has removed the report
 NO_SAMPLES: Final = "ERR No samples available"  # LATENCY GRAPH, of a process that has not seen the event
