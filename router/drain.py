@@ -28,6 +28,7 @@ from node.engine.proxy.forwarding import Client
 from node.engine.proxy.pump import undelivered_bytes, unread_bytes
 from node.engine.proxy.tcp_relay import Carried, CarriedNode
 from node.engine.requests.rate_limits import suspend_limits
+from router.time_limits import PAUSE_S, POPS_S, RECORD_S, drain_scale
 
 if TYPE_CHECKING:
     from node.engine.proxy.pump import ProxyPump
@@ -36,9 +37,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("grapevine.router")
 
-POPS_S: Final = 0.2  # the lengths of the first three steps
-RECORD_S: Final = 0.5
-PAUSE_S: Final = 1.0
 STEP_S: Final = 0.02
 READ_S: Final = 0.2  # for a client that sends on, and that may discard its unread replies at a reset
 STOPPING: Final = "the server is stopping"
@@ -65,12 +63,14 @@ class Drain:
         self._endpoints.refuse_connections()
         self._pump.refuse_connections()
         self._pump.on_hang_up = self._hang_up
+
+        scale = drain_scale(timeout_s)
         try:
             with trio.move_on_after(timeout_s):
-                await self._repeat(self._hold_pops, POPS_S)
+                await self._repeat(self._hold_pops, scale * POPS_S)
                 self._relayed_workers = await self._endpoints.clients_after(POPS)
-                await self._repeat(self._withdraw_pop, RECORD_S)
-                await self._repeat(self._end, PAUSE_S)
+                await self._repeat(self._withdraw_pop, scale * RECORD_S)
+                await self._repeat(self._end, scale * PAUSE_S)
                 self._reads = False
                 self._pump.stop_reading_clients()
                 await self._repeat(self._end, math.inf)

@@ -34,7 +34,7 @@ from client.call import call, connect
 from client.connection import NoAnswer
 from client.tls import present_tls
 from client.topology import Address, BadView, parse_info
-from node.cluster.relaying_routers import ANSWER_MS
+from node.cluster.time_limits import DIAL_S, ROUTERS_MS
 from node.engine.proxy.pump import has_closed, unread_bytes
 from node.engine.requests.reply import OK, ROUTER_NAME, Reply
 from node.engine.sockets.connections import DENIED, NOT_ALLOWED
@@ -54,6 +54,7 @@ from router.single_shard import (
     shard_count,
 )
 from router.tcp_relay import TcpRelay
+from router.time_limits import HANDSHAKE_MS, HOLD_S, PROBE_TIMEOUT_MS
 from router.tunnels import ChannelEnd, NodeTunnels
 
 if TYPE_CHECKING:
@@ -66,13 +67,9 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("grapevine.router")
 
-HOLD_S: Final = 15.0  # how long a new connection waits for a primary
 FULL_SOCKET_BYTES: Final = 32 * 1024  # behind this much unread input, a close may not have arrived
-PROBE_TIMEOUT_MS: Final = 1_000  # short, because clients wait during a probe
 RETRY_INTERVAL_MS: Final = 10
 DRAIN_INTERVAL_S: Final = 0.001
-HANDSHAKE_MS: Final = 250  # in a handover, from a TLS client's connect to its first request
-DIAL_S: Final = 2.0
 FIRST_BYTE_S: Final = 5.0  # a TLS client sends at once; a plain client in a pool may stay silent
 LOGIN_S: Final = 10  # a client that has not logged in by then may be evicted for a new one
 EVICT_PAUSE_S: Final = 1.0
@@ -410,7 +407,7 @@ class Endpoints:
         if primary is not None and await _hands_over(primary) and primary == self.watch.primary:
             self.watch.note_handover()
             led = Upstream(primary, reads=False)
-            with trio.move_on_after(ANSWER_MS / 1000):
+            with trio.move_on_after(ROUTERS_MS / 1000):
                 if primary.port == primary.tls_port:
                     await self._await_handshakes(led)
                 await self._end_relayed(led)

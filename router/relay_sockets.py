@@ -17,18 +17,15 @@ import trio
 from client.host_names import resolving
 from node.network.boundary import boundary
 from node.network.tcp_health import LOST_RETRANSMISSIONS, retransmit_every_second
+from router.time_limits import NODE_DEADLINE_MS, NODE_KEEPALIVE_S, REDIAL_S
 
 log = logging.getLogger("grapevine.router")
 
 NO_ROOM: Final = (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS)
 NO_ROOM_PAUSE_S: Final = 0.1
 UNSENT_BYTES_MAX: Final = 16 * 1024  # in the kernel; the rest waits in the router, where it is counted
-REDIAL_S: Final = 0.2
 KEEPALIVE_PROBES: Final = 3
 KEEPALIVE_S_MAX: Final = 32_767  # the kernel refuses more
-# A subscriber or a waiting worker cannot notice that its node connection is dead, so the router checks often.
-NODE_KEEPALIVE_S: Final = 15
-NODE_DEADLINE_MS: Final = 30_000  # for the node's machine to acknowledge data or a probe
 
 
 async def accept_clients(

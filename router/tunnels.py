@@ -18,6 +18,7 @@ import trio
 
 from client.login import present_login
 from client.resp import ErrorReply, ProtocolError, Reply, ReplyParser, encode_command
+from node.cluster.time_limits import DIAL_S
 from node.engine.sockets.channels import close_channel
 from node.engine.sockets.tls import TlsStream
 from node.network.boundary import boundary
@@ -26,6 +27,7 @@ from node.network.member_connection import MemberConnection
 from node.network.member_tls import present_context
 from node.network.tcp_health import socket_retransmissions
 from router.relay_sockets import dial
+from router.time_limits import TUNNEL_S
 
 if TYPE_CHECKING:
     from node.engine.sockets.pump import Pump
@@ -35,8 +37,6 @@ if TYPE_CHECKING:
 log = logging.getLogger("grapevine.router")
 
 CHECK_S: Final = 0.25  # without an answer for this long, we look for lost packets or a halt
-CONNECT_S: Final = 2.0
-ANSWER_S: Final = 10.0  # for a tunnel or a channel; below HOLD_S, after which the client would get an error
 REFUSED_S: Final = 10.0  # the pause after a node has refused a tunnel
 
 
@@ -145,8 +145,8 @@ class NodeTunnels:
         return sum(each.tunnel.channel_count for each in self._open.values())
 
     async def channel_to(self, node: PrimaryAddress, *, secure: bool) -> ChannelEnd | None:
-        """Returns a channel to the node's TLS port (`secure`) or plain port, or None within ANSWER_S."""
-        with trio.move_on_after(ANSWER_S):
+        """Returns a channel to the node's TLS port (`secure`) or plain port, or None within TUNNEL_S."""
+        with trio.move_on_after(TUNNEL_S):
             if node not in self._open:
                 if node not in self._attempts:
                     self._attempts[node] = trio.Event()
@@ -180,11 +180,11 @@ class NodeTunnels:
     async def _connect(self, node: PrimaryAddress) -> str:
         """Opens a tunnel if the node can be reached. Returns the reason if it can, but there is no tunnel."""
         context = present_context()
-        connected = await dial(node.host, node.port_for(secure=context is not None), CONNECT_S)
+        connected = await dial(node.host, node.port_for(secure=context is not None), DIAL_S)
         if connected is None:
             return ""
         try:
-            with trio.socket.from_stdlib_socket(connected) as sock, trio.fail_after(ANSWER_S):
+            with trio.socket.from_stdlib_socket(connected) as sock, trio.fail_after(TUNNEL_S):
                 tls = None if context is None else TlsStream(context, sock.fileno())
                 if refusal := await self._ask_for_tunnel(node, MemberConnection(sock, tls)):
                     return refusal

@@ -27,7 +27,7 @@ from client.topology import Address
 from deploy.operations.kind_plan import KindPlan, ShardFacts
 from gossip.slots import SLOT_COUNT
 from node.backups.primaries import TRY_AGAIN, first_failure
-from node.cluster.spread_databases import FREEZE_S
+from node.cluster.time_limits import FREEZE_S
 from node.databases import SETTING
 from node.engine.data.database_layout import Place
 from node.kinds.change import SINCE, UNDER_WAY, KindChange, Stage, Step

@@ -9,9 +9,10 @@ from typing import Final
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import ShardView, shard_register
 from node.cluster.election import Replicate
-from node.cluster.planned_failover import ATTEMPT_MS, POLL_INTERVAL_MS, SEEN_MS
+from node.cluster.planned_failover import POLL_INTERVAL_MS
 from node.cluster.shard_register import promotion, renewal
 from node.cluster.shard_role import ShardRole
+from node.cluster.time_limits import ATTEMPT_MS, SEEN_MS
 from node.engine.requests.reply import CommandError
 from node.slots.slot_register import nomination
 

@@ -30,6 +30,7 @@ from node.cluster.election import Election
 from node.cluster.member import ClusterMember
 from node.cluster.shard_change import join_shard, leave_shard, until_seen
 from node.cluster.shard_role import ShardRole
+from node.cluster.time_limits import COMMAND_SEEN_MS
 from node.config.config import Config
 from node.engine.requests.engine import Engine
 from node.engine.requests.reply import OK, CommandError, Reply, Status
@@ -42,7 +43,7 @@ from node.write_refusals import WriteRefusals
 
 log = logging.getLogger("grapevine.cluster")
 
-SEEN_TIMEOUT_S: Final = 2.0
+SEEN_TIMEOUT_S: Final = COMMAND_SEEN_MS / 1000
 SEARCHES_MAX: Final = 1_024  # searches that wait for other shards
 NODES_BYTES_MAX: Final = 4 << 20  # of a reply to CLUSTER NODES
 
@@ -190,7 +191,7 @@ class ClusterNode(ClusterMember):
         """Whether that member's cluster has assigned any of these slots. Also True without a valid reply."""
         text: object = None
         with trio.move_on_after(SEEN_TIMEOUT_S), suppress(NoAnswer):
-            connection = await open_member(self._config, address, SEEN_TIMEOUT_S * 1000)
+            connection = await open_member(self._config, address, COMMAND_SEEN_MS)
             try:
                 connection.on_received = _limit_size()
                 text = await connection.request("CLUSTER", "NODES")

@@ -35,6 +35,7 @@ from client.host_names import resolving
 from client.resp import ReplyParser, encode_command
 from gossip.service import Service
 from gossip.topology import MemberView, Topology
+from node.cluster.time_limits import DIAL_S, withheld_ms
 from node.command_table import command
 from node.config.config import Config
 from node.engine.requests.engine import Engine
@@ -50,14 +51,12 @@ log = logging.getLogger("grapevine.messages")
 
 WAITING_BYTES_MAX: Final = 32 << 20
 PIECE_BYTES: Final = 256 << 10  # sent in one pass of the event loop
-DIAL_TIMEOUT_S: Final = 2.0
 PAUSE_S: Final = 0.2  # after a link broke
 REFUSED_PAUSE_S: Final = 10.0  # after a member refused the login or RELAY
 ANSWER_BYTES_MAX: Final = 4096
 PROBE_BYTES: Final = 256 << 10  # a link asks again whether its node is quiet, when it keeps this much
 KEPT_BYTES_MAX: Final = 4 << 20  # it has had no answer, so it sends them
 KEPT_OVERHEAD_BYTES: Final = 150  # of the objects that hold one turn's messages
-ROUTERS_WAIT_S: Final = 0.5  # for withheld channels. All that a proxy has sent behind the request waits too
 ROUTERS_WAIT_STEPS: Final = 10
 
 _GREETING: Final = b"CLIENT SETNAME grapevine-messages\r\nRELAY\r\n"
@@ -112,9 +111,10 @@ class MessageLinks:
                 self._pubsub.withheld.on_asked = call
 
     async def _limit_wait(self, give_up: Callable[[], None]) -> None:
+        wait_s = withheld_ms(self._config.integer("router-timeout-ms")) / 1000
         try:
             for _ in range(ROUTERS_WAIT_STEPS):  # a stall of our own, as in a long script, uses up only one
-                await trio.sleep(ROUTERS_WAIT_S / ROUTERS_WAIT_STEPS)
+                await trio.sleep(wait_s / ROUTERS_WAIT_STEPS)
         finally:
             give_up()
 
@@ -275,7 +275,7 @@ class _Link:
                 self._take()
 
     async def _connect(self) -> float:
-        with trio.fail_after(DIAL_TIMEOUT_S), resolving(self.address.host):
+        with trio.fail_after(DIAL_S), resolving(self.address.host):
             plain = (await trio.open_tcp_stream(*self.address)).socket
         with plain:
             context = present_context()
@@ -288,7 +288,7 @@ class _Link:
 
     async def _converse(self, connection: MemberConnection) -> float:
         """Logs in and sends messages until the link breaks. If refused, returns the seconds to back off."""
-        with trio.fail_after(DIAL_TIMEOUT_S):
+        with trio.fail_after(DIAL_S):
             greeting = self._greeting()
             await connection.begin()
             await connection.send(greeting)

@@ -15,8 +15,8 @@ same way, and then sends the successor CLUSTER FAILOVER FORCE RELEASED.
 A slow successor is waited for, and one that has disconnected or is dead by gossip is not. Once the lease is
 released, a vote without an outcome is repeated: writes that we took meanwhile would be lost if it had won.
 
-A failover waits for a long request, like every task. Another long request could then outlast the deadlines
-below, so the failover holds its clients from the start if the node has just run one.
+A failover waits for a long request, like every task. Another long request could then outlast its time
+limits, so the failover holds its clients from the start if the node has just run one.
 
 Rejected: redirecting clients as soon as the successor has all data, and holding them there. That would save
 the time of one connection. But a failed vote would send all clients back again, and the successor would have
@@ -34,6 +34,16 @@ from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import ShardView, shard_register
 from node.cluster.relaying_routers import RelayingRouters
 from node.cluster.shard_register import step_down_change
+from node.cluster.time_limits import (
+    DISK_MS,
+    LOG_MS,
+    RECEIVED_MS,
+    RETRY_WITHOUT_DISK_MS,
+    STEP_MS,
+    SUCCESSOR_LEADS_MS,
+    VOTES_MAX,
+    VOTES_MS,
+)
 from node.halting import recent_halt_ms
 from node.network.member_requests import dial_within
 from node.replication.received_requests import run_received
@@ -45,19 +55,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("grapevine.cluster")
 
-STEP_MS: Final = 5000  # for one step with a slow replica; Redis's limit for a manual failover
-VOTES_MS: Final = 5000  # for one vote. Disks may stall, and holding clients is better than refusing them
-LOG_MS: Final = 3000  # for our AOF. It is within VOTES_MS, so that a disk that hangs cannot keep the shard
-RECEIVED_MS: Final = 750  # for the requests that have arrived; also within VOTES_MS
-VOTES_MAX: Final = 3
-SUCCESSOR_LEADS_MS: Final = 250  # the least that we wait for the successor to lead, before we redirect
-ATTEMPT_MS: Final = 3 * STEP_MS + VOTES_MAX * VOTES_MS  # a very slow attempt; 20 - 30 ms is typical
-SEEN_MS: Final = 500  # the limit for a decided nomination to show in the local topology
-DISK_MS: Final = 500  # a proposal that outlasts its own timeout by this much is waiting for our disk
 WRITES_PER_VOTE: Final = 4  # each of its two may wait for another one
-RETRY_WITHOUT_DISK_MS: Final = (
-    30_000  # such a primary cannot withdraw a nomination, and each try holds clients
-)
 POLL_INTERVAL_MS: Final = 1
 FORCE: Final = encode_command(b"GRAPEVINE", b"CLUSTER", b"FAILOVER", b"FORCE", b"RELEASED")
 QUESTION: Final = encode_command(b"ROLE")  # answered even while clients are held; we read its first word

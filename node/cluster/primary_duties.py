@@ -13,8 +13,9 @@ from gossip.topology import ShardView, best_successor, shard_register
 from node.cluster.election import Action
 from node.cluster.fitness import Fitness
 from node.cluster.isolated_primary import IsolatedPrimary
-from node.cluster.planned_failover import SEEN_MS, STEP_MS, PlannedFailover
+from node.cluster.planned_failover import PlannedFailover
 from node.cluster.primary_parts import PrimaryParts
+from node.cluster.time_limits import SEEN_MS, STEP_MS
 from node.slots.slot_register import in_sync_set, nomination
 
 log = logging.getLogger("grapevine.cluster")

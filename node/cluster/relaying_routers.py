@@ -10,6 +10,7 @@ import logging
 from typing import TYPE_CHECKING, Final
 
 from client.resp import encode_command
+from node.cluster.time_limits import ROUTERS_MS
 from node.network.member_requests import dial_member
 
 if TYPE_CHECKING:
@@ -18,7 +19,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("grapevine.cluster")
 
-ANSWER_MS: Final = 1000  # for all routers together, in each of the two steps
 PING: Final = encode_command(b"PING")
 NOTICE: Final = encode_command(b"HELLO", b"HANDOVER")  # every user may send HELLO
 
@@ -37,13 +37,13 @@ class RelayingRouters:
         routers = [each.id for each in topology.members.values() if each.kind == "router" and each.usable]
         has_endpoints = len({shard_id for _, _, shard_id in topology.ranges()}) == 1
         if routers and has_endpoints:
-            await jobs.within(ANSWER_MS, jobs.together(map(self._connect, routers)))
+            await jobs.within(ROUTERS_MS, jobs.together(map(self._connect, routers)))
 
     async def drain(self) -> None:
         """Returns when they hold new connections, and we have answered and closed the relayed ones."""
         jobs = self._node.background_jobs
-        if self._awake and not await jobs.within(ANSWER_MS, jobs.together(map(self._drain, self._awake))):
-            log.warning("handing over although a router still relays clients after %d ms", ANSWER_MS)
+        if self._awake and not await jobs.within(ROUTERS_MS, jobs.together(map(self._drain, self._awake))):
+            log.warning("handing over although a router still relays clients after %d ms", ROUTERS_MS)
 
     def close(self) -> None:
         for line in self._lines.values():

@@ -31,7 +31,8 @@ from gossip.settings_register import (
 )
 from node.cluster.applied_settings import AppliedSettings
 from node.cluster.shard_numbers import ShardNumbers
-from node.cluster.spread_databases import FREEZE_S, changing_in, check_members, to_freeze, wanted_text
+from node.cluster.spread_databases import changing_in, check_members, to_freeze, wanted_text
+from node.cluster.time_limits import CONFIRM_MS, FREEZE_S
 from node.config.cluster_parameters import compared_values, shared_parameter, shared_values
 from node.config.config import SetError
 from node.databases import SETTING, MemberDatabases, layout_of
@@ -45,7 +46,6 @@ if TYPE_CHECKING:
     from gossip.votes import Plain
     from node.config.config import Config
 
-CONFIRM_MS: Final = 2_000  # for one member to apply a decision
 RETRY_S: Final = 1.0
 ROUNDS_MAX: Final = 20  # of asking and voting; in each that we lose, another change has been decided
 

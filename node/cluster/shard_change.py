@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from gossip.topology import SLOTS_REGISTER, Topology, shard_register
+from node.cluster.time_limits import COMMAND_SEEN_MS
 from node.engine.requests.reply import CommandError
 from node.slots.shard_ids import free_shard_id
 from node.slots.slot_register import founding, release, vacating
@@ -17,7 +18,6 @@ from node.slots.slot_register import founding, release, vacating
 if TYPE_CHECKING:
     from node.cluster.shard_role import ShardRole
 
-SEEN_MS: Final = 2_000
 POLL_INTERVAL_MS: Final = 2
 
 
@@ -61,17 +61,17 @@ async def leave_shard(node: ShardRole) -> None:
             await node.background_jobs.pause(POLL_INTERVAL_MS)
 
     # The caller then records that we have no shard. A crash must not leave that beside the old keys.
-    await node.background_jobs.within(SEEN_MS, until_rewritten())
+    await node.background_jobs.within(COMMAND_SEEN_MS, until_rewritten())
 
 
 async def until_seen(node: ShardRole, seen: Callable[[Topology], bool]) -> None:
-    """Waits up to SEEN_MS until our topology shows a decision, so that the next command sees it."""
+    """Waits up to COMMAND_SEEN_MS until our topology shows a decision, so that the next command sees it."""
 
     async def poll() -> None:
         while not seen(node.service.topology):
             await node.background_jobs.pause(POLL_INTERVAL_MS)
 
-    await node.background_jobs.within(SEEN_MS, poll())
+    await node.background_jobs.within(COMMAND_SEEN_MS, poll())
     node.observe()
 
 

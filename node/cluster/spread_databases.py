@@ -21,6 +21,7 @@ import trio
 from client.call import connect
 from client.connection import NoAnswer
 from gossip.settings_register import CHANGING_ROW, Settings
+from node.cluster.time_limits import CHECK_MS
 from node.config.config import SetError
 from node.databases import SETTING, layout_of, memcached_conflict, used_places
 from node.engine.data.database_layout import DatabaseLayout, Place
@@ -33,8 +34,6 @@ if TYPE_CHECKING:
     from node.config.config import Config
     from node.engine.requests.session import Session
 
-CHECK_MS: Final = 4_000  # for all members to answer one check
-FREEZE_S: Final = 8.0  # then any member ends it. Below router-timeout-ms, so that held writes still succeed
 POLL_S: Final = 0.02
 ASKED_AT_ONCE: Final = 64
 

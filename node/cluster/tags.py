@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from client.connection import NoAnswer
 from client.resp import Reply
+from node.cluster.time_limits import INVALIDATE_TIMEOUT_MS
 from node.engine.requests.reply import OK, CommandError
 from node.engine.requests.reply import Reply as Answer
 from node.network.endpoints import member_address
@@ -36,7 +37,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("grapevine.tags")
 
-INVALIDATE_TIMEOUT_MS: Final = 8_000  # longer than the failover from a silent primary
 ANSWER_MS: Final = 1_000
 PAUSE_MS: Final = 50
 ASKED: Final = 3  # how many other shards `learn_missed` asks

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Final
 
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import MemberView, ShardView, best_successor
-from node.cluster.planned_failover import SEEN_MS
+from node.cluster.time_limits import SEEN_MS
 from node.engine.requests.rate_limits import suspend_limits
 from node.network.background_jobs import pause
 from node.replication.failover_command import FOREVER_MS

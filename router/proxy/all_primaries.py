@@ -14,6 +14,7 @@ import trio
 
 from client.resp import encode_array, encode_command
 from client.topology import Address
+from node.cluster.time_limits import DIAL_S
 from node.commands import commands_by_name, find_command
 from node.context import process_of
 from node.engine.proxy.forwarding import Client
@@ -29,7 +30,7 @@ from router.proxy.databases import WITHIN, check_flush, flush_whole
 from router.proxy.dedicated_connections import DedicatedConnections
 from router.proxy.hidden_cluster import hides_cluster
 from router.proxy.identity import Identity
-from router.proxy.node_connections import DIAL_S, LoginRefused, NodeConnections, send_and_wait
+from router.proxy.node_connections import LoginRefused, NodeConnections, send_and_wait
 from router.proxy.request import Request, run_here
 from router.proxy.retries import Retries, gather
 from router.proxy.scripts import Script, Scripts

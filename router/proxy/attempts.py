@@ -9,11 +9,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from client.topology import Address, BadView, parse_address
+from router.time_limits import PAUSES_MS
 
 if TYPE_CHECKING:
     from router.proxy.node_connections import NodeConnections
 
-PAUSES_MS: Final = (1, 50)
 # The cluster follows a source or is fenced, so no other node would take the write.
 WRITES_ELSEWHERE: Final = b"-READONLY This cluster "
 

@@ -8,22 +8,15 @@ router, so that they can get BUSY at their timeout.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from node.network.endpoints import member_address
+from router.time_limits import ASK_FOR_MS, ask_after_ms
 
 if TYPE_CHECKING:
     from gossip.membership import Membership
     from router.proxy.node_connections import NodeConnections
     from router.proxy.wait_clock import WaitClock
-
-ASK_AFTER_MS_MAX: Final = 500
-ASK_FOR_MS: Final = 1_500  # longer than the time between two reports of a silence
-
-
-def ask_after_ms(timeout_ms: int) -> int:
-    """After how long a silence a node is asked."""
-    return min(timeout_ms // 4, ASK_AFTER_MS_MAX)
 
 
 class BusyNodes:

@@ -37,9 +37,9 @@ from router.proxy.pubsub import COMMANDS, KINDS, SharedSubscriptions
 from router.proxy.refusals import Refusals
 from router.proxy.silent_primaries import SilentPrimaries
 from router.proxy.slot_owners import SlotOwners
-from router.proxy.spare_connections import IDLE_MS
 from router.proxy.state_changes import StateChanges
 from router.proxy.wait_clock import WaitClock
+from router.time_limits import IDLE_MS
 
 if TYPE_CHECKING:
     from node.engine.data.database_layout import DatabaseLayout

@@ -13,10 +13,11 @@ from typing import TYPE_CHECKING, Final
 
 from node.engine.proxy.client_census import borrower_id
 from node.engine.proxy.forwarding import Client
-from router.proxy.busy_nodes import BusyNodes, ask_after_ms
+from router.proxy.busy_nodes import BusyNodes
 from router.proxy.dedicated_connections import blocks_ms
 from router.proxy.node_connections import TOO_LONG
 from router.proxy.spare_connections import lender_of
+from router.time_limits import ask_after_ms
 
 if TYPE_CHECKING:
     from node.engine.proxy.backends import Backend

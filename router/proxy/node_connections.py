@@ -27,6 +27,7 @@ from client.resp import encode_command
 from client.topology import Address, parse_address
 from node.acl.log import REASONS
 from node.acl.users import DEFAULT
+from node.cluster.time_limits import DIAL_S
 from node.context import process_with
 from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT, Backend, Pool
 from node.engine.proxy.messages import ListeningBackend
@@ -40,8 +41,9 @@ from router.proxy.pacer import Pacer
 from router.proxy.refusals import AT_ACCEPT, NO_DESCRIPTOR, NO_HANDSHAKE, Refusals
 from router.proxy.slot_owners import SlotOwners
 from router.proxy.spare_connections import REPLACED, SpareConnections
-from router.proxy.tiering_connections import HELLO_FIELD, UNUSED, UNUSED_MS, Lanes
+from router.proxy.tiering_connections import HELLO_FIELD, UNUSED, Lanes
 from router.relay_sockets import dial, dial_eagerly
+from router.time_limits import IDLE_MS, RECONNECT_PAUSES_MS, RETIRED_MS, STUCK_MS, THROTTLED_MS
 
 if TYPE_CHECKING:
     from node.engine.proxy.pump import ProxyPump
@@ -51,8 +53,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("grapevine.router")
 
-DIAL_S: Final = 2.0
-RECONNECT_PAUSES_MS: Final = (10, 250)
 USERS_LAG_MS: Final = 2_000  # how long after a node the router may learn of a new password
 NOT_ACTING: Final = re.compile(rb"(?i)act.as|'grapevine'")  # in a refusal of GRAPEVINE ACT-AS
 WRONG_LOGIN: Final = (b"-WRONGPASS ", b"-NOAUTH ")
@@ -61,13 +61,10 @@ NOT_TAKEN: Final = b"CLUSTERDOWN no node has taken the request for %d ms"
 BUSY: Final = b"BUSY a long script or command has kept the request waiting for %d ms: it was not executed"
 BROKEN: Final = frozenset({UNSENT, UNKNOWN, SILENT})  # markers that stand in for a missing reply
 SHARED_DESCRIPTORS: Final = 64  # reserved for the node connections that all clients share
-RETIRED_MS: Final = 250  # how long a failed primary may take to answer pending requests
-THROTTLED_MS: Final = 10_000  # how long a node counts as throttling after its last notice
 FENCES_FIELD: Final = b"$6\r\nfences\r\n:1\r\n"  # in a node's reply to HELLO
 FENCES_MESSAGES_FIELD: Final = b"$15\r\nfences_messages\r\n:1\r\n"
 RECALLS_FIELD: Final = b"$7\r\nrecalls\r\n:1\r\n"
 TRACKS_NAMES_FIELD: Final = b"$12\r\ntracks_names\r\n:1\r\n"
-STUCK_MS: Final = 200  # no connection is stuck after a shorter silence
 TOKEN_NOTE: Final = "token"  # in Session.notes: the secret with which a connection is recalled
 FENCES_MESSAGES_NOTE: Final = "fences messages"  # likewise: whether its node's HELLO has that field
 
@@ -709,7 +706,7 @@ class NodeConnections:
                 del self._throttling[address]
                 self.apply_routes(self._routes)
         for lanes in list(self._lanes.values()):
-            lanes.close_idle(until_ms=now_ms - UNUSED_MS)
+            lanes.close_idle(until_ms=now_ms - IDLE_MS)
         for backend in [*self._in_routes(), *self._passing.values(), *self._retired]:
             silent_ms = self.clock.waited_ms(backend.heard_ms, backend.address) if backend.owed else 0
             if silent_ms > timeout_ms or (silent_ms > timeout_ms // 2 and self._is_replica(backend)):

@@ -63,6 +63,7 @@ from router.proxy.scripts import Scripts
 from router.proxy.slot_owners import routes_of
 from router.proxy.transactions import Transactions
 from router.siblings.invalidations import SiblingRedirects
+from router.time_limits import IDLE_MS, REVIEW_MS, tick_ms
 
 if TYPE_CHECKING:
     from client.topology import Address
@@ -74,10 +75,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("grapevine.router")
 
-TICK_S: Final = 0.1
-LOGIN_TICKS: Final = 10
-OVERDUE_TICKS: Final = 10
-IDLE_TICKS: Final = 300  # node connections without clients are closed at this interval
 
 RULES: Final = {name: rule_of(spec) for name, spec in commands_by_name().items()}
 SUBSCRIPTION_COMMANDS: Final = frozenset(name for name, rule in RULES.items() if rule == "subscription")
@@ -315,29 +312,39 @@ class Proxy:
             if self._has_port():
                 nursery.start_soon(self._monitoring.loading.run)
             task_status.started()
-            ticks = 0
+
+            ticked_ms = 0
             while True:
                 if not self.states.has_links:
                     self._scripts.flush()  # no node could report a flush
                     self._needed = trio.Event()
                     await self._needed.wait()
-                await trio.sleep(TICK_S)
-                ticks += 1
-                timeout_ms = self._config.integer("router-timeout-ms")
-                now_ms = self._engine.monotonic_now_ms
-                self.states.review_logins(tokens=ticks % LOGIN_TICKS == 0)
-                self._pump.review_departures()
-                self.states.tick(now_ms)
-                awake = self.states.awake_links()
-                self._busy.tick(awake, timeout_ms)
-                for links in awake:
-                    links.tick(now_ms, timeout_ms)
-                if ticks % OVERDUE_TICKS == 0:
-                    self._late_replies.review()
-                    self.states.held_keys.update()
-                    self._confirmations.end_overdue()
-                if ticks % IDLE_TICKS == 0:
+
+                step_ms = tick_ms(self._retries.timeout_ms())
+                await trio.sleep(step_ms / 1000)
+                ticked_ms += step_ms
+
+                self._tick(reviews=ticked_ms % REVIEW_MS < step_ms)
+                if ticked_ms % IDLE_MS < step_ms:
                     self.states.end_unused()
+
+    def _tick(self, *, reviews: bool) -> None:
+        """Applies the timeouts. `reviews`: also those that are looked at only every REVIEW_MS."""
+        timeout_ms = self._retries.timeout_ms()
+        now_ms = self._engine.monotonic_now_ms
+        self.states.review_logins(tokens=reviews)
+        self._pump.review_departures()
+        self.states.tick(now_ms)
+
+        awake = self.states.awake_links()
+        self._busy.tick(awake, timeout_ms)
+        for links in awake:
+            links.tick(now_ms, timeout_ms)
+
+        if reviews:
+            self._late_replies.review()
+            self.states.held_keys.update()
+            self._confirmations.end_overdue()
 
     def _begin_task(self, work: Callable[..., Awaitable[object]], *args: object) -> None:
         async def run() -> None:

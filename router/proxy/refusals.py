@@ -7,14 +7,14 @@ import time
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
+from router.time_limits import REFUSAL_LASTS_MS, REFUSAL_OVER_MS
+
 if TYPE_CHECKING:
     from client.topology import Address
 
 log = logging.getLogger("grapevine.router")
 
 LOG_INTERVAL_S: Final = 60
-LASTS_MS: Final = 500  # retries hide a shorter refusal
-OVER_MS: Final = 2_000  # a refusal that is not repeated for so long has ended
 # What a node says to a connection that it closes at once.
 AT_ACCEPT: Final = (b"-ERR max number of clients", b"-DENIED Your address ")
 CONNECTING: Final = "connecting to node"  # in every error for a lasting refusal
@@ -33,10 +33,12 @@ class Refusals:
 
     def record(self, address: Address, reason: str, now_ms: int) -> bytes | None:
         """Returns the client's encoded error, or None if it should try again. `reason` begins with a code."""
-        self._spans_ms = {node: span for node, span in self._spans_ms.items() if now_ms - span[1] < OVER_MS}
+        self._spans_ms = {
+            node: span for node, span in self._spans_ms.items() if now_ms - span[1] < REFUSAL_OVER_MS
+        }
         first_ms, _ = self._spans_ms.get(address, (now_ms, now_ms))
         self._spans_ms[address] = first_ms, now_ms
-        if now_ms - first_ms < LASTS_MS:
+        if now_ms - first_ms < REFUSAL_LASTS_MS:
             return None
         self._count += 1
         self._last, self._last_s = f"{reason} ({CONNECTING} {address})", int(time.time())

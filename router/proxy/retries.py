@@ -27,10 +27,11 @@ from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT
 from node.engine.proxy.forwarding import Client
 from node.engine.proxy.pipeline import OUTCOME_UNKNOWN, after_loss
 from node.network.boundary import boundary
-from router.proxy.attempts import PAUSES_MS, WRITES_ELSEWHERE, Attempts, timed_out
+from router.proxy.attempts import WRITES_ELSEWHERE, Attempts, timed_out
 from router.proxy.node_connections import BROKEN, LoginRefused, NodeConnections, send_and_wait, serving
 from router.proxy.repeats import Aspect, commands_of, footprint_of, is_repeatable, unrepeatable
 from router.proxy.suspect_requests import NOT_RESENT, suspect_error
+from router.time_limits import PAUSES_MS
 
 if TYPE_CHECKING:
     from client.topology import Address

@@ -11,9 +11,10 @@ import trio
 from client.login import present_login
 from client.resp import ErrorReply, ReplyParser, encode_command
 from node.acl.users import DEFAULT
+from node.cluster.time_limits import DIAL_S
 from node.engine.scripts.shard_scripts import EVALED
 from router.proxy.identity import Identity
-from router.proxy.node_connections import BROKEN, DIAL_S, LoginRefused, send_and_wait
+from router.proxy.node_connections import BROKEN, LoginRefused, send_and_wait
 from router.proxy.retries import REFUSALS, backend_at
 from router.proxy.scripts import Script, Scripts
 

@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING
 
 from router.proxy.attempts import Attempts
 from router.proxy.identity import Identity
-from router.proxy.node_connections import RECONNECT_PAUSES_MS, LoginRefused, NodeConnections
+from router.proxy.node_connections import LoginRefused, NodeConnections
+from router.time_limits import RECONNECT_PAUSES_MS
 
 if TYPE_CHECKING:
     from client.topology import Address

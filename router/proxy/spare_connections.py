@@ -13,6 +13,8 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from router.time_limits import IDLE_MS, REPLACED_MS
+
 if TYPE_CHECKING:
     from client.topology import Address
     from node.engine.proxy.backends import Backend
@@ -21,8 +23,6 @@ if TYPE_CHECKING:
     from router.proxy.node_connections import NodeConnections
 
 DIALS_MAX: Final = 16  # to one node at once
-IDLE_MS: Final = 30_000
-REPLACED_MS: Final = 1_500  # a former primary that lives has redirected its waiting commands by then
 REPLACED: Final = "its node has no slots any more"
 _LENDER_NOTE: Final = "lender"  # in Session.notes: the SpareConnections that it belongs to
 

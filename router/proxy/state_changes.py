@@ -12,12 +12,11 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 import trio
 
+from router.time_limits import OTHERS_WAIT_S, PUBLISH_WAIT_S
+
 if TYPE_CHECKING:
     from node.engine.proxy.forwarding import Client
 
-# A change that waits for a failed node must not hold up the clients of the other nodes for long.
-PUBLISH_WAIT_S: Final = 2.0
-OTHERS_WAIT_S: Final = 0.5
 POLL_INTERVAL_S: Final = 0.001
 PUBLISHES: Final = frozenset({"publish", "spublish"})
 MAY_PUBLISH: Final = PUBLISHES | {"eval", "evalsha", "fcall", "exec"}

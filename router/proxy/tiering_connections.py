@@ -19,7 +19,6 @@ if TYPE_CHECKING:
     from node.engine.sockets.pump import Pump
 
 LANES_MAX: Final = 256  # for each node and identity. Further clients wait for an idle lane
-UNUSED_MS: Final = 30_000
 RETRY_S: Final = 0.25  # after a lane could not be opened
 UNUSED: Final = "the connection is unused"
 HELLO_FIELD: Final = b"$7\r\ntiering\r\n:1\r\n"

@@ -14,9 +14,10 @@ from node.engine.requests.pubsub import HANDOVER_NOTICE, TAKEOVER_NOTICE
 from node.engine.requests.withheld_channels import PUBLISHES_NOTICE, TOPIC_OF_ALL
 from router.proxy.attempts import Attempts
 from router.proxy.identity import Identity
-from router.proxy.node_connections import RECONNECT_PAUSES_MS, TOO_LONG, LoginRefused
+from router.proxy.node_connections import TOO_LONG, LoginRefused
 from router.proxy.slot_owners import SlotOwners
 from router.proxy.tiering_connections import UNUSED
+from router.time_limits import HICCUP_MS, LATE_MS, RECONNECT_PAUSES_MS
 
 if TYPE_CHECKING:
     from client.topology import Address
@@ -25,8 +26,6 @@ if TYPE_CHECKING:
 
 
 UNANSWERED_MAX: Final = 100_000
-LATE_MS: Final = 500
-HICCUP_MS: Final = 4_000
 ALL_TOPICS: Final = b"\1" * (TOPIC_OF_ALL + 1)
 BEGIN_SHARING: Final = encode_command("HELLO", "ROUTER", "SUBSCRIBERS")
 ON_DEMAND: Final = encode_command("HELLO", "ROUTER", "SUBSCRIBERS", "ON-DEMAND")

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
+
+from router.time_limits import STOOD_STILL_MS
 
 if TYPE_CHECKING:
     from node.engine.requests.engine import Engine
-
-STOOD_STILL_MS: Final = 1_000  # a router that runs reads this clock ten times in that time
 
 
 class WaitClock:

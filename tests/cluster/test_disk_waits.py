@@ -5,7 +5,8 @@ from contextlib import ExitStack, closing
 import pytest
 
 from client.resp import encode_command
-from router.proxy.tiering_connections import LANES_MAX, UNUSED_MS
+from router.proxy.tiering_connections import LANES_MAX
+from router.time_limits import IDLE_MS
 from tests.cluster.access import open_socket
 from tests.cluster.local import running_cluster
 from tests.support.tiering import is_cold, tiering
@@ -150,4 +151,4 @@ def test_more_waiting_clients_than_lanes_take_turns(cluster, node):
         node.config_set("debug-tiering-delay-ms", 0)
         for link in links:
             assert read_until_end(link) == b"$4\r\ncold\r\n:400\r\n$3\r\nend\r\n"
-    wait_until(lambda: len(node.client_list()) < 10, "unused lanes close", within_s=UNUSED_MS / 1000 + 30)
+    wait_until(lambda: len(node.client_list()) < 10, "unused lanes close", within_s=IDLE_MS / 1000 + 30)

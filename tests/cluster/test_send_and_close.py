@@ -16,7 +16,8 @@ from client.tls import trusting
 from deploy.local.processes import identify, send_signal
 from deploy.local.tls_files import ca_file
 from gossip.slots import slot_of
-from router.tunnels import ANSWER_S, CHECK_S
+from router.time_limits import TUNNEL_S
+from router.tunnels import CHECK_S
 from tests.cluster import access, shard_events
 from tests.cluster.asking import until
 from tests.cluster.group import Group, running_group
@@ -242,7 +243,7 @@ def test_an_operator_reaches_a_halted_primary_before_the_router_has_a_tunnel(gro
         with group.client(primary_of(group)) as node:
             running(node, "sscan")
         with connect(group.primary) as relayed:
-            relayed.settimeout(ANSWER_S / 2)
+            relayed.settimeout(TUNNEL_S / 2)
             assert Connection(relayed)(f"CLIENT KILL ID {number}") == 1
 
 

@@ -75,7 +75,7 @@ class NodeBehindRouter(AsyncExitStack):
 
 @pytest.fixture
 async def group(nursery, tmp_path, monkeypatch):
-    for name in ("CHECK_S", "CONNECT_S", "ANSWER_S", "REFUSED_S"):
+    for name in ("CHECK_S", "DIAL_S", "TUNNEL_S", "REFUSED_S"):
         monkeypatch.setattr(tunnels, name, TIMEOUT_MS / 1000)
     monkeypatch.setattr(endpoints, "HOLD_S", 2 * TIMEOUT_MS / 1000)
     async with NodeBehindRouter() as group:

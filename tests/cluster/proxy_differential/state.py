@@ -22,7 +22,7 @@ from contextlib import ExitStack, closing, nullcontext, suppress
 from typing import TYPE_CHECKING
 
 from client.resp import encode_command
-from router.proxy.state_changes import OTHERS_WAIT_S
+from router.time_limits import OTHERS_WAIT_S
 from tests.cluster.proxy_differential.clients import DEADLINE_S
 from tests.support.protocol import Incomplete, parse_reply, reply_end
 from tests.support.waiting import wait_until

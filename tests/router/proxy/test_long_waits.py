@@ -17,7 +17,7 @@ from tests.support.waiting import until
 @pytest.fixture
 async def cluster(nursery, tmp_path, monkeypatch):
     monkeypatch.setattr("node.acl.cluster_users.CONFIRM_S", 0)
-    monkeypatch.setattr("router.proxy.proxy.OVERDUE_TICKS", 1)
+    monkeypatch.setattr("router.proxy.proxy.REVIEW_MS", 1)
     made = Cluster()
     made.doors = dict(zip(("router-proxy-port", "memcached-port"), free_ports(2), strict=True))
     await made.start(nursery, tmp_path, *(f"{name}={port}" for name, port in made.doors.items()))

@@ -3,7 +3,7 @@
 import pytest
 
 from client.topology import Address
-from router.proxy.refusals import LASTS_MS
+from router.time_limits import REFUSAL_LASTS_MS
 from tests.router.proxy.scripted_nodes import Cluster
 
 
@@ -22,8 +22,8 @@ async def test_two_refusals_with_a_success_between_them_do_not_last(scripted):
     assert refusals.record(address, "ERR full", 0) is None
     await scripted.send("BRPOP jobs 0")
     assert await scripted.outcome() == 1
-    assert refusals.record(address, "ERR full", LASTS_MS) is None
-    assert refusals.record(address, "ERR full", 2 * LASTS_MS) is not None
+    assert refusals.record(address, "ERR full", REFUSAL_LASTS_MS) is None
+    assert refusals.record(address, "ERR full", 2 * REFUSAL_LASTS_MS) is not None
 
 
 @pytest.mark.parametrize(
