@@ -312,6 +312,7 @@ class Endpoints:
                 carried = name == "router-reader-port" and self._config.text("router-mode") == "proxy"
                 if self._config.integer(name) and not carried:
                     doors += [(each, lead) for each in stack.enter_context(listening(self._config, name))]
+
             async with trio.open_nursery() as nursery:
                 await nursery.start(self._tunnels.run)
                 if doors or self._config.integer("sentinel-port"):
@@ -320,6 +321,7 @@ class Endpoints:
                 self._listeners = [listener for listener, _ in doors]
                 if self._config.integer("router-primary-port"):
                     self._cluster.on_handover = self.prepare_handover
+
                 task_status.started()
                 while not self._is_stopping:
                     await self._accept(doors)
@@ -462,11 +464,13 @@ class Endpoints:
         if self._networks.given and not self._networks.admits(_address_of(client)):
             await _refuse(client, NOT_ALLOWED)
             return
+
         if self._is_full():
             await self._evict_unauthenticated()
         if self._is_full():
             await _refuse(client, b"-ERR max number of clients reached\r\n")
             return
+
         self._held.add(client)
         try:
             keep_alive(client, self._config.integer("tcp-keepalive"))
@@ -485,16 +489,19 @@ class Endpoints:
     async def _relay(self, lead: Lead, client: socket.socket, secure: bool) -> None:
         failure_count, ahead, place = self._failure_count, None, _Place()
         outage_count = self.watch.outage_count
+
         # Trio wakes tasks in any order, but a client's retry must not overtake its closed connection.
         if lead == self._to_primary:
             await self._until_it_sends(client)
             ahead, self._last_held = self._last_held, place
+
         try:
             while True:
                 if lead == self._to_primary:
                     await self._until_it_may_connect(place, ahead)
                 change_count = self.watch.change_count
                 led, server = await lead(secure)
+
                 with closing(server):
                     if ahead is not None and not ahead.done.is_set():
                         await ahead.done.wait()

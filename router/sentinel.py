@@ -102,6 +102,7 @@ class Sentinel:
         self.config = config
         self._ports = ports
         self._users = users
+
         table = (*(each for each in all_commands() if each.name in SHARED_COMMANDS), *self._commands())
         self.engine = assemble_engine(
             self,
@@ -115,10 +116,12 @@ class Sentinel:
         watch_config(config, self.engine, self.pump, cluster.hosts)
         for name in ("maxmemory", "maxmemory-clients"):  # this pump has no MemoryKeeper
             config.on_change(name, lambda _: self.pump.limit_clients(clients_limit_bytes(config, 0)))
+
         self._cluster, self._watch = cluster, watch
         self._sentinels: dict[str, Instance] = {}  # other routers' Sentinel ports
         self._as_map: MonitoredGroup | None = None
         self._down_since_s: float | None = None  # since when the primary has been down
+
         self._logged_in = {self.engine.default_user.name: self.engine.default_user}
         users.watchers.append(self._apply_users)
         users.pumps.append(self.pump)
@@ -260,6 +263,7 @@ class Sentinel:
         }
         for name in ("monitor", "remove", "set", "config"):
             table[name] = (-2, _refuse_to_set, "Refused: there is nothing to set.")
+
         yield own(
             "sentinel", -2, "admin", summary="Holds the commands of Redis Sentinel.",
             subcommands=[
@@ -270,6 +274,7 @@ class Sentinel:
                 for name, (arity, handler, summary) in sorted(table.items())
             ],
         )  # fmt: skip
+
         plain = partial(command, group="connection", since="2.8.4")
         yield plain("hello", -1, "fast no_auth", handler=_hello, summary="Chooses the protocol version.")
         yield plain("info", -1, "fast", handler=self._info, summary="Describes this port.")
@@ -384,6 +389,7 @@ class Sentinel:
             "sentinel_scripts_queue_length:0",
             "sentinel_simulate_failure_flags:0",
         ]
+
         if group is not None:
             lines.append(
                 f"master0:name={group.name},status={'odown' if group.primary.down else 'ok'},"

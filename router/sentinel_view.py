@@ -130,6 +130,7 @@ def master_fields(
     fields["flags"] = "master,s_down,o_down" if group.primary.down and not electing else "master"
     if group.successor or electing:
         fields["flags"] = f"{fields['flags']},failover_in_progress"
+
     return fields | {
         "down-after-milliseconds": group.down_after_ms,
         "info-refresh": answered_ms,
@@ -186,6 +187,7 @@ def news(before: MonitoredGroup | None, after: MonitoredGroup) -> Iterator[tuple
         before = MonitoredGroup(after.name, primary, {}, after.epoch, after.quorum, after.voters)
     if after.epoch > before.epoch:
         yield "+new-epoch", str(after.epoch)
+
     moved = before.primary.place != primary.place
     if moved:
         old = before.primary
@@ -197,6 +199,7 @@ def news(before: MonitoredGroup | None, after: MonitoredGroup) -> Iterator[tuple
     elif before.primary.down and not primary.down:
         yield "-sdown", master
         yield "-odown", master
+
     for replica in after.replicas.values():
         known = None if moved else before.replicas.get(replica.id)
         if known is None or known.place != replica.place:
@@ -205,6 +208,7 @@ def news(before: MonitoredGroup | None, after: MonitoredGroup) -> Iterator[tuple
             yield "+sdown", named("slave", replica)
         elif known is not None and known.down and not replica.down:
             yield "-sdown", named("slave", replica)
+
     for sentinel in after.sentinels.values():
         if sentinel.id not in before.sentinels:
             yield "+sentinel", named("sentinel", sentinel)

@@ -136,6 +136,8 @@ class Router:
         self._start_console = start_console
         self.config = config
         self.service = service
+
+        # The member.
         jobs = BackgroundJobs()
         self.cluster = ClusterMember(service, ClusterHealth(service, config), jobs)
         self._whole_server = WholeServer(config, jobs, self.stop)
@@ -143,6 +145,8 @@ class Router:
         self.cluster.meeting = self._own_host.meeting
         self.started_ms = boottime_ms()
         self.run_id = secrets.token_hex(20)
+
+        # The engine, with the commands of a router.
         self._redirected = RedirectedClients(config.integer(PROXY_PORT))
         self._siblings = SiblingLinks(config, service) if config.integer(OWN_PORT) else None
         commands = router_commands(all_commands(), self._redirected.on_slots_asked)
@@ -163,6 +167,8 @@ class Router:
         if port := config.integer(PROXY_PORT):
             self.engine.plain_clients_hint = b"connect to port %d" % port
         self.cluster.tags = self._tags = ClusterTags(self.cluster, self.engine, ConnectedPeers(config))
+
+        # The pump, and what watches it.
         self.pump = ProxyPump(self.engine, max_clients=config.integer("maxclients"))
         self.meter, self.slow_commands = observe(self.pump, config, self.clock_us, self.started_ms)
         self.audit = AuditLog(self.clock_us)
@@ -176,6 +182,8 @@ class Router:
             "cluster": self._info_cluster,
         }
         self.member_tls = MemberTls(config)
+
+        # The start and the stop.
         self.joined = trio.Event()  # set once `cluster` works
         self.searches = False  # it discovers its cluster by itself, as a pod does; set before `run`
         self.before_drain: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint  # a pod may wait
@@ -183,6 +191,8 @@ class Router:
         self._stop = trio.Event()
         self._draining = trio.CancelScope()
         self._stop_deadline_s: float | None = None
+
+        # Parameters, users and the cluster's settings.
         self.pump.descriptors_max = allow_clients(DESCRIPTORS_MAX, reserved=SHARED_DESCRIPTORS)
         watch_config(
             config, self.engine, self.pump, self.cluster.hosts, holds_keys=False, reserved=SHARED_DESCRIPTORS
@@ -192,6 +202,8 @@ class Router:
         self.settings = ClusterSettings(config, service, lambda: self.users.member_login, databases)
         config.require(NOT_FOR_PROXIES, self._check_proxy_mode)
         watch_renames(config, self.engine)
+
+        # What serves clients.
         self.endpoints = Endpoints(self.cluster, config, self.pump, self.users)
         self.proxy = Proxy(self.engine, self.pump, config, self._siblings)
         self.settings.on_applied = self.proxy.apply_settings
@@ -204,6 +216,8 @@ class Router:
         self.ports = ClientPorts(config, self.pump)
         self._cut_off = CutOff(self.pump, self.ports, self.endpoints)
         self.proxy.on_client = self._cut_off.on_client
+
+        # What follows a CONFIG SET.
         for name in ("masteruser", "masterauth"):
             config.on_change(
                 name, lambda _: log_in_as(Login(config.text("masteruser"), config.text("masterauth")))
@@ -300,6 +314,7 @@ class Router:
         self.settings.apply()
         carries = self.config.text("router-mode") == "proxy"
         memcached = MemcachedListeners(self.config, self.pump, self.ports)
+
         with ExitStack() as stack:
             stack.callback(self._tags.close)
             stack.enter_context(self.ports.bound())
@@ -307,7 +322,9 @@ class Router:
             if carries:
                 self.ports.protocol = ProxyPort(self.proxy)
             beside = self._bind_proxy_ports(stack)
+
             async with trio.open_nursery() as nursery:
+                # Join the cluster, and learn its users.
                 cluster_users = ClusterUsers(self.users, self.service, searches=self.searches)
                 await nursery.start(stop_on_signals, lambda _name, hurry: self.stop(now=hurry))
                 await nursery.start(serve_pages, self, await self._console(nursery))
@@ -318,6 +335,8 @@ class Router:
                 await nursery.start(self.settings.run)
                 self.joined.set()
                 await cluster_users.wait_confirmed()
+
+                # Start all that clients need.
                 await nursery.start(self.proxy.run)
                 self._install_routes()
                 nursery.start_soon(self._watch_topology)
@@ -335,6 +354,8 @@ class Router:
                 await nursery.start(drive_pump, self.pump, None)
                 if self._siblings is not None:
                     await self._meet_siblings(self._siblings, cluster_users, nursery, stack)
+
+                # Let them in.
                 self.ports.open()
                 for listener, protocol in beside:
                     self.ports.open_beside(self.pump, listener, protocol)
@@ -347,12 +368,14 @@ class Router:
                 log.info("ready: port %d, process %d", self.ports.port, os.getpid())
                 task_status.started(self.ports.port)
                 report_ready(self.config)
+
                 await self._stop.wait()
                 report_stopping(self.config)
                 with self._draining:
                     await self.before_drain()
                     await self._depart()
                     await self._whole_server.outlast_nodes()
+
                 self.ports.close()
                 memcached.close()
                 self.pump.close_all()
@@ -479,6 +502,7 @@ def build_parser() -> argparse.ArgumentParser:
         " failovers. It holds no data.",
         epilog=EPILOG,
     )
+
     parser.add_argument("--port", type=int, metavar="P", help="client port (default: 6379)")
     parser.add_argument(
         "--join", metavar="HOST:PORT[@BUS],...",
@@ -508,6 +532,7 @@ def make_router(options: argparse.Namespace, start_console: StartConsole | None 
     """
     if options.port is not None and not 0 < options.port <= PORT_MAX:
         raise ConfigError(f"--port {options.port}: choose 1 to {PORT_MAX}")
+
     flags = {name: getattr(options, name) for name in ("port", "bind", "dir", "join")}
     settings = [f"{name}={value}" for name, value in flags.items() if value is not None]
     settings += ["cluster-enabled=yes", *options.set]
@@ -515,6 +540,7 @@ def make_router(options: argparse.Namespace, start_console: StartConsole | None 
     if not (config.integer("port") or config.integer("tls-port")):
         raise ConfigError(f"port 0: a router needs a port or a tls-port, 1 to {PORT_MAX}")
     set_log_format(config.text("log-format"))  # the service may log before `settled`
+
     me = announced(config, "router")
     rng = random.Random(secrets.randbits(64))
     choice = restore_choice(config)
@@ -527,6 +553,7 @@ def make_router(options: argparse.Namespace, start_console: StartConsole | None 
         keyring=gossip_keyring(config),
         encryption=watch_file_keys(config),
     )
+
     watch_gossip_keys(config, service, choice)
     guard_bus(config, service)
     return Router(config, service, start_console)

@@ -63,12 +63,14 @@ class TcpRelay(Generic[Label]):
         engine, address = self._pump.engine, _address_of(client)
         ends = Carried(engine, address=address or "carried"), CarriedNode(engine, address="carried")
         ends[0].pair(self._pump, ends[1])
+
         self.load[label] += 1
         self._pairs[ends[0]] = label, ends[1]
         for end, sock in zip(ends, (client, server), strict=True):
             if isinstance(sock, socket.socket):
                 sock.setblocking(False)
             end.on_resume = partial(self._ended, ends[0])
+
         try:
             self._pump.adopt(client.detach(), ends[0])
             self._pump.adopt(server.detach(), ends[1])

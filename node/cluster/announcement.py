@@ -58,17 +58,20 @@ def announced(config: Config, kind: str, port: int = 0) -> SelfMeta:
     bus_port = config.integer("cluster-port") or port + BUS_PORT_OFFSET
     if not 0 < bus_port <= PORT_MAX:
         raise StartError(f"port {port} leaves no room for the bus at {bus_port}: set cluster-port")
+
     addresses = addresses_to_bind(config)
     try:
         hostname, zone, machine = _hostname(config), _domain(config, "zone"), _domain(config, "machine")
     except ValueError as error:
         raise StartError(str(error)) from error
+
     announced_port = config.integer("cluster-announce-port") or port
     if tls_port:
         tls_port = config.integer("cluster-announce-tls-port") or tls_port
         announced_port = announced_port if config.integer("port") else tls_port
     if kind == "router" and (own_port := config.integer(OWN_PORT)):  # the other ports lead to any sibling
         announced_port, tls_port = own_port, own_port if is_own_port_secure(config) else 0
+
     return SelfMeta(
         host=config.text("cluster-announce-ip") or reachable(addresses),
         port=announced_port,

@@ -65,6 +65,7 @@ class AppliedSettings:
                     self.refused[name] = _NOT_KNOWN
             elif setting != self._applied.get(name):
                 due[name] = setting
+
         # Parameters depend on each other, so try all at once. If that fails, try each command's apart.
         if due and not self._take(due):
             commands: dict[int, dict[str, Setting | None]] = {}
@@ -73,10 +74,12 @@ class AppliedSettings:
             waiting = [commands[revision] for revision in sorted(commands)]
             while len(left := [each for each in waiting if not self._take(each)]) < len(waiting):
                 waiting = left
+
         try:
             self.on_namespaces(settings.namespaces)
         except ValueError as error:
             self.refused[NAMESPACES_ROW] = str(error)
+
         for name, reason in self.refused.items():
             log.warning("cannot apply the cluster's setting of %s: %s", name, reason)
 
@@ -92,12 +95,14 @@ class AppliedSettings:
             for name in due:
                 self.refused[name] = error.reason if name == error.parameter else str(error)
             return False
+
         for name, setting in due.items():
             self.refused.pop(name, None)
             if setting is None:
                 del self._applied[name]
             else:
                 self._applied[name] = setting
+
             if (held := config.held(name)).value != (old := before[name]).value:
                 row = BY_ANY_NAME[name]
                 how = (

@@ -63,6 +63,7 @@ class Durability:
         self.write_refusal: bytes | None = None
         self.awaits_catch_up = False
         self._stricter_from = 0  # while a stricter mode is not decided yet: the offset at which it was set
+
         self._engine = engine
         self._pump = pump
         self._feeder = replication.feeder
@@ -71,9 +72,11 @@ class Durability:
         self._member_id = member_id
         self._clock_ms: Callable[[], int] = lambda: clock_ms() - engine.halted_ms
         self._changed = changed
+
         self._shard = ShardView("")  # the shard that we lead
         self._in_sync: InSync | None = None
         self._progress_ms = 0  # when the last commit happened, or when no write was last waiting
+
         for name in ("write-durability", "write-quorum", "write-quorum-timeout-ms"):
             config.on_change(name, lambda _: self._configured())
 
@@ -195,10 +198,12 @@ class Durability:
         in_sync = self._in_sync
         if in_sync is None:
             return False
+
         now_ms = self._clock_ms()
         self.replica_acknowledged()
         while self._feeder.source.overrun:
             in_sync.note_overrun(self._feeder.source.overrun.pop(), now_ms)
+
         behind = self._behind()
         self.awaits_catch_up = bool(behind)
         if topology is not None:
@@ -207,6 +212,8 @@ class Durability:
             usable = {name for name in known if name in members and members[name].usable}
             copies = {name: Copy(offset, name in usable - behind) for name, offset in offsets.items()}
             in_sync.tick(copies, self._engine.effects.offset, now_ms, dead=frozenset(known - usable))
+
+        # Writes are refused while there are too few copies, or nothing is committed.
         gate = self._engine.gate
         if not gate.closed or gate.settled:
             self._progress_ms = now_ms
@@ -218,6 +225,7 @@ class Durability:
             self._end_held(short)
             self._pump.interrupt()
         self._refuse(short)
+
         if self._wants_stricter:
             lagging = behind | (set(in_sync.wanted[1:]) - self._acknowledgements().keys())
             if any(in_sync.state(name) == LATE for name in lagging):

@@ -574,6 +574,7 @@ class Election:
             return
         if self._verdict != "yes":
             return  # `pre_voted` sets the timer again
+
         self.state = "standing"
         self._followed = None  # reconnect afterwards, even to the same primary
         self._attempts += 1
@@ -585,6 +586,7 @@ class Election:
             self._record.offset = self.copy.offset
             if self.heard_ms >= 0:
                 self._record.silent_ms = event.now_ms - self.heard_ms
+
         self._actions.append(StopStream())
         change = promotion(self.member_id, self.shard, floor=self._floor)
         self._actions.append(Propose(self.shard.id, change))
@@ -639,9 +641,11 @@ class Election:
         recovered = bool(self.shard.id) and generation(event.shard.epoch) > generation(self.shard.epoch)
         if recovered:
             self._close_record("ended by a recovery", event.now_ms)
+
         promoted = event.shard.id == self.shard.id and not (founded or recovered)
         self.stand_in = promoted and not (self.promotable or self.invited)
         self.copy.enter(event.shard.id)
+
         if founded or self.copy.is_current or self._has_served_last:
             if self._record is None and not founded:
                 reason = RECOVERED if recovered else FORCED if self.forced else HANDED_OVER
@@ -649,10 +653,13 @@ class Election:
             self._record_win(event)
             self._lead(event.shard)
             return
+
+        # We have no current data, so we withhold service and look for the best copy.
         before, self.state, self.shard = self.shard, "returning", event.shard
         self.copy.recall()
         self._returned_ms = event.now_ms
         self._attempts = 0
+
         me = self._topology.members.get(self.member_id)
         joins = me is not None and me.shard_id != event.shard.id
         new_shard = joins and self.slotless and not self.copy.has_data
@@ -662,6 +669,7 @@ class Election:
             what = "without data" if self.copy.stored == NOTHING_STORED else "with what was on its disk"
             reason = "this node was given a shard without data" if joins else f"this primary came back {what}"
             self._open_record(event.shard, reason, event.now_ms, 0, self._successors_known())
+
         self._actions.append(Withhold(event.shard.id, new_shard))
         self._seek_successor(event)
 
@@ -719,11 +727,13 @@ class Election:
         there = [members[other] for other in others if other in members and members[other].usable]
         deadline_ms = self._returned_ms + self.policy.return_wait_ms
         late = event.now_ms >= deadline_ms
+
         # The offset of stored data from an older epoch is not comparable: that history may have forked.
         enough = self.copy.stored[1] if self.copy.stored[0] == self.shard.epoch else -1
         may_lack_writes = self.shard.quorum and not self.copy.has_acknowledged(self.shard, self.member_id)
         if may_lack_writes:
             enough = -1  # a replica may have confirmed more than it has announced
+
         # An offset that we know from other members or from our state file may predate that member's restart.
         # We rely on it only after the deadline. Otherwise, after a restart of all nodes, primaries would hand
         # over to replicas that are empty too.
@@ -735,6 +745,8 @@ class Election:
                 step_down_change(self.member_id, successor.id, self.shard, floor=self._floor)
             )
             return
+
+        # No replica has more in memory. Gather the other copies, and the members that have not reported.
         copies = {member.id: _stored(member) for member in there}
         copies |= {member.id: (self.shard.epoch, member.offset) for member in fuller}
         unheard = [other for other in others if other not in copies or not members[other].epoch_seen]
@@ -744,6 +756,8 @@ class Election:
             outside = self._copies_outside()
             copies |= {other: copy for other, copy in outside.items() if copy is not None}
             unheard += [other for other, copy in outside.items() if copy is None]
+
+        # Choose the fullest copy that may lead.
         barred = {other: copies.pop(other) for other in list(copies) if not members[other].promotable}
         best = max(copies, key=lambda other: (copies[other], other), default="")
         successor_id = best if best and copies[best] > self.copy.stored else ""
@@ -751,12 +765,15 @@ class Election:
         unheard += [other for other, copy in barred.items() if copy > fullest and other not in unheard]
         if may_lack_writes and not late:  # those that cannot lead get the time to announce their last offset
             unheard += [member.id for member in fuller if member.id not in unheard]
+
+        # Find the members that are still worth waiting for.
         has_keys = bool(successor_id) or (self.copy.has_data and self.copy.has_keys())
         usable = self.slotless or (has_keys and (set_has_data or not self.shard.quorum))
         awaited = self._awaited(unheard, event.now_ms, usable=usable)
         self.why_not = f"no current data, and {', '.join(awaited)} may have it" if late and awaited else ""
         if self.why_not and (reachable := [other for other in awaited if other in barred]):
             self.why_not += f"; {reachable[0]} is promoted only by CLUSTER FAILOVER FORCE on it"
+
         settled = not awaited if late else not unheard and (self.copy.has_data or not others)
         if settled and (successor_id or not self.copy.is_loading):
             if self._record is not None:

@@ -120,12 +120,14 @@ class FailoverRecord:
         yield "old-primary", self.old_primary
         yield "old-epoch", self.epoch
         yield "new-epoch", self.new_epoch
+
         yield "durability", "quorum" if self.quorum else "async"
         yield "lost", self.lost
         yield "discarded-bytes", self.discarded_bytes
         yield "offset", self.offset
         yield "old-primary-offset", self.primary_offset
         yield "silent-ms", self.silent_ms
+
         yield (
             "accusers",
             " ".join(f"{name}@{at_ms - self.noticed_ms:+d}ms" for name, at_ms in self.accusers.items()),
@@ -138,9 +140,11 @@ class FailoverRecord:
                 for name, offset, in_sync in self.rivals
             ),
         )
+
         yield "attempts", self.attempts
         yield "answers", " | ".join(self.answers)
         yield "accepted-by", " ".join(self.accepted_by)
+
         yield "suspected-for-ms", max(0, self.noticed_ms - first_ms)
         yield "waited-ms", _between(self.noticed_ms, self.campaigned_ms)
         yield (

@@ -164,6 +164,7 @@ class InSync:
             dead: the members that gossip considers dead or departed.
         """
         self._stream.note(offset, now_ms, keep_ms=max(ASYNC_LEAVE_MS, self.bound_ms))
+
         for member_id in {*copies, *self._members} - {self.member_id}:
             judged = self._members.setdefault(member_id, _Judged())
             copy = copies.get(member_id)
@@ -172,20 +173,24 @@ class InSync:
                 due = judged.due_offset if member else max(self.committed, self.began_offset)
             else:
                 due = self._async_due(member_id, copy, offset, now_ms)
+
             if copy is not None and copy.usable and copy.ack_offset >= due:
                 self._happens(member_id, "keeps_up")
                 judged.due_offset, judged.since_ms, judged.sure = offset, now_ms, True
                 if member and self.quorum and copy.ack_offset < offset:
                     self._happens(member_id, "lags")  # the timeout for the newer writes starts now
                 continue
+
             self._happens(member_id, "lags")
             missed = copy is None and member_id == self.deposed and not judged.sure
             if missed or member_id in dead or now_ms - judged.since_ms >= self.bound_ms:
                 self._happens(member_id, "time_up")
+
         for member_id in [name for name, each in self._members.items() if each.state == OUTSIDE]:
             del self._members[member_id]
         for member_id in self._lagged_ms.keys() - copies.keys():
             self._lagged_ms[member_id] = now_ms
+
         self._await_near_ones(copies if self.quorum else {}, now_ms)
         offsets = {name: copy.ack_offset for name, copy in copies.items() if name in self.decided}
         self._slow.note(offsets if self.quorum else {}, self._replicas_needed, now_ms)

@@ -37,6 +37,7 @@ async def fail_over(role: ShardRole, mode: str, *, asks_first: bool = False) -> 
         raise CommandError("LOADING Redis is loading the dataset in memory")
     if role.replication.ending:
         raise CommandError("ERR this node is shutting down")
+
     shard = role.election.shard
     role.election.invited, role.election.stand_in = True, False
     if not mode:
@@ -44,15 +45,18 @@ async def fail_over(role: ShardRole, mode: str, *, asks_first: bool = False) -> 
         return
     if asks_first and await _ask_to_hand_over(role):
         return
+
     shard, takeover, floor = role.election.shard, mode == "takeover", role.topology.epoch
     if not role.replication.copy.is_whole or not (role.copy.has_data or (takeover and role.copy.has_keys())):
         holders = _who_has_data(role, shard.id) if takeover else []
         if holders or not takeover:
             others = f"; {', '.join(holders)} does" if holders else ""
             raise CommandError(f"ERR this node holds no complete copy of its shard's data{others}")
+
     change = promotion(role.id, shard, floor=floor, force=True, takeover=takeover)
     if shard.primary == role.id:  # a returning primary: replicas would refuse it in the old epoch
         change = renewal(role.id, shard, floor=floor)
+
     role.replication.stop_replicating()
     role.election.forced = True
     try:
@@ -97,6 +101,7 @@ async def _ask_to_hand_over(role: ShardRole) -> bool:
             # The topology shows the nomination a moment later. The primary withdraws it if it gives up.
             await role.background_jobs.within(SEEN_MS, wait_while(lambda: not nominated()))
             await role.background_jobs.within(ATTEMPT_MS, wait_while(nominated))
+
     if role.election.shard.id != shard_id or role.replication.ending:
         raise CommandError("ERR this node has left its shard meanwhile, or is shutting down")
     return role.election.leads

@@ -88,11 +88,13 @@ class ClusterMember:
         if statistics.without_udp:
             hosts = sorted({host for host, _ in statistics.without_udp})
             fields.append(("grapevine_gossip_no_udp_from", ",".join(hosts)))
+
         if (topology := self.service.topology) is not self._described:  # these fields walk all members
             self._about_routers = list(self._router_fields())
             self._about_nodes = [*self._voter_fields(), *self._placement_fields()]
             self._described = topology
         fields += self._about_routers
+
         members = self.service.core.detector.members
         if members.former.revision or members.all_gone():  # most clusters have lost nobody
             fields += self._former_fields()
@@ -100,6 +102,7 @@ class ClusterMember:
             fields.append(("grapevine_removed", 1))
         if (wish := topology.wish) is not None and wish.spare and wish.asked is None:
             fields.append(("grapevine_leaving", ",".join(wish.spare)))
+
         fields.append(("grapevine_reaches_majority", int(self.health.reaches_majority)))
         fields += self._about_nodes
         dropped = [f"{reason}={count}" for reason, count in sorted(statistics.dropped.items())]

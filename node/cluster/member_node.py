@@ -80,6 +80,7 @@ class ClusterNode(ClusterMember):
             on_lease=self._notify_lease,
         )
         super().__init__(service, self.shard_role, background_jobs)
+
         self._config = config
         self.engine = engine
         self.replication = replication

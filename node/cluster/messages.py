@@ -292,6 +292,7 @@ class _Link:
             greeting = self._greeting()
             await connection.begin()
             await connection.send(greeting)
+
             answer = b""
             while (
                 answer.count(b"\n") < (2 if greeting is _GREETING else 3) and len(answer) < ANSWER_BYTES_MAX
@@ -300,6 +301,7 @@ class _Link:
                 if not more:
                     raise trio.BrokenResourceError("it closed the link")
                 answer += more
+
             if any(line.startswith(_REFUSED) for line in answer.splitlines()):
                 log.warning(
                     "cannot relay messages to %s:%d: it refuses masteruser and masterauth", *self.address
@@ -309,6 +311,7 @@ class _Link:
                 log.info("cannot relay messages to %s:%d: it answers %.100r", *self.address, answer)
                 return REFUSED_PAUSE_S
             await connection.send(_NO_REPLIES + _PROBE)
+
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._read_notices, connection)
             while True:

@@ -66,6 +66,7 @@ class PrimaryDuties:
         is_ready = not self._awaits_joining(now_ms) and now_ms >= self._next_handover_ms
         if now_ms < self._tending_until_ms:
             return
+
         shard = self._election.shard
         if self.successor and is_ready and not self._hands_over:
             failover = PlannedFailover(
@@ -77,6 +78,7 @@ class PrimaryDuties:
             if not self._node.background_jobs.start_own(failover.run):
                 return
             self._hands_over = True
+
         if another_set and not self._hands_over and not self._changing_set:
             self._tending_until_ms = now_ms + TEND_PAUSE_MS
             self._changing_set = self._node.background_jobs.start_own(lambda: self._change_in_sync(shard))
@@ -143,6 +145,7 @@ class PrimaryDuties:
             wanted = self._node.durability.propose(self._node.topology)
             if wanted is None:
                 return
+
             change = in_sync_set(
                 self._node.id,
                 shard,
@@ -161,6 +164,7 @@ class PrimaryDuties:
                 self._joins_until_ms = self._service.now_ms() + SEEN_MS
         finally:
             self._changing_set = False
+
         self._role.wake()
 
     def _handed_over(self, decided: ShardView) -> None:

@@ -29,6 +29,7 @@ def destination(topology: Topology, member_id: str, barrier: int) -> str:
         return ""
     if not _can_spare(topology, me.shard_id, barrier):
         return ""
+
     replicas = {shard_id: _working(topology, shard_id) for shard_id in topology.shards}
     orphans = sorted(
         shard_id
@@ -42,6 +43,7 @@ def destination(topology: Topology, member_id: str, barrier: int) -> str:
     ]
     if not orphans or not spare:
         return ""
+
     giver = min(spare, key=lambda shard_id: (-len(replicas[shard_id]), shard_id))
     if giver != me.shard_id or min(replica.id for replica in replicas[giver]) != member_id:
         return ""

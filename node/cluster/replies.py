@@ -74,6 +74,7 @@ def nodes_text(
     for member in shown_members(topology, me) if shown is None else shown:
         shard = topology.shards.get(shard_id_of(topology, member.id))
         master = member.kind != "router" and (shard is None or shard.primary == member.id)
+
         flags = ["myself"] if member.id == me else []
         flags.append("master" if master else "slave")
         if member.kind == "router" or not member.promotable:
@@ -82,6 +83,7 @@ def nodes_text(
             flags.append("fail?")
         elif member.status in ("dead", "left"):
             flags.append("fail")
+
         hostname = f",{member.hostname}" if member.hostname else ""
         fields = [
             member.id,
@@ -93,6 +95,7 @@ def nodes_text(
             str(0 if shard is None else shard.epoch),
             "connected" if member.usable else "disconnected",
         ]
+
         if master and shard is not None:
             ranges = topology.ranges_of(shard.id)
             fields += [f"{first}-{last}" if first != last else f"{first}" for first, last in ranges]
@@ -193,6 +196,7 @@ def info_fields(
             failed += last + 1 - first
         elif primary.status == "suspect":
             suspected += last + 1 - first
+
     assigned = topology.slots_assigned()
     mine = topology.shards.get(shard_id_of(topology, me))
     yield "cluster_state", "ok" if ok else "fail"
@@ -207,6 +211,7 @@ def info_fields(
     yield "cluster_stats_messages_sent", messages_sent
     yield "cluster_stats_messages_received", messages_received
     yield "total_cluster_links_buffer_limit_exceeded", 0
+
     yield "cluster_id", topology.cluster_id
     yield "cluster_voters", len(topology.voter_set.voters)  # joining ones cannot stand in for these yet
     if topology.wish is not None:

@@ -104,6 +104,7 @@ class Serving:
         self._engine, self._replication, self._election = engine, replication, election
         self._health, self._service = health, health.service
         self._jobs, self._on_lease = jobs, on_lease
+
         self.handing_over = self.refuses_relays = self.awaits_replicas = False
         self.state = State.FOLLOWING
         self._held = Held.NONE
@@ -111,10 +112,12 @@ class Serving:
         self._leaseless_since_ms = 0  # when we noticed that we lead without a lease; 0 otherwise
         self._unanswered_ms = 0  # for how long we have run and waited for a lease since then
         self._judged_ms = 0  # the time of `state`
+
         self.proxies = ProxyConnections(replication.pump.sessions)
         self.learn_missed: Callable[[], Awaitable[bool]] | None = None
         self._learns = self._holds_tags = False
         self._served_until_ms = 0  # the end of our last lease
+
         replication.pump.on_lease_check = self.serve_or_not
         # See invariant 4 in election.py.
         replication.feeder.may_be_deposed = lambda: election.shard.quorum and not self.has_lease
@@ -275,12 +278,14 @@ class Serving:
         shard = self._health.topology.shards.get(ours.id)
         if shard is None:
             return
+
         admitted_with_lease = self._election.leads and engine.monotonic_now_ms < engine.lease_until_ms
         lease_ms, now_ms = self._service.lease_valid_until_ms(), self._service.now_ms()
         if admitted_with_lease and shard.epoch == ours.epoch and lease_ms > engine.lease_until_ms:
             engine.lease_until_ms = lease_ms
             if now_ms < self._served_until_ms:
                 self._note_lease(lease_ms, now_ms)
+
         primary = self._health.topology.members.get(shard.primary)
         if shard.epoch != ours.epoch or primary is None or not primary.usable:
             stop_halted(b"TRYAGAIN the request was stopped: its shard changes its primary", STOP_AFTER_MS)

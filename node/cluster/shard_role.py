@@ -129,11 +129,13 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             service.now_ms,
             lambda: self.wake(),  # noqa: PLW0108 (it is set later)
         )
+
         self.files = DataFiles()
         self._was_removed_while_loading = False
         self.wake: Callable[[], None] = lambda: None
         self.on_route: Callable[[], None] = lambda: None
         self.background_jobs, self._migrate = background_jobs, migrate
+
         self._was_primary = False
         self._failover_log = FailoverLog(self.election, service)
         self._patience = Patience(service.config.lease_ms)
@@ -144,12 +146,14 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self._migration = ReplicaMigration()
         self._copy_search = CopySearch(self.election, service)
         self._unused_epoch = UnusedEpoch(self.election, service)
+
         self.serving = Serving(engine, replication, self.election, self, background_jobs, on_lease)
         self.fitness = Fitness(self.election, service, config, self.observe)
         parts = PrimaryParts(
             engine, replication, service, self.election, self.durability, self.serving, background_jobs
         )
         self.duties = PrimaryDuties(parts, self.fitness, self)
+
         self.migrations = SlotMigrations(self)
         self.misplaced_keys = MisplacedKeys(self, self.migrations)
         self.manual_moves = ManualMoves(self, self.migrations, self.misplaced_keys)
@@ -162,6 +166,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             may_go=self.may_go,
             may_move=self._may_move,
         )
+
         config.on_change("cluster-allow-replica-migration", lambda allowed: service.set_pinned(not allowed))
         service.act_as(self)
         replication.report_to(self)
@@ -235,11 +240,13 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         if self.engine.cluster and self.copy.freshness is Freshness.STORED:
             self.routes.replicated.stored = tuple(slot_ranges(filled_slots(self.engine.keyspace)))
         self.observe()
+
         # Data that is being loaded takes no role, so it takes ours now.
         if self.election.state in ("alone", "leading"):
             self._lead_data()
         elif self.election.is_returning or not self.is_replica:
             self.replication.stand_by(withheld=self.election.is_returning)
+
         if self._was_removed_while_loading and self.election.state == "alone":
             self.replication.data.discard()
         self._was_removed_while_loading = False
@@ -259,6 +266,8 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             self.routes.replicated.stored = None
             self.route()
         self.fitness.tick(self.files, now_ms)
+
+        # The election.
         self.election.refresh(self.service.topology)
         if self._unused_epoch.tick():
             self.observe()
@@ -268,11 +277,14 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             self.service.pre_vote(None)
         if self.election.is_returning:
             self._copy_search.tick(now_ms)
+
+        # What follows from our role.
         self._publish()
         self.serving.serve_or_not()
         self.manual_moves.pass_on()  # to replicas that have connected since the last tick
         self._tell_slots()
         self._failover_log.update(now_ms, self.engine.now_ms, serves=self.election.leads and self.has_lease)
+
         self.duties.tick(now_ms)
         self.serving.mind_replicas(refuses_writes=self.durability.write_refusal is not None)
         self.serving.mind_lease(now_ms, patience_ms(self._config, self.election.shard))
@@ -280,6 +292,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self._consider_moving(now_ms)
         if self.engine.cluster and self.election.leads and self.has_lease:
             self.migrations.imports.tend(now_ms)
+
         due_ms = next_beat_ms(now_ms, self.service.config.idle_beat_ms)
         for wake_ms in (
             self.election.wake_ms,
@@ -569,6 +582,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         election = self.election
         if not self.engine.cluster:
             self._apply_role()
+
         # Without cluster mode no slots move, and clients own all databases.
         moving = self.engine.cluster and election.leads
         if moving:
@@ -576,9 +590,11 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self.routes.unsettled = self.migrations.withheld() | self.manual_moves.withheld() if moving else set()
         follows = election.state in ("following", "waiting")
         self.routes.apply(self.service.client_topology, election.shard, leads=election.leads, follows=follows)
+
         if moving and not self.copy.is_loading:
             self.misplaced_keys.check()
             self.manual_moves.inherited_marks.check()
+
         self.manual_moves.pass_on()
         self._tell_slots()
         self._announce_takeover()

@@ -109,6 +109,7 @@ async def check_members(service: Service, revision: int, text: str | None) -> No
                 nursery.start_soon(ask, member)
     if reasons:
         raise SetError(SETTING, min(reasons)[1])
+
     now = service.topology
     if topology.ranges() != now.ranges() or primaries != {
         now.shards[each].primary for *_, each in now.ranges()

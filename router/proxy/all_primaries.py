@@ -148,6 +148,7 @@ class AllPrimaries:
         """Runs the command at the primaries, and the router's part of it."""
         if name in namespaces.CHANGES:
             return await search.forward(self._pump, client, links, name, words, self._retries.timeout_ms())
+
         match name:
             case "client|pause":
                 # The router holds its clients, so that no paused write delays reads on a shared connection.
@@ -170,6 +171,7 @@ class AllPrimaries:
                 return await rewrite_conf(process_of(client).config)
             case "config|set":
                 return await self._configure(client, links, words, first)
+
         reply = await self._ask_everybody(links, words, first)
         if reply.startswith(b"-"):
             return reply

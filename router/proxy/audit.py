@@ -24,6 +24,7 @@ async def audited(
     public = _as_nodes_log(words) if is_flush_all else command and command.spec.audited(words)
     if command is None or not public:
         return await run()
+
     write = process_of(client).audit.begin(client, command, public)
     result = UNCONFIRMED  # if a node's connection breaks, or the client leaves without waiting
     try:

@@ -77,17 +77,20 @@ class ClientStates:
         self.changes = StateChanges(CHANGES, start)
         self.clock = WaitClock(engine)
         self.held_keys = HeldKeys(pump.census)
+
         self._of: dict[Pool, NodeConnections] = {}
         self._awake: set[NodeConnections] = set()
         self._tracking_count = 0
         self._logins: set[Identity] = set()  # the names and passwords in `_of`, and some former ones
         self._joinable: dict[Identity, NodeConnections] = {}  # the others only keep the clients they have
+
         self._shared: dict[NodeConnections, SharedSubscriptions] = {}
         self._monitors: dict[Client, Monitor] = {}
         self.subscribers = Subscribers(
             self._shared, self._monitors, self.changes, self._shared_for, gets_events
         )
         self._subscribers: dict[Client, list[SharedSubscriptions]] = self.subscribers.used
+
         self._routes = SlotOwners()
         self.silent = SilentPrimaries(start, lambda each: each in self._routes.owners, self._check_monitors)
         self._have_users_changed = False
@@ -135,12 +138,14 @@ class ClientStates:
                 self._state_of,
             )
             _describe(pool, identity)
+
             pool.links = links = NodeConnections(
                 identity, pool, self._pump, self._start, self.refusals, self.clock, self._awake, on_push
             )
             pool.on_lanes_busy, pool.on_throttle_notice = links.on_lanes_busy, links.on_throttle_notice
             pool.on_no_lease = links.on_no_lease
             links.on_login_refused = partial(self._close_refused, links)
+
             self._joinable[identity] = self._of[pool] = links
             self._tracking_count += bool(identity.owner)
             self._note_login(identity)
@@ -322,18 +327,22 @@ class ClientStates:
         users = self._users_of_pools() if outdated else {}
         if outdated:
             self.forget_steps()
+
         for links in outdated:
             before, clients = links.identity, users.get(links.pool, [])
             known = [each for each in clients if each.authenticated]
             if self._is_deleted(before):  # its clients are closed with it
                 self._disconnect(links)
                 continue
+
             if not (known and links.was_accepted):
                 for client in known:
                     self._pump.close(client, LOGIN_LOST)
                 if before.name:  # each new connection would try the old password
                     self._disconnect(links)
                 continue
+
+            # From now on the router acts for the clients that have logged in.
             del self._joinable[before]
             links.identity = replace(before, name=before.user, password=None)
             self._joinable.setdefault(links.identity, links)
@@ -343,6 +352,7 @@ class ClientStates:
                     notes[OUTLIVED_NOTE] = True
                 elif client.pool is links.pool:
                     self.move(client, before)
+
         self._collect_logins()
 
     def _note_login(self, identity: Identity) -> None:

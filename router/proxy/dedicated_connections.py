@@ -249,6 +249,7 @@ class DedicatedConnections:
         wait, first, engine = client.node_wait, client.take_attempt(), client.engine
         if wait is None:  # the client has gone
             raise Broken
+
         begun_ms = engine.monotonic_now_ms if first is None else first.sent_ms
         attempts, words = Attempts(links, self._retries.timeout_ms()), list(words)
         failed_at: set[str] = set()
@@ -260,6 +261,7 @@ class DedicatedConnections:
                 slot = slot_for(client, list(keys_of([words])), slot)
                 client.wrote_to(slot)
                 attempts, failed_at = Attempts(links, self._retries.timeout_ms(), why=UNSENT), set()
+
             if first is None:
                 attempt = await self._attempt(
                     client,
@@ -275,6 +277,8 @@ class DedicatedConnections:
                 attempt, first = _Attempt(first.backend, first.replies, first.sent_ms), None
             if isinstance(attempt, bytes):
                 return attempt
+
+            # The connection goes back to the pool, unless a command may still wait on it.
             backend, (*receipts, reply), sent_ms, was_unblocked = attempt
             wait.backends.remove(backend)
             is_stopped = client.leaves or (wait.unblocked_with_error is not None and not was_unblocked)
@@ -282,6 +286,8 @@ class DedicatedConnections:
                 self._pump.close(backend, "its wait has ended")
             else:
                 links.give_back(backend)
+
+            # Decide whether the command may be sent again.
             if reply not in BROKEN and not reply.startswith((*REFUSALS, b"-UNBLOCKED ")):
                 return reply
             if reply == SILENT:
@@ -293,6 +299,7 @@ class DedicatedConnections:
                     raise Broken
                 if not is_stopped and not await self._was_replaced(links, backend, takes_from, slot):
                     raise Broken
+
             if engine.monotonic_now_ms - sent_ms > POLL_INTERVAL_S * 1000:  # a node has let it wait
                 attempts.restart()
             failed_at.add(backend.address)
@@ -321,6 +328,7 @@ class DedicatedConnections:
         if wait.unblocked_with_error:
             links.give_back(backend)
             return b"-%b\r\n" % UNBLOCKED.text
+
         sent_ms, was_unblocked = client.engine.monotonic_now_ms, wait.unblocked_with_error is not None
         asking, reads = [ASKING] * (attempts.target is not None), _last_entry_reads(words)
         commands = [receipt_for(client)] * writes + asking
@@ -328,11 +336,13 @@ class DedicatedConnections:
         sent = shortened(words, inf if was_unblocked else (sent_ms - begun_ms) / 1000)
         commands.append(encode_command(*sent))
         wait.backends.append(backend)
+
         # The next task would begin the timeout anew, so this one stays with a node that has failed it.
         is_plain = writes and not (asking or was_unblocked or client.leaves or links.identity.tracking)
         if is_plain and backend.address not in failed_at:
             block_without_task(client, backend, sent, commands)
             raise WaitsOn
+
         client.hold_pushes(False)
         # Invalidations pass while it waits, but not the reply of a read.
         on_answered = partial(client.hold_pushes, True) if words[0].lower() == b"xread" else None
@@ -345,6 +355,7 @@ class DedicatedConnections:
             half_closes=client.leaves,
             on_answered=on_answered,
         )
+
         found = dict(zip(reads, replies[1::2] if asking else replies, strict=False))
         for at, entry in found.items():  # a second `$` would skip the entries that were added in between
             words[at] = _last_id(entry)

@@ -67,6 +67,7 @@ class Identity:
             commands.append(encode_command("GRAPEVINE", "ACT-AS", self.name))
         elif self.name:
             commands.append(encode_command("AUTH", self.name, self.password))
+
         if self.resp != 2:
             commands.append(encode_command("HELLO", self.resp))
         if reading:
@@ -75,6 +76,7 @@ class Identity:
             commands.append(encode_command("CLIENT", "IMPORT-SOURCE", "ON"))
         if self.no_touch:
             commands.append(encode_command("CLIENT", "NO-TOUCH", "ON"))
+
         if self.whole or self.database:
             commands.append(encode_command(*self.selection))
         for words in self.tracking:

@@ -283,12 +283,14 @@ def _keyspace(reports: Iterable[Report], layout: DatabaseLayout) -> list[tuple[s
             number, found = int(digits), _pairs(value)
             if kind and number in layout.spread - {layout.reserved}:  # these are ordinary keys of database 0
                 continue
+
             row = {key: int(found.get(key, 0)) for key in ("keys", "expires", "subexpiry")}
             row["ttl_ms"] = int(found["avg_ttl"]) * row["expires"]
             if bool(kind) != (number in layout.spread):
                 sums[number].update(row)
             if kind and 0 in layout.spread:  # a node counts these keys in its database 0
                 sums[0].subtract(row)
+
     return [
         (
             f"db{number}",

@@ -68,10 +68,12 @@ class WholeCluster:
         if words[0] in (b"get", b"gets", b"config"):
             said = self._endpoint.answer(client, words)
             return said if words[0] == b"config" else said + b"END\r\n"
+
         if words[0] == b"cache_memlimit" and words[1:] and words[1].isdigit() and len(words[1]) < 10:
             total_mb = int(words[1])  # a total that memcached accepts must not be too small for a shard
             share_mb = max(total_mb // max(1, len(links.owners)), min(total_mb, LIMIT_MIN_MB))
             words = [words[0], b"%d" % share_mb, *words[2:]]
+
         request = encode_command("MEMCACHED", b" ".join(words) + b"\r\n")
         join: Join = fan_out.all_succeeded
         if words[0] == b"stats":
@@ -80,6 +82,7 @@ class WholeCluster:
         if words[1:2] in ([b"cachedump"], [b"metadump"]):
             limited = words[1] == b"cachedump" and len(words) > 3 and words[3].isdigit()
             join = partial(_concatenated, int(words[3][-10:]) if limited else 0)
+
         try:
             reply = await self._ask_all(links, request, join)
         finally:  # also if the client has left, as after `noreply`
@@ -92,6 +95,7 @@ def added_up(replies: Sequence[bytes], connections: int = 0) -> bytes:
     """Merges the `stats` replies of several nodes. `connections`: the router's memcached clients."""
     if error := fan_out.first_error(replies):
         return error
+
     figures: dict[bytes, bytes] = {}
     prefixes: dict[bytes, list[int]] = {}
     for reply in replies:
@@ -103,6 +107,7 @@ def added_up(replies: Sequence[bytes], connections: int = 0) -> bytes:
                     total + int(count) for total, count in zip(sums, counts[1::2], strict=True)
                 ]
                 continue
+
             stat, _, figure = line.partition(b" ")
             if stat != b"STAT":
                 continue
@@ -111,6 +116,7 @@ def added_up(replies: Sequence[bytes], connections: int = 0) -> bytes:
                 value = b"%d" % (int(figures[name]) + int(value))
                 figures[name] = value
             figures.setdefault(name, value)
+
     if b"curr_connections" in figures:
         figures[b"curr_connections"] = b"%d" % connections
     text = b"".join(b"STAT %b %b\r\n" % figure for figure in figures.items())

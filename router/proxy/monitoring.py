@@ -112,6 +112,8 @@ class Monitoring:
         names = section_names([shown(word) for word in words[1 : 1 + INFO_SECTIONS_MAX]])
         if LOCAL in names:
             show_members_to(client)
+
+        # Get fresh reports of the primaries and the siblings.
         is_loading = "persistence" in names and LOCAL not in names and await self.loading.is_loading()
         layout = self._states.layout_of(links.identity)
         summed = LOCAL not in names and not names.isdisjoint(info.SUMMED_SECTIONS)
@@ -121,6 +123,8 @@ class Monitoring:
         siblings = None if LOCAL in names else self._siblings
         if siblings is not None:
             await siblings.refresh(names)
+
+        # Join them with the router's own figures.
         sections = collect(process_of(client), names)
         if siblings is not None:
             siblings.add_to(sections)
@@ -136,16 +140,21 @@ class Monitoring:
                 sections["persistence"] = list(fields.items())
         elif "replication" in sections:
             sections["replication"] = list((dict(sections["replication"]) | {"role": "master"}).items())
+
+        # A drop-in shows one stand-alone server.
         if "server" in sections and hides_cluster(client) and (conf := followed_conf(self._router.config)):
             sections["server"] = list((dict(sections["server"]) | {"config_file": conf.path}).items())
         if "cluster" in sections and hides_cluster(client):
             sections["cluster"] = stand_alone_info(sections["cluster"])
+
+        # These sections need requests of their own.
         if "hitratio" in names and LOCAL not in names:
             links = self._states.for_no_database(links)
             await self._forecasts.refresh(links.routes, partial(self._retries.ask, links))
             sections["hitratio"] = self._forecasts.forecast(links.routes)
         if "users" in names and LOCAL not in names:
             sections["users"] = user_fields(await self._users.total())
+
         return Verbatim(
             b"txt", info_for(client, format_sections(sections).encode("utf-8", "surrogateescape"))
         )
@@ -163,6 +172,7 @@ class Monitoring:
         except CommandError as error:
             if not error.failure.text.startswith(reports.NO_SAMPLES.encode()):
                 raise
+
         plain = replace(self._states.for_no_database(links).identity, resp=2, tracking=(), owner=0)
         links, request = self._states.links_for(plain), encode_command(*words)
         routes = links.routes
@@ -180,6 +190,7 @@ class Monitoring:
         replies = await gather([partial(ask, slot) for slot in routes.slots])
         if self._sibling_logs is not None:
             found |= await self._sibling_logs.reports(name, words, changes=changes)
+
         for address, encoded in zip(routes.owners, replies, strict=True):
             if _is_outage(encoded) and not changes:  # monitoring must work in an outage
                 if join == "texts":

@@ -156,16 +156,19 @@ class NodeConnections:
         self._awake = awake
         self.pacer = Pacer(start)
         self.spares = SpareConnections(self, pump)
+
         self.refusal = b""
         self.invalidates = on_push is not None
         self.is_untracked = self.was_accepted = False
         self.on_login_refused: Callable[[int], None] = lambda _: None
+
         self._pump = pump
         self._start = start
         self._refusals = refusals
         self._refusing: dict[Address, bytes] = {}  # the errors of the nodes that take no shared connection
         self._changed = trio.Event()
         self._on_push = on_push
+
         self._routes = SlotOwners()
         self._shared: dict[Place, Backend] = {}
         self._dialing: dict[Place, int] = {}  # since when each is being connected
@@ -178,6 +181,7 @@ class NodeConnections:
         self._tied: dict[
             Backend, Backend
         ] = {}  # a tracked connection <-> its invalidation connection; they close together
+
         self.has_ended = False
         self._is_beginning = False  # CLIENT TRACKING waits for the connections
 
@@ -194,6 +198,7 @@ class NodeConnections:
             for backend in (*self._shared.values(), *further):
                 self._let_messages_follow(backend)
         self.spares.apply_owners(routes.owners)
+
         wanted = self._wanted()
         for place in self._shared.keys() - wanted:
             self._retired[self._shared.pop(place)] = self.pool.engine.monotonic_now_ms
@@ -203,6 +208,7 @@ class NodeConnections:
         for place in wanted - self._shared.keys() - self._dialing.keys():
             self._dialing[place] = self.pool.engine.monotonic_now_ms
             self._start(self._keep, place)
+
         if new and not began:
             self.forget_copies()
         self._connect(new_routes=new)
@@ -327,11 +333,13 @@ class NodeConnections:
             name, words = "client|prefix", identity.selection
         else:
             return None
+
         user = process_with(engine).users.engine_user(
             identity.name.decode("utf-8", "surrogateescape") or DEFAULT
         )
         if user is None or not (identity.name or user.open):
             return b"NOAUTH Authentication required."
+
         command = engine.registry.get(name)
         assert command is not None
         match REASONS[user.check(command, words)[0]]:
@@ -364,6 +372,7 @@ class NodeConnections:
                     if self.forbidden is not None:  # the node is reachable; only this user is refused
                         self._dialing[place] = self.pool.engine.monotonic_now_ms
                     backend = None
+
                 if backend is not None:
                     self.refusal = b""
                     if self._needs(place):
@@ -459,6 +468,7 @@ class NodeConnections:
         while True:
             own = self.identity
             tried = own if identity is None else replace(identity, name=own.name, password=own.password)
+
             try:
                 if (forbidden := self.forbids(tried)) is not None:
                     raise LoginRefused(b"-%b\r\n" % forbidden)
@@ -466,12 +476,14 @@ class NodeConnections:
                 if backend is None or not tried.owner or own is self.identity:
                     return backend
                 self._pump.close(backend, "its client may have changed its database meanwhile")
+
             except LoginRefused as error:
                 is_wrong = error.reply.startswith(WRONG_LOGIN)
                 if own.password is None:
                     if needed and (is_wrong or NOT_ACTING.search(error.reply)):
                         self.on_login_refused(0 if shared else serving.get())
                     raise
+
                 # Once the router has the new password too, it acts for these clients (client_state.py).
                 if not (is_wrong and self.was_accepted and await attempts.again()) or self.has_ended:
                     raise
@@ -489,10 +501,13 @@ class NodeConnections:
         if not identity.redirects:
             greeting = identity.greeting(reading=reading, shared=(shared or listens) and not identity.owner)
             return await self._reach(address, greeting, shared=shared, listens=listens, on_push=self._on_push)
+
+        # With REDIRECT, a second connection receives the invalidations.
         receiver = Identity(identity.name, identity.password, resp=3)
         connection = await self._reach(address, receiver.greeting(), listens=True, on_push=self._on_push)
         if connection is None:
             return None
+
         number = (await send_and_wait(connection, encode_command("CLIENT", "ID")))[0]
         backend = None
         try:
@@ -502,6 +517,7 @@ class NodeConnections:
         finally:
             if backend is None:
                 self._pump.close(connection, "the connection for reads is missing")
+
         if backend is not None:
             self._tied[connection], self._tied[backend] = backend, connection
             if connection.closing:
@@ -522,6 +538,7 @@ class NodeConnections:
         dialed = await self._dial_within_budget(address, uses_reserve=shared and not self.identity.owner)
         if dialed is None:
             return None
+
         sock, tls = dialed
         backend = (ListeningBackend if listens else Backend)(self.pool.engine, address=str(address))
         backend.join(self._pump, self.pool if shared else None)
@@ -534,6 +551,7 @@ class NodeConnections:
             self._others.discard(backend)
             log.warning("no connection to %s: %s", address, error)
             return None
+
         replies = [UNKNOWN]
         try:
             with trio.move_on_after(DIAL_S):
@@ -541,6 +559,8 @@ class NodeConnections:
         except trio.Cancelled:
             self._pump.close(backend, UNUSED)
             raise
+
+        # The server must have taken the connection, and be our node.
         if refusal := next((each for each in replies if each.startswith(AT_ACCEPT)), None):
             self._pump.close(backend, "the node refused the connection")
             self._note_refusal(address, refusal[1:-2].decode("latin-1"))
@@ -548,6 +568,7 @@ class NodeConnections:
         if len(replies) == len(greeting) and self._routes.has_stranger_at(address, replies[-3]):
             self._pump.close(backend, "another server has the node's address")
             return None
+
         # CLIENT NO-TOUCH may be from before a login as a user who lacks it.
         errors = (
             each for each in replies[1:-3] if each.startswith(b"-") and b"'client|no-touch'" not in each
@@ -558,9 +579,11 @@ class NodeConnections:
         if refusal is not None:
             self._pump.close(backend, "the node refused the login")
             raise LoginRefused(refusal)
+
         if replies[-1] in BROKEN or backend.closing:
             self._pump.close(backend, "it does not answer")
             return None
+
         self._refusals.note_accepted(address)
         self.was_accepted |= not is_anonymous
         if self.pool.scripts is not None:
@@ -657,10 +680,12 @@ class NodeConnections:
             self.forget_copies()
         if any(lanes.lost(session) for lanes in list(self._lanes.values())):
             self._connect()  # its holder may be waiting for it
+
         other = self._tied.pop(session, None)
         if other is not None:
             del self._tied[other]
             self._pump.close(other, "its paired tracking connection closed")
+
         self._passing = {address: each for address, each in self._passing.items() if each is not session}
         place = next((place for place, each in self._shared.items() if each is session), None)
         if place is not None:
@@ -671,6 +696,7 @@ class NodeConnections:
                 self._throttling.pop(place[0], None)
             self.forget_copies()
             self.apply_routes(self._routes)
+
         session.fail(SILENT if session.close_reason == TOO_LONG else UNKNOWN)
 
     def wake(self) -> None:
@@ -700,6 +726,8 @@ class NodeConnections:
         self._unavailable_reason()
         self._find_stuck(now_ms)
         self._refuse_overdue(timeout_ms)
+
+        # Close what is no longer used.
         self.spares.tick(now_ms)
         for address, noticed_ms in list(self._throttling.items()):
             if now_ms - noticed_ms > THROTTLED_MS:
@@ -707,6 +735,8 @@ class NodeConnections:
                 self.apply_routes(self._routes)
         for lanes in list(self._lanes.values()):
             lanes.close_idle(until_ms=now_ms - IDLE_MS)
+
+        # Close what has not answered in time.
         for backend in [*self._in_routes(), *self._passing.values(), *self._retired]:
             silent_ms = self.clock.waited_ms(backend.heard_ms, backend.address) if backend.owed else 0
             if silent_ms > timeout_ms or (silent_ms > timeout_ms // 2 and self._is_replica(backend)):

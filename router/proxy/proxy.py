@@ -105,11 +105,13 @@ class Proxy:
         """
         self._engine, self._pump, self._config = engine, pump, config
         self._routings = routings_of(engine.registry, all_commands())
+
         spread = 1 if config.flag("router-prefix-databases") else config.integer("cluster-databases")
         self._unset_layout = DatabaseLayout(
             max(spread, config.integer("databases")), frozenset(range(spread))
         )
         self._first_database = self._checked_first_database()
+
         data_commands = {
             each.name
             for command in engine.registry.commands()
@@ -117,12 +119,15 @@ class Proxy:
             if each.databases and each.name != "select"
         }
         self._first_identity = cache(self._find_first_identity)
+
         self._topology: Topology | None = None
         self._databases = engine.database_layout, engine.changing_databases  # at the last decision
         self._relieved: frozenset[Address] = frozenset()
         self._crossslot = CrossSlotErrors()
         self._needed = trio.Event()  # set when the first node connections are created
         self._start: Callable[..., None] = _not_running
+
+        # The parts that reach the nodes.
         timeout_ms = partial(config.integer, "router-timeout-ms")
         self._retries = Retries(pump, self._begin_task, timeout_ms)
         self._batches = Batches(config, self._retries)
@@ -139,6 +144,8 @@ class Proxy:
             self.states.redirects = SiblingRedirects(pump, siblings)
         self._scripts.holds = ScriptSearch(self._scripts, self.states, self._begin_task).holds
         self.changing = ChangingDatabases(engine, pump, self.states, self._dedicated)
+
+        # The parts that answer commands.
         self._confirmations = Confirmations(pump, self.states.clients, timeout_ms)
         self._monitoring = Monitoring(
             process_with(engine), self.states, self._retries, self._begin_task, data_commands, siblings
@@ -160,6 +167,7 @@ class Proxy:
             self._monitoring.dump_fields = self._dump.persistence_fields
         self._memcached = WholeCluster(config, self._primaries.ask_all)
         connection = ConnectionCommands(self.states, self._retries)
+
         # Each way returns the encoded reply.
         self._ways: dict[ProxyRule | None, Callable[[Request], Awaitable[bytes]]] = {
             None: self._monitoring.ping,  # the router's own table answers all other commands without a rule
@@ -365,6 +373,7 @@ class Proxy:
     def _handle_in_python(self, client: Client, name: str, words: list[bytes]) -> None:
         """Handles a command that the compiled path passes up. The client is blocked until its reply."""
         self.states.review_logins()
+
         if name in SUBSCRIPTION_COMMANDS:
             is_unnamed = self._first_database and client.proxy_layout and client.proxy_layout.zero_is_own
             self.states.subscribers.take(client, name, words, self._first_database if is_unnamed else 0)
@@ -439,10 +448,12 @@ class Proxy:
     async def _answer(self, client: Client, name: str, words: list[bytes]) -> None:
         if client.closing:
             return
+
         links = self.states.of(client)
         request, rule = Request(client, links, name, words), RULES[name]
         serving.set(client.id)
         links.is_untracked = client_tracking.drop_lead(client, words)
+
         with (
             trio.CancelScope() as scope,
             client_tracking.reply_first(
@@ -475,6 +486,7 @@ class Proxy:
             except Exception:  # a bug must fail only this request, not the router
                 log.exception("%s broke", name)
                 reply = b"-ERR internal error: the log has the details\r\n"
+
             client.finish(reply)
             if links.is_untracked:
                 links.forget_copies()

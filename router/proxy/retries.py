@@ -132,6 +132,8 @@ class Retries:
                     raise Broken
             got = tried or await self._ask_once(links, slot, request, replies, attempts)
             last, tried = got[-1], ()
+
+            # It may have run, so it is sent again only if that does no harm.
             if last in (UNKNOWN, SILENT):
                 if error := _blame(request, last, lost_before=lost_before):
                     return error
@@ -140,6 +142,7 @@ class Retries:
                         return SILENCE % (slot, self.timeout_ms())
                     raise Broken
                 lost_before, may_have_run = lost_before or last == UNKNOWN, True
+
             why = last if last in BROKEN else refusal_among(got) or b""
             self._note_lease(slot, why)
             if not why or links.pool.unavailable_reason(slot) or not await attempts.again(why):
@@ -265,12 +268,14 @@ class Retries:
         for each in requests:
             if each.slot in moving and not await self._resend_alone(client, links, each):
                 return
+
         requests = [each for each in requests if each.slot not in moving]
         if requests and (passed_ms > PAUSES_MS[1] or not any(each.why in BROKEN for each in requests)):
             await attempts.pause()
         await self._await_leavers(b"".join(each.request for each in requests))
         if client.closing or self._drops(client, requests):
             return
+
         sent = []
         for number, slot, reads, request, why in requests:
             links.pool.scripts.ensure_scripts(links.pool.backend(slot, reads, client), request)

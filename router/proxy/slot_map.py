@@ -102,12 +102,15 @@ def address_for(
     is_first_port = dialled.port not in (proxy_port, reader_port)
     if is_first_port and proxy_port and library not in _DETECT_CLUSTERS:
         return None  # plain clients have a port of their own
+
     if text := config.text("router-proxy-address"):
         announced = parse_address(text)
         return Address(announced.host, reader_port) if dialled.port == reader_port else announced
+
     preferred = config.text("cluster-preferred-endpoint-type")
     if dialled.port == proxy_port and library in _DETECT_CLUSTERS:
         return Address("", proxy_port)
+
     is_local = dialled.host == member.host or ip_address(dialled.host).is_loopback
     if not is_local and _is_behind_nat(member.host):
         dialled = Address(member.host, client_port(member, secure=secure) if is_first_port else dialled.port)

@@ -74,6 +74,7 @@ def routes_of(topology: Topology, zone: str, *, helped: bool = False) -> SlotOwn
         helped: replicas serve hot keys.
     """
     owners, ranges = owners_of(topology)
+
     readers: list[Address] = []
     helpers: list[tuple[Address, ...]] = []
     best_copies: list[tuple[Address, ...]] = []
@@ -84,6 +85,7 @@ def routes_of(topology: Topology, zone: str, *, helped: bool = False) -> SlotOwn
         helpers.append(tuple(member_address(each) for each in replicas) if helped else ())
         live = (each for each in topology.replicas_of(shard_id) if each.usable)
         best_copies.append(tuple(map(member_address, replicas or live)))
+
     slots = {owner: first for first, _, owner in reversed(ranges)}
     nodes = [each for each in topology.members.values() if each.kind == "node" and each.usable]
     return SlotOwners(

@@ -80,6 +80,7 @@ async def _try_documents(
     reads = {words[at]: [b"JSON.GET" if words[at] in edited else b"JSON.TYPE", words[at]] for at in positions}
     reads = {key: read for key, read in reads.items() if _permits(client, read)}
     found = await ask([(slot_of(key), encode_command(*read)) for key, read in reads.items()])
+
     copies: list[Sequence[bytes]] = []
     for key, reply in zip(reads, found, strict=True):
         if reply.startswith(b"-WRONGTYPE"):
@@ -88,6 +89,7 @@ async def _try_documents(
             return reply
         elif key in edited and (text := content_of(reply)) is not None:
             copies.append((b"JSON.SET", key, b"$", text))
+
     tried = list(words)
     for at in positions:
         if words[at] not in reads:

@@ -58,20 +58,24 @@ class Transactions:
         slot = slot_for(client, keys, NO_SLOT)
         if client.node_watch is not None:
             return await self._watch_more(request, client.node_watch, slot)
+
         first, attempts = client.take_attempt(), Attempts(links, self._retries.timeout_ms())
         while True:
             backend = await borrow(links, slot, attempts) if first is None else first.backend
             if isinstance(backend, bytes):
                 return backend
+
             is_moved = attempts.target is not None
             commands = [ASKING] * is_moved + [encode_command(*request.words)]
             replies = await self._send(links, backend, commands) if first is None else first.replies
             reply, first = replies[-1], None
+
             if reply.startswith(b"+"):
                 client.node_watch = NodeWatch(backend, links.pool, slot, keys, is_moved)
                 if client.closing:
                     client.unwatch()
                 return reply
+
             links.give_back(backend)
             if reply not in BROKEN and not reply.startswith(REFUSALS):
                 return reply
