@@ -51,7 +51,7 @@ class Drain:
 
     def __init__(self, pump: ProxyPump, endpoints: Endpoints) -> None:
         self._pump, self._endpoints = pump, endpoints
-        self._reads = True
+        self._reads = True  # until the last step
         self._pools: set[Pool] = set()  # they take no pops
         self._held: set[Client] = set()  # their next request is a pop
         self._relayed_workers: set[Carried] = set()
@@ -127,7 +127,10 @@ class Drain:
     def _end(self, client: Client | Carried) -> None:
         if isinstance(client, Carried):
             self._end_relayed(client)
-        elif _is_blocked(client) and not (self._reads and client.last_command in AFTER_WRITES):
+            return
+
+        may_wait_on = self._reads and client.last_command in AFTER_WRITES
+        if _is_blocked(client) and not may_wait_on:
             self._pump.end_input(client)
         else:
             client.on_drained = self._close_in_pause
@@ -151,7 +154,8 @@ class Drain:
         """The node answers what it has received, withdraws a waiting pop, and closes."""
         pauses = self._relayed_bytes.get(client) == client.input_bytes and not unread_bytes(client.fd)
         self._relayed_bytes[client] = client.input_bytes
-        if not client.input_ended and (pauses or not self._reads):
+        is_due = pauses or not self._reads
+        if is_due and not client.input_ended:
             self._pump.end_input(client)
 
     def _hang_up(self, fd: int) -> None:

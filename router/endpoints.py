@@ -128,7 +128,8 @@ class PrimaryWatch:
     def __init__(self, cluster: ClusterMember) -> None:
         self._cluster = cluster
         self.primary: PrimaryAddress | None = None
-        self.serves = self.in_handover = False
+        self.serves = False
+        self.in_handover = False
         self.change_count = 0
         self.outage_count = 0
         self.changed = trio.Event()
@@ -202,15 +203,19 @@ class PrimaryWatch:
                     f"ERR this port leads to the primary of a cluster with one shard, and this one has"
                     f" {shards}: use a client that knows clusters, with the router's own port"
                 )
-            if self._cluster.health.reaches_majority and self.primary is not None and self.serves:
+
+            is_confirmed = self.serves and self._cluster.health.reaches_majority
+            if is_confirmed and self.primary is not None:
                 return self.primary
             if self._cluster.health.is_cut_off and has_waited:
                 raise NoUpstream(NO_MAJORITY)
+
             was_alone = not self._cluster.health.reaches_majority
             with trio.move_on_after(PROBE_TIMEOUT_MS / 1000) as pause:  # no event tells of the voters
                 await self.changed.wait()
             has_waited |= pause.cancelled_caught
-            if pause.cancelled_caught and was_alone and not self._cluster.health.reaches_majority:
+            stays_alone = was_alone and not self._cluster.health.reaches_majority
+            if pause.cancelled_caught and stays_alone:
                 self._note_outage()
 
 
@@ -282,8 +287,8 @@ class Endpoints:
         self._resumed: trio.Event | None = None  # while the ports are suspended
         self._is_stopping = False
         self._held: set[socket.socket] = set()  # the clients that have no node yet
-        self._last_held: _Place | None = None
-        self._failure_count = 0
+        self._last_held: _Place | None = None  # the end of the line to the primary
+        self._failure_count = 0  # grows with each primary that fails, but not with a planned failover
         self._next_eviction_s = 0.0
         self._networks = ClientNetworks(config, cluster.hosts)
 
@@ -434,7 +439,9 @@ class Endpoints:
             for client in clients:
                 if client.input_ended or client.input_bytes < ends[client]:
                     continue
-                if client.input_bytes or client.output_bytes or self._acceptors is None:
+
+                is_in_use = client.input_bytes or client.output_bytes
+                if is_in_use or self._acceptors is None:
                     self._pump.end_input(client)
                 else:
                     self._take_back(client, self._acceptors)
@@ -506,7 +513,8 @@ class Endpoints:
                     if ahead is not None and not ahead.done.is_set():
                         await ahead.done.wait()
                     # A node that leads again has closed the connections of its earlier term.
-                    if led.reads or (change_count == self.watch.change_count and not self.watch.in_handover):
+                    is_current = change_count == self.watch.change_count and not self.watch.in_handover
+                    if led.reads or is_current:
                         is_lost = failure_count != self._failure_count and _may_have_closed(client)
                         has_given_up = outage_count != self.watch.outage_count and _may_repeat(client)
                         if not (is_lost or has_given_up):

@@ -90,7 +90,8 @@ class RedirectedClients:
         newer = takewhile(lambda each: each.id > self._last_id, reversed(sessions))
         self._proxy_was_used = self._proxy_was_used or any(map(is_application, newer))
         is_mended = self._proxy_was_used and (is_quiet or not self._has_relapsed)
-        if (self._has_seen_plain_client() and not is_mended) or self._open_count:
+        is_unsolved = self._has_seen_plain_client() and not is_mended
+        if is_unsolved or self._open_count:
             yield "grapevine_unfollowed_moved_errors", self._errors
             yield "grapevine_unfollowed_moved_last_time", int(self._last_s)
 

@@ -119,7 +119,7 @@ class Sentinel:
 
         self._cluster, self._watch = cluster, watch
         self._sentinels: dict[str, Instance] = {}  # other routers' Sentinel ports
-        self._as_map: MonitoredGroup | None = None
+        self._announced: MonitoredGroup | None = None  # the group as subscribers have last been told of it
         self._down_since_s: float | None = None  # since when the primary has been down
 
         self._logged_in = {self.engine.default_user.name: self.engine.default_user}
@@ -212,27 +212,30 @@ class Sentinel:
             self.pump.tick()
             changed = self._watch.changed
             group = self._group()
-            if group is None or (
-                not group.primary.down and self._cluster.topology.members[group.primary.id].usable
-            ):
+            if group is None or self._is_up(group.primary):
                 self._down_since_s = None
             elif self._down_since_s is None:
                 self._down_since_s = trio.current_time()
             if group is not None:
-                moved = self._as_map is not None and self._as_map.primary.id != group.primary.id
+                moved = self._announced is not None and self._announced.primary.id != group.primary.id
                 if not moved or self._watch.serves:
-                    for channel, text in news(self._as_map, group):
+                    for channel, text in news(self._announced, group):
                         pubsub.publish_locally(channel.encode(), text.encode())
-                    self._as_map = group
+                    self._announced = group
             with trio.move_on_after(POLL_INTERVAL_S):
                 await changed.wait()
+
+    def _is_up(self, primary: Instance) -> bool:
+        """While we have patience with a dead primary, it is not shown as down."""
+        return not primary.down and self._cluster.topology.members[primary.id].usable
 
     async def _find_others(self) -> None:
         """Asks the other routers for their Sentinel ports, periodically and when routers change."""
         while True:
             found = {}
             for member in self._cluster.topology.members.values():
-                if member.kind == "router" and member.usable and member.id != self._cluster.id:
+                is_other_router = member.kind == "router" and member.id != self._cluster.id
+                if is_other_router and member.usable:
                     port = await _sentinel_port(member_address(member))
                     if port:
                         found[member.id] = Instance(member.id, member.host, port)

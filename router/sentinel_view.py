@@ -204,9 +204,11 @@ def news(before: MonitoredGroup | None, after: MonitoredGroup) -> Iterator[tuple
         known = None if moved else before.replicas.get(replica.id)
         if known is None or known.place != replica.place:
             yield "+slave", named("slave", replica)
-        if replica.down and not (known is not None and known.down):
+
+        was_down = known is not None and known.down
+        if replica.down and not was_down:
             yield "+sdown", named("slave", replica)
-        elif known is not None and known.down and not replica.down:
+        elif was_down and not replica.down:
             yield "-sdown", named("slave", replica)
 
     for sentinel in after.sentinels.values():

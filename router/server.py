@@ -190,7 +190,7 @@ class Router:
         self.after_drain: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint  # a pod's last step
         self._stop = trio.Event()
         self._draining = trio.CancelScope()
-        self._stop_deadline_s: float | None = None
+        self._stop_deadline_s: float | None = None  # the end of shutdown-timeout; None before the drain
 
         # Parameters, users and the cluster's settings.
         self.pump.descriptors_max = allow_clients(DESCRIPTORS_MAX, reserved=SHARED_DESCRIPTORS)
@@ -431,10 +431,10 @@ class Router:
         def admits(is_local: bool) -> bool:
             """Applies the client ports' rules. A browser must not get in by the router's certificate."""
             config = self.config
-            if config.integer("tls-port") and (
-                config.text("tls-auth-clients") == "yes"
-                or (present_tls() is not None and config.text("tls-auth-clients-user") != "off")
-            ):
+            needs_certificate = config.text("tls-auth-clients") == "yes"
+            ours_logs_in = present_tls() is not None and config.text("tls-auth-clients-user") != "off"
+            certificates_matter = needs_certificate or ours_logs_in
+            if config.integer("tls-port") and certificates_matter:
                 return False
             return is_local or not self.users.local_only
 

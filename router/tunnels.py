@@ -70,8 +70,8 @@ class _NodeTunnel:
         self.tunnel, self.fd = tunnel, fd
         self._family, self._host = family, host
         self._requests: dict[int, _Request] = {}  # by the channel's descriptor
-        self._last: _Request | None = None
-        self._silent_at_bytes = -1
+        self._last: _Request | None = None  # the newest, which the next one must not overtake
+        self._silent_at_bytes = -1  # what had arrived when a request last went unanswered
         tunnel.on_answer = self._answer
 
     def _answer(self, fd: int, accepted: bool) -> None:

@@ -105,7 +105,9 @@ def parse_seeds(text: str) -> list[tuple[str, int]]:
     for part in text.replace(",", " ").split():
         place, at, bus = part.partition("@")
         host, _, port = place.rpartition(":")
-        if not host or not port.isdecimal() or not 0 < int(port) <= PORT_MAX or (at and not bus.isdecimal()):
+        has_port = port.isdecimal() and 0 < int(port) <= PORT_MAX
+        has_bad_bus = bool(at) and not bus.isdecimal()
+        if not host or not has_port or has_bad_bus:
             raise StartError(
                 f"--join {part}: write it as host:port, with the client port of a member, or as"
                 " host:port@bus-port if that one has a cluster-port of its own"

@@ -39,7 +39,8 @@ class AppliedSettings:
         """Applies what has changed since the last call. Returns whether the cluster's settings have."""
         settings = topology.settings
         # A member that was removed keeps its guards and its log until it joins another cluster.
-        if settings is self.decided or (not settings.revision and len(topology.members) == 1):
+        has_no_cluster = not settings.revision and len(topology.members) == 1
+        if settings is self.decided or has_no_cluster:
             return False
         self._apply(settings)
         return True

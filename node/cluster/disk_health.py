@@ -30,7 +30,9 @@ class DiskHealth:
     def __init__(self, distrust_first_ms: int = DISTRUST_FIRST_MS) -> None:
         self.failure = ""
         self._first_ms = distrust_first_ms
-        self._distrust_ms = self._failed_since_ms = self._trusted_from_ms = 0
+        self._distrust_ms = 0  # how long it stays distrusted after the present or last failure
+        self._failed_since_ms = 0  # when that failure began
+        self._trusted_from_ms = 0
 
     def note(self, failure: str, now_ms: int) -> None:
         """Takes the disk's present state. Call it a few times a second."""

@@ -74,7 +74,7 @@ class Durability:
         self._changed = changed
 
         self._shard = ShardView("")  # the shard that we lead
-        self._in_sync: InSync | None = None
+        self._in_sync: InSync | None = None  # None unless we lead
         self._progress_ms = 0  # when the last commit happened, or when no write was last waiting
 
         for name in ("write-durability", "write-quorum", "write-quorum-timeout-ms"):
@@ -130,7 +130,8 @@ class Durability:
             shard = self._shard
         mode = "fsync" if shard.synced else "quorum" if shard.quorum else "async"
         refusal = self.write_refusal or self._refusals.fault or b""
-        if not refusal and self._in_sync is not None and self.quorum_wanted and not self._shard.quorum:
+        awaits_vote = self._in_sync is not None and self.quorum_wanted and not self._shard.quorum
+        if awaits_vote and not refusal:
             refusal = b"NOREPLICAS write-durability quorum is not decided yet"  # writes would have to wait
         return [
             ("grapevine_write_durability", mode),
@@ -221,7 +222,8 @@ class Durability:
         stuck = now_ms - self._progress_ms >= 2 * in_sync.bound_ms + VOTES_MS
         if stuck and not short:
             short = f"nothing was committed for {now_ms - self._progress_ms} ms"
-        if short and gate.closed and not gate.settled and gate.waiting_count:
+        holds_replies = gate.closed and not gate.settled and gate.waiting_count
+        if short and holds_replies:
             self._end_held(short)
             self._pump.interrupt()
         self._refuse(short)

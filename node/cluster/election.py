@@ -285,6 +285,8 @@ class Election:
     Attributes:
         copy: our data. While it is loading we may hand over to a member that has more, but never lead.
         heard_ms: when the replication stream last delivered data.
+        wake_ms: when `tick` has something to do; None if only an event can change the state.
+        why_not: why we do not campaign, or what we wait for while `returning`; '' if nothing is in the way.
         slotless: the shard that we are to lead owns no slots, so it has no data to lose.
         missing_copy_timeout_ms: the parameter of that name; 0 for no limit.
         deposed: the primary that we replaced without its cooperation; '' after a handover.
@@ -323,18 +325,18 @@ class Election:
     failover_records: deque[FailoverRecord] = field(
         default_factory=lambda: deque(maxlen=FAILOVER_RECORDS_MAX)
     )
-    _topology: Topology | None = None
-    _followed: tuple[str, str, int] | None = None
-    _founded: str = ""
-    _refused: bool = False
-    _attempts: int = 0
-    _verdict: Verdict = "yes"
-    _returned_ms: int = 0
+    _topology: Topology | None = None  # the last one observed
+    _followed: tuple[str, str, int] | None = None  # the shard, primary and epoch of the last Replicate
+    _founded: str = ""  # the shard that we are creating, until we lead it
+    _refused: bool = False  # our primary has refused us, which justifies one attempt although it looks alive
+    _attempts: int = 0  # our proposals in this election; the backoff grows with them
+    _verdict: Verdict = "yes"  # of the pre-vote
+    _returned_ms: int = 0  # when `returning` began
     _called_off: FailoverRecord | None = None  # the last cancelled election since the link was up
-    _record: FailoverRecord | None = None
-    _ended: list[FailoverRecord] = field(default_factory=list)
-    _accusers: dict[str, int] = field(default_factory=dict)
-    _actions: list[Action] = field(default_factory=list)
+    _record: FailoverRecord | None = None  # of the election under way
+    _ended: list[FailoverRecord] = field(default_factory=list)  # for `take_ended`
+    _accusers: dict[str, int] = field(default_factory=dict)  # when each first accused our primary
+    _actions: list[Action] = field(default_factory=list)  # of the event that is being handled
 
     # -- events
 
@@ -523,7 +525,8 @@ class Election:
         rank = 0
         rivals: list[tuple[str, int, bool]] = []
         for sibling in self._topology.replicas_of(self.shard.id):
-            if sibling.id == self.member_id or not sibling.usable or not sibling.promotable:
+            may_campaign = sibling.usable and sibling.promotable
+            if sibling.id == self.member_id or not may_campaign:
                 continue
             rivals.append((sibling.id, sibling.offset, sibling.id in in_sync))
             whole = sibling.offset >= 0 and (sibling.id in in_sync or not self.shard.quorum)
@@ -558,7 +561,8 @@ class Election:
             self.shard = event.shard
             return
         record, last = self._record, self._called_off
-        if same and record and last and (record.epoch, record.attempts) == (last.epoch, 0):
+        repeats_last = record and last and (record.epoch, record.attempts) == (last.epoch, 0)
+        if same and repeats_last:
             self.failover_records.pop()  # a link that stays down must not push real elections out of the log
             self._record = None
         self._called_off = record
@@ -628,7 +632,8 @@ class Election:
         if event.shard.primary != self.member_id:
             self._step_down(event)
             return
-        if self._record is None and (self.forced or not self.is_returning):
+        needs_record = self.forced or not self.is_returning
+        if needs_record and self._record is None:
             self._open_record(self.shard, FORCED, event.now_ms)
             self.failover_records[-1].campaigned_ms = event.now_ms
         self._record_win(event)
@@ -646,7 +651,8 @@ class Election:
         self.stand_in = promoted and not (self.promotable or self.invited)
         self.copy.enter(event.shard.id)
 
-        if founded or self.copy.is_current or self._has_served_last:
+        has_all_data = founded or self.copy.is_current or self._has_served_last
+        if has_all_data:
             if self._record is None and not founded:
                 reason = RECOVERED if recovered else FORCED if self.forced else HANDED_OVER
                 self._open_record(self.shard, reason, event.now_ms)
@@ -775,7 +781,8 @@ class Election:
             self.why_not += f"; {reachable[0]} is promoted only by CLUSTER FAILOVER FORCE on it"
 
         settled = not awaited if late else not unheard and (self.copy.has_data or not others)
-        if settled and (successor_id or not self.copy.is_loading):
+        has_leader = bool(successor_id) or not self.copy.is_loading
+        if settled and has_leader:
             if self._record is not None:
                 self._record.given_up = tuple(unheard)
             # No in-sync replica has more in memory. The new epoch outranks every copy of the old one.
@@ -795,7 +802,8 @@ class Election:
             if member.id in shard.in_sync or member.status == "left":
                 continue
             believes_in_sync = shard.quorum and member.offset >= 0
-            if not member.usable or member.epoch_seen < shard.epoch or believes_in_sync:
+            has_reported = member.usable and member.epoch_seen >= shard.epoch
+            if not has_reported or believes_in_sync:
                 copies[member.id] = None
             else:
                 copies[member.id] = (shard.epoch, member.offset) if member.offset >= 0 else _stored(member)
@@ -884,7 +892,8 @@ class Election:
         if not self.copy.is_current:
             return f"{behind}: no current copy was left in memory"
         appointed = record.campaigned_ms < 0
-        if self.member_id not in self.shard.in_sync and (self.shard.quorum or appointed):
+        needs_set = self.shard.quorum or appointed
+        if needs_set and self.member_id not in self.shard.in_sync:
             return f"{behind}: this copy was not in sync"
         handed_over = appointed and record.reason not in (FORCED, RECOVERED)
         # A primary that hands over with its data keeps our link up until we have all of it.

@@ -38,7 +38,9 @@ class FailoverLog:
                 self._unserved = record
             else:
                 _write(record)
-        if self._unserved is not None and (serves or not self._election.leads):
+
+        is_complete = serves or not self._election.leads
+        if self._unserved is not None and is_complete:
             if serves:
                 self._unserved.served_ms = now_ms
             _write(self._unserved)

@@ -55,7 +55,8 @@ class HotKeys:
             else:
                 del self._cold_ticks[key]
         for key, count in counted.items():
-            if count >= HOT and len(self) < KEYS_MAX and len(key) <= KEY_BYTES_MAX:
+            fits = len(self) < KEYS_MAX and len(key) <= KEY_BYTES_MAX
+            if count >= HOT and fits:
                 self._cold_ticks.setdefault(key, 0)
 
     def forget(self) -> None:

@@ -123,14 +123,14 @@ class InSync:
     bound_ms: int = 1000
     deposed: str = ""
     began_offset: int = 0
-    decided: tuple[str, ...] = ()
-    committed: int = 0
-    _proposed: frozenset[str] = frozenset()
-    _members: dict[str, _Judged] = field(default_factory=dict)
-    _stream: Timeline = field(default_factory=Timeline)
+    decided: tuple[str, ...] = ()  # the register's set, with the primary
+    committed: int = 0  # every required replica has reached this offset. It never decreases
+    _proposed: frozenset[str] = frozenset()  # the members of all sets that were proposed since `decided`
+    _members: dict[str, _Judged] = field(default_factory=dict)  # the replicas that are members, or ready
+    _stream: Timeline = field(default_factory=Timeline)  # our offset in the recent past
     _lagged_ms: dict[str, int] = field(default_factory=dict)  # with `async`: when a slow one last fell short
     _slow: SlowMembers = field(default_factory=SlowMembers)
-    _awaited: frozenset[str] = frozenset()
+    _awaited: frozenset[str] = frozenset()  # no members, but commits wait for them for a moment
     _outside_since_ms: dict[str, int] = field(default_factory=dict)  # or since its last wait began
 
     # -- events
@@ -183,7 +183,8 @@ class InSync:
 
             self._happens(member_id, "lags")
             missed = copy is None and member_id == self.deposed and not judged.sure
-            if missed or member_id in dead or now_ms - judged.since_ms >= self.bound_ms:
+            is_gone = missed or member_id in dead
+            if is_gone or now_ms - judged.since_ms >= self.bound_ms:
                 self._happens(member_id, "time_up")
 
         for member_id in [name for name, each in self._members.items() if each.state == OUTSIDE]:

@@ -33,7 +33,8 @@ async def fail_over(role: ShardRole, mode: str, *, asks_first: bool = False) -> 
             while another has).
         ChangeRefused, NoMajority: as `Membership.propose`.
     """
-    if role.copy.is_loading or (role.engine.loading and not role.election.is_returning):
+    is_syncing = role.engine.loading and not role.election.is_returning
+    if role.copy.is_loading or is_syncing:
         raise CommandError("LOADING Redis is loading the dataset in memory")
     if role.replication.ending:
         raise CommandError("ERR this node is shutting down")
@@ -47,7 +48,8 @@ async def fail_over(role: ShardRole, mode: str, *, asks_first: bool = False) -> 
         return
 
     shard, takeover, floor = role.election.shard, mode == "takeover", role.topology.epoch
-    if not role.replication.copy.is_whole or not (role.copy.has_data or (takeover and role.copy.has_keys())):
+    has_data = role.copy.has_data or (takeover and role.copy.has_keys())
+    if not (has_data and role.replication.copy.is_whole):
         holders = _who_has_data(role, shard.id) if takeover else []
         if holders or not takeover:
             others = f"; {', '.join(holders)} does" if holders else ""
@@ -83,8 +85,11 @@ async def _ask_to_hand_over(role: ShardRole) -> bool:
     if role.election.shard.primary not in role.topology.members:
         return False
 
+    def is_linked() -> bool:
+        return role.election.state == "following" and role.replication.link_up
+
     async def wait_while(condition: Callable[[], bool]) -> None:
-        while role.election.state == "following" and role.replication.link_up and condition():
+        while is_linked() and condition():
             await role.background_jobs.pause(POLL_INTERVAL_MS)
 
     def lags() -> bool:
@@ -95,7 +100,7 @@ async def _ask_to_hand_over(role: ShardRole) -> bool:
 
     await role.background_jobs.within(JOIN_SET_MS, wait_while(lags))
     shard = role.election.shard
-    if role.election.state == "following" and role.replication.link_up and not lags():
+    if is_linked() and not lags():
         with suppress(ChangeRefused):  # the shard has changed meanwhile; the forced promotion follows
             await role.service.propose(shard_register(shard.id), nomination(role.id, shard))
             # The topology shows the nomination a moment later. The primary withdraws it if it gives up.

@@ -179,7 +179,8 @@ class ClusterNode(ClusterMember):
             for first, last in topology.ranges_of(self.election.shard.id)
             for slot in range(first, last + 1)
         ]
-        if not owned or not alone or self.holds_keys or await self._has_any(Address(host, port), owned):
+        may_bring_slots = bool(owned) and alone and not self.holds_keys
+        if not may_bring_slots or await self._has_any(Address(host, port), owned):
             await super().meet(host, port, bus_port)
             return
         await self.reset()

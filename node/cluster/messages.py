@@ -197,7 +197,7 @@ class _Link:
         self._waiting_bytes = 0
         self._woken = trio.Event()
         self._scope = trio.CancelScope()
-        self._dropping = False
+        self._dropping = False  # the queue has overflowed, and the log has said so
         self._idle: MemberConnection | None = None  # the connection, while nothing waits to be sent
         self._kept: list[_Published] | None = None  # None: the member is not known to be quiet
         self._kept_bytes = 0

@@ -44,9 +44,9 @@ class Patience:
         self.evidence = Evidence.SILENCE
         self.wake_ms: int | None = None
         self._lease_ms = lease_ms
-        self._epoch: int | None = None
-        self._waited_ms = 0
-        self._judged_ms = 0
+        self._epoch: int | None = None  # of the primary that we want to replace
+        self._waited_ms = 0  # with a yes, in this candidacy
+        self._judged_ms = 0  # the time of the last `judge`
 
     def note_candidacy(self, epoch: int | None) -> None:
         """Notes the epoch whose primary we want to replace, or None. Each candidacy has its own patience."""

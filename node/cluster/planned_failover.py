@@ -90,10 +90,10 @@ class PlannedFailover:
         self._line: PeerConnection | None = None  # the connection to the successor
         self._routers = RelayingRouters(node)
         self._began_ms = node.service.now_ms()
-        self._paused_ms = 0
-        self._drained_ms = 0
-        self._retry_ms = 0
-        self._halted_ms = node.engine.halted_ms
+        self._paused_ms = 0  # when we began to hold clients
+        self._drained_ms = 0  # when the successor had all writes, and we released our lease
+        self._retry_ms = 0  # the pause before the next attempt
+        self._halted_ms = node.engine.halted_ms  # at the start. It grows if a long request runs meanwhile
 
     async def run(self) -> None:
         """Runs the failover until it succeeds or fails."""
@@ -196,10 +196,13 @@ class PlannedFailover:
             try:
                 await node.background_jobs.within(VOTES_MS + disk_ms, propose())
             except NoMajority as error:
-                if not (votes_left and self._drained_ms and self._is_usable(self._successor)):
+                may_ask_again = votes_left and self._drained_ms and self._is_usable(self._successor)
+                if not may_ask_again:
                     raise
                 log.info("shard %s: asking the voters again: %s", shard.id, error)
-            if self._paused_ms and not self._drained_ms and node.service.can_propose:
+
+            is_still_draining = self._paused_ms and not self._drained_ms
+            if is_still_draining and node.service.can_propose:
                 raise NotReady("it did not get the last writes in time")
         return decided[0] if decided else await self._let_successor_propose()
 

@@ -43,8 +43,9 @@ class PrimaryDuties:
         self._isolation = IsolatedPrimary(node)
         self._chosen = ("", 0)  # the successor and the epoch of a nomination that we could not propose
         self._hands_over = False  # a planned failover is running, even if it holds no clients yet
-        self._tending_until_ms = self._next_handover_ms = 0
-        self._changing_set = False
+        self._tending_until_ms = 0  # no proposal starts before this time
+        self._next_handover_ms = 0  # and no planned failover before this one
+        self._changing_set = False  # a proposal of another in-sync set is running
         self._joins_until_ms = 0  # how long a successor outside the in-sync set is waited for; 0 without one
 
     @property
@@ -79,7 +80,8 @@ class PrimaryDuties:
                 return
             self._hands_over = True
 
-        if another_set and not self._hands_over and not self._changing_set:
+        is_idle = not (self._hands_over or self._changing_set)
+        if another_set and is_idle:
             self._tending_until_ms = now_ms + TEND_PAUSE_MS
             self._changing_set = self._node.background_jobs.start_own(lambda: self._change_in_sync(shard))
         elif not self._hands_over and (why := self._why_pass_on(shard, now_ms)):

@@ -107,7 +107,7 @@ class Serving:
 
         self.handing_over = self.refuses_relays = self.awaits_replicas = False
         self.state = State.FOLLOWING
-        self._held = Held.NONE
+        self._held = Held.NONE  # what the engine has last been told to hold
         self._epoch = 0  # of the replies that the pump may withhold
         self._leaseless_since_ms = 0  # when we noticed that we lead without a lease; 0 otherwise
         self._unanswered_ms = 0  # for how long we have run and waited for a lease since then
@@ -115,7 +115,8 @@ class Serving:
 
         self.proxies = ProxyConnections(replication.pump.sessions)
         self.learn_missed: Callable[[], Awaitable[bool]] | None = None
-        self._learns = self._holds_tags = False
+        self._learns = False  # a job fetches the missed tag invalidations
+        self._holds_tags = False  # and clients wait for it
         self._served_until_ms = 0  # the end of our last lease
 
         replication.pump.on_lease_check = self.serve_or_not
@@ -143,7 +144,10 @@ class Serving:
 
     def mind_replicas(self, *, refuses_writes: bool) -> None:
         """Ends that wait. After write-quorum-timeout-ms, a replica is voted out or writes are refused."""
-        if self.awaits_replicas and (refuses_writes or not self._lacks_replica):
+        if not self.awaits_replicas:
+            return
+
+        if refuses_writes or not self._lacks_replica:
             self.awaits_replicas = False
             self.serve_or_not()
 
@@ -198,7 +202,9 @@ class Serving:
     def _note_lease(self, lease_ms: int, now_ms: int) -> None:
         self._served_until_ms = lease_ms
         self._replication.pump.lease_check_ms = lease_ms if lease_ms > now_ms else 0
-        if lease_ms > now_ms or not self._election.leads or self.handing_over:
+
+        needs_lease = self._election.leads and not self.handing_over
+        if lease_ms > now_ms or not needs_lease:
             self._leaseless_since_ms, self._replication.feeder.no_lease = 0, ""
         elif not self._leaseless_since_ms:  # not the lease's end: after a pause we have not asked yet
             self._leaseless_since_ms = now_ms
@@ -281,13 +287,15 @@ class Serving:
 
         admitted_with_lease = self._election.leads and engine.monotonic_now_ms < engine.lease_until_ms
         lease_ms, now_ms = self._service.lease_valid_until_ms(), self._service.now_ms()
-        if admitted_with_lease and shard.epoch == ours.epoch and lease_ms > engine.lease_until_ms:
+        is_renewed = shard.epoch == ours.epoch and lease_ms > engine.lease_until_ms
+        if admitted_with_lease and is_renewed:
             engine.lease_until_ms = lease_ms
             if now_ms < self._served_until_ms:
                 self._note_lease(lease_ms, now_ms)
 
         primary = self._health.topology.members.get(shard.primary)
-        if shard.epoch != ours.epoch or primary is None or not primary.usable:
+        has_failed = primary is None or not primary.usable
+        if shard.epoch != ours.epoch or has_failed:
             stop_halted(b"TRYAGAIN the request was stopped: its shard changes its primary", STOP_AFTER_MS)
 
     def _begin_to_learn(self) -> None:

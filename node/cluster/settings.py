@@ -228,7 +228,9 @@ class ClusterSettings:
         freezes: list[Setting] = []
 
         def freeze(present: Settings) -> Mapping[str, str | None]:
-            if present.by_name.get(SETTING) != before or changing_in(present) or change_in(present):
+            has_changed = present.by_name.get(SETTING) != before
+            is_changing = changing_in(present) or change_in(present)
+            if has_changed or is_changing:
                 raise SetError(SETTING, "another change is under way: try again")
             freezes.append(Setting(" ".join(map(str, sorted(frozen))), present.revision + 1))
             return {CHANGING_ROW: freezes[-1].value}
@@ -265,7 +267,8 @@ class ClusterSettings:
                 return {KIND_ROW: None}
             layout = layout_of(self._config, wanted_text(self._config, present.values().get(SETTING)))
             new = layout.with_kind(after.target)
-            if step is Step.BEGIN and (new == layout or not layout.isolated or changing_in(present)):
+            is_outdated = new == layout or not layout.isolated or changing_in(present)
+            if step is Step.BEGIN and is_outdated:
                 raise ChangeRefused(f"{SETTING} has changed meanwhile")
             return {KIND_ROW: after.text, **({SETTING: new.text} if step is Step.COMMIT else {})}
 
@@ -290,7 +293,8 @@ class ClusterSettings:
         primaries = {topology.shards[shard].primary for *_, shard in topology.ranges()}
         for member, answer in [*answers, (topology.members[service.id], self.pending_here())]:
             matters = member.id in primaries or (member.usable and not only_primaries)
-            if answer and matters and (answer != OLDER or self.kind_change is not None):
+            is_pending = answer and (answer != OLDER or self.kind_change is not None)
+            if is_pending and matters:
                 reason = "it does not answer" if isinstance(answer, str) else answer[KIND_ROW]
                 reasons.append(f"{member.host}:{member.port}: {reason}")
             primaries.discard(member.id)

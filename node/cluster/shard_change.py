@@ -90,7 +90,8 @@ def _refuse_what_became_wrong(node: ShardRole, text: str, *, empty: bool = False
     if election.state in ("standing", "ceding"):
         raise CommandError("ERR not applied: an election is under way in this node's shard; try again")
     owned = not empty and node.topology.ranges_of(election.shard.id)
-    if election.leads and (owned or node.copy.has_keys()):
+    would_lose = election.leads and (owned or node.copy.has_keys())
+    if would_lose:
         raise CommandError(text)
 
 

@@ -33,12 +33,16 @@ def promotion(
         shard = ShardView.from_data(seen.id, data)
         if shard.primary == member_id:
             return data
-        if not force and (shard.epoch != seen.epoch or shard.primary != seen.primary):
+
+        has_changed = shard.epoch != seen.epoch or shard.primary != seen.primary
+        if has_changed and not force:
             raise ChangeRefused(
                 f"shard {seen.id} is at epoch {shard.epoch} with primary {shard.primary[:8] or 'none'}, "
                 f"no longer at {seen.epoch} with {seen.primary[:8] or 'none'}"
             )
-        if shard.quorum and not takeover and member_id not in shard.in_sync:
+
+        may_lack_writes = shard.quorum and member_id not in shard.in_sync
+        if may_lack_writes and not takeover:
             raise ChangeRefused(
                 f"member {member_id[:8]} is not in the in-sync set of shard {seen.id}: it may lack "
                 "acknowledged writes (write-durability quorum). CLUSTER FAILOVER TAKEOVER takes that risk"

@@ -136,12 +136,12 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self.on_route: Callable[[], None] = lambda: None
         self.background_jobs, self._migrate = background_jobs, migrate
 
-        self._was_primary = False
+        self._was_primary = False  # at the last `route`, without cluster mode
         self._failover_log = FailoverLog(self.election, service)
         self._patience = Patience(service.config.lease_ms)
         self._silent_failovers = SilentFailovers(service.id, service.has_ended)
         self._unheard_primary = ""  # our primary, while gossip holds it dead
-        self._relink_ms: int | None = None
+        self._relink_ms: int | None = None  # when to hurry the link to a primary that is heard again
         self._announced_slots: tuple[int, tuple[tuple[int, int], ...]] | None = None  # with their epoch
         self._migration = ReplicaMigration()
         self._copy_search = CopySearch(self.election, service)
@@ -200,6 +200,11 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
     @property
     def is_replica(self) -> bool:
         return self.replication.is_replica
+
+    @property
+    def _leads_slots(self) -> bool:
+        """Whether we are a primary in cluster mode."""
+        return self.engine.cluster and self.election.leads
 
     @property
     def why_not_keeping(self) -> str:
@@ -290,7 +295,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self.serving.mind_lease(now_ms, patience_ms(self._config, self.election.shard))
         self._mind_silent_members(now_ms)
         self._consider_moving(now_ms)
-        if self.engine.cluster and self.election.leads and self.has_lease:
+        if self._leads_slots and self.has_lease:
             self.migrations.imports.tend(now_ms)
 
         due_ms = next_beat_ms(now_ms, self.service.config.idle_beat_ms)
@@ -315,7 +320,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             self.replication.replicator.hurry(self.replication.feeder.retransmissions)
 
         maps = self._silent_failovers.tick(self.topology, now_ms)
-        if maps is Maps.STALE and self.engine.cluster and self.election.leads:
+        if maps is Maps.STALE and self._leads_slots:
             mark_stale(self.replication.pump.sessions.values())
         elif maps is Maps.HARMLESS:
             unmark(self.replication.pump.sessions.values())
@@ -499,14 +504,13 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             return
         shard = self.election.shard
         primary = self.service.topology.members.get(shard.primary)
-        target = self.replication.target
-        if primary is None or (
-            target is not None
-            and (target.host, target.port, target.member_id, target.epoch)
-            == (primary.host, self._stream_port(primary), primary.id, shard.epoch)
-        ):
+        if primary is None:
             return
-        self.replicate(Replicate(shard.id, shard.primary, shard.epoch))
+
+        target = self.replication.target
+        wanted = (primary.host, self._stream_port(primary), primary.id, shard.epoch)
+        if target is None or (target.host, target.port, target.member_id, target.epoch) != wanted:
+            self.replicate(Replicate(shard.id, shard.primary, shard.epoch))
 
     def _lead(self, action: Lead) -> None:
         self.service.lease_wanted = True
@@ -616,7 +620,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             announce_takeover(self.replication.pump.sessions.values(), rank)
 
     def _tell_slots(self) -> None:
-        if self.engine.cluster and self.election.leads and not self.replication.is_replica:
+        if self._leads_slots and not self.replication.is_replica:
             self.routes.tell_replicas(self.replication.feeder)
 
     def _apply_role(self) -> None:

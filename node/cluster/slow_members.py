@@ -51,8 +51,8 @@ class SlowMembers:
     def __init__(self) -> None:
         self.found: set[str] = set()
         self._periods: dict[str, _Period] = {}
-        self._left_ms: dict[str, int] = {}
-        self._trusted_until_ms: dict[str, int] = {}
+        self._left_ms: dict[str, int] = {}  # when a member that was found slow left the set
+        self._trusted_until_ms: dict[str, int] = {}  # for those that returned at once
 
     def note(self, offsets: Mapping[str, int], replicas_needed: int, now_ms: int) -> None:
         """Takes the acknowledged offsets of the connected members. `replicas_needed` is at least 1."""

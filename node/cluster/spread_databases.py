@@ -111,9 +111,8 @@ async def check_members(service: Service, revision: int, text: str | None) -> No
         raise SetError(SETTING, min(reasons)[1])
 
     now = service.topology
-    if topology.ranges() != now.ranges() or primaries != {
-        now.shards[each].primary for *_, each in now.ranges()
-    }:
+    primaries_now = {now.shards[each].primary for *_, each in now.ranges()}
+    if topology.ranges() != now.ranges() or primaries != primaries_now:
         raise SetError(SETTING, "slots or primaries changed during the check: try again")
 
 

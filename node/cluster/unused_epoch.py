@@ -23,7 +23,8 @@ class UnusedEpoch:
     def is_asking(self) -> bool:
         """Whether it needs the pre-vote to go on."""
         shard = self._election.shard
-        if not self._election.copy.is_deposed or shard.quorum or self._refuted == (shard.id, shard.epoch):
+        needs_proof = self._election.copy.is_deposed and not shard.quorum
+        if not needs_proof or self._refuted == (shard.id, shard.epoch):
             return False
         primary = self._service.topology.members.get(shard.primary)
         return primary is None or not primary.usable

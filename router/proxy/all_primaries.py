@@ -126,7 +126,9 @@ class AllPrimaries:
             scripts.doubt(words[2:])
         flush_count = scripts.flush_count
         reply = await self._ask_everybody(links, words, first)
-        if name == "script|load" and reply.startswith(b"$") and flush_count == scripts.flush_count:
+
+        was_loaded = name == "script|load" and reply.startswith(b"$")
+        if was_loaded and flush_count == scripts.flush_count:
             scripts.add(reply.split()[1], Script(words[2], KEPT))
         elif name == "script|flush" and reply.startswith(b"+"):
             await gather([partial(self._flush_scripts_at, links, each) for each in links.routes.slotless])

@@ -76,7 +76,9 @@ class Attempts:
         self.why, self.target = why, _asked(why)
         if self.passed_ms >= self._timeout_ms or why.startswith(WRITES_ELSEWHERE):
             return False
-        if not at_once and (was_redirected or self.target is None):
+
+        is_first_ask = self.target is not None and not was_redirected
+        if not (at_once or is_first_ask):
             await self.pause()
         return True
 

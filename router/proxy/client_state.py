@@ -78,8 +78,8 @@ class ClientStates:
         self.clock = WaitClock(engine)
         self.held_keys = HeldKeys(pump.census)
 
-        self._of: dict[Pool, NodeConnections] = {}
-        self._awake: set[NodeConnections] = set()
+        self._of: dict[Pool, NodeConnections] = {}  # all that have not ended, or still have clients
+        self._awake: set[NodeConnections] = set()  # those that need the next tick
         self._tracking_count = 0
         self._logins: set[Identity] = set()  # the names and passwords in `_of`, and some former ones
         self._joinable: dict[Identity, NodeConnections] = {}  # the others only keep the clients they have
@@ -93,7 +93,7 @@ class ClientStates:
 
         self._routes = SlotOwners()
         self.silent = SilentPrimaries(start, lambda each: each in self._routes.owners, self._check_monitors)
-        self._have_users_changed = False
+        self._have_users_changed = False  # since the last `review_logins`
 
     # --- node connections -----------------------------------------------------------------------------
 
@@ -188,7 +188,8 @@ class ClientStates:
         """`move` to another database. A tracking client keeps its connections, and so its tracked keys."""
         links = self.of(client)
         is_forbidden = links.forbidden is not None or links.forbids(identity) is not None
-        if not identity.owner or identity == links.identity or is_forbidden or client.node_watch is not None:
+        can_follow = bool(identity.owner) and not is_forbidden and client.node_watch is None
+        if not can_follow or identity == links.identity:
             self.move(client, identity)
             return
 
@@ -319,7 +320,8 @@ class ClientStates:
             tokens: look also if no user has changed, because a token ends by itself.
         """
         has_changed, self._have_users_changed = self._have_users_changed, False
-        if not (has_changed or (tokens and any(map(self._is_outdated, self._logins)))):
+        is_due = has_changed or (tokens and any(map(self._is_outdated, self._logins)))
+        if not is_due:
             return
 
         doubtful = (each for each in self._of.values() if has_changed or each.identity.name)

@@ -173,7 +173,9 @@ class Confirmations:
         wait.backends.append(backend)
         replies = await send_and_watch(self._pump, links, backend, ASK_EPOCH + encode_command(*words), 2)
         wait.backends.remove(backend)
-        if _is_stopped(client) or replies[-1] in BROKEN or replies[-1].startswith(NOT_PRIMARY):
+
+        has_lost_primary = replies[-1] in BROKEN or replies[-1].startswith(NOT_PRIMARY)
+        if _is_stopped(client) or has_lost_primary:
             self._pump.close(backend, "its wait has ended")
         else:
             links.give_back(backend)
@@ -189,7 +191,8 @@ class Confirmations:
             "list[tuple[int, int, list[tuple[int, bytes]]]]", ReplyParser().feed(standing)
         )
         shard = self._topology.shards.get(shard_id)
-        if shard is None or epoch != shard.epoch or slots_version > self._topology.slots_version:
+        is_known_epoch = shard is not None and epoch == shard.epoch
+        if not is_known_epoch or slots_version > self._topology.slots_version:
             return None
         return Answer(reply, tuple((slot, target.decode()) for slot, target in moves))
 

@@ -125,7 +125,8 @@ def shortened(words: list[bytes], passed_s: float) -> list[bytes]:
         return words
     at, unit = place
     left = float(words[at])
-    if left > TIMEOUT_MAX or (left == 0 and passed_s < inf):  # perhaps an error, or no timeout
+    waits_for_ever = left == 0 and passed_s < inf
+    if waits_for_ever or left > TIMEOUT_MAX:  # the node may refuse such a number
         return words
     left = max(left - passed_s * unit, 0.001 * unit)
     return [*words[:at], b"%d" % left if unit > 1 else b"%.3f" % left, *words[at + 1 :]]
@@ -282,13 +283,14 @@ class DedicatedConnections:
             backend, (*receipts, reply), sent_ms, was_unblocked = attempt
             wait.backends.remove(backend)
             is_stopped = client.leaves or (wait.unblocked_with_error is not None and not was_unblocked)
-            if is_stopped or reply in BROKEN or reply.startswith(b"-UNBLOCKED "):
+            was_cut_short = reply in BROKEN or reply.startswith(b"-UNBLOCKED ")
+            if is_stopped or was_cut_short:
                 self._pump.close(backend, "its wait has ended")
             else:
                 links.give_back(backend)
 
             # Decide whether the command may be sent again.
-            if reply not in BROKEN and not reply.startswith((*REFUSALS, b"-UNBLOCKED ")):
+            if not was_cut_short and not reply.startswith(REFUSALS):
                 return reply
             if reply == SILENT:
                 return SILENCE % (slot, self._retries.timeout_ms())
@@ -322,7 +324,9 @@ class DedicatedConnections:
         backend, wait = await borrow(links, slot, attempts), client.node_wait
         if isinstance(backend, bytes):
             return backend
-        if wait is None or (writes and attempts.has_failed and self._pump.has_left(client)):
+
+        resends_write = writes and attempts.has_failed
+        if wait is None or (resends_write and self._pump.has_left(client)):
             links.give_back(backend)
             raise Broken
         if wait.unblocked_with_error:

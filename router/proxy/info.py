@@ -84,10 +84,10 @@ class PrimaryReports:
         self._start = start
         self._request = request
         self._by_run: dict[str, Report] = {}  # by run_id, the newest last; former primaries stay for a while
-        self._run_at: dict[Address, str] = {}
-        self._asking: dict[Address, trio.Event] = {}
+        self._run_at: dict[Address, str] = {}  # the run_id of each present primary that has answered
+        self._asking: dict[Address, trio.Event] = {}  # set when the request under way has ended
         self._answered_s: dict[Address, float] = {}
-        self._silent: set[Address] = set()
+        self._silent: set[Address] = set()  # nobody waits for these until they have answered
         self._summary = _Summary([], [])
 
     async def refresh(self, routes: SlotOwners, ask: Callable[[int, bytes], Awaitable[bytes]]) -> None:

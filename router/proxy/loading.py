@@ -64,8 +64,8 @@ class LoadingWatch:
         self._topology: Topology | None = None
         self._primaries: dict[str, MemberView] = {}  # of the shards with slots, by shard id
         self._served_by: dict[str, tuple[str, int]] = {}  # the process that has had a shard's data last
-        self._loading: set[str] = set()
-        self._due = trio.Event()
+        self._loading: set[str] = set()  # the shards that were loading at their last answer
+        self._due = trio.Event()  # set to begin the next round at once
         self._next_round = trio.Event()  # set at the end of a round that has not begun yet
 
     def apply_topology(self, topology: Topology) -> None:

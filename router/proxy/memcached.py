@@ -69,7 +69,8 @@ class WholeCluster:
             said = self._endpoint.answer(client, words)
             return said if words[0] == b"config" else said + b"END\r\n"
 
-        if words[0] == b"cache_memlimit" and words[1:] and words[1].isdigit() and len(words[1]) < 10:
+        has_number = len(words) > 1 and words[1].isdigit() and len(words[1]) < 10
+        if words[0] == b"cache_memlimit" and has_number:
             total_mb = int(words[1])  # a total that memcached accepts must not be too small for a shard
             share_mb = max(total_mb // max(1, len(links.owners)), min(total_mb, LIMIT_MIN_MB))
             words = [words[0], b"%d" % share_mb, *words[2:]]
@@ -112,7 +113,8 @@ def added_up(replies: Sequence[bytes], connections: int = 0) -> bytes:
             if stat != b"STAT":
                 continue
             name, _, value = figure.partition(b" ")
-            if name in figures and (name in COUNTED or b":" in name) and value.isdigit():
+            is_counter = (name in COUNTED or b":" in name) and value.isdigit()
+            if is_counter and name in figures:
                 value = b"%d" % (int(figures[name]) + int(value))
                 figures[name] = value
             figures.setdefault(name, value)

@@ -31,7 +31,7 @@ class Monitor:
         self.links = links
         self._client, self._pump, self._silent = client, pump, silent
         self._backends: dict[Address, Backend] = {}
-        self._is_confirmed = False
+        self._is_confirmed = False  # the client has its reply, so lines are passed on
 
     async def begin(self, timeout_ms: int) -> bytes:
         """Starts MONITOR on all primaries, and returns the client's reply. Earlier output is dropped.
@@ -73,7 +73,9 @@ class Monitor:
 
     def check_routes(self) -> None:
         """Closes the client if a primary is new to it, or is gone. A failed machine closes no connection."""
-        if self._backends.keys() - self.links.owners or (self._is_confirmed and self._missing()):
+        gone = self._backends.keys() - self.links.owners
+        has_new = self._is_confirmed and self._missing()
+        if gone or has_new:
             self._close_client()
 
     def _close_client(self) -> None:

@@ -109,7 +109,8 @@ async def send_and_wait(
     def on_reply(reply: bytes) -> None:
         got.append(reply)
         if len(got) == replies:
-            if pacer is not None and (reply.startswith(b"-") or reply in BROKEN):
+            has_failed = reply.startswith(b"-") or reply in BROKEN
+            if pacer is not None and has_failed:
                 pacer.soon(whole.set)
             else:
                 whole.set()
@@ -159,18 +160,19 @@ class NodeConnections:
 
         self.refusal = b""
         self.invalidates = on_push is not None
-        self.is_untracked = self.was_accepted = False
+        self.is_untracked = False
+        self.was_accepted = False
         self.on_login_refused: Callable[[int], None] = lambda _: None
 
         self._pump = pump
         self._start = start
         self._refusals = refusals
         self._refusing: dict[Address, bytes] = {}  # the errors of the nodes that take no shared connection
-        self._changed = trio.Event()
+        self._changed = trio.Event()  # set, and then replaced, when routes or connections change
         self._on_push = on_push
 
         self._routes = SlotOwners()
-        self._shared: dict[Place, Backend] = {}
+        self._shared: dict[Place, Backend] = {}  # the open connections that the routes want
         self._dialing: dict[Place, int] = {}  # since when each is being connected
         self._lanes: dict[Place, Lanes] = {}  # of the nodes with data tiering
         self._throttling: dict[Address, int] = {}  # the time of each node's last throttle notice
@@ -178,9 +180,8 @@ class NodeConnections:
         self._retired: dict[Backend, int] = {}  # connections no longer in the routes, and since when
         self._others: set[Backend] = set()  # all connections outside `_shared` and `_retired`
         self._passing: dict[Address, Backend] = {}  # those of `_others` that go to ASK targets
-        self._tied: dict[
-            Backend, Backend
-        ] = {}  # a tracked connection <-> its invalidation connection; they close together
+        # A tracked connection and the one for its invalidations, in both directions. They close together.
+        self._tied: dict[Backend, Backend] = {}
 
         self.has_ended = False
         self._is_beginning = False  # CLIENT TRACKING waits for the connections
@@ -327,7 +328,8 @@ class NodeConnections:
     def forbids(self, identity: Identity) -> bytes | None:
         """`forbidden`, for any identity."""
         engine = self.pool.engine
-        if identity.database and (not identity.whole or engine.database_layout.isolated):
+        needs_select = not identity.whole or engine.database_layout.isolated
+        if identity.database and needs_select:
             name, words = "select", [b"SELECT", b"%d" % identity.database]
         elif identity.whole:
             name, words = "client|prefix", identity.selection
@@ -433,7 +435,9 @@ class NodeConnections:
             except LoginRefused as error:  # the open lanes stay logged in after a change of password
                 log.debug("no further connection to %s: %s", place[0], error)
                 return None
-            if backend is not None and (self.has_ended or self._lanes.get(place) is not lanes):
+
+            is_too_late = self.has_ended or self._lanes.get(place) is not lanes
+            if backend is not None and is_too_late:
                 self._pump.close(backend, UNUSED)
                 return None
             return backend
@@ -473,19 +477,23 @@ class NodeConnections:
                 if (forbidden := self.forbids(tried)) is not None:
                     raise LoginRefused(b"-%b\r\n" % forbidden)
                 backend = await self._open_as(tried, address, reading=reading, shared=shared, listens=listens)
-                if backend is None or not tried.owner or own is self.identity:
+                is_outdated = bool(tried.owner) and own is not self.identity
+                if backend is None or not is_outdated:
                     return backend
                 self._pump.close(backend, "its client may have changed its database meanwhile")
 
             except LoginRefused as error:
                 is_wrong = error.reply.startswith(WRONG_LOGIN)
                 if own.password is None:
-                    if needed and (is_wrong or NOT_ACTING.search(error.reply)):
+                    may_not_act = is_wrong or NOT_ACTING.search(error.reply)
+                    if needed and may_not_act:
                         self.on_login_refused(0 if shared else serving.get())
                     raise
 
                 # Once the router has the new password too, it acts for these clients (client_state.py).
-                if not (is_wrong and self.was_accepted and await attempts.again()) or self.has_ended:
+                has_new_password = is_wrong and self.was_accepted
+                tries_again = has_new_password and await attempts.again()
+                if not tries_again or self.has_ended:
                     raise
 
     async def accepts(self, address: Address, identity: Identity) -> bool:
@@ -574,7 +582,8 @@ class NodeConnections:
             each for each in replies[1:-3] if each.startswith(b"-") and b"'client|no-touch'" not in each
         )
         refusal, is_anonymous = next(errors, None), replies[-1].startswith(b"-NOAUTH ")
-        if refusal is None and is_anonymous and self.was_accepted:  # the node has got its first password
+        has_first_password = is_anonymous and self.was_accepted
+        if refusal is None and has_first_password:
             refusal = replies[-1]
         if refusal is not None:
             self._pump.close(backend, "the node refused the login")
@@ -676,7 +685,8 @@ class NodeConnections:
         assert isinstance(session, Backend)
         self._others.discard(session)
         was_retired = self._retired.pop(session, None) is not None
-        if self.spares.lost(session) or was_retired or session in self._passing.values():
+        may_have_tracked = self.spares.lost(session) or was_retired or session in self._passing.values()
+        if may_have_tracked:
             self.forget_copies()
         if any(lanes.lost(session) for lanes in list(self._lanes.values())):
             self._connect()  # its holder may be waiting for it
@@ -739,19 +749,21 @@ class NodeConnections:
         # Close what has not answered in time.
         for backend in [*self._in_routes(), *self._passing.values(), *self._retired]:
             silent_ms = self.clock.waited_ms(backend.heard_ms, backend.address) if backend.owed else 0
-            if silent_ms > timeout_ms or (silent_ms > timeout_ms // 2 and self._is_replica(backend)):
+            is_late_replica = silent_ms > timeout_ms // 2 and self._is_replica(backend)
+            if silent_ms > timeout_ms or is_late_replica:
                 self._pump.close(backend, TOO_LONG)
         for backend, since_ms in list(self._retired.items()):
             if not backend.owed:
                 self._pump.close(backend, UNUSED)
-            elif self.clock.waited_ms(max(since_ms, backend.heard_ms)) > RETIRED_MS and parse_address(
-                backend.address
-            ) not in (*self._routes.owners, *self._routes.relieved):
-                self._pump.close(backend, REPLACED)
+            elif self.clock.waited_ms(max(since_ms, backend.heard_ms)) > RETIRED_MS:
+                will_answer = (*self._routes.owners, *self._routes.relieved)
+                if parse_address(backend.address) not in will_answer:
+                    self._pump.close(backend, REPLACED)
 
     def _find_stuck(self, now_ms: int) -> None:
         for place, backend in list(self._shared.items()):
-            if not backend.owed or backend.closing or now_ms - backend.heard_ms < STUCK_MS:
+            is_silent = backend.owed and now_ms - backend.heard_ms >= STUCK_MS
+            if not is_silent or backend.closing:
                 continue
             if place[0] in self._routes.unheard:
                 backend.mark_stuck()
@@ -761,7 +773,8 @@ class NodeConnections:
             backend.mark_stuck()
             self.note_out_of_reach(place[0])
             # A lane has others beside it, and a node tracks keys for each connection.
-            if place not in self._dialing and backend.lanes is None and not self.identity.owner:
+            is_replaceable = backend.lanes is None and not self.identity.owner
+            if is_replaceable and place not in self._dialing:
                 self._dialing[place] = now_ms
                 self._start(self._keep, place)
 

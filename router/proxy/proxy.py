@@ -122,7 +122,7 @@ class Proxy:
 
         self._topology: Topology | None = None
         self._databases = engine.database_layout, engine.changing_databases  # at the last decision
-        self._relieved: frozenset[Address] = frozenset()
+        self._relieved: frozenset[Address] = frozenset()  # see SlotOwners.relieved
         self._crossslot = CrossSlotErrors()
         self._needed = trio.Event()  # set when the first node connections are created
         self._start: Callable[..., None] = _not_running
@@ -289,7 +289,8 @@ class Proxy:
         """Takes the clients of a database that has changed its kind along. Call it after each decision."""
         conflict = config_set.conflict_of(self._config, "router-proxy-port")
         databases = self._engine.database_layout, self._engine.changing_databases
-        if databases == self._databases and not conflict and not self._engine.changing_databases:
+        is_settled = databases == self._databases and not self._engine.changing_databases
+        if is_settled and not conflict:
             return
         self._databases = databases
 
@@ -393,15 +394,19 @@ class Proxy:
             client.finish(ping(words))
         elif name == "ping":
             self._begin_task(self._answer, client, name, words)
-        elif RULES[name] in (None, "as_one_server") or (
-            name in TRACKING_INFO and not self.states.of(client).identity.tracking
-        ):
+        elif self._is_own(client, name):
             self._own(client, name, words)
         elif name in CHANGES:
             self.states.changes.begin(client, hears_writes=any(word.lower() == b"bcast" for word in words))
             self._begin_task(self._change_state, client, name, words)
         elif RULES[name] != "cursor" or not slot_commands.try_scan(client, self.states.of(client), words):
             self._begin_task(self._answer, client, name, words)
+
+    def _is_own(self, client: Client, name: str) -> bool:
+        """Whether the router's own handler knows the whole answer."""
+        if RULES[name] in (None, "as_one_server"):
+            return True
+        return name in TRACKING_INFO and not self.states.of(client).identity.tracking
 
     def _note_crossslot(self, client: Client, name: str) -> None:
         self._crossslot.record(name, client.address, client.database_number, self._engine.database_layout)

@@ -90,7 +90,8 @@ class SharedSubscriptions(SubscriptionChanges):
 
     def on_error(self, change: Change, uplink: Uplink, error: bytes) -> None:
         """A node has refused the commands of this change."""
-        if self.changes.get(change.client) is change and change.adds and self._is_final(uplink, error):
+        awaits_subscription = self.changes.get(change.client) is change and change.adds
+        if awaits_subscription and self._is_final(uplink, error):
             self.refuse(change, error)
         elif change.subscriptions:  # another node's refusal has not undone it
             _reopen_after_error(uplink, error)

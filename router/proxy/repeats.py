@@ -81,12 +81,14 @@ def footprint_of(words: Words) -> Footprint:
     found = Footprint(spec.may_retry(words))
     keys = [(words[at], access.split()) for at, access in spec.keys_of(words) if access != "not_key"]
     found.is_global = not keys and "keyspace" in spec.categories
+
+    only_expires = found.is_repeatable and (spec.group == "generic" or spec.name == "getex")
     for key, access in keys:
         if "RO" in access or "access" in access:
             found.observes |= _whole(key) if spec.group == "generic" else {(key, "value")}
         if "OW" in access or "RM" in access:
             found.overwrite(key)
-        elif "RW" in access and found.is_repeatable and (spec.group == "generic" or spec.name == "getex"):
+        elif "RW" in access and only_expires:
             found.expire(key, may_delete=_may_be_past(spec, words))
         elif "RW" in access:
             found.changes |= _whole(key)
@@ -106,7 +108,9 @@ def _of_memcached(words: Words) -> Footprint:
     touches = verb in MEMCACHED_TOUCHES or (verb == b"mg" and any(flag.startswith(b"T") for flag in flags))
     is_past = touches and any(word.startswith((b"-", b"T-")) for word in rest)
     known = verb in MEMCACHED_READS | MEMCACHED_OVERWRITES | MEMCACHED_TOUCHES | MEMCACHED_KEYLESS
-    if not known or any(flag[0] in UNREPEATABLE_LETTERS for flag in flags) or is_past:
+    depends_on_state = any(flag[0] in UNREPEATABLE_LETTERS for flag in flags)
+    is_safe = known and not depends_on_state and not is_past
+    if not is_safe:
         return Footprint(is_repeatable=False, changes=_whole(key))
     found = Footprint(is_repeatable=True)
     if verb in MEMCACHED_READS:
@@ -135,7 +139,10 @@ def unrepeatable(footprints: Sequence[Footprint], settled: Sequence[int] = ()) -
     kept: set[Aspect] = set()  # by those of them that do not run again
     for at in reversed(range(len(footprints))):
         each = footprints[at]
-        if not each.is_repeatable or exposed[at] & changed or (each.observes | each.changes) & kept:
+        sees_later_change = exposed[at] & changed
+        meets_kept_change = (each.observes | each.changes) & kept
+        is_safe = each.is_repeatable and not sees_later_change and not meets_kept_change
+        if not is_safe:
             found.add(at)
         changed |= each.changes
         if at in found:

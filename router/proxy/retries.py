@@ -145,13 +145,14 @@ class Retries:
 
             why = last if last in BROKEN else refusal_among(got) or b""
             self._note_lease(slot, why)
-            if not why or links.pool.unavailable_reason(slot) or not await attempts.again(why):
-                reply = (
-                    (links.refusal_at(slot) or timed_out(slot, attempts.passed_ms, why))
-                    if why
-                    else final_reply(got)
-                )
-                return after_loss(reply) if may_have_run else reply
+            if not why:
+                reply = final_reply(got)
+                break
+            if links.pool.unavailable_reason(slot) or not await attempts.again(why):
+                reply = links.refusal_at(slot) or timed_out(slot, attempts.passed_ms, why)
+                break
+
+        return after_loss(reply) if may_have_run else reply
 
     async def _ask_once(
         self, links: NodeConnections, slot: int, request: bytes, replies: int, attempts: Attempts
@@ -247,7 +248,7 @@ class Retries:
             while client.retry_count and not client.closing:
                 self._back[client] = back = trio.Event()
                 await self._round(client, links, lost_before)
-                while client.retry_count and client.in_flight and not client.closing and not back.is_set():
+                while _awaits_resent(client) and not back.is_set():
                     with trio.move_on_after(POLL_INTERVAL_S):  # no event signals a client's disconnect
                         await back.wait()
         finally:
@@ -270,7 +271,8 @@ class Retries:
                 return
 
         requests = [each for each in requests if each.slot not in moving]
-        if requests and (passed_ms > PAUSES_MS[1] or not any(each.why in BROKEN for each in requests)):
+        has_just_broken = passed_ms <= PAUSES_MS[1] and any(each.why in BROKEN for each in requests)
+        if requests and not has_just_broken:
             await attempts.pause()
         await self._await_leavers(b"".join(each.request for each in requests))
         if client.closing or self._drops(client, requests):
@@ -331,17 +333,23 @@ class Retries:
             number, slot, reads, _, why = each
             limit_ms = timeout_ms
             if why == SILENT:  # a replica has used half of the time, a primary all of it
-                limit_ms = (
-                    timeout_ms // 2 if reads and (links.identity.reads or any(links.routes.helpers)) else -1
-                )
+                may_be_replica = reads and (links.identity.reads or any(links.routes.helpers))
+                limit_ms = timeout_ms // 2 if may_be_replica else -1
             is_late = passed_ms > limit_ms or links.pool.unavailable_reason(slot)
+            keeps_outcome = number in final or (is_late and each.was_executed)
+
             if number in errors:
                 client.answer(number, errors[number])
-            elif number in final or (is_late and each.was_executed):
+            elif keeps_outcome:
                 client.answer(number, SILENCE % (slot, timeout_ms) if why == SILENT else why)
             elif is_late or why.startswith(WRITES_ELSEWHERE):
                 client.answer(number, links.refusal_at(slot) or timed_out(slot, passed_ms, why))
         return client.retry_count > 0
+
+
+def _awaits_resent(client: Client) -> bool:
+    """Whether it has requests to resend, which must wait for those in flight."""
+    return bool(client.retry_count and client.in_flight) and not client.closing
 
 
 def _unanswered(client: Client) -> list[Unanswered]:

@@ -56,7 +56,8 @@ async def forward(
             owner = None if home is None or asked else links.owner(home)
             address = owner or links.owners[turn % len(links.owners)]
             reply = await _ask(pump, links, address, request)
-            if reply.startswith(NO_CURSOR) or (asked and reply.startswith(NO_INDEX)):
+            lacks_cursor = reply.startswith(NO_CURSOR) or (asked and reply.startswith(NO_INDEX))
+            if lacks_cursor:
                 asked[address] = reply
                 if asked.keys() >= set(links.owners):
                     return next(iter(asked.values()))
@@ -65,7 +66,8 @@ async def forward(
             if reply in BROKEN:
                 if reply != UNSENT and (error := suspect_error([words])):
                     return error
-                if (writes or name == "ft.cursor") and reply != UNSENT:  # a cursor may have moved on
+                changes_state = writes or name == "ft.cursor"  # a cursor may have moved on
+                if changes_state and reply != UNSENT:
                     raise Broken
             elif reply.startswith(NOT_WRITTEN if writes else REFUSALS):
                 refusal = reply

@@ -100,7 +100,8 @@ def address_for(
     """
     proxy_port, reader_port = config.integer("router-proxy-port"), config.integer("router-reader-port")
     is_first_port = dialled.port not in (proxy_port, reader_port)
-    if is_first_port and proxy_port and library not in _DETECT_CLUSTERS:
+    is_for_cluster_clients = is_first_port and proxy_port
+    if is_for_cluster_clients and library not in _DETECT_CLUSTERS:
         return None  # plain clients have a port of their own
 
     if text := config.text("router-proxy-address"):

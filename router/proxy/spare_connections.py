@@ -57,7 +57,7 @@ class SpareConnections:
         self._links, self._pump, self._engine = links, pump, links.pool.engine
         self._nodes: defaultdict[Address | None, _Node] = defaultdict(_Node)
         self._node_of: dict[Backend, _Node] = {}
-        self._untimed: set[Backend] = set()
+        self._untimed: set[Backend] = set()  # lent by `borrow`, so the router's timeout spares them
         self._owners: tuple[Address, ...] = ()
 
     # --- lending --------------------------------------------------------------------------------------

@@ -40,7 +40,7 @@ class StateChanges:
     def __init__(self, commands: frozenset[str], start: Callable[..., None]) -> None:
         self.changing: dict[Client, Change] = {}
         self._commands, self._start = commands, start
-        self._held: set[Client] = set()
+        self._held: set[Client] = set()  # their next request waits for a change
         self._changed = trio.Event()
 
     def begin(self, client: Client, *, hears_writes: bool) -> None:
@@ -57,11 +57,7 @@ class StateChanges:
     async def _await_subscription(self, client: Client, change: Change, arrived_bytes: int) -> None:
         """The requests ahead of it may block, and a node may refuse it."""
         with trio.move_on_after(OTHERS_WAIT_S):
-            while (  # noqa: ASYNC110
-                self.changing.get(client) is change
-                and client.taken_bytes < arrived_bytes
-                and not (client.closing or client.waits_for_limit)
-            ):
+            while self._goes_on(client, change) and client.taken_bytes < arrived_bytes:  # noqa: ASYNC110
                 await trio.sleep(POLL_INTERVAL_S)
         if self.changing.get(client) is change:
             self.forget(client)
@@ -78,13 +74,15 @@ class StateChanges:
         begun_s, _ = change
         with trio.move_on_at(begun_s + PUBLISH_WAIT_S):
             while (  # noqa: ASYNC110
-                self.changing.get(client) is change
-                and taken_bytes == client.taken_bytes < client.input_bytes
-                and not (client.closing or client.waits_for_limit)
+                self._goes_on(client, change) and taken_bytes == client.taken_bytes < client.input_bytes
             ):
                 await trio.sleep(POLL_INTERVAL_S)
         if self.changing.get(client) is change:
             self.forget(client)
+
+    def _goes_on(self, client: Client, change: Change) -> bool:
+        """Whether this is still the client's change, and its next request can be taken soon."""
+        return self.changing.get(client) is change and not (client.closing or client.waits_for_limit)
 
     def holds(self, client: Client, name: str, may_write: bool) -> bool:
         """Whether the client's next request must wait. If so, the client goes on by itself later."""
@@ -95,8 +93,10 @@ class StateChanges:
             return True
         is_heard, now_s = name in MAY_PUBLISH or name.startswith("pubsub|"), trio.current_time()
         count, input_bytes, was_heard = (client.notes or {}).get(RELEASED_NOTE, (-1, -1, False))
-        if count == client.command_count or (input_bytes == client.input_bytes and was_heard >= is_heard):
+        has_pipeline_waited = input_bytes == client.input_bytes and was_heard >= is_heard
+        if count == client.command_count or has_pipeline_waited:
             return False  # it has waited already
+
         wait_s = PUBLISH_WAIT_S if name in PUBLISHES else OTHERS_WAIT_S
         ahead = [
             (other, begun_s + wait_s, other.input_bytes)

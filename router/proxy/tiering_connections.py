@@ -72,5 +72,6 @@ class Lanes:
     def close_idle(self, until_ms: int) -> None:
         """Closes the additional lanes that have been idle since `until_ms` or earlier."""
         for backend in self.backends[::-1]:
-            if backend.lanes is None and not backend.owed and backend.heard_ms <= until_ms:
+            is_idle = not backend.owed and backend.heard_ms <= until_ms
+            if backend.lanes is None and is_idle:
                 self._pump.close(backend, UNUSED)

@@ -94,7 +94,8 @@ class Transactions:
         if watch.backend.closing:
             return b"+OK\r\n"
         [reply] = first.replies if first else await self._send(links, watch.backend, [encode_command(*words)])
-        if watch.is_moved or reply in BROKEN or reply.startswith(REFUSALS):
+        has_failed = reply in BROKEN or reply.startswith(REFUSALS)
+        if watch.is_moved or has_failed:
             self._pump.close(watch.backend, "not all keys can be watched")  # so EXEC aborts
             return b"+OK\r\n"
         return reply

@@ -52,7 +52,8 @@ class Uplink(UplinkRequests):
         self.proven_routes = SlotOwners()
         self._shared = shared
         self._attempts: Attempts | None = None  # since it was last in force
-        self._has_ended = self._has_handed_over = False
+        self._has_ended = False
+        self._has_handed_over = False  # the node has said so: if this connection ends, no message is lost
         shared.start(self._connect)
 
     async def _connect(self) -> None:
@@ -129,7 +130,9 @@ class Uplink(UplinkRequests):
         silent_ms = now_ms - self.waits_since_ms if waits else 0
         # Clients that went on without a primary's new connection would be closed as soon as it is in force.
         self.is_late |= silent_ms > (HICCUP_MS if is_primary and not self.is_in_force else LATE_MS)
-        if (silent_ms > timeout_ms and not is_primary) or len(self.unanswered) > UNANSWERED_MAX:
+
+        has_timed_out = silent_ms > timeout_ms and not is_primary
+        if has_timed_out or len(self.unanswered) > UNANSWERED_MAX:
             self.close(TOO_LONG)
 
     def close(self, reason: str) -> None:

@@ -15,7 +15,8 @@ class WaitClock:
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
-        self._read_ms, self._resumed_ms = engine.monotonic_now_ms, 0
+        self._read_ms = engine.monotonic_now_ms  # at the last tick
+        self._resumed_ms = 0  # the end of the last pause or standstill. No earlier time counts
         self._busy_ms: dict[str, int] = {}  # by address: when the node last said that it is busy
 
     def tick(self) -> None:

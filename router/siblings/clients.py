@@ -78,12 +78,9 @@ class SiblingClients:
 
     def _run_here(self, session: Session, words: list[bytes]) -> Reply:
         spec = find_command(words)
-        if (
-            spec is None
-            or spec.handler is None
-            or spec.name not in self._ways
-            or not spec.accepts(len(words))
-        ):
+        if spec is None or spec.handler is None:
+            raise CommandError(SYNTAX_ERROR)
+        if spec.name not in self._ways or not spec.accepts(len(words)):
             raise CommandError(SYNTAX_ERROR)
         return spec.handler(session, words)
 

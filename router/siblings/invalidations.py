@@ -96,7 +96,8 @@ class SiblingRedirects(Redirects):
             words += [target_id, message]
         reached = await self._links.ask(port, b"INVALIDATE", *words)
         for client, target_id, _ in batch:
-            if not (isinstance(reached, list) and target_id in reached) and not client.closing:
+            has_arrived = isinstance(reached, list) and target_id in reached
+            if not has_arrived and not client.closing:
                 report_broken(client, target_id)
 
     def _on_has(self, _session: Session, words: list[bytes]) -> Reply:

@@ -259,7 +259,8 @@ class SiblingLinks:
             raise CommandError("NOPERM only an unrestricted user or masteruser can speak as a router")
         if integer(words[0]) != self.shared_port or not self.is_at_own_port(session):
             raise CommandError(STRANGER)
-        if len(words) < 2 or words[1] not in self.answers or not session.may_block:
+        has_verb = len(words) >= 2 and words[1] in self.answers
+        if not has_verb or not session.may_block:
             raise CommandError(SYNTAX_ERROR)
         session.notes = {**(session.notes or {}), SIBLING_NOTE: True}
         session.is_metered = False
