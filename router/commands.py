@@ -91,7 +91,8 @@ def has_keys(spec: CommandSpec) -> bool:
 
 def redirect(session: "Session", args: list[bytes]) -> Reply:
     """Answers with MOVED, as if the first argument were a key."""
-    member, slot = process_of(session).cluster, slot_of(b"".join(args[1:2]))
+    member = process_of(session).cluster
+    slot = slot_of(b"".join(args[1:2]))
     primary = None if member is None else member.topology.primary_of(member.topology.slot_owner(slot))
     if member is None or primary is None:
         raise CommandError("CLUSTERDOWN Hash slot not served")

@@ -34,7 +34,9 @@ class CutOff:
     """Closes and reopens the ports of one router."""
 
     def __init__(self, pump: ProxyPump, ports: ClientPorts, endpoints: Endpoints) -> None:
-        self._pump, self._ports, self._endpoints = pump, ports, endpoints
+        self._pump = pump
+        self._ports = ports
+        self._endpoints = endpoints
         self._is_cut_off = False
 
     def review(self, *, is_cut_off: bool, backlog: int) -> None:

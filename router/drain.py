@@ -50,7 +50,8 @@ class Drain:
     """The stop of one router. The pump and the proxy must run until `run` returns."""
 
     def __init__(self, pump: ProxyPump, endpoints: Endpoints) -> None:
-        self._pump, self._endpoints = pump, endpoints
+        self._pump = pump
+        self._endpoints = endpoints
         self._reads = True  # until the last step
         self._pools: set[Pool] = set()  # they take no pops
         self._held: set[Client] = set()  # their next request is a pop

@@ -163,7 +163,8 @@ class PrimaryWatch:
     async def run(self) -> None:
         """Polls the primary until it serves, and again after a failover or a failed connection."""
         while True:
-            primary, change_count = self.primary, self.change_count
+            primary = self.primary
+            change_count = self.change_count
             began_s = trio.current_time()
             if primary is None or self.serves:
                 await self.changed.wait()
@@ -278,8 +279,10 @@ class Endpoints:
     def __init__(self, cluster: ClusterMember, config: Config, pump: ProxyPump, users: Users) -> None:
         self.carrier: TcpRelay[Upstream] = TcpRelay(pump)
         self.watch = PrimaryWatch(cluster)
-        self._cluster, self._config = cluster, config
-        self._pump, self._users = pump, users
+        self._cluster = cluster
+        self._config = config
+        self._pump = pump
+        self._users = users
         self._accepting = trio.CancelScope()
         self._acceptors: trio.Nursery | None = None  # the parent of the clients that have no node yet
         self._tunnels = NodeTunnels(pump)
@@ -379,11 +382,13 @@ class Endpoints:
         return self.carrier.clients_at({int(port) for port, command in listed if command in commands})
 
     async def _watch_topology(self) -> None:
-        version, before = 0, self._cluster.topology
+        version = 0
+        before = self._cluster.topology
         while True:
             topology = await self._cluster.service.wait_changed(version)
             self._failure_count += bool(failed_shards(before, topology))
-            version, before = topology.version, topology
+            version = topology.version
+            before = topology
             primary = current_primary(topology)
             if primary != self.watch.primary:
                 self.watch.decide(primary)
@@ -425,7 +430,8 @@ class Endpoints:
 
         They overtake no write if all clients use TLS, because a waiting one is still in its handshake.
         """
-        began_s, began_ms = trio.current_time(), self._pump.engine.monotonic_now_ms
+        began_s = trio.current_time()
+        began_ms = self._pump.engine.monotonic_now_ms
         while clients := self.carrier.unfinished(led):
             wait_ms = max(each.created_ms for each in clients) + HANDSHAKE_MS - began_ms
             if trio.current_time() >= began_s + wait_ms / 1000:
@@ -494,13 +500,16 @@ class Endpoints:
             self._held.remove(client)
 
     async def _relay(self, lead: Lead, client: socket.socket, secure: bool) -> None:
-        failure_count, ahead, place = self._failure_count, None, _Place()
+        failure_count = self._failure_count
+        ahead = None
+        place = _Place()
         outage_count = self.watch.outage_count
 
         # Trio wakes tasks in any order, but a client's retry must not overtake its closed connection.
         if lead == self._to_primary:
             await self._until_it_sends(client)
-            ahead, self._last_held = self._last_held, place
+            ahead = self._last_held
+            self._last_held = place
 
         try:
             while True:

@@ -58,7 +58,8 @@ class RedirectedClients:
 
         self._has_relapsed |= self._proxy_was_used
         self._proxy_was_used = False
-        self._last_s, self._last_id = self._clock_s(), session.id
+        self._last_s = self._clock_s()
+        self._last_id = session.id
         self._review_s = self._review_s or self._last_s + FOLLOW_S
 
     def on_slots_asked(self, session: Session) -> None:

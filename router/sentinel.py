@@ -117,7 +117,8 @@ class Sentinel:
         for name in ("maxmemory", "maxmemory-clients"):  # this pump has no MemoryKeeper
             config.on_change(name, lambda _: self.pump.limit_clients(clients_limit_bytes(config, 0)))
 
-        self._cluster, self._watch = cluster, watch
+        self._cluster = cluster
+        self._watch = watch
         self._sentinels: dict[str, Instance] = {}  # other routers' Sentinel ports
         self._announced: MonitoredGroup | None = None  # the group as subscribers have last been told of it
         self._down_since_s: float | None = None  # since when the primary has been down
@@ -317,13 +318,15 @@ class Sentinel:
         return _as_map(master_fields(group, answered_ms, electing=electing))
 
     def _replicas(self, _session: Session, args: list[bytes]) -> Reply:
-        group, ago_ms = self._named(args[2]), self._answered_ms()
+        group = self._named(args[2])
+        ago_ms = self._answered_ms()
         return [
             _as_map(replica_fields(group, each, ago_ms.get(each.id, 0))) for each in group.replicas.values()
         ]
 
     def _others(self, _session: Session, args: list[bytes]) -> Reply:
-        group, ago_ms = self._named(args[2]), self._answered_ms()
+        group = self._named(args[2])
+        ago_ms = self._answered_ms()
         return [
             _as_map(sentinel_fields(group, each, ago_ms.get(each.id, 0))) for each in group.sentinels.values()
         ]
@@ -340,7 +343,8 @@ class Sentinel:
         )
 
     def _is_down(self, _session: Session, args: list[bytes]) -> Reply:
-        group, port = self._group(), integer(args[3])
+        group = self._group()
+        port = integer(args[3])
         known = group is not None and (group.primary.host, group.primary.port) == (shown(args[2]), port)
         return [int(known and group is not None and group.primary.down), b"*", 0]
 

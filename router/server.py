@@ -467,7 +467,8 @@ class Router:
 
     async def _watch_ports(self) -> None:
         """Until the stop: lets a launcher keep the ports, and turns clients away if cut off or removed."""
-        health, looks = self.cluster.health, 0
+        health = self.cluster.health
+        looks = 0
         while not self._stop.is_set():
             now_ms = boottime_ms()
             is_starting = now_ms - self.started_ms < health.node_timeout_ms

@@ -60,7 +60,8 @@ class TcpRelay(Generic[Label]):
         Raises:
             OSError: the pump cannot watch them. Both are closed.
         """
-        engine, address = self._pump.engine, _address_of(client)
+        engine = self._pump.engine
+        address = _address_of(client)
         ends = Carried(engine, address=address or "carried"), CarriedNode(engine, address="carried")
         ends[0].pair(self._pump, ends[1])
 

@@ -47,7 +47,8 @@ class ChannelEnd:
         self._fd = fd
 
     def detach(self) -> int:
-        fd, self._fd = self._fd, -1
+        fd = self._fd
+        self._fd = -1
         return fd
 
     def close(self) -> None:
@@ -67,8 +68,10 @@ class _NodeTunnel:
     """One tunnel, and the clients that wait for a channel in it."""
 
     def __init__(self, tunnel: Tunnel, fd: int, family: socket.AddressFamily, host: str) -> None:
-        self.tunnel, self.fd = tunnel, fd
-        self._family, self._host = family, host
+        self.tunnel = tunnel
+        self.fd = fd
+        self._family = family
+        self._host = host
         self._requests: dict[int, _Request] = {}  # by the channel's descriptor
         self._last: _Request | None = None  # the newest, which the next one must not overtake
         self._silent_at_bytes = -1  # what had arrived when a request last went unanswered
@@ -97,7 +100,8 @@ class _NodeTunnel:
         if self._silent_at_bytes == self.tunnel.received_bytes or (fd := self._ask(secure)) is None:
             return None
         request = self._requests[fd] = _Request()
-        previous, self._last = self._last, request
+        previous = self._last
+        self._last = request
         try:
             await self._until_answered_or_lost(request)
             # Trio wakes tasks in any order, but clients must reach the node in the order of their arrival.
@@ -188,7 +192,9 @@ class NodeTunnels:
                 tls = None if context is None else TlsStream(context, sock.fileno())
                 if refusal := await self._ask_for_tunnel(node, MemberConnection(sock, tls)):
                     return refusal
-                fd, family, host = sock.fileno(), sock.family, sock.getsockname()[0]
+                fd = sock.fileno()
+                family = sock.family
+                host = sock.getsockname()[0]
                 tunnel = self._pump.tunnels.adopt(self._pump, sock.detach(), tls)
         except (OSError, ProtocolError, trio.TooSlowError) as error:
             return str(error) or "it does not answer"

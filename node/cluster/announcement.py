@@ -61,7 +61,9 @@ def announced(config: Config, kind: str, port: int = 0) -> SelfMeta:
 
     addresses = addresses_to_bind(config)
     try:
-        hostname, zone, machine = _hostname(config), _domain(config, "zone"), _domain(config, "machine")
+        hostname = _hostname(config)
+        zone = _domain(config, "zone")
+        machine = _domain(config, "machine")
     except ValueError as error:
         raise StartError(str(error)) from error
 
@@ -70,7 +72,8 @@ def announced(config: Config, kind: str, port: int = 0) -> SelfMeta:
         tls_port = config.integer("cluster-announce-tls-port") or tls_port
         announced_port = announced_port if config.integer("port") else tls_port
     if kind == "router" and (own_port := config.integer(OWN_PORT)):  # the other ports lead to any sibling
-        announced_port, tls_port = own_port, own_port if is_own_port_secure(config) else 0
+        announced_port = own_port
+        tls_port = own_port if is_own_port_secure(config) else 0
 
     return SelfMeta(
         host=config.text("cluster-announce-ip") or reachable(addresses),
@@ -112,6 +115,7 @@ def parse_seeds(text: str) -> list[tuple[str, int]]:
                 f"--join {part}: write it as host:port, with the client port of a member, or as"
                 " host:port@bus-port if that one has a cluster-port of its own"
             )
+
         bus_port = int(bus or int(port) + BUS_PORT_OFFSET)
         if not 0 < bus_port <= PORT_MAX:
             raise StartError(f"--join {part}: there is no bus port {bus_port}; write host:port@bus-port")

@@ -57,10 +57,12 @@ class AppliedSettings:
         self._config.check({name: self._config.from_cluster(name, text) for name, text in values.items()})
 
     def _apply(self, settings: Settings) -> None:
-        self.decided, self.refused = settings, {}
+        self.decided = settings
+        self.refused = {}
         due: dict[str, Setting | None] = {}
         for name in sorted({*settings.by_name, *self._applied} - NO_PARAMETERS):
-            setting, parameter = settings.by_name.get(name), BY_ANY_NAME.get(name)
+            setting = settings.by_name.get(name)
+            parameter = BY_ANY_NAME.get(name)
             if parameter is None or why_not_shared(parameter):
                 if setting is not None and setting.value is not None:
                     self.refused[name] = _NOT_KNOWN

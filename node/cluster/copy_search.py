@@ -17,13 +17,15 @@ class CopySearch:
     """Gathers the news from which the election chooses the best copy."""
 
     def __init__(self, election: Election, service: Membership) -> None:
-        self._election, self._service = election, service
+        self._election = election
+        self._service = service
         self._probe_due_ms = 0
         self._logged_why_not = ""
 
     def tick(self, now_ms: int) -> None:
         """Probes the other members of the shard. Their replies report which data they have."""
-        shard_id, why_not = self._election.shard.id, self._election.why_not
+        shard_id = self._election.shard.id
+        why_not = self._election.why_not
         if why_not and why_not != self._logged_why_not:
             log.warning(
                 "shard %s waits: %s. Bring them back, or give their data up with CLUSTER FAILOVER TAKEOVER"

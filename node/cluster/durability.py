@@ -107,7 +107,8 @@ class Durability:
     @property
     def tick_ms(self) -> int | None:
         """The time within which a primary should call `tick` again; None if the idle beat is enough."""
-        gate, in_sync = self._engine.gate, self._in_sync
+        gate = self._engine.gate
+        in_sync = self._in_sync
         is_busy = not gate.settled or (in_sync is not None and in_sync.has_applicants)
         return self._bound_ms // TICKS_PER_BOUND if gate.closed and is_busy else None
 
@@ -152,7 +153,8 @@ class Durability:
             return
         now_ms = self._clock_ms()
         self._in_sync = InSync(self._member_id, deposed=deposed, began_offset=self._engine.effects.offset)
-        self._progress_ms, self._stricter_from = now_ms, self._engine.effects.offset
+        self._progress_ms = now_ms
+        self._stricter_from = self._engine.effects.offset
         if self._engine.gate.closed:
             self._engine.gate.close(self._engine.effects.offset)  # nothing is committed yet in a new epoch
         self._take_over(shard, now_ms)
@@ -161,7 +163,8 @@ class Durability:
         """Stops leading. Held replies end with an error, because we may no longer acknowledge them."""
         if self._in_sync is None:
             return
-        self._in_sync, self.awaits_catch_up = None, False
+        self._in_sync = None
+        self.awaits_catch_up = False
         self._shard = ShardView("")
         self._end_held(why)
         self._engine.gate.open()
@@ -208,7 +211,8 @@ class Durability:
         behind = self._behind()
         self.awaits_catch_up = bool(behind)
         if topology is not None:
-            members, offsets = topology.members, self._acknowledgements()
+            members = topology.members
+            offsets = self._acknowledgements()
             known = {*offsets, *in_sync.decided}
             usable = {name for name in known if name in members and members[name].usable}
             copies = {name: Copy(offset, name in usable - behind) for name, offset in offsets.items()}
@@ -292,7 +296,8 @@ class Durability:
 
     def replica_acknowledged(self) -> None:
         """Commits further writes after a replica has reported its offset."""
-        in_sync, gate = self._in_sync, self._engine.gate
+        in_sync = self._in_sync
+        gate = self._engine.gate
         if in_sync is None or not in_sync.quorum or not gate.closed:
             return
         committed = in_sync.commit(self._acknowledgements(), self._engine.effects.offset)

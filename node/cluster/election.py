@@ -367,11 +367,14 @@ class Election:
 
     def link_up(self) -> None:
         """Our primary has accepted us, so earlier evidence against it is void."""
-        self._refused, self._called_off, self._attempts = False, None, 0
+        self._refused = False
+        self._called_off = None
+        self._attempts = 0
 
     def pre_voted(self, verdict: Verdict, now_ms: int) -> list[Action]:
         """Handles the pre-vote's current verdict. Call it before `tick`. We campaign only after a yes."""
-        before, self._verdict = self._verdict, verdict
+        before = self._verdict
+        self._verdict = verdict
         if self.state != "waiting":
             return []
         if verdict == "no":
@@ -456,7 +459,8 @@ class Election:
 
     def _happens(self, event: ElectionEvent) -> list[Action]:
         self.handlers[TABLE[self.state, event.kind]](event)
-        actions, self._actions = self._actions, []
+        actions = self._actions
+        self._actions = []
         return actions
 
     # -- reactions
@@ -466,7 +470,9 @@ class Election:
 
     def _detach(self, event: ElectionEvent) -> None:
         self._close_record("left the shard", event.now_ms)
-        self.state, self.shard, self.wake_ms = "alone", NO_SHARD, None
+        self.state = "alone"
+        self.shard = NO_SHARD
+        self.wake_ms = None
         self._followed = None
         self.copy.lose()
         self._refused = self.invited = self.stand_in = False
@@ -480,7 +486,9 @@ class Election:
             self._attempts = 0
             self._accusers = {}
         self.copy.enter(shard.id)
-        self.state, self.shard, self.wake_ms = "following", shard, None
+        self.state = "following"
+        self.shard = shard
+        self.wake_ms = None
         self._ask_for_stream()
         if event.kind == "primary_down":
             self._consider(event)
@@ -560,7 +568,8 @@ class Election:
         if same and self._refused:
             self.shard = event.shard
             return
-        record, last = self._record, self._called_off
+        record = self._record
+        last = self._called_off
         repeats_last = record and last and (record.epoch, record.attempts) == (last.epoch, 0)
         if same and repeats_last:
             self.failover_records.pop()  # a link that stays down must not push real elections out of the log
@@ -617,7 +626,8 @@ class Election:
     def _reevaluate(self, now_ms: int) -> list[Action]:
         """Returns the pending actions, followed by the actions that the current topology requires."""
         assert self._topology is not None
-        kept, self._actions = self._actions, []
+        kept = self._actions
+        self._actions = []
         return kept + self.observe(self._topology, now_ms)
 
     def _yield_to_successor(self, event: ElectionEvent) -> None:
@@ -661,7 +671,9 @@ class Election:
             return
 
         # We have no current data, so we withhold service and look for the best copy.
-        before, self.state, self.shard = self.shard, "returning", event.shard
+        before = self.shard
+        self.state = "returning"
+        self.shard = event.shard
         self.copy.recall()
         self._returned_ms = event.now_ms
         self._attempts = 0
@@ -682,11 +694,15 @@ class Election:
     def _lead(self, shard: ShardView, deposed: str = "") -> None:
         self.deposed = "" if deposed == self.member_id else deposed
         self.leads_from_disk = not self.copy.is_current
-        self.state, self.shard, self.wake_ms = "leading", shard, None
+        self.state = "leading"
+        self.shard = shard
+        self.wake_ms = None
         self.copy.lead(shard.id, shard.epoch)
         self.why_not = ""
-        self._founded, self._followed = "", None
-        self._refused, self._attempts = False, 0
+        self._founded = ""
+        self._followed = None
+        self._refused = False
+        self._attempts = 0
         self._actions.append(Lead(shard.id, shard.epoch))
 
     def _note_epoch(self, event: ElectionEvent) -> None:
@@ -708,7 +724,8 @@ class Election:
         With `quorum` we stay eligible while we are in the in-sync set: no write is acknowledged without us.
         """
         self._close_record("another member is the decided primary", event.now_ms)
-        self._founded = self.why_not = ""
+        self._founded = ""
+        self.why_not = ""
         counted_on = event.shard.quorum and self.member_id in event.shard.in_sync
         if self.state in ("leading", "returning", "ceding") and not counted_on:
             self.copy.depose()
@@ -825,7 +842,8 @@ class Election:
         return unheard
 
     def _propose_successor(self, change: Change) -> None:
-        self.state, self.wake_ms = "ceding", None
+        self.state = "ceding"
+        self.wake_ms = None
         self._attempts += 1
         if self._record is not None:
             self._record.attempts = self._attempts
@@ -848,7 +866,8 @@ class Election:
 
     def take_ended(self) -> list[FailoverRecord]:
         """The records of elections that ended since the last call."""
-        ended, self._ended = self._ended, []
+        ended = self._ended
+        self._ended = []
         return ended
 
     def _open_record(
@@ -878,7 +897,8 @@ class Election:
     def _record_win(self, event: ElectionEvent) -> None:
         """Closes the record of an election that made us primary."""
         if self._record is not None:
-            self._record.decided_ms, self._record.new_epoch = event.now_ms, event.shard.epoch
+            self._record.decided_ms = event.now_ms
+            self._record.new_epoch = event.shard.epoch
             self._record.missing = self._may_lack(self._record)
         self._close_record("won", event.now_ms)
 
@@ -904,7 +924,8 @@ class Election:
 
     def _close_record(self, outcome: str, now_ms: int) -> None:
         if self._record is not None:
-            self._record.outcome, self._record.ended_ms = outcome, now_ms
+            self._record.outcome = outcome
+            self._record.ended_ms = now_ms
             self._ended.append(self._record)
             self._record = None
 

@@ -21,7 +21,9 @@ class Fitness:
     def __init__(
         self, election: Election, service: Membership, config: Config, on_change: Callable[[], None]
     ) -> None:
-        self._election, self._service, self._config = election, service, config
+        self._election = election
+        self._service = service
+        self._config = config
         self._on_change = on_change
         self.data_disk = DiskHealth()
         self.tier_disk = DiskHealth(DISTRUST_MAX_MS)  # a replica reads little, so it soon looks healthy

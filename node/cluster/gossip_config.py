@@ -7,7 +7,8 @@ from node.config.config import Config, StartError
 
 def gossip_config(config: Config) -> GossipConfig:
     """Derives the gossip timings from the parameters. Raises StartError if they are inconsistent."""
-    lease_ms, usual = config.integer("lease-ms"), GossipConfig()
+    lease_ms = config.integer("lease-ms")
+    usual = GossipConfig()
     try:
         return GossipConfig(
             probe_interval_ms=config.integer("probe-interval-ms"),

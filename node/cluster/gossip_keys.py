@@ -96,7 +96,8 @@ class ChosenKeyFile:
         """
         try:
             choice = json.loads(self.path.read_text())
-            given, chosen = str(choice["given"]), str(choice["chosen"])
+            given = str(choice["given"])
+            chosen = str(choice["chosen"])
         except FileNotFoundError:
             return self._given
         except (OSError, ValueError, KeyError, TypeError) as error:

@@ -75,7 +75,9 @@ class HotKeyNews:
         self, engine: Engine, replication: ReplicationManager, config: Config, serves: Callable[[], bool]
     ) -> None:
         self.keys = HotKeys()
-        self._engine, self._replication, self._serves = engine, replication, serves
+        self._engine = engine
+        self._replication = replication
+        self._serves = serves
         self._keep_ms = 0
         self._wanted = trio.Event()
         config.on_change("hot-key-replica-ms", lambda _: self._keep(config.integer("hot-key-replica-ms")))

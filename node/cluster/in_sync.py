@@ -176,7 +176,9 @@ class InSync:
 
             if copy is not None and copy.usable and copy.ack_offset >= due:
                 self._happens(member_id, "keeps_up")
-                judged.due_offset, judged.since_ms, judged.sure = offset, now_ms, True
+                judged.due_offset = offset
+                judged.since_ms = now_ms
+                judged.sure = True
                 if member and self.quorum and copy.ack_offset < offset:
                     self._happens(member_id, "lags")  # the timeout for the newer writes starts now
                 continue

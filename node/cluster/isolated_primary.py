@@ -35,7 +35,8 @@ class IsolatedPrimary:
 
     def tick(self, now_ms: int) -> None:
         """Starts the handover when it is due."""
-        node, unlinked = self._node, self._unlinked()
+        node = self._node
+        unlinked = self._unlinked()
         since_ms = {each.id: self._unlinked_since_ms.get(each.id, now_ms) for each in unlinked}
         self._unlinked_since_ms = since_ms
         due_ms = now_ms - TIMEOUT_LEASES * node.service.config.lease_ms

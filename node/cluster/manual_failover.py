@@ -40,14 +40,17 @@ async def fail_over(role: ShardRole, mode: str, *, asks_first: bool = False) -> 
         raise CommandError("ERR this node is shutting down")
 
     shard = role.election.shard
-    role.election.invited, role.election.stand_in = True, False
+    role.election.invited = True
+    role.election.stand_in = False
     if not mode:
         await role.service.propose(shard_register(shard.id), nomination(role.id, shard))
         return
     if asks_first and await _ask_to_hand_over(role):
         return
 
-    shard, takeover, floor = role.election.shard, mode == "takeover", role.topology.epoch
+    shard = role.election.shard
+    takeover = mode == "takeover"
+    floor = role.topology.epoch
     has_data = role.copy.has_data or (takeover and role.copy.has_keys())
     if not (has_data and role.replication.copy.is_whole):
         holders = _who_has_data(role, shard.id) if takeover else []

@@ -159,7 +159,8 @@ class MessageLinks:
         return encode_command(*login) + _GREETING if login else _GREETING
 
     async def _watch_topology(self) -> None:
-        topology, was_primary = self._service.topology, False
+        topology = self._service.topology
+        was_primary = False
         while True:
             is_primary = any(shard.primary == self._service.id for shard in topology.shards.values())
             if was_primary and not is_primary:
@@ -219,14 +220,18 @@ class _Link:
             self._send_kept()
 
     def _on_quiet(self) -> None:
-        (count, size_bytes), self._probed = self._probed, (0, 0)
+        count, size_bytes = self._probed
+        self._probed = (0, 0)
         self._kept = (self._kept or [])[count:]
         self._kept_bytes -= size_bytes
 
     def _send_kept(self) -> None:
         """Ends the keeping."""
-        kept, now_s = self._kept, time.monotonic()
-        self._kept, self._kept_bytes, self._probed = None, 0, (0, 0)
+        kept = self._kept
+        now_s = time.monotonic()
+        self._kept = None
+        self._kept_bytes = 0
+        self._probed = (0, 0)
         if kept:
             aged = (_age(now_s - each.at_s) + each.relays for each in kept)
             self.send(b"".join(aged) + _age(0))

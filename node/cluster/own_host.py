@@ -54,7 +54,8 @@ class OwnHost:
     """Chooses the announced host. Create it before the service runs. It leaves other members alone."""
 
     def __init__(self, config: Config, service: Service) -> None:
-        self._config, self._service = config, service
+        self._config = config
+        self._service = service
         self._meeting_count = 0
         self._bound = addresses_to_bind(config)
         has_both = "0.0.0.0" in self._bound or (LOOPBACK in self._bound and len(self._bound) > 1)

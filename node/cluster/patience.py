@@ -55,7 +55,9 @@ class Patience:
         self._epoch = epoch
 
     def _reset(self) -> None:
-        self.evidence, self.wake_ms, self._waited_ms = Evidence.SILENCE, None, 0
+        self.evidence = Evidence.SILENCE
+        self.wake_ms = None
+        self._waited_ms = 0
 
     def judge(self, verdict: Verdict, limit_ms: int, now_ms: int) -> Verdict:
         """Returns the pre-vote's verdict, or `open` for a yes that comes too early.
@@ -67,7 +69,8 @@ class Patience:
             self._reset()
         if verdict == "yes" and self.wake_ms is not None:
             self._waited_ms += min(now_ms - self._judged_ms, STEP_MS_MAX)
-        self._judged_ms, self.wake_ms = now_ms, None
+        self._judged_ms = now_ms
+        self.wake_ms = None
 
         left_ms = self._needed_ms(limit_ms) - self._waited_ms
         if verdict != "yes" or left_ms <= 0:

@@ -84,7 +84,8 @@ class PlannedFailover:
         on_end: Callable[[int], None],
     ) -> None:
         self._node = node
-        self._on_decided, self._on_end = on_decided, on_end
+        self._on_decided = on_decided
+        self._on_end = on_end
         self._shard = shard
         self._successor = shard.successor
         self._line: PeerConnection | None = None  # the connection to the successor
@@ -177,8 +178,10 @@ class PlannedFailover:
 
     async def _decide(self) -> ShardView:
         """Runs the vote. Clients are held only after a majority of the voters has promised."""
-        node, shard = self._node, self._shard
-        floor, stays = node.topology.epoch, self._stays_in_set()
+        node = self._node
+        shard = self._shard
+        floor = node.topology.epoch
+        stays = self._stays_in_set()
         change = step_down_change(node.id, self._successor, shard, floor=floor, with_data=stays, drained=True)
         decided: list[ShardView] = []
 
@@ -215,7 +218,8 @@ class PlannedFailover:
         return node.topology.shards[self._shard.id]
 
     async def _until_forced(self) -> None:
-        node, line = self._node, self._line
+        node = self._node
+        line = self._line
         assert line is not None
         try:
             answer = await line.ask(FORCE, b"\r\n")
@@ -300,7 +304,8 @@ class PlannedFailover:
     async def _withdraw(self, why: str) -> None:
         """Resumes clients, then withdraws the nomination."""
         log.warning("shard %s stays with this primary: %s", self._shard.id, why)
-        self._node.serving.handing_over = self._node.serving.refuses_relays = False
+        self._node.serving.handing_over = False
+        self._node.serving.refuses_relays = False
         self._node.serving.serve_or_not()
 
         async def propose() -> None:

@@ -38,8 +38,11 @@ class PrimaryDuties:
     """Runs one such proposal at a time, and tells `role` when one has ended."""
 
     def __init__(self, node: PrimaryParts, fitness: Fitness, role: RoleEvents) -> None:
-        self._node, self._fitness, self._role = node, fitness, role
-        self._election, self._service = node.election, node.service
+        self._node = node
+        self._fitness = fitness
+        self._role = role
+        self._election = node.election
+        self._service = node.service
         self._isolation = IsolatedPrimary(node)
         self._chosen = ("", 0)  # the successor and the epoch of a nomination that we could not propose
         self._hands_over = False  # a planned failover is running, even if it holds no clients yet
@@ -181,8 +184,10 @@ class PrimaryDuties:
         Args:
             pause_ms: the time until the next attempt.
         """
-        self._node.serving.handing_over = self._hands_over = False
-        self._chosen, self._joins_until_ms = ("", 0), 0
+        self._node.serving.handing_over = False
+        self._hands_over = False
+        self._chosen = ("", 0)
+        self._joins_until_ms = 0
         self._service.lease_wanted = True
         self._tending_until_ms = self._service.now_ms() + TEND_PAUSE_MS
         self._next_handover_ms = self._service.now_ms() + pause_ms

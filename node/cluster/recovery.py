@@ -33,7 +33,8 @@ def survivor_report(member: ClusterHealth) -> SurvivorReport:
 
 def data_copy(role: ShardRole) -> DataCopy:
     role.note_data()
-    election, keyspace = role.election, role.engine.keyspace
+    election = role.election
+    keyspace = role.engine.keyspace
     epoch, offset = role.copy.position
     return DataCopy(
         election.shard.id,
@@ -52,7 +53,8 @@ def enter_recovered(member: ClusterHealth, order: RecoveryOrder) -> None:
     Raises:
         ChangeRefused: the order is not for this member, or the cluster has a majority again.
     """
-    service, recovery = member.service, order.recovery
+    service = member.service
+    recovery = order.recovery
     if service.cluster_id == recovery.cluster_id:
         return
     if service.cluster_id not in recovery.predecessors or service.id not in recovery.survivors:

@@ -33,7 +33,8 @@ class RelayingRouters:
 
     async def connect(self) -> None:
         """Finds the routers that answer, so that no held client waits for one that does not."""
-        topology, jobs = self._node.topology, self._node.background_jobs
+        topology = self._node.topology
+        jobs = self._node.background_jobs
         routers = [each.id for each in topology.members.values() if each.kind == "router" and each.usable]
         has_endpoints = len({shard_id for _, _, shard_id in topology.ranges()}) == 1
         if routers and has_endpoints:

@@ -80,7 +80,8 @@ class ReplicaMigration:
         self._last_topology = (topology.version, barrier)
         wanted = destination(topology, member_id, barrier)
         if wanted != self._wanted:
-            self._wanted, self._since_ms = wanted, now_ms
+            self._wanted = wanted
+            self._since_ms = now_ms
         if not wanted or now_ms - self._since_ms < WAIT_MS:
             return ""
         self._since_ms = now_ms  # if the move fails, retry after another wait

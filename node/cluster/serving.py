@@ -101,11 +101,17 @@ class Serving:
         jobs: BackgroundJobs,
         on_lease: Callable[[], None],
     ) -> None:
-        self._engine, self._replication, self._election = engine, replication, election
-        self._health, self._service = health, health.service
-        self._jobs, self._on_lease = jobs, on_lease
+        self._engine = engine
+        self._replication = replication
+        self._election = election
+        self._health = health
+        self._service = health.service
+        self._jobs = jobs
+        self._on_lease = on_lease
 
-        self.handing_over = self.refuses_relays = self.awaits_replicas = False
+        self.handing_over = False
+        self.refuses_relays = False
+        self.awaits_replicas = False
         self.state = State.FOLLOWING
         self._held = Held.NONE  # what the engine has last been told to hold
         self._epoch = 0  # of the replies that the pump may withhold
@@ -153,7 +159,8 @@ class Serving:
 
     @property
     def _lacks_replica(self) -> bool:
-        shard, replicas = self._election.shard, self._replication.feeder.source.attached()
+        shard = self._election.shard
+        replicas = self._replication.feeder.source.attached()
         present = {shard.primary, *(each.member_id for each in replicas if each.stage is SyncStage.ONLINE)}
         return self._election.leads and shard.quorum and not present.issuperset(shard.in_sync)
 
@@ -205,7 +212,8 @@ class Serving:
 
         needs_lease = self._election.leads and not self.handing_over
         if lease_ms > now_ms or not needs_lease:
-            self._leaseless_since_ms, self._replication.feeder.no_lease = 0, ""
+            self._leaseless_since_ms = 0
+            self._replication.feeder.no_lease = ""
         elif not self._leaseless_since_ms:  # not the lease's end: after a pause we have not asked yet
             self._leaseless_since_ms = now_ms
 
@@ -249,14 +257,16 @@ class Serving:
         return b""
 
     def _settle(self, replies: Replies) -> None:
-        made_in, self._epoch = self._epoch, self._election.shard.epoch
+        made_in = self._epoch
+        self._epoch = self._election.shard.epoch
         if replies is Replies.DROP or made_in != self._epoch:
             self._replication.pump.drop_replies()
         elif replies is Replies.SEND:
             self._replication.pump.release_replies()
 
     def _hold(self, held: Held) -> None:
-        before, self._held = self._held, held
+        before = self._held
+        self._held = held
         if held is before:
             return
         self._engine.unpause()
@@ -280,13 +290,15 @@ class Serving:
 
     def during_halt(self) -> None:
         """All that the role does while a long request is halted. Everything else waits for its end."""
-        engine, ours = self._engine, self._election.shard
+        engine = self._engine
+        ours = self._election.shard
         shard = self._health.topology.shards.get(ours.id)
         if shard is None:
             return
 
         admitted_with_lease = self._election.leads and engine.monotonic_now_ms < engine.lease_until_ms
-        lease_ms, now_ms = self._service.lease_valid_until_ms(), self._service.now_ms()
+        lease_ms = self._service.lease_valid_until_ms()
+        now_ms = self._service.now_ms()
         is_renewed = shard.epoch == ours.epoch and lease_ms > engine.lease_until_ms
         if admitted_with_lease and is_renewed:
             engine.lease_until_ms = lease_ms

@@ -70,7 +70,8 @@ class Objection(SetError):
 
     def __init__(self, parameter: str, member: MemberView, why: str) -> None:
         super().__init__(parameter, f"{member.host}:{member.port} refuses it: {why}")
-        self.member, self.why = member, why
+        self.member = member
+        self.why = why
 
 
 class ClusterSettings:
@@ -87,7 +88,9 @@ class ClusterSettings:
     def __init__(
         self, config: Config, service: Service, login: Callable[[], Login], databases: MemberDatabases
     ) -> None:
-        self._config, self._service, self._login = config, service, login
+        self._config = config
+        self._service = service
+        self._login = login
         self.databases = databases
         self.on_applied: Callable[[], None] = lambda: None
         self.pending_for: Callable[[KindChange | None], str] = lambda _change: ""
@@ -121,7 +124,8 @@ class ClusterSettings:
                 freeze = self.applied.decided.by_name.get(CHANGING_ROW)
                 if freeze != watched and freeze is not None and freeze.value is not None:
                     nursery.start_soon(self._end_abandoned, watched := freeze)
-                row, change = self.applied.decided.by_name.get(KIND_ROW), self.kind_change
+                row = self.applied.decided.by_name.get(KIND_ROW)
+                change = self.kind_change
                 if row != watched_kind and change is not None and change.surplus is None:
                     nursery.start_soon(self._abort_abandoned, change, watched_kind := row)
                 await self._service.wait_changed(version)
@@ -132,7 +136,8 @@ class ClusterSettings:
         return first is not None and first.primary == self._service.id
 
     async def _keep_shard_numbers(self) -> None:
-        service, numbers = self._service, self._numbers
+        service = self._service
+        numbers = self._numbers
 
         def store(data: Plain) -> Plain:
             return replace(Settings.from_data(data).changed({}), shard_numbers=numbers.by_shard).to_data()
@@ -223,7 +228,8 @@ class ClusterSettings:
 
     async def _change_databases(self, text: str | None) -> Outcome:
         """Sets or resets `spread-databases` in the steps that spread_databases.py describes."""
-        config, before = self._config, self.applied.decided.by_name.get(SETTING)
+        config = self._config
+        before = self.applied.decided.by_name.get(SETTING)
         frozen = to_freeze(layout_of(config), layout_of(config, wanted_text(config, text)))
         freezes: list[Setting] = []
 
@@ -289,7 +295,8 @@ class ClusterSettings:
         service = self._service
         with acting_as(self._login()):
             answers = await ask_members(service, ["PENDING"], self.applied.decided.revision, CONFIRM_MS)
-        topology, reasons = service.topology, []
+        topology = service.topology
+        reasons = []
         primaries = {topology.shards[shard].primary for *_, shard in topology.ranges()}
         for member, answer in [*answers, (topology.members[service.id], self.pending_here())]:
             matters = member.id in primaries or (member.usable and not only_primaries)
@@ -312,7 +319,8 @@ class ClusterSettings:
         """
         if not values:
             return
-        service, objections = self._service, []
+        service = self._service
+        objections = []
         try:
             self.applied.check(values)
         except SetError as error:
@@ -379,7 +387,8 @@ class ClusterSettings:
 
     async def _spread(self, revision: int, names: Sequence[str]) -> Outcome:
         """Tells the members of a decision, and collects what they make of its parameters."""
-        service, outcome = self._service, Outcome()
+        service = self._service
+        outcome = Outcome()
         self.apply()
         members = [each for each in service.topology.members.values() if each.status != "left"]
         service.notify(SETTINGS_REGISTER, [each.id for each in members if each.id != service.id])

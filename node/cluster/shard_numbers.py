@@ -32,7 +32,8 @@ class ShardNumbers:
         self._is_formed = False
 
     def follow(self, topology: Topology) -> None:
-        ranges, stored = topology.ranges(), topology.settings.shard_numbers
+        ranges = topology.ranges()
+        stored = topology.settings.shard_numbers
         if ranges is self._seen[0] and stored is self._seen[1]:
             return
         shards = list(dict.fromkeys(shard_id for _, _, shard_id in ranges))
@@ -41,5 +42,6 @@ class ShardNumbers:
         is_news = not self._is_formed or (stored and stored != self._stored)
         self.by_shard = derived if is_news else numbered(shards, self.by_shard)
         self.are_stored = self.by_shard == derived
-        self._seen, self._stored = (ranges, stored), stored
+        self._seen = (ranges, stored)
+        self._stored = stored
         self._is_formed = topology.slots_assigned() == SLOT_COUNT or (self._is_formed and bool(ranges))

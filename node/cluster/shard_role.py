@@ -134,7 +134,8 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self._was_removed_while_loading = False
         self.wake: Callable[[], None] = lambda: None
         self.on_route: Callable[[], None] = lambda: None
-        self.background_jobs, self._migrate = background_jobs, migrate
+        self.background_jobs = background_jobs
+        self._migrate = migrate
 
         self._was_primary = False  # at the last `route`, without cluster mode
         self._failover_log = FailoverLog(self.election, service)
@@ -555,7 +556,8 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
 
     def may_go(self) -> bool:
         """Whether this node may be removed. It may not while it could hold the only copy of some data."""
-        election, topology = self.election, self.topology
+        election = self.election
+        topology = self.topology
         if not topology.ranges_of(election.shard.id):
             return not (election.leads and self.misplaced_keys.slots())
         return election.state == "following" and self.copy.is_spare(
@@ -625,7 +627,8 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
 
     def _apply_role(self) -> None:
         """Makes a non-primary read-only. Without cluster mode there is no slot check to refuse writes."""
-        was_primary, self._was_primary = self._was_primary, self.election.leads
+        was_primary = self._was_primary
+        self._was_primary = self.election.leads
         self.engine.read_only = not self.election.leads
         if was_primary and not self.election.leads:  # connected clients would get READONLY for hours
             self.replication.pump.end_clients("another node is the primary now", spares_proxies=True)
@@ -648,7 +651,8 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
 
     def _may_move(self) -> bool:
         """Whether this node may change its shard unasked: the one that it leaves must still take writes."""
-        config, shard = self._config, self.election.shard
+        config = self._config
+        shard = self.election.shard
         needed = max(
             1 + config.integer("min-replicas-to-write"), shard.quorum * config.integer("write-quorum")
         )

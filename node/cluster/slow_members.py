@@ -30,7 +30,8 @@ class _Period:
     trailed_byte_ms: int = 0
 
     def note(self, trail_bytes: int, now_ms: int) -> None:
-        passed_ms, self.noted_ms = now_ms - self.noted_ms, now_ms
+        passed_ms = now_ms - self.noted_ms
+        self.noted_ms = now_ms
         if trail_bytes >= TRAIL_BYTES_MIN:
             self.trailed_ms += passed_ms
             self.trailed_byte_ms += trail_bytes * passed_ms

@@ -63,7 +63,8 @@ def losses(old: DatabaseLayout, new: DatabaseLayout, used: Iterable[Place]) -> l
 
 def objection(session: Session, config: Config, text: str) -> str:
     """Why this member's keys or ports forbid this value; '' if nothing does."""
-    keyspace, new = session.engine.keyspace, layout_of(config, text)
+    keyspace = session.engine.keyspace
+    new = layout_of(config, text)
     if session.engine.database_layout.reserved is not None:
         return f"{UNDER_WAY}: try again when that has finished"
     if reason := memcached_conflict(config, new):
@@ -77,7 +78,8 @@ def objection(session: Session, config: Config, text: str) -> str:
 
 def _recipe(used: int, old: DatabaseLayout, new: DatabaseLayout) -> str:
     """It names all databases that change, because other shards may have their keys."""
-    problem, changing = f"database {used} has keys, which the change would hide", old.spread ^ new.spread
+    problem = f"database {used} has keys, which the change would hide"
+    changing = old.spread ^ new.spread
     if used not in changing:
         return f"{problem}: their stored names begin with {{dbN}}:. Move or delete them first"
     commands = (Place(number, new.is_whole(number)).command for number in sorted(changing))

@@ -66,7 +66,8 @@ class ClusterTags:
         Raises:
             CommandError: TRYAGAIN if a shard was not reached. The other shards have applied it.
         """
-        version, confirmed = self._engine.now_ms, dict[str, int]()
+        version = self._engine.now_ms
+        confirmed = dict[str, int]()
         self._peers.keep(self._service.topology.members.values())
         if await self._jobs.within(
             INVALIDATE_TIMEOUT_MS, self._notify_all(version, tags, confirmed, stale=stale)

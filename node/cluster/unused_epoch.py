@@ -16,7 +16,8 @@ class UnusedEpoch:
     """Keeps `Election.unused_epoch` up to date."""
 
     def __init__(self, election: Election, service: Membership) -> None:
-        self._election, self._service = election, service
+        self._election = election
+        self._service = service
         self._refuted: tuple[str, int] | None = None  # a shard and an epoch that may have had a lease
 
     @property
@@ -31,7 +32,8 @@ class UnusedEpoch:
 
     def tick(self) -> bool:
         """Asks the voters if need be. Returns True if their answers have just become a proof."""
-        election, shard = self._election, self._election.shard
+        election = self._election
+        shard = self._election.shard
         if election.state == "standing":  # `guard` takes over
             return False
         verdict: Verdict = "open"
@@ -49,7 +51,8 @@ class UnusedEpoch:
 
         The successor may wake up, serve and fail while the proposal waits for the voters.
         """
-        shard, copy = self._election.shard, self._election.copy
+        shard = self._election.shard
+        copy = self._election.copy
         if not copy.is_deposed:
             return change
 

@@ -70,8 +70,12 @@ class AllPrimaries:
         on_statistics_reset: Callable[[], Awaitable[None]],
         siblings: SiblingLinks | None,
     ) -> None:
-        self._pump, self._states, self._retries, self._dedicated = pump, states, retries, dedicated
-        self._data_commands, self._on_statistics_reset = data_commands, on_statistics_reset
+        self._pump = pump
+        self._states = states
+        self._retries = retries
+        self._dedicated = dedicated
+        self._data_commands = data_commands
+        self._on_statistics_reset = on_statistics_reset
         self._siblings = siblings
         self._pauser: Identity | None = None  # of the last CLIENT PAUSE
         if siblings is not None:
@@ -183,7 +187,8 @@ class AllPrimaries:
 
     async def _end_own_pause(self) -> None:
         """A paused node holds a sibling's login. Only the router that paused it has a connection ready."""
-        pauser, self._pauser = self._pauser, None
+        pauser = self._pauser
+        self._pauser = None
         if pauser is not None and not pauser.owner:
             with suppress(LoginRefused):  # the sibling tells the primaries too, and reports their errors
                 await self._dedicated.tell_all(self._states.links_for(pauser), [b"CLIENT", b"UNPAUSE"])

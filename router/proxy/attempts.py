@@ -41,11 +41,14 @@ class Attempts:
         since_ms: int = 0,
         pauses_ms: tuple[int, int] = PAUSES_MS,
     ) -> None:
-        self._links, self._engine = links, links.pool.engine
-        self._timeout_ms, self._pauses_ms = timeout_ms, pauses_ms
+        self._links = links
+        self._engine = links.pool.engine
+        self._timeout_ms = timeout_ms
+        self._pauses_ms = pauses_ms
         self._since_ms = since_ms or self._engine.monotonic_now_ms
         self.has_failed = bool(why)
-        self.why, self.target = why, _asked(why)
+        self.why = why
+        self.target = _asked(why)
 
     @property
     def passed_ms(self) -> int:
@@ -73,7 +76,8 @@ class Attempts:
         """
         self.has_failed = True
         was_redirected = self.target is not None
-        self.why, self.target = why, _asked(why)
+        self.why = why
+        self.target = _asked(why)
         if self.passed_ms >= self._timeout_ms or why.startswith(WRITES_ELSEWHERE):
             return False
 

@@ -95,7 +95,8 @@ class Plan:
 
     def requests(self, lead: bytes | None) -> tuple[list[tuple[int, bytes]], list[int]]:
         """Each slot with its request, and their numbers of replies. `lead`: the client's CLIENT CACHING."""
-        requests, counts = [], []
+        requests = []
+        counts = []
         for slot, commands in self.commands.items():
             sent = commands if len(commands) == 1 else [MULTI, *commands, EXEC]
             if lead is not None:
@@ -153,8 +154,10 @@ def _end_of_reply(data: bytes, at: int) -> int:
     """Where the encoded reply that begins at `at` ends."""
     missing = 1
     while missing:
-        kind, end = data[at], data.index(b"\r\n", at)
-        header, at = data[at + 1 : end], end + 2
+        kind = data[at]
+        end = data.index(b"\r\n", at)
+        header = data[at + 1 : end]
+        at = end + 2
         missing -= 1
         if kind in b"$=!" and header != b"-1":
             at += int(header) + 2
@@ -173,7 +176,8 @@ class Batches:
     """
 
     def __init__(self, config: Config, retries: Retries) -> None:
-        self._config, self._retries = config, retries
+        self._config = config
+        self._retries = retries
         self.count = 0
 
     async def run(self, client: Client, links: NodeConnections, queued: list[list[bytes]]) -> bytes:
@@ -183,7 +187,8 @@ class Batches:
             CommandError: they are no batch, or are refused. None of them has run.
             Broken: as `Retries.ask` does.
         """
-        lead, client.lead = client.lead, None
+        lead = client.lead
+        client.lead = None
         if not self._config.flag("router-split-batches"):
             raise CommandError(CROSSSLOT)
         plan = Plan()

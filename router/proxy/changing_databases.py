@@ -29,7 +29,10 @@ class ChangingDatabases:
     def __init__(
         self, engine: Engine, pump: ProxyPump, states: ClientStates, dedicated: DedicatedConnections
     ) -> None:
-        self._engine, self._pump, self._states, self._dedicated = engine, pump, states, dedicated
+        self._engine = engine
+        self._pump = pump
+        self._states = states
+        self._dedicated = dedicated
         self._numbers: frozenset[int] = frozenset()
         self._held: dict[Client, None] = {}  # in the order of arrival
         self._busy: dict[Client, int] = {}  # when the change began, with their counts of commands then
@@ -46,7 +49,8 @@ class ChangingDatabases:
         self._numbers = numbers
         clients = (each for each in self._states.clients() if each.database_number in numbers)
         self._busy = {each: each.command_count for each in clients if each.has_request_under_way}
-        held, self._held = self._held, {}
+        held = self._held
+        self._held = {}
         for client in held:
             if not client.closing:
                 client.go_on()
@@ -55,7 +59,8 @@ class ChangingDatabases:
     def pending(self, change: KindChange | None) -> str:
         """Why the change must wait for this router; '' if it need not. None: it is one of empty databases."""
         bound = list(filter(self._is_bound, self._busy))
-        count, blocked_count = len(bound), sum(each.node_wait is not None for each in bound)
+        count = len(bound)
+        blocked_count = sum(each.node_wait is not None for each in bound)
         if change is None:  # one of the others may have asked for it
             count = blocked_count
         elif change.stage is Stage.HOLDING:  # the nodes do not end blocking commands yet

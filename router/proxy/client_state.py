@@ -70,7 +70,10 @@ class ClientStates:
         start: Callable[..., None],
         timeout_ms: Callable[[], int],
     ) -> None:
-        self._engine, self._pump, self._new_pool, self._start = engine, pump, new_pool, start
+        self._engine = engine
+        self._pump = pump
+        self._new_pool = new_pool
+        self._start = start
         self.refusals = Refusals()
         self.redirects = client_tracking.Redirects(pump)
         self._timeout_ms = timeout_ms
@@ -132,17 +135,16 @@ class ClientStates:
         links = self._joinable.get(identity)
         if links is None:
             pool = self._new_pool()
-            pool.changing, pool.holds, pool.state_of = (
-                self.changes.changing,
-                self.changes.holds,
-                self._state_of,
-            )
+            pool.changing = self.changes.changing
+            pool.holds = self.changes.holds
+            pool.state_of = self._state_of
             _describe(pool, identity)
 
             pool.links = links = NodeConnections(
                 identity, pool, self._pump, self._start, self.refusals, self.clock, self._awake, on_push
             )
-            pool.on_lanes_busy, pool.on_throttle_notice = links.on_lanes_busy, links.on_throttle_notice
+            pool.on_lanes_busy = links.on_lanes_busy
+            pool.on_throttle_notice = links.on_throttle_notice
             pool.on_no_lease = links.on_no_lease
             links.on_login_refused = partial(self._close_refused, links)
 
@@ -202,7 +204,8 @@ class ClientStates:
 
     def change(self, client: Client, **changes: object) -> None:
         """`move` to the client's identity with other values for these attributes."""
-        before, step = client.pool, tuple(changes.items())
+        before = client.pool
+        step = tuple(changes.items())
         if (known := before.successors.get(step)) is not None:
             client.enter(known)
         else:
@@ -273,7 +276,8 @@ class ClientStates:
         if routes == self._routes:  # most decisions of the cluster are about something else
             return
 
-        owners, self._routes = self._routes.owners, routes
+        owners = self._routes.owners
+        self._routes = routes
         for links in self.all_links():
             links.apply_routes(routes)
         for shared in [each for each in self._shared.values() if each.routes != routes]:
@@ -319,7 +323,8 @@ class ClientStates:
         Args:
             tokens: look also if no user has changed, because a token ends by itself.
         """
-        has_changed, self._have_users_changed = self._have_users_changed, False
+        has_changed = self._have_users_changed
+        self._have_users_changed = False
         is_due = has_changed or (tokens and any(map(self._is_outdated, self._logins)))
         if not is_due:
             return
@@ -331,7 +336,8 @@ class ClientStates:
             self.forget_steps()
 
         for links in outdated:
-            before, clients = links.identity, users.get(links.pool, [])
+            before = links.identity
+            clients = users.get(links.pool, [])
             known = [each for each in clients if each.authenticated]
             if self._is_deleted(before):  # its clients are closed with it
                 self._disconnect(links)
@@ -471,7 +477,8 @@ class ClientStates:
         self.change(client, tracking=(), owner=0)
 
     def _push_receiver(self, client: Client, identity: Identity) -> Callable[[bytes], None] | None:
-        receiver, hot = client_tracking.push_receiver(client, identity, self.redirects), client.pool.hot
+        receiver = client_tracking.push_receiver(client, identity, self.redirects)
+        hot = client.pool.hot
         if receiver is None or hot is None:
             return receiver
 
@@ -509,7 +516,8 @@ class ClientStates:
 
 def _describe(pool: Pool, identity: Identity) -> None:
     """Tells the compiled path what it must know of the identity."""
-    pool.layout, pool.tracks, pool.uses_hot = identity.layout, bool(identity.owner), identity.may_read_stale
-    pool.database, pool.prefix = (
-        (0, prefix_of(identity.database)) if identity.whole else (identity.database, b"")
-    )
+    pool.layout = identity.layout
+    pool.tracks = bool(identity.owner)
+    pool.uses_hot = identity.may_read_stale
+    pool.database = 0 if identity.whole else identity.database
+    pool.prefix = prefix_of(identity.database) if identity.whole else b""

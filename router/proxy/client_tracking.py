@@ -140,14 +140,16 @@ def drop_lead(client: Client, words: list[bytes]) -> bool:
     """
     if client.lead is None or client.in_transaction or words[0].lower() == b"client":
         return False
-    opts_in, spec = _opts_in(client.lead), find_command(words)
+    opts_in = _opts_in(client.lead)
+    spec = find_command(words)
     client.lead = None
     return opts_in and spec is not None and "readonly" in spec.flags and bool(spec.key_positions(words))
 
 
 async def completed_info(client: Client, identity: Identity, redirects: Redirects, reply: bytes) -> bytes:
     """Adds to a node's reply to CLIENT TRACKINGINFO what only the router knows."""
-    target_id, flags = redirected_to(identity), []
+    target_id = redirected_to(identity)
+    flags = []
     if client.lead is not None:
         flags.append(b"caching-yes" if _opts_in(client.lead) else b"caching-no")
     if target_id and not await redirects.exists(target_id):

@@ -62,7 +62,8 @@ def routings_of(registry: Registry, specs: Iterable[CommandSpec]) -> bytes:
     numbers = {}
     for parent in specs:
         for spec in (parent, *parent.subcommands):
-            command, routing = registry.get(spec.name), routing_of(spec)
+            command = registry.get(spec.name)
+            routing = routing_of(spec)
             if command is not None:
                 numbers[command.number] = REFUSED if routing == OWN and not stays(parent) else routing
     routings = bytearray(max(numbers, default=0) + 1)

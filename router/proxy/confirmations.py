@@ -72,14 +72,17 @@ class Confirmations:
     def __init__(
         self, pump: Pump, clients: Callable[[], list[Client]], timeout_ms: Callable[[], int]
     ) -> None:
-        self._pump, self._clients, self._timeout_ms = pump, clients, timeout_ms
+        self._pump = pump
+        self._clients = clients
+        self._timeout_ms = timeout_ms
         self._topology: Topology | None = None
         self._owned: dict[str, int] = {}  # the slots of each shard
         self._waits: dict[trio.CancelScope, tuple[Writes, Attempts]] = {}
 
     def apply_topology(self, topology: Topology) -> None:
         """Notes the failures. Call it before any write takes the new routes."""
-        before, owned_before = self._topology, self._owned
+        before = self._topology
+        owned_before = self._owned
         self._topology = topology
         self._owned = {each: groups_of(topology.ranges_of(each)) for each in topology.shards}
         if before is None:
@@ -103,8 +106,10 @@ class Confirmations:
     async def count_copies(self, request: Request) -> bytes:
         """The encoded reply to WAIT or WAITAOF. Raises Doubtful."""
         client, links, _, words = request
-        demand, record = _demand_of(words[1:-1]), _writes_of(client)
-        writes, reply = record.lacking(demand), UNCOUNTED
+        demand = _demand_of(words[1:-1])
+        record = _writes_of(client)
+        writes = record.lacking(demand)
+        reply = UNCOUNTED
         client.begin_wait(words)
         limit_ms = (_number(words[-1]) or inf) + self._timeout_ms()  # for a frozen primary
         with trio.CancelScope() as scope:
@@ -122,7 +127,8 @@ class Confirmations:
 
     async def _ask_holders(self, request: Request, writes: Writes, groups: int) -> bytes:
         """The lowest count among the shards that have keys of these slots."""
-        attempts, begun_s = Attempts(request.links, self._timeout_ms()), trio.current_time()
+        attempts = Attempts(request.links, self._timeout_ms())
+        begun_s = trio.current_time()
         answers: dict[str, Answer] = {}
         while (missing := self._unasked(writes, groups, answers)) and not writes.is_doubtful:
             got = await gather([partial(self._ask, request, each, begun_s, attempts) for each in missing])
@@ -153,7 +159,8 @@ class Confirmations:
             return Answer(error.reply)
         if backend is None:
             return None
-        wait, sent_s = client.node_wait, trio.current_time()
+        wait = client.node_wait
+        sent_s = trio.current_time()
         if wait is None or wait.unblocked_with_error:
             links.give_back(backend)
             return Answer(b"-%b\r\n" % UNBLOCKED.text)

@@ -23,7 +23,8 @@ class ConnectionCommands:
     """Each method returns the encoded reply, and raises CommandError or LoginRefused."""
 
     def __init__(self, states: ClientStates, retries: Retries) -> None:
-        self._states, self._retries = states, retries
+        self._states = states
+        self._retries = retries
 
     async def reply(self, request: Request) -> bytes:
         """A command with the rule `connection`."""

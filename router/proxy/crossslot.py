@@ -29,7 +29,8 @@ class CrossSlotErrors:
 
     def record(self, command: str, client: str, database: int, layout: DatabaseLayout) -> None:
         """`client`: its address."""
-        now_s, remedy = int(time.time()), layout.crossslot_remedy(database)
+        now_s = int(time.time())
+        remedy = layout.crossslot_remedy(database)
         self._count += 1
         self._last.pop(database, None)
         self._last[database] = now_s, command, remedy

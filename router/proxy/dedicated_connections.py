@@ -78,7 +78,8 @@ def waits(words: Sequence[bytes]) -> bool:
 
 def _block_at(words: Sequence[bytes]) -> int | None:
     """The position of a stream read's timeout. The values of other options may be any word."""
-    at, found = 1, None
+    at = 1
+    found = None
     while at + 1 < len(words) and (option := words[at].lower()) != b"streams":
         if option == b"block":
             found = at + 1
@@ -247,12 +248,15 @@ class DedicatedConnections:
                 the client has left, and the command would have to wait.
             WaitsOn: it has reached a new node.
         """
-        wait, first, engine = client.node_wait, client.take_attempt(), client.engine
+        wait = client.node_wait
+        first = client.take_attempt()
+        engine = client.engine
         if wait is None:  # the client has gone
             raise Broken
 
         begun_ms = engine.monotonic_now_ms if first is None else first.sent_ms
-        attempts, words = Attempts(links, self._retries.timeout_ms()), list(words)
+        attempts = Attempts(links, self._retries.timeout_ms())
+        words = list(words)
         failed_at: set[str] = set()
         while True:
             attempt: _Attempt | bytes
@@ -261,7 +265,8 @@ class DedicatedConnections:
                 links = client.pool.links
                 slot = slot_for(client, list(keys_of([words])), slot)
                 client.wrote_to(slot)
-                attempts, failed_at = Attempts(links, self._retries.timeout_ms(), why=UNSENT), set()
+                attempts = Attempts(links, self._retries.timeout_ms(), why=UNSENT)
+                failed_at = set()
 
             if first is None:
                 attempt = await self._attempt(
@@ -275,7 +280,8 @@ class DedicatedConnections:
                     failed_at=failed_at,
                 )
             else:
-                attempt, first = _Attempt(first.backend, first.replies, first.sent_ms), None
+                attempt = _Attempt(first.backend, first.replies, first.sent_ms)
+                first = None
             if isinstance(attempt, bytes):
                 return attempt
 
@@ -321,7 +327,8 @@ class DedicatedConnections:
         failed_at: set[str],
     ) -> _Attempt | bytes:
         """Sends a blocking command once, or returns the error that ends it. Puts IDs for `$` into `words`."""
-        backend, wait = await borrow(links, slot, attempts), client.node_wait
+        backend = await borrow(links, slot, attempts)
+        wait = client.node_wait
         if isinstance(backend, bytes):
             return backend
 
@@ -333,8 +340,10 @@ class DedicatedConnections:
             links.give_back(backend)
             return b"-%b\r\n" % UNBLOCKED.text
 
-        sent_ms, was_unblocked = client.engine.monotonic_now_ms, wait.unblocked_with_error is not None
-        asking, reads = [ASKING] * (attempts.target is not None), _last_entry_reads(words)
+        sent_ms = client.engine.monotonic_now_ms
+        was_unblocked = wait.unblocked_with_error is not None
+        asking = [ASKING] * (attempts.target is not None)
+        reads = _last_entry_reads(words)
         commands = [receipt_for(client)] * writes + asking
         commands += [each for read in reads.values() for each in (read, *asking)]
         sent = shortened(words, inf if was_unblocked else (sent_ms - begun_ms) / 1000)
@@ -369,7 +378,8 @@ class DedicatedConnections:
 
     async def _was_replaced(self, links: NodeConnections, backend: Backend, key: bytes, slot: int) -> bool:
         """Waits until a node serves the key again. Returns whether that is another one than `backend`'s."""
-        address, since_ms = parse_address(backend.address), links.pool.engine.monotonic_now_ms
+        address = parse_address(backend.address)
+        since_ms = links.pool.engine.monotonic_now_ms
         async with links.spares.turns(address):
             if links.owner(slot) in (address, None):
                 await self._retries.ask(links, slot, encode_command("EXISTS", key), since_ms=since_ms)

@@ -58,7 +58,8 @@ class _Summary:
     """
 
     def __init__(self, present: list[Report], ever: list[Report]) -> None:
-        self.present, self.ever = present, ever
+        self.present = present
+        self.ever = ever
         self._joined = cache(partial(_joined, present, ever))
         self.added_fields = cache(partial(_added_fields, present))
 
@@ -121,7 +122,8 @@ class PrimaryReports:
         commands = "total_commands_processed"
         if int(report[commands]) < int(self._by_run.pop(run, report)[commands]):  # CONFIG RESETSTAT
             self.reset()
-        self._by_run[run], self._run_at[address] = report, run
+        self._by_run[run] = report
+        self._run_at[address] = run
         for former in list(self._by_run)[: -len(self._run_at) - FORMER_PRIMARIES_MAX]:
             del self._by_run[former]
         self._answered_s[address] = trio.current_time()
@@ -235,7 +237,9 @@ def _memory(reports: Sequence[Report]) -> dict[str, object]:
     sums = {name: _total(reports, name) for name in (*fields_with("sum"), "maxmemory")}
     if any(report["maxmemory"] == "0" for report in reports):  # one shard without a limit lifts the whole
         sums["maxmemory"] = 0
-    used, held, resident = sums["used_memory"], sums["allocator_active"], sums["used_memory_rss"]
+    used = sums["used_memory"]
+    held = sums["allocator_active"]
+    resident = sums["used_memory_rss"]
     overhead = sums["used_memory_overhead"]
     beside = overhead - sums["used_memory_startup"]
     return {
@@ -280,7 +284,8 @@ def _keyspace(reports: Iterable[Report], layout: DatabaseLayout) -> list[tuple[s
             kind, _, digits = name.partition("db")
             if kind not in ("", "prefix_") or not digits.isdecimal():
                 continue
-            number, found = int(digits), _pairs(value)
+            number = int(digits)
+            found = _pairs(value)
             if kind and number in layout.spread - {layout.reserved}:  # these are ordinary keys of database 0
                 continue
 

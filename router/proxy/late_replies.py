@@ -33,7 +33,9 @@ class LateReplies:
     """
 
     def __init__(self, pump: ProxyPump, busy: BusyNodes, timeout_ms: Callable[[], int]) -> None:
-        self._pump, self._busy, self._timeout_ms = pump, busy, timeout_ms
+        self._pump = pump
+        self._busy = busy
+        self._timeout_ms = timeout_ms
         self._due_s: dict[Backend, int] = {}  # when the reply of each may be late
         self._by_second: defaultdict[int, set[Backend]] = defaultdict(set)
         self._reviewed_s = 0
@@ -70,7 +72,8 @@ class LateReplies:
         if not backend.owed or not lender.is_timed(backend):
             return inf
 
-        timeout_ms, allowed_ms = self._timeout_ms(), self._allowed_ms(backend)
+        timeout_ms = self._timeout_ms()
+        allowed_ms = self._allowed_ms(backend)
         late_ms = lender.silent_ms(backend) - allowed_ms
         if late_ms > timeout_ms:
             lender.close_soon(backend, TOO_LONG)

@@ -29,7 +29,9 @@ class Monitor:
 
     def __init__(self, client: Client, links: NodeConnections, pump: Pump, silent: SilentPrimaries) -> None:
         self.links = links
-        self._client, self._pump, self._silent = client, pump, silent
+        self._client = client
+        self._pump = pump
+        self._silent = silent
         self._backends: dict[Address, Backend] = {}
         self._is_confirmed = False  # the client has its reply, so lines are passed on
 
@@ -89,6 +91,7 @@ class Monitor:
 
     def end(self) -> None:
         """Closes the node connections."""
-        backends, self._backends = self._backends, {}
+        backends = self._backends
+        self._backends = {}
         for backend in backends.values():
             self._pump.close(backend, "its client has stopped monitoring")

@@ -66,7 +66,9 @@ class Monitoring:
         data_commands: set[str],
         siblings: SiblingLinks | None,
     ) -> None:
-        self._states, self._retries, self._data_commands = states, retries, data_commands
+        self._states = states
+        self._retries = retries
+        self._data_commands = data_commands
         self._reports = info.PrimaryReports(start)
         self._forecasts = info.PrimaryReports(start, info.FORECAST_REQUEST)
         self._users = ClusterUserFigures(router, start)
@@ -174,7 +176,8 @@ class Monitoring:
                 raise
 
         plain = replace(self._states.for_no_database(links).identity, resp=2, tracking=(), owner=0)
-        links, request = self._states.links_for(plain), encode_command(*words)
+        links = self._states.links_for(plain)
+        request = encode_command(*words)
         routes = links.routes
         changes = name.endswith(("|reset", "|purge")) or words[-1].lower() == b"reset"
 

@@ -330,9 +330,11 @@ class NodeConnections:
         engine = self.pool.engine
         needs_select = not identity.whole or engine.database_layout.isolated
         if identity.database and needs_select:
-            name, words = "select", [b"SELECT", b"%d" % identity.database]
+            name = "select"
+            words = [b"SELECT", b"%d" % identity.database]
         elif identity.whole:
-            name, words = "client|prefix", identity.selection
+            name = "client|prefix"
+            words = identity.selection
         else:
             return None
 
@@ -359,7 +361,8 @@ class NodeConnections:
         attempts = Attempts(self, math.inf, pauses_ms=RECONNECT_PAUSES_MS)
         try:
             while self._needs(place):
-                reading, needed = place[1] == "replica", place[1] != "bypass"
+                reading = place[1] == "replica"
+                needed = place[1] != "bypass"
                 try:
                     backend = await self.open(place[0], reading=reading, shared=True, needed=needed)
                     self._refusing.pop(place[0], None)
@@ -527,7 +530,8 @@ class NodeConnections:
                 self._pump.close(connection, "the connection for reads is missing")
 
         if backend is not None:
-            self._tied[connection], self._tied[backend] = backend, connection
+            self._tied[connection] = backend
+            self._tied[backend] = connection
             if connection.closing:
                 self._pump.close(backend, "the connection for invalidations is missing")
                 return None
@@ -581,7 +585,8 @@ class NodeConnections:
         errors = (
             each for each in replies[1:-3] if each.startswith(b"-") and b"'client|no-touch'" not in each
         )
-        refusal, is_anonymous = next(errors, None), replies[-1].startswith(b"-NOAUTH ")
+        refusal = next(errors, None)
+        is_anonymous = replies[-1].startswith(b"-NOAUTH ")
         has_first_password = is_anonymous and self.was_accepted
         if refusal is None and has_first_password:
             refusal = replies[-1]
@@ -807,7 +812,8 @@ class NodeConnections:
         return silent + [str(place[0]) for place, since_ms in self._dialing.items() if since_ms < before_ms]
 
     def _is_replica(self, backend: Backend) -> bool:
-        address, routes = parse_address(backend.address), self._routes
+        address = parse_address(backend.address)
+        routes = self._routes
         return address not in routes.owners and any(
             address in each for each in (routes.readers, *routes.helpers)
         )

@@ -103,7 +103,9 @@ class Proxy:
         Raises:
             StartError: `router-database` does not fit the other parameters.
         """
-        self._engine, self._pump, self._config = engine, pump, config
+        self._engine = engine
+        self._pump = pump
+        self._config = config
         self._routings = routings_of(engine.registry, all_commands())
 
         spread = 1 if config.flag("router-prefix-databases") else config.integer("cluster-databases")
@@ -275,7 +277,8 @@ class Proxy:
         """Updates the routes. Call it together with the engine's update, without awaiting in between."""
         self._confirmations.apply_topology(topology)
         self._monitoring.loading.apply_topology(topology)
-        before, self._topology = self._topology or topology, topology
+        before = self._topology or topology
+        self._topology = topology
         failed = failed_shards(before, topology)
         if failed:
             self._pump.note_failure([each for shard in failed for each in before.ranges_of(shard)])
@@ -455,7 +458,8 @@ class Proxy:
             return
 
         links = self.states.of(client)
-        request, rule = Request(client, links, name, words), RULES[name]
+        request = Request(client, links, name, words)
+        rule = RULES[name]
         serving.set(client.id)
         links.is_untracked = client_tracking.drop_lead(client, words)
 
@@ -522,7 +526,9 @@ class ProxyPort:
     speaks_resp = True  # so an administrator can get in at maxclients
 
     def __init__(self, proxy: Proxy, *, reads: bool = False, isolated: bool = False) -> None:
-        self._proxy, self._reads, self._isolated = proxy, reads, isolated
+        self._proxy = proxy
+        self._reads = reads
+        self._isolated = isolated
 
     def __call__(self, _engine: Engine, *, address: str, local_address: str) -> Client:
         return self._proxy.welcome(address, local_address, reads=self._reads, isolated=self._isolated)

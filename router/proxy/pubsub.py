@@ -116,7 +116,8 @@ class SharedSubscriptions(SubscriptionChanges):
 
     def on_connected(self, uplink: Uplink, backend: ListeningBackend, commands: list[bytes]) -> None:
         """Gives a new connection its subscriptions, behind the commands that prepare it."""
-        backend.receivers, backend.on_event = self.receivers, self._on_event
+        backend.receivers = self.receivers
+        backend.on_event = self._on_event
         for kind in KINDS:
             commands += self.commands_for(uplink, kind, self.counts[kind])
         uplink.send(commands, partial(self._on_subscribed, list(self.changes.values())))
@@ -154,7 +155,8 @@ class SharedSubscriptions(SubscriptionChanges):
             self.on_refused(uplink, error)
             _reopen_after_error(uplink, error)
             return
-        uplink.is_in_force, uplink.proven_routes = True, self.routes
+        uplink.is_in_force = True
+        uplink.proven_routes = self.routes
         self._close_unserved(uplink.address)
         for change in changes:
             self.on_reply(change, uplink, b"")

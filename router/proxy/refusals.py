@@ -28,8 +28,9 @@ class Refusals:
     def __init__(self) -> None:
         self._spans_ms: dict[Address, tuple[int, int]] = {}  # each node's first and last refusal in a row
         self._count = 0
-        self._last = ""
-        self._last_s = self._logged_s = 0
+        self._last = ""  # the error of the last lasting refusal
+        self._last_s = 0  # its Unix time
+        self._logged_s = 0
 
     def record(self, address: Address, reason: str, now_ms: int) -> bytes | None:
         """Returns the client's encoded error, or None if it should try again. `reason` begins with a code."""
@@ -41,7 +42,8 @@ class Refusals:
         if now_ms - first_ms < REFUSAL_LASTS_MS:
             return None
         self._count += 1
-        self._last, self._last_s = f"{reason} ({CONNECTING} {address})", int(time.time())
+        self._last = f"{reason} ({CONNECTING} {address})"
+        self._last_s = int(time.time())
         if abs(self._last_s - self._logged_s) >= LOG_INTERVAL_S:
             self._logged_s = self._last_s
             log.warning("no connection to %s: %s", address, reason)

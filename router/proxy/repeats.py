@@ -61,7 +61,8 @@ def commands_of(request: bytes) -> Iterator[list[bytes]]:
     at = 0
     while at < len(request):
         end = request.index(b"\r", at)  # like the parser, this does not look at the byte after it
-        count, at = int(request[at + 1 : end]), end + 2
+        count = int(request[at + 1 : end])
+        at = end + 2
         words = []
         for _ in range(count):
             end = request.index(b"\r", at)
@@ -134,6 +135,7 @@ def unrepeatable(footprints: Sequence[Footprint], settled: Sequence[int] = ()) -
         exposed.append(each.observes - decided)
         if not exposed[-1]:
             decided |= each.decides
+
     found = set(settled)
     changed: set[Aspect] = set()  # by the later commands
     kept: set[Aspect] = set()  # by those of them that do not run again

@@ -124,14 +124,17 @@ class Retries:
                 and their client has left.
         """
         attempts = Attempts(links, self.timeout_ms(), why=after, since_ms=since_ms)
-        lost_before = may_have_run = False
+        lost_before = False  # a connection has broken with it in flight
+        may_have_run = False
+
         while True:
             if not tried:
                 await self._await_leavers(request)
                 if self._is_dropped(request, may_have_run=may_have_run or after in (UNKNOWN, SILENT)):
                     raise Broken
             got = tried or await self._ask_once(links, slot, request, replies, attempts)
-            last, tried = got[-1], ()
+            last = got[-1]
+            tried = ()
 
             # It may have run, so it is sent again only if that does no harm.
             if last in (UNKNOWN, SILENT):
@@ -141,7 +144,8 @@ class Retries:
                     if last == SILENT:
                         return SILENCE % (slot, self.timeout_ms())
                     raise Broken
-                lost_before, may_have_run = lost_before or last == UNKNOWN, True
+                lost_before = lost_before or last == UNKNOWN
+                may_have_run = True
 
             why = last if last in BROKEN else refusal_among(got) or b""
             self._note_lease(slot, why)
@@ -165,7 +169,8 @@ class Retries:
                 backend = await backend_at(links, attempts.target)
             except LoginRefused as error:
                 return [error.reply]
-            request, replies = with_asking(links, request), replies + 1
+            request = with_asking(links, request)
+            replies += 1
         return await _attempt(links, backend, request, replies, again=bool(attempts.why))
 
     def _note_lease(self, slot: int, refusal: bytes) -> None:
@@ -186,7 +191,8 @@ class Retries:
 
     async def _await_leavers(self, requests: bytes) -> None:
         """Waits until the clients that have left so far have written the keys of these requests."""
-        departures, client = self._pump.departures, self._pump.sessions.get(serving.get())
+        departures = self._pump.departures
+        client = self._pump.sessions.get(serving.get())
         last_number = departures.count
         while isinstance(client, Client) and not client.closing:
             woken = trio.Event()
@@ -204,7 +210,8 @@ class Retries:
         Args:
             counts: the number of replies to each request, if not 1.
         """
-        counts, since_ms = counts or [1] * len(requests), links.pool.engine.monotonic_now_ms
+        counts = counts or [1] * len(requests)
+        since_ms = links.pool.engine.monotonic_now_ms
         replies = [b""] * len(requests)
         by_node: dict[Backend | None, list[int]] = {}
         for at, (slot, _) in enumerate(requests):
@@ -214,10 +221,12 @@ class Retries:
             replies[at] = await self.ask(links, *requests[at], counts[at], since_ms=since_ms, tried=tried)
 
         async def ask_node(connection: Backend | None, places: list[int]) -> None:
-            piece, count = b"".join(requests[at][1] for at in places), sum(counts[at] for at in places)
+            piece = b"".join(requests[at][1] for at in places)
+            count = sum(counts[at] for at in places)
             # Requests without a connection may be for several nodes.
             backend = None if connection is None else _backend_for(links, requests[places[0]][0], piece)
-            got, failed = iter(await _attempt(links, backend, piece, count, again=False)), []
+            got = iter(await _attempt(links, backend, piece, count, again=False))
+            failed = []
             for at in places:
                 tried = list(islice(got, counts[at])) or [UNSENT]
                 if tried[-1] in BROKEN or refusal_among(tried):
@@ -382,7 +391,8 @@ def _final(requests: Sequence[Unanswered], blamed: Iterable[int]) -> set[int]:
         return set()
     final = set(blamed)
     refused_changes: set[Aspect] = set()
-    numbers, footprints = [], []
+    numbers = []
+    footprints = []
     for each in requests:
         footprint = footprint_of(list(commands_of(each.request))[-1])
         if each.was_executed and refused_changes.isdisjoint(footprint.observes | footprint.changes):

@@ -44,7 +44,9 @@ class ScriptSearch:
     """
 
     def __init__(self, scripts: Scripts, states: ClientStates, start: Callable[..., None]) -> None:
-        self._scripts, self._states, self._start = scripts, states, start
+        self._scripts = scripts
+        self._states = states
+        self._start = start
         self._held: set[Client] = set()
         self._silent = states.silent
 
@@ -76,7 +78,8 @@ class ScriptSearch:
     async def _search(
         self, client: Client, links: NodeConnections, nodes: set[Address], digest: bytes
     ) -> None:
-        flush_count, script = -1, None
+        flush_count = -1
+        script = None
         try:
             while flush_count != self._scripts.flush_count:  # a text from before a flush must not return
                 flush_count = self._scripts.flush_count

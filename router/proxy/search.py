@@ -41,13 +41,15 @@ async def forward(
         Broken: the connection broke, and a write may have run.
         LoginRefused: see NodeConnections.borrow.
     """
-    request, writes = encode_command(*words), name in WRITES
+    request = encode_command(*words)
+    writes = name in WRITES
     home = home_of(links.identity.database) if links.identity.whole and name in COMMANDS else None
     if writes:
         for slot in links.routes.slots if home is None else (home,):
             client.wrote_to(slot)
 
-    attempts, turn = Attempts(links, timeout_ms), client.id + client.command_count
+    attempts = Attempts(links, timeout_ms)
+    turn = client.id + client.command_count
     refusal = b"-CLUSTERDOWN no node has taken the request for %d ms\r\n" % timeout_ms
     asked: dict[Address, bytes] = {}  # the replies of those that lack the cursor
     while True:

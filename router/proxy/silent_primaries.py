@@ -30,7 +30,9 @@ class SilentPrimaries:
     def __init__(
         self, start: Callable[..., None], is_primary: Callable[[Address], bool], on_back: Callable[[], None]
     ) -> None:
-        self._start, self._is_primary, self._on_back = start, is_primary, on_back
+        self._start = start
+        self._is_primary = is_primary
+        self._on_back = on_back
         self._addresses: set[Address] = set()
 
     def __contains__(self, address: Address) -> bool:

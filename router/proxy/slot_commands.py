@@ -63,20 +63,27 @@ def try_scan(client: Client, links: NodeConnections, words: list[bytes]) -> bool
 
 async def scan(retries: Retries, request: Request) -> bytes:
     """One SCAN, at the owner of the cursor's slot. Raises CommandError for an invalid cursor."""
-    first, step = request.client.take_attempt(), _scan_step(request.links, request.words)
+    first = request.client.take_attempt()
+    step = _scan_step(request.links, request.words)
     if step is None:
         raise CommandError("ERR invalid cursor")
-    tried, since_ms = ([], 0) if first is None else (first.replies, first.sent_ms)
+
+    tried = [] if first is None else first.replies
+    since_ms = 0 if first is None else first.sent_ms
     reply = await retries.ask(request.links, step.slot, step.request, since_ms=since_ms, tried=tried)
     return step.convert(reply)
 
 
 def _scan_step(links: NodeConnections, words: list[bytes]) -> _ScanStep | None:
     name, cursor, *options = words
-    identity, slot = links.identity, scan_slot(cursor)
+    identity = links.identity
+    slot = scan_slot(cursor)
     if slot is not None and int(cursor) & IN_WHOLE:
-        # If the database has been spread since, the keys that are still due lie in all slots.
-        cursor, slot = (b"%d" % (int(cursor) - IN_WHOLE), slot) if identity.whole else (b"0", 0)
+        if identity.whole:
+            cursor = b"%d" % (int(cursor) - IN_WHOLE)
+        else:  # the database has been spread since, so the keys that are still due lie in all slots
+            cursor = b"0"
+            slot = 0
 
     # With the sign, a node refuses a slot that has left it, and `ask` finds the new owner.
     signed = encode_command(name, b"+" + cursor if cursor.isdigit() else cursor, *options)

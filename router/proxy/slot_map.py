@@ -59,7 +59,8 @@ def is_application(session: Session) -> bool:
 
 def naming_the_proxy(spec: CommandSpec) -> CommandSpec:
     """A router's row for a subcommand of CLUSTER."""
-    as_member, as_proxy = spec.handler, _REPLIES.get(spec.word)
+    as_member = spec.handler
+    as_proxy = _REPLIES.get(spec.word)
     if as_member is None or as_proxy is None:
         return spec
 
@@ -98,7 +99,8 @@ def address_for(
         library: from CLIENT SETINFO.
         secure: the client uses TLS.
     """
-    proxy_port, reader_port = config.integer("router-proxy-port"), config.integer("router-reader-port")
+    proxy_port = config.integer("router-proxy-port")
+    reader_port = config.integer("router-reader-port")
     is_first_port = dialled.port not in (proxy_port, reader_port)
     is_for_cluster_clients = is_first_port and proxy_port
     if is_for_cluster_clients and library not in _DETECT_CLUSTERS:

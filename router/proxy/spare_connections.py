@@ -54,7 +54,9 @@ class SpareConnections:
     """The unshared connections of one Identity."""
 
     def __init__(self, links: NodeConnections, pump: ProxyPump) -> None:
-        self._links, self._pump, self._engine = links, pump, links.pool.engine
+        self._links = links
+        self._pump = pump
+        self._engine = links.pool.engine
         self._nodes: defaultdict[Address | None, _Node] = defaultdict(_Node)
         self._node_of: dict[Backend, _Node] = {}
         self._untimed: set[Backend] = set()  # lent by `borrow`, so the router's timeout spares them
@@ -80,7 +82,8 @@ class SpareConnections:
         address = attempts.target or self._links.owner(slot)
         if (backend := self._take(address)) is not None:
             return backend
-        node, queued_ms = self._nodes[address], self._engine.monotonic_now_ms
+        node = self._nodes[address]
+        queued_ms = self._engine.monotonic_now_ms
         async with node.turns:
             attempts.extend(max(node.served_ms - queued_ms, 0))  # a queue that moves does not time out
             while True:

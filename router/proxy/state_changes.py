@@ -39,7 +39,8 @@ class StateChanges:
 
     def __init__(self, commands: frozenset[str], start: Callable[..., None]) -> None:
         self.changing: dict[Client, Change] = {}
-        self._commands, self._start = commands, start
+        self._commands = commands
+        self._start = start
         self._held: set[Client] = set()  # their next request waits for a change
         self._changed = trio.Event()
 
@@ -91,7 +92,8 @@ class StateChanges:
         self.forget(client)
         if client in self._held:
             return True
-        is_heard, now_s = name in MAY_PUBLISH or name.startswith("pubsub|"), trio.current_time()
+        is_heard = name in MAY_PUBLISH or name.startswith("pubsub|")
+        now_s = trio.current_time()
         count, input_bytes, was_heard = (client.notes or {}).get(RELEASED_NOTE, (-1, -1, False))
         has_pipeline_waited = input_bytes == client.input_bytes and was_heard >= is_heard
         if count == client.command_count or has_pipeline_waited:

@@ -34,7 +34,10 @@ if TYPE_CHECKING:
     from router.proxy.batches import Batches
     from router.proxy.monitoring import Monitoring
 
-NO_SLOT, SEVERAL_SLOTS = -1, -2  # as Client.take_transaction returns them
+# As Client.take_transaction returns them.
+NO_SLOT: Final = -1
+SEVERAL_SLOTS: Final = -2
+
 DESCRIBED_HERE: Final = frozenset({"info", "client|getname", "client|id", "client|info"})
 
 
@@ -59,7 +62,8 @@ class Transactions:
         if client.node_watch is not None:
             return await self._watch_more(request, client.node_watch, slot)
 
-        first, attempts = client.take_attempt(), Attempts(links, self._retries.timeout_ms())
+        first = client.take_attempt()
+        attempts = Attempts(links, self._retries.timeout_ms())
         while True:
             backend = await borrow(links, slot, attempts) if first is None else first.backend
             if isinstance(backend, bytes):
@@ -68,7 +72,8 @@ class Transactions:
             is_moved = attempts.target is not None
             commands = [ASKING] * is_moved + [encode_command(*request.words)]
             replies = await self._send(links, backend, commands) if first is None else first.replies
-            reply, first = replies[-1], None
+            reply = replies[-1]
+            first = None
 
             if reply.startswith(b"+"):
                 client.node_watch = NodeWatch(backend, links.pool, slot, keys, is_moved)
@@ -108,7 +113,8 @@ class Transactions:
         if not client.in_transaction:
             raise CommandError("ERR EXEC without MULTI")
 
-        watch, first = client.node_watch, client.take_attempt()
+        watch = client.node_watch
+        first = client.take_attempt()
         try:
             if client.transaction_aborted:
                 client.execute_transaction()  # raises the matching error
@@ -122,7 +128,8 @@ class Transactions:
 
             queued = [_without_select(words, links.identity) for words in queued]
             commands = _encoded(client, queued)
-            tried, since_ms = ([], 0) if first is None else (first.replies, first.sent_ms)
+            tried = [] if first is None else first.replies
+            since_ms = 0 if first is None else first.sent_ms
             if watch is not None:
                 tried = tried or await self._send_watched(links, watch, queued, commands)
                 slot = watch.slot
@@ -160,13 +167,16 @@ class Transactions:
     async def _send_watched(
         self, links: NodeConnections, watch: NodeWatch, queued: list[list[bytes]], commands: list[bytes]
     ) -> list[bytes]:
-        before, now = watch.pool.links.identity, links.identity
+        before = watch.pool.links.identity
+        now = links.identity
         # The watching connection can change neither its user nor its protocol.
         if watch.backend.closing or (before.user, before.resp) != (now.user, now.resp):
             return [UNSENT]
-        request, count = b"".join(commands), len(commands)
+        request = b"".join(commands)
+        count = len(commands)
         if watch.is_moved and watch.keys.issuperset(keys_of(queued)):  # any other may be at the source
-            request, count = with_asking(links, request), count + 1
+            request = with_asking(links, request)
+            count += 1
         links.pool.scripts.ensure_scripts(watch.backend, request)
         return await send_and_watch(self._pump, links, watch.backend, request, count)
 

@@ -62,7 +62,8 @@ class UnconfirmedWrites:
     """One client's writes. A confirmation settles them only for demands that are no higher."""
 
     def __init__(self) -> None:
-        self._all, self._recent = Writes(), Writes()
+        self._all = Writes()
+        self._recent = Writes()
         self._confirmed = NOTHING  # for all but the recent ones
 
     @property
@@ -87,4 +88,5 @@ class UnconfirmedWrites:
     def confirm(self, demand: Demand) -> None:
         """All writes so far meet this demand. The primary's own disk is no help in a failover."""
         if demand.replicas > 0:
-            self._confirmed, self._recent = demand, Writes()
+            self._confirmed = demand
+            self._recent = Writes()

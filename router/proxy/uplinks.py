@@ -81,11 +81,13 @@ class Uplink(UplinkRequests):
         if self._has_ended:
             self._shared.pump.close(backend, UNUSED)
             return
-        self.backend, self._has_handed_over = backend, False
+        self.backend = backend
+        self._has_handed_over = False
         backend.on_push = self.on_reply
         backend.on_resume = partial(self._on_lost, backend.on_resume)
         if self.address != self._shared.routes.owner(0):
-            self.is_offering, self.waits_since_ms = True, self.engine.monotonic_now_ms
+            self.is_offering = True
+            self.waits_since_ms = self.engine.monotonic_now_ms
             backend.on_push = partial(self._on_offer_answered, backend)
             backend.say(ON_DEMAND)
         else:
@@ -94,7 +96,8 @@ class Uplink(UplinkRequests):
     def _on_offer_answered(self, backend: ListeningBackend, reply: bytes) -> None:
         if reply.startswith(b">"):
             return
-        backend.on_push, self.is_offering = self.on_reply, False
+        backend.on_push = self.on_reply
+        self.is_offering = False
         if reply.startswith(b"$"):
             self.wanted = _topics_in(reply)
         is_unknown = reply.startswith(b"-")  # to a node of 0.9
@@ -148,12 +151,16 @@ class Uplink(UplinkRequests):
     def _on_lost(self, also: Callable[[Session], None] | None, session: Session) -> None:
         if also is not None:
             also(session)
-        was_in_force, self.is_in_force, self.backend = self.is_in_force, False, None
-        self.wanted, self.is_offering = ALL_TOPICS, False
+        was_in_force = self.is_in_force
+        self.is_in_force = False
+        self.backend = None
+        self.wanted = ALL_TOPICS
+        self.is_offering = False
         self.unanswered.clear()
         self._shared.order.forget(self)
         if was_in_force:
-            self._attempts, self.waits_since_ms = None, self.engine.monotonic_now_ms
+            self._attempts = None
+            self.waits_since_ms = self.engine.monotonic_now_ms
             if not self._has_handed_over:
                 self._shared.on_lost(self)
         else:

@@ -67,7 +67,8 @@ class ClusterUserFigures:
     """`start` runs a task as long as the router does."""
 
     def __init__(self, router: ProcessContext, start: Callable[..., None]) -> None:
-        self._router, self._start = router, start
+        self._router = router
+        self._start = start
         self._pool = MemberPool(router.config, 1)
         self._reports: dict[str, _Report] = {}  # by member id
         self._former: dict[str, UserFigures] = {}  # the sum of the processes that have ended

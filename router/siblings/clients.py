@@ -48,7 +48,8 @@ class SiblingClients:
         """The router's row for a command."""
         if spec.name == "client":
             return replace(spec, subcommands=tuple(map(self.extend, spec.subcommands)))
-        alone, together = spec.handler, self._ways.get(spec.name)
+        alone = spec.handler
+        together = self._ways.get(spec.name)
         if alone is None or together is None:
             return spec
 

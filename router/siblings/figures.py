@@ -43,7 +43,10 @@ class SiblingFigures:
         clients: Callable[[], Iterable[tuple[str, int]]],
         reset: Callable[[], None],
     ) -> None:
-        self._router, self._links, self._clients, self._reset = router, links, clients, reset
+        self._router = router
+        self._links = links
+        self._clients = clients
+        self._reset = reset
         self._reports: dict[int, Report] = {}
         self._asking: dict[int, trio.Event] = {}
         self._silent: set[int] = set()

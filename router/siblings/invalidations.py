@@ -80,7 +80,9 @@ class SiblingRedirects(Redirects):
         queue = self._queues[port]
         try:
             while queue.messages:
-                batch, queue.messages, queue.size_bytes = queue.messages, [], 0
+                batch = queue.messages
+                queue.messages = []
+                queue.size_bytes = 0
                 try:
                     await self._send(port, batch)
                 except Silent:

@@ -40,7 +40,8 @@ def share_of(limit: int, own: int, others: Sequence[int]) -> int:
 
     Small demands are met, and the large ones get equal parts of the rest. What nobody asks for goes to all.
     """
-    demands, left = sorted([own, *others]), limit
+    demands = sorted([own, *others])
+    left = limit
     for index, demand in enumerate(demands):
         equal_part = left // (len(demands) - index)
         if demand > equal_part:
@@ -53,7 +54,8 @@ class SiblingLimits:
     """Keeps this router's shares up to date while `run` runs."""
 
     def __init__(self, router: ProcessContext, links: SiblingLinks) -> None:
-        self._router, self._links = router, links
+        self._router = router
+        self._links = links
         self._own: dict[str, int] = {}
         self._others: dict[int, _Demands] = {}
         self._counted: dict[str, tuple[int, int]] = {}  # each user's requests and waits at the last look
@@ -79,7 +81,9 @@ class SiblingLimits:
                     self._links.start(self._tell, port)
 
     def _measure(self, period_s: float) -> dict[str, int]:
-        users, before, demands = self._router.users, self._counted, {}
+        users = self._router.users
+        before = self._counted
+        demands = {}
         self._counted = {}
         for name in users.rate_limits.keys() & users.engine_users.keys():
             user = users.engine_users[name]
@@ -112,7 +116,8 @@ class SiblingLimits:
         return OK
 
     def _apply_shares(self) -> None:
-        users, since_s = self._router.users, trio.current_time() - VALID_S
+        users = self._router.users
+        since_s = trio.current_time() - VALID_S
         self._others = {port: each for port, each in self._others.items() if each.heard_s > since_s}
         told = [self._others[port].per_s if port in self._others else {} for port in self._links.ports]
         for name in users.rate_limits.keys() & users.engine_users.keys():

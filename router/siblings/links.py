@@ -144,7 +144,8 @@ class SiblingLinks:
 
     async def _greet_all(self) -> int:
         """Returns the version of the topology that it went by."""
-        topology, me = self._service.topology, self._service.core.meta
+        topology = self._service.topology
+        me = self._service.core.meta
         beside = {
             each
             for each in topology.members.values()

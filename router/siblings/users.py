@@ -27,7 +27,9 @@ class SiblingUsers:
     """The asking and the answering side."""
 
     def __init__(self, links: SiblingLinks, users: ClusterUsers, service: Service) -> None:
-        self._links, self._users, self._service = links, users, service
+        self._links = links
+        self._users = users
+        self._service = service
         links.answers[VERB] = self._on_request
 
     async def await_siblings(self, register: str) -> None:
