@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 
 from gossip.shape import Shape, Wish
 from gossip.topology import SLOTS_REGISTER, Topology
+from node.cluster.election import ElectionState
 from node.cluster.serving import Held, Serving
 from node.cluster.shard_role import ShardRole
 from node.engine.data.hidden_databases import SERVED
@@ -105,7 +106,7 @@ class _TakesCopies(Reconciler):
 
     def _task_of(self, topology: Topology, wish: Wish) -> NodeTask | None:
         line, election = super()._task_of(topology, wish), self._node.election
-        if line is None and election.state == "following":
+        if line is None and election.state == ElectionState.FOLLOWING:
             targets = [
                 each.target for each in due(topology, wish).moves if each.source == election.shard.primary
             ]

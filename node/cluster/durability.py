@@ -23,7 +23,7 @@ import logging
 from collections.abc import Callable
 
 from gossip.topology import ShardView, Topology
-from node.cluster.in_sync import LATE, Copy, InSync
+from node.cluster.in_sync import Copy, InSync, Standing
 from node.config.config import Config
 from node.engine.requests.engine import Engine
 from node.replication.manager import ReplicationManager
@@ -234,7 +234,7 @@ class Durability:
 
         if self._wants_stricter:
             lagging = behind | (set(in_sync.wanted[1:]) - self._acknowledgements().keys())
-            if any(in_sync.state(name) == LATE for name in lagging):
+            if any(in_sync.state(name) is Standing.LATE for name in lagging):
                 return False  # until it has caught up, or is overdue
         return not (
             in_sync.settled

@@ -95,6 +95,7 @@ import random as random_module
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
+from enum import StrEnum
 from typing import Final, TypeAlias
 
 from gossip.messages import NOTHING_STORED
@@ -106,75 +107,80 @@ from node.cluster.failover_record import FORCED, HANDED_OVER, RECOVERED, UNKNOWN
 from node.cluster.shard_register import promotion, renewal, step_down_change
 from node.replication.local_copy import Freshness, LocalCopy
 
+
+class ElectionState(StrEnum):
+    """Where a member stands in its shard. INFO and the metrics show the values."""
+
+    ALONE = "alone"  # it belongs to no shard
+    FOLLOWING = "following"  # a replica, connected to its primary or waiting for one
+    WAITING = "waiting"  # a candidate that waits for its turn, or for a successful pre-vote
+    STANDING = "standing"  # a candidate that has proposed itself
+    LEADING = "leading"  # the decided primary
+    RETURNING = "returning"  # the decided primary, but without current data in memory
+    CEDING = "ceding"  # a returning primary that has proposed a successor, or itself in a new epoch
+
+
 # The reaction to each event in each state. A test checks that every pair is listed.
-#
-#   alone      this node belongs to no shard
-#   following  a replica, connected to its primary or waiting for one
-#   waiting    a candidate that waits for its turn, or for a successful pre-vote
-#   standing   a candidate that has proposed itself
-#   leading    the decided primary
-#   returning  the decided primary, but without current data in memory
-#   ceding     a returning primary that has proposed a successor, or itself in a new epoch
 #
 #   primary_up    another member is the decided primary, and is usable
 #   primary_down  that member is not usable, or the shard has no primary
-TABLE: Final[Mapping[tuple[str, str], str]] = {
-    ("alone", "no_shard"): "ignore",
-    ("alone", "chosen"): "take_leadership",
-    ("alone", "primary_up"): "replicate",
-    ("alone", "primary_down"): "replicate",
-    ("alone", "refused"): "ignore",
-    ("alone", "timer"): "ignore",
-    ("alone", "won"): "ignore",  # for a shard that we have left since
-    ("alone", "failed"): "ignore",
-    ("following", "no_shard"): "detach",
-    ("following", "chosen"): "take_leadership",
-    ("following", "primary_up"): "replicate",
-    ("following", "primary_down"): "replicate",  # switch to that primary, then consider a campaign
-    ("following", "refused"): "consider",
-    ("following", "timer"): "ignore",
-    ("following", "won"): "win",  # a proposal that we had abandoned
-    ("following", "failed"): "ignore",
-    ("waiting", "no_shard"): "detach",
-    ("waiting", "chosen"): "take_leadership",
-    ("waiting", "primary_up"): "reconsider",
-    ("waiting", "primary_down"): "rerank",
-    ("waiting", "refused"): "ignore",
-    ("waiting", "timer"): "campaign",
-    ("waiting", "won"): "win",
-    ("waiting", "failed"): "ignore",
-    ("standing", "no_shard"): "detach",
-    ("standing", "chosen"): "take_leadership",
-    ("standing", "primary_up"): "yield_to_successor",
-    ("standing", "primary_down"): "yield_to_successor",
-    ("standing", "refused"): "ignore",
-    ("standing", "timer"): "ignore",
-    ("standing", "won"): "win",
-    ("standing", "failed"): "retry",
-    ("leading", "no_shard"): "detach",
-    ("leading", "chosen"): "note_epoch",
-    ("leading", "primary_up"): "step_down",
-    ("leading", "primary_down"): "step_down",
-    ("leading", "refused"): "ignore",
-    ("leading", "timer"): "ignore",
-    ("leading", "won"): "note_epoch",
-    ("leading", "failed"): "ignore",
-    ("returning", "no_shard"): "detach",
-    ("returning", "chosen"): "seek_successor",
-    ("returning", "primary_up"): "step_down",
-    ("returning", "primary_down"): "step_down",
-    ("returning", "refused"): "ignore",
-    ("returning", "timer"): "seek_successor",
-    ("returning", "won"): "win",
-    ("returning", "failed"): "ignore",
-    ("ceding", "no_shard"): "detach",
-    ("ceding", "chosen"): "note_shard",
-    ("ceding", "primary_up"): "step_down",
-    ("ceding", "primary_down"): "step_down",
-    ("ceding", "refused"): "ignore",
-    ("ceding", "timer"): "ignore",
-    ("ceding", "won"): "win",
-    ("ceding", "failed"): "retry_return",
+TABLE: Final[Mapping[tuple[ElectionState, str], str]] = {
+    (ElectionState.ALONE, "no_shard"): "ignore",
+    (ElectionState.ALONE, "chosen"): "take_leadership",
+    (ElectionState.ALONE, "primary_up"): "replicate",
+    (ElectionState.ALONE, "primary_down"): "replicate",
+    (ElectionState.ALONE, "refused"): "ignore",
+    (ElectionState.ALONE, "timer"): "ignore",
+    (ElectionState.ALONE, "won"): "ignore",  # for a shard that we have left since
+    (ElectionState.ALONE, "failed"): "ignore",
+    (ElectionState.FOLLOWING, "no_shard"): "detach",
+    (ElectionState.FOLLOWING, "chosen"): "take_leadership",
+    (ElectionState.FOLLOWING, "primary_up"): "replicate",
+    (ElectionState.FOLLOWING, "primary_down"): "replicate",  # switch to it, then consider a campaign
+    (ElectionState.FOLLOWING, "refused"): "consider",
+    (ElectionState.FOLLOWING, "timer"): "ignore",
+    (ElectionState.FOLLOWING, "won"): "win",  # a proposal that we had abandoned
+    (ElectionState.FOLLOWING, "failed"): "ignore",
+    (ElectionState.WAITING, "no_shard"): "detach",
+    (ElectionState.WAITING, "chosen"): "take_leadership",
+    (ElectionState.WAITING, "primary_up"): "reconsider",
+    (ElectionState.WAITING, "primary_down"): "rerank",
+    (ElectionState.WAITING, "refused"): "ignore",
+    (ElectionState.WAITING, "timer"): "campaign",
+    (ElectionState.WAITING, "won"): "win",
+    (ElectionState.WAITING, "failed"): "ignore",
+    (ElectionState.STANDING, "no_shard"): "detach",
+    (ElectionState.STANDING, "chosen"): "take_leadership",
+    (ElectionState.STANDING, "primary_up"): "yield_to_successor",
+    (ElectionState.STANDING, "primary_down"): "yield_to_successor",
+    (ElectionState.STANDING, "refused"): "ignore",
+    (ElectionState.STANDING, "timer"): "ignore",
+    (ElectionState.STANDING, "won"): "win",
+    (ElectionState.STANDING, "failed"): "retry",
+    (ElectionState.LEADING, "no_shard"): "detach",
+    (ElectionState.LEADING, "chosen"): "note_epoch",
+    (ElectionState.LEADING, "primary_up"): "step_down",
+    (ElectionState.LEADING, "primary_down"): "step_down",
+    (ElectionState.LEADING, "refused"): "ignore",
+    (ElectionState.LEADING, "timer"): "ignore",
+    (ElectionState.LEADING, "won"): "note_epoch",
+    (ElectionState.LEADING, "failed"): "ignore",
+    (ElectionState.RETURNING, "no_shard"): "detach",
+    (ElectionState.RETURNING, "chosen"): "seek_successor",
+    (ElectionState.RETURNING, "primary_up"): "step_down",
+    (ElectionState.RETURNING, "primary_down"): "step_down",
+    (ElectionState.RETURNING, "refused"): "ignore",
+    (ElectionState.RETURNING, "timer"): "seek_successor",
+    (ElectionState.RETURNING, "won"): "win",
+    (ElectionState.RETURNING, "failed"): "ignore",
+    (ElectionState.CEDING, "no_shard"): "detach",
+    (ElectionState.CEDING, "chosen"): "note_shard",
+    (ElectionState.CEDING, "primary_up"): "step_down",
+    (ElectionState.CEDING, "primary_down"): "step_down",
+    (ElectionState.CEDING, "refused"): "ignore",
+    (ElectionState.CEDING, "timer"): "ignore",
+    (ElectionState.CEDING, "won"): "win",
+    (ElectionState.CEDING, "failed"): "retry_return",
 }
 
 FAILOVER_RECORDS_MAX: Final = 32
@@ -305,7 +311,7 @@ class Election:
     member_id: str
     random: random_module.Random
     policy: ElectionPolicy = ElectionPolicy()
-    state: str = "alone"
+    state: ElectionState = ElectionState.ALONE
     shard: ShardView = NO_SHARD
     copy: LocalCopy = field(default_factory=LocalCopy)
     slotless: bool = False
@@ -375,7 +381,7 @@ class Election:
         """Handles the pre-vote's current verdict. Call it before `tick`. We campaign only after a yes."""
         before = self._verdict
         self._verdict = verdict
-        if self.state != "waiting":
+        if self.state != ElectionState.WAITING:
             return []
         if verdict == "no":
             self._refused = False
@@ -408,7 +414,7 @@ class Election:
     def announced_offset(self) -> int:
         """The replication offset to announce by gossip."""
         whole = self.copy.is_current and not self.copy.why_not_electable(self.shard, self.member_id)
-        return self.copy.offset if whole or self.state == "leading" else -1
+        return self.copy.offset if whole or self.state == ElectionState.LEADING else -1
 
     @property
     def announced_stored(self) -> tuple[int, int]:
@@ -417,11 +423,16 @@ class Election:
 
     @property
     def is_candidate(self) -> bool:
-        return self.state in ("waiting", "standing")
+        return self.state in (ElectionState.WAITING, ElectionState.STANDING)
+
+    @property
+    def follows(self) -> bool:
+        """Whether we take a primary's stream. A candidate does until it proposes itself."""
+        return self.state in (ElectionState.FOLLOWING, ElectionState.WAITING)
 
     @property
     def is_returning(self) -> bool:
-        return self.state in ("returning", "ceding")
+        return self.state in (ElectionState.RETURNING, ElectionState.CEDING)
 
     @property
     def _has_served_last(self) -> bool:
@@ -433,7 +444,7 @@ class Election:
 
     @property
     def leads(self) -> bool:
-        return self.state == "leading"
+        return self.state == ElectionState.LEADING
 
     @property
     def handlers(self) -> Mapping[str, Callable[[ElectionEvent], None]]:
@@ -470,7 +481,7 @@ class Election:
 
     def _detach(self, event: ElectionEvent) -> None:
         self._close_record("left the shard", event.now_ms)
-        self.state = "alone"
+        self.state = ElectionState.ALONE
         self.shard = NO_SHARD
         self.wake_ms = None
         self._followed = None
@@ -486,7 +497,7 @@ class Election:
             self._attempts = 0
             self._accusers = {}
         self.copy.enter(shard.id)
-        self.state = "following"
+        self.state = ElectionState.FOLLOWING
         self.shard = shard
         self.wake_ms = None
         self._ask_for_stream()
@@ -508,7 +519,7 @@ class Election:
         if self.why_not:
             return
         rank, rivals = self._rank()
-        self.state = "waiting"
+        self.state = ElectionState.WAITING
         self.wake_ms = event.now_ms + rank * self.policy.turn_ms + self._backoff_ms()
         if not self.copy.is_current:  # the primary may be restarting, with more data than we have
             self.wake_ms += self.policy.return_wait_ms
@@ -583,12 +594,12 @@ class Election:
         self.why_not = self._reason_to_stand_back()
         if self.why_not:
             self._close_record(self.why_not, event.now_ms)
-            self.state = "following"
+            self.state = ElectionState.FOLLOWING
             return
         if self._verdict != "yes":
             return  # `pre_voted` sets the timer again
 
-        self.state = "standing"
+        self.state = ElectionState.STANDING
         self._followed = None  # reconnect afterwards, even to the same primary
         self._attempts += 1
         if self._record is not None:
@@ -606,14 +617,14 @@ class Election:
 
     def _retry(self, event: ElectionEvent) -> None:
         """Our proposal is not known to be decided. Resumes replication and backs off."""
-        self.state = "waiting"
+        self.state = ElectionState.WAITING
         self.wake_ms = event.now_ms + self._backoff_ms()
         self._refused = False  # a refused connection justifies only one attempt
         if self._record is not None:
             self._record.note_answer(event.why)
         if self._topology is not None:
             self._actions = self._reevaluate(event.now_ms)
-        if self.state == "waiting":
+        if self.state == ElectionState.WAITING:
             self._ask_for_stream()
 
     def _backoff_ms(self) -> int:
@@ -672,7 +683,7 @@ class Election:
 
         # We have no current data, so we withhold service and look for the best copy.
         before = self.shard
-        self.state = "returning"
+        self.state = ElectionState.RETURNING
         self.shard = event.shard
         self.copy.recall()
         self._returned_ms = event.now_ms
@@ -694,7 +705,7 @@ class Election:
     def _lead(self, shard: ShardView, deposed: str = "") -> None:
         self.deposed = "" if deposed == self.member_id else deposed
         self.leads_from_disk = not self.copy.is_current
-        self.state = "leading"
+        self.state = ElectionState.LEADING
         self.shard = shard
         self.wake_ms = None
         self.copy.lead(shard.id, shard.epoch)
@@ -727,7 +738,8 @@ class Election:
         self._founded = ""
         self.why_not = ""
         counted_on = event.shard.quorum and self.member_id in event.shard.in_sync
-        if self.state in ("leading", "returning", "ceding") and not counted_on:
+        was_primary = self.leads or self.is_returning
+        if was_primary and not counted_on:
             self.copy.depose()
         self._replicate(event)
 
@@ -842,7 +854,7 @@ class Election:
         return unheard
 
     def _propose_successor(self, change: Change) -> None:
-        self.state = "ceding"
+        self.state = ElectionState.CEDING
         self.wake_ms = None
         self._attempts += 1
         if self._record is not None:
@@ -850,7 +862,7 @@ class Election:
         self._actions.append(Propose(self.shard.id, change))
 
     def _retry_return(self, event: ElectionEvent) -> None:
-        self.state = "returning"
+        self.state = ElectionState.RETURNING
         self.wake_ms = event.now_ms + self._backoff_ms()
         if self._record is not None:
             self._record.note_answer(event.why)

@@ -5,12 +5,6 @@ acknowledgements, and computes the set to propose next. It also computes the *co
 member of the set has reached. While a proposal is pending, either set may be the decided one, so a commit
 needs the members of both.
 
-    outside   not in the decided set
-    ready     not in the set, but has every committed write: propose to add it
-    in        a member that keeps up
-    late      a member that lacks a write; its timeout is running
-    overdue   a member that has timed out: propose to remove it, if enough others remain
-
 Under steady writes, a replica that is farther away than the members never has every committed write. So once
 it lags by less than the timeout, commits wait for it for a moment (it is *awaited*), and it becomes ready.
 A member that is never overdue but sets the writers' pace is removed too (slow_members.py).
@@ -35,6 +29,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+from enum import StrEnum
 from typing import Final
 
 from node.cluster.slow_members import SlowMembers
@@ -48,7 +43,16 @@ NEAR_BOUNDS: Final = 0.9  # the lag of a replica that is worth waiting for
 AWAIT_BOUNDS: Final = 1.5  # how long commits wait for it
 REST_BOUNDS: Final = 4  # before each such wait, so that the lag is measured while writers run freely
 
-OUTSIDE, READY, IN, LATE, OVERDUE = "outside", "ready", "in", "late", "overdue"
+
+class Standing(StrEnum):
+    """What the primary makes of a replica."""
+
+    OUTSIDE = "outside"  # not in the decided set
+    READY = "ready"  # not in the set, but has every committed write: propose to add it
+    IN = "in"  # a member that keeps up
+    LATE = "late"  # a member that lacks a write; its timeout is running
+    OVERDUE = "overdue"  # a member that has timed out: propose to remove it, if enough others remain
+
 
 # The next state of a replica for each event. A test checks that every pair is listed.
 #
@@ -56,32 +60,32 @@ OUTSIDE, READY, IN, LATE, OVERDUE = "outside", "ready", "in", "late", "overdue"
 #   lags       it does not keep up
 #   time_up    it has lagged for longer than the bound, or gossip declares it dead
 #   decided_in, decided_out: the decided set contains it, or does not
-TABLE: Final[Mapping[tuple[str, str], str]] = {
-    (OUTSIDE, "keeps_up"): READY,
-    (OUTSIDE, "lags"): OUTSIDE,
-    (OUTSIDE, "time_up"): OUTSIDE,
-    (OUTSIDE, "decided_in"): LATE,  # inherited with the set; it has not acknowledged to us yet
-    (OUTSIDE, "decided_out"): OUTSIDE,
-    (READY, "keeps_up"): READY,
-    (READY, "lags"): OUTSIDE,
-    (READY, "time_up"): OUTSIDE,
-    (READY, "decided_in"): IN,
-    (READY, "decided_out"): READY,
-    (IN, "keeps_up"): IN,
-    (IN, "lags"): LATE,
-    (IN, "time_up"): OVERDUE,  # dead by gossip
-    (IN, "decided_in"): IN,
-    (IN, "decided_out"): OUTSIDE,
-    (LATE, "keeps_up"): IN,
-    (LATE, "lags"): LATE,
-    (LATE, "time_up"): OVERDUE,
-    (LATE, "decided_in"): LATE,
-    (LATE, "decided_out"): OUTSIDE,
-    (OVERDUE, "keeps_up"): IN,
-    (OVERDUE, "lags"): OVERDUE,
-    (OVERDUE, "time_up"): OVERDUE,
-    (OVERDUE, "decided_in"): OVERDUE,
-    (OVERDUE, "decided_out"): OUTSIDE,
+TABLE: Final[Mapping[tuple[Standing, str], Standing]] = {
+    (Standing.OUTSIDE, "keeps_up"): Standing.READY,
+    (Standing.OUTSIDE, "lags"): Standing.OUTSIDE,
+    (Standing.OUTSIDE, "time_up"): Standing.OUTSIDE,
+    (Standing.OUTSIDE, "decided_in"): Standing.LATE,  # inherited; it has not acknowledged to us yet
+    (Standing.OUTSIDE, "decided_out"): Standing.OUTSIDE,
+    (Standing.READY, "keeps_up"): Standing.READY,
+    (Standing.READY, "lags"): Standing.OUTSIDE,
+    (Standing.READY, "time_up"): Standing.OUTSIDE,
+    (Standing.READY, "decided_in"): Standing.IN,
+    (Standing.READY, "decided_out"): Standing.READY,
+    (Standing.IN, "keeps_up"): Standing.IN,
+    (Standing.IN, "lags"): Standing.LATE,
+    (Standing.IN, "time_up"): Standing.OVERDUE,  # dead by gossip
+    (Standing.IN, "decided_in"): Standing.IN,
+    (Standing.IN, "decided_out"): Standing.OUTSIDE,
+    (Standing.LATE, "keeps_up"): Standing.IN,
+    (Standing.LATE, "lags"): Standing.LATE,
+    (Standing.LATE, "time_up"): Standing.OVERDUE,
+    (Standing.LATE, "decided_in"): Standing.LATE,
+    (Standing.LATE, "decided_out"): Standing.OUTSIDE,
+    (Standing.OVERDUE, "keeps_up"): Standing.IN,
+    (Standing.OVERDUE, "lags"): Standing.OVERDUE,
+    (Standing.OVERDUE, "time_up"): Standing.OVERDUE,
+    (Standing.OVERDUE, "decided_in"): Standing.OVERDUE,
+    (Standing.OVERDUE, "decided_out"): Standing.OUTSIDE,
 }
 
 
@@ -98,7 +102,7 @@ class Copy:
 
 @dataclass(slots=True)
 class _Judged:
-    state: str = OUTSIDE
+    state: Standing = Standing.OUTSIDE
     due_offset: int = 0  # the offset that it must acknowledge next
     since_ms: int = 0  # when `due_offset` was the end of the stream
     sure: bool = False  # it has kept up at least once in this epoch
@@ -168,7 +172,7 @@ class InSync:
         for member_id in {*copies, *self._members} - {self.member_id}:
             judged = self._members.setdefault(member_id, _Judged())
             copy = copies.get(member_id)
-            member = judged.state in (IN, LATE, OVERDUE)
+            member = judged.state in (Standing.IN, Standing.LATE, Standing.OVERDUE)
             if self.quorum:
                 due = judged.due_offset if member else max(self.committed, self.began_offset)
             else:
@@ -189,7 +193,7 @@ class InSync:
             if is_gone or now_ms - judged.since_ms >= self.bound_ms:
                 self._happens(member_id, "time_up")
 
-        for member_id in [name for name, each in self._members.items() if each.state == OUTSIDE]:
+        for member_id in [name for name, each in self._members.items() if each.state == Standing.OUTSIDE]:
             del self._members[member_id]
         for member_id in self._lagged_ms.keys() - copies.keys():
             self._lagged_ms[member_id] = now_ms
@@ -268,10 +272,10 @@ class InSync:
         """Whether no proposal is pending and none has an unknown outcome."""
         return not self._proposed
 
-    def state(self, member_id: str) -> str:
+    def state(self, member_id: str) -> Standing:
         """The state of a member, for reports."""
         judged = self._members.get(member_id)
-        return OUTSIDE if judged is None else judged.state
+        return Standing.OUTSIDE if judged is None else judged.state
 
     @property
     def wanted(self) -> tuple[str, ...]:
@@ -281,17 +285,23 @@ class InSync:
         if len(sure - self._slow.found) >= self._replicas_needed:
             staying -= self._slow.found
         elif self.quorum and 1 + len(sure) < self.copies_min:
-            staying |= {name for name, each in self._members.items() if each.state == OVERDUE}
+            staying |= {name for name, each in self._members.items() if each.state == Standing.OVERDUE}
         return (self.member_id, *sorted(staying))
 
     @property
     def fallen_behind(self) -> frozenset[str]:
         """The overdue members that had kept up earlier in this epoch."""
-        return frozenset(name for name, each in self._members.items() if each.state == OVERDUE and each.sure)
+        return frozenset(
+            name for name, each in self._members.items() if each.state == Standing.OVERDUE and each.sure
+        )
 
     def _staying(self) -> set[str]:
         """The members that are not overdue, and the replicas that are ready to join."""
-        return {name for name, each in self._members.items() if each.state in (READY, IN, LATE)}
+        return {
+            name
+            for name, each in self._members.items()
+            if each.state in (Standing.READY, Standing.IN, Standing.LATE)
+        }
 
     @property
     def short(self) -> str:
@@ -301,7 +311,9 @@ class InSync:
         if len(self.decided) < self.copies_min:
             return f"the in-sync set has {len(self.decided)} of {self.copies_min} copies (write-quorum)"
         overdue = sorted(
-            name for name, each in self._members.items() if each.state == OVERDUE and name in self.decided
+            name
+            for name, each in self._members.items()
+            if each.state == Standing.OVERDUE and name in self.decided
         )
         if overdue and 1 + len(self._staying()) < self.copies_min:
             names = ", ".join(name[:8] for name in overdue)

@@ -8,7 +8,7 @@ from typing import Final
 
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import ShardView, shard_register
-from node.cluster.election import Replicate
+from node.cluster.election import ElectionState, Replicate
 from node.cluster.planned_failover import POLL_INTERVAL_MS
 from node.cluster.shard_register import promotion, renewal
 from node.cluster.shard_role import ShardRole
@@ -67,7 +67,7 @@ async def fail_over(role: ShardRole, mode: str, *, asks_first: bool = False) -> 
     try:
         decided = await role.service.propose(shard_register(shard.id), change)
     except (ChangeRefused, NoMajority):
-        if role.election.state in ("following", "waiting"):  # otherwise a decision arrived meanwhile
+        if role.election.follows:  # otherwise a decision arrived meanwhile
             shard = role.election.shard
             role.replicate(Replicate(shard.id, shard.primary, shard.epoch))
         raise
@@ -89,7 +89,7 @@ async def _ask_to_hand_over(role: ShardRole) -> bool:
         return False
 
     def is_linked() -> bool:
-        return role.election.state == "following" and role.replication.link_up
+        return role.election.state == ElectionState.FOLLOWING and role.replication.link_up
 
     async def wait_while(condition: Callable[[], bool]) -> None:
         while is_linked() and condition():

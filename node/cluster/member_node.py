@@ -26,7 +26,7 @@ from gossip.register import ChangeRefused, NoMajority
 from gossip.service import Service
 from gossip.topology import SLOTS_REGISTER, ShardView, Topology, shard_register
 from node.cluster.durability import Durability
-from node.cluster.election import Election
+from node.cluster.election import Election, ElectionState
 from node.cluster.member import ClusterMember
 from node.cluster.shard_change import join_shard, leave_shard, until_seen
 from node.cluster.shard_role import ShardRole
@@ -317,7 +317,7 @@ class ClusterNode(ClusterMember):
         """Our shard's id; founds one if we belong to none."""
         if self.election.leads:
             return self.election.shard.id
-        if self.election.state != "alone":
+        if self.election.state != ElectionState.ALONE:
             raise CommandError("ERR this node is no primary: slots are assigned to primaries only")
         while True:
             cluster_id = self.service.cluster_id

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from gossip.topology import SLOTS_REGISTER, Topology, shard_register
+from node.cluster.election import ElectionState
 from node.cluster.time_limits import COMMAND_SEEN_MS
 from node.engine.requests.reply import CommandError
 from node.slots.shard_ids import free_shard_id
@@ -87,7 +88,7 @@ def _refuse_what_became_wrong(node: ShardRole, text: str, *, empty: bool = False
         CommandError: with `text`, or because the node is in an election.
     """
     election = node.election
-    if election.state in ("standing", "ceding"):
+    if election.state in (ElectionState.STANDING, ElectionState.CEDING):
         raise CommandError("ERR not applied: an election is under way in this node's shard; try again")
     owned = not empty and node.topology.ranges_of(election.shard.id)
     would_lose = election.leads and (owned or node.copy.has_keys())

@@ -39,6 +39,7 @@ from node.cluster.election import (
     Action,
     Detach,
     Election,
+    ElectionState,
     Lead,
     Propose,
     Replicate,
@@ -225,7 +226,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             ("grapevine_member_id", self.id),
             ("grapevine_shard_id", shard.id),
             ("grapevine_shard_epoch", shard.epoch),
-            ("grapevine_election_state", election.state),
+            ("grapevine_election_state", str(election.state)),
         ]
         if election.leads:
             fields.append(("grapevine_has_lease", int(self.has_lease or self.serving.clients_paused)))
@@ -241,19 +242,19 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
 
     def loaded(self) -> None:
         """Called when the data from disk is in memory."""
-        if self.election.state == "alone":  # the files are another node's
+        if self.election.state == ElectionState.ALONE:  # the files are another node's
             self.manual_moves.replace(())
         if self.engine.cluster and self.copy.freshness is Freshness.STORED:
             self.routes.replicated.stored = tuple(slot_ranges(filled_slots(self.engine.keyspace)))
         self.observe()
 
         # Data that is being loaded takes no role, so it takes ours now.
-        if self.election.state in ("alone", "leading"):
+        if self.election.state in (ElectionState.ALONE, ElectionState.LEADING):
             self._lead_data()
         elif self.election.is_returning or not self.is_replica:
             self.replication.stand_by(withheld=self.election.is_returning)
 
-        if self._was_removed_while_loading and self.election.state == "alone":
+        if self._was_removed_while_loading and self.election.state == ElectionState.ALONE:
             self.replication.data.discard()
         self._was_removed_while_loading = False
         self.route()
@@ -501,7 +502,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
 
     def _apply_primary_address(self) -> None:
         """Reconnects if our primary's address has changed, or if gossip has only now provided it."""
-        if self.election.state not in ("following", "waiting"):
+        if not self.election.follows:
             return
         shard = self.election.shard
         primary = self.service.topology.members.get(shard.primary)
@@ -560,9 +561,9 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         topology = self.topology
         if not topology.ranges_of(election.shard.id):
             return not (election.leads and self.misplaced_keys.slots())
-        return election.state == "following" and self.copy.is_spare(
-            topology.members.get(election.shard.primary)
-        )
+
+        primary = topology.members.get(election.shard.primary)
+        return election.state == ElectionState.FOLLOWING and self.copy.is_spare(primary)
 
     def removed(self) -> None:
         if self.copy.is_loading:
@@ -594,7 +595,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         if moving:
             self.migrations.imports.adopt()
         self.routes.unsettled = self.migrations.withheld() | self.manual_moves.withheld() if moving else set()
-        follows = election.state in ("following", "waiting")
+        follows = election.follows
         self.routes.apply(self.service.client_topology, election.shard, leads=election.leads, follows=follows)
 
         if moving and not self.copy.is_loading:
@@ -661,7 +662,8 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
 
     def _consider_moving(self, now_ms: int) -> None:
         """Replica migration: moves this replica to a primary that has lost all its replicas."""
-        if self.election.state != "following" or not self._config.flag("cluster-allow-replica-migration"):
+        is_allowed = self._config.flag("cluster-allow-replica-migration")
+        if self.election.state != ElectionState.FOLLOWING or not is_allowed:
             return
         if self.topology.wish is not None:  # the wanted shape assigns the replicas instead
             return

@@ -9,7 +9,7 @@ from gossip.membership import Membership
 from gossip.pre_vote import Verdict
 from gossip.register import Change, ChangeRefused
 from gossip.votes import Plain
-from node.cluster.election import Election
+from node.cluster.election import Election, ElectionState
 
 
 class UnusedEpoch:
@@ -34,7 +34,7 @@ class UnusedEpoch:
         """Asks the voters if need be. Returns True if their answers have just become a proof."""
         election = self._election
         shard = self._election.shard
-        if election.state == "standing":  # `guard` takes over
+        if election.state == ElectionState.STANDING:  # `guard` takes over
             return False
         verdict: Verdict = "open"
         if self.is_asking:

@@ -25,6 +25,7 @@ from gossip.shape import SHAPE_REGISTER, Shape, ShapeError, wanting, wanting_wit
 from gossip.slots import slot_of
 from gossip.topology import SLOT_COUNT, MemberView
 from gossip.votes import MessageError
+from node.cluster.election import ElectionState
 from node.cluster.manual_failover import fail_over
 from node.cluster.member import ClusterMember
 from node.cluster.member_node import ClusterNode
@@ -665,7 +666,7 @@ def setslot(session: Session, args: list[bytes]) -> Reply:
     node = _node(session, "SETSLOT")
     args, timeout_ms = _split_timeout(args)
     slot = read_slot(args[2])
-    if not node.election.leads and node.election.state != "alone":
+    if not node.election.leads and node.election.state != ElectionState.ALONE:
         raise CommandError("ERR You can use SETSLOT only with masters.")
     mine = bool(node.election.shard.id) and node.topology.slot_owner(slot) == node.election.shard.id
     moves = node.shard_role.manual_moves

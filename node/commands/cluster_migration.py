@@ -6,6 +6,7 @@ import secrets
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from node.cluster.election import ElectionState
 from node.command_table import command
 from node.commands.arguments import shown
 from node.commands.audit import if_word
@@ -70,7 +71,7 @@ def _read_ranges(words: list[bytes]) -> Ranges:
 
 
 def _source_of(role: ShardRole, ranges: Ranges) -> MemberView:
-    if not role.election.leads and role.election.state != "alone":
+    if not role.election.leads and role.election.state != ElectionState.ALONE:
         raise CommandError("ERR slot migration not allowed on replica.")
     topology = role.topology
     shard_id = topology.slot_owner(ranges[0][0])

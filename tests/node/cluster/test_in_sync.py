@@ -7,11 +7,11 @@ import random
 
 import pytest
 
-from node.cluster.in_sync import IN, LATE, OUTSIDE, OVERDUE, READY, TABLE, Copy, InSync
+from node.cluster.in_sync import TABLE, Copy, InSync, Standing
 from tests.support.seeds import seeds
 
 P, Q, R, S = ("p" * 40, "q" * 40, "r" * 40, "s" * 40)
-STATES = [OUTSIDE, READY, IN, LATE, OVERDUE]
+STATES = [Standing.OUTSIDE, Standing.READY, Standing.IN, Standing.LATE, Standing.OVERDUE]
 EVENTS = ["keeps_up", "lags", "time_up", "decided_in", "decided_out"]
 NOBODY: frozenset[str] = frozenset()
 
@@ -41,15 +41,19 @@ def test_table_covers_the_product() -> None:
 def test_what_every_change_of_standing_respects(standing: str, event: str) -> None:
     after = TABLE[standing, event]
     if event == "decided_out":
-        assert after in (OUTSIDE, READY), "who is decided out is waited for no more"
+        assert after in (Standing.OUTSIDE, Standing.READY), "who is decided out is waited for no more"
     if event == "decided_in":
-        assert after in (IN, LATE, OVERDUE), "who is decided in is judged as a member"
+        assert after in (Standing.IN, Standing.LATE, Standing.OVERDUE), (
+            "who is decided in is judged as a member"
+        )
     if event == "time_up":
-        assert after in (OUTSIDE, OVERDUE)
-    if standing in (OUTSIDE, READY) and not event.startswith("decided"):
-        assert after in (OUTSIDE, READY), "nobody is a member without a decision"
-    if standing in (IN, LATE, OVERDUE) and not event.startswith("decided"):
-        assert after in (IN, LATE, OVERDUE), "nobody ceases to be one without a decision"
+        assert after in (Standing.OUTSIDE, Standing.OVERDUE)
+    if standing in (Standing.OUTSIDE, Standing.READY) and not event.startswith("decided"):
+        assert after in (Standing.OUTSIDE, Standing.READY), "nobody is a member without a decision"
+    if standing in (Standing.IN, Standing.LATE, Standing.OVERDUE) and not event.startswith("decided"):
+        assert after in (Standing.IN, Standing.LATE, Standing.OVERDUE), (
+            "nobody ceases to be one without a decision"
+        )
 
 
 def test_committed_is_what_every_member_has() -> None:
@@ -72,14 +76,14 @@ def test_alone_everything_is_committed_and_nothing_may_be_written() -> None:
 def test_while_a_proposal_is_out_both_sets_count() -> None:
     made = keeper(Q)
     tick(made, 10, 100, q=100, r=100)
-    assert made.state(R) == READY
+    assert made.state(R) == Standing.READY
     assert made.wanted == (P, Q, R)
     made.note_proposed(made.wanted)
     assert not made.settled
     assert made.commit({Q: 200, R: 150}, 200) == 150
     made.note_decided((P, Q, R), 20)
     assert made.settled
-    assert made.state(R) == IN
+    assert made.state(R) == Standing.IN
     assert made.commit({Q: 200, R: 160}, 200) == 160
     made.note_proposed((P, Q))
     assert made.commit({Q: 200, R: 170}, 200) == 170, "left out only when that is decided"
@@ -99,9 +103,9 @@ def test_a_proposal_without_an_outcome_counts_until_a_later_one_has_one() -> Non
 def test_a_member_that_lacks_something_committed_is_not_taken_in() -> None:
     made = keeper(Q)
     tick(made, 10, 100, q=100, r=40)
-    assert made.state(R) == OUTSIDE
+    assert made.state(R) == Standing.OUTSIDE
     tick(made, 20, 100, q=100, r=100)
-    assert made.state(R) == READY
+    assert made.state(R) == Standing.READY
     made.commit({Q: 150}, 150)
     tick(made, 30, 150, q=150, r=120)
     assert made.wanted == (P, Q), "it fell behind before it was proposed"
@@ -111,16 +115,16 @@ def test_a_member_that_lacks_something_committed_is_not_taken_in() -> None:
     ("ticks", "standing"),
     [
         # (now, our offset, q's acknowledgement or None when it is not attached)
-        ([(0, 100, 100), (100, 200, 100), (200, 200, 200)], IN),
-        ([(0, 100, 100), (100, 200, 100), (599, 200, 100)], LATE),
-        ([(0, 100, 100), (100, 200, 100), (600, 200, 100)], OVERDUE),
+        ([(0, 100, 100), (100, 200, 100), (200, 200, 200)], Standing.IN),
+        ([(0, 100, 100), (100, 200, 100), (599, 200, 100)], Standing.LATE),
+        ([(0, 100, 100), (100, 200, 100), (600, 200, 100)], Standing.OVERDUE),
         # behind at every look, and yet never for long behind the same byte
-        ([(n * 400, 100 + n * 100, n * 100) for n in range(10)], LATE),
-        ([(0, 100, 100), (100, 100, None), (599, 100, None)], OVERDUE),
-        ([(0, 100, 100), (100, 100, None), (499, 100, None)], LATE),
-        ([(0, 100, 100), (100, 100, None), (900, 100, None), (1000, 100, 100)], IN),
+        ([(n * 400, 100 + n * 100, n * 100) for n in range(10)], Standing.LATE),
+        ([(0, 100, 100), (100, 100, None), (599, 100, None)], Standing.OVERDUE),
+        ([(0, 100, 100), (100, 100, None), (499, 100, None)], Standing.LATE),
+        ([(0, 100, 100), (100, 100, None), (900, 100, None), (1000, 100, 100)], Standing.IN),
         # frozen with nothing to acknowledge: nothing was asked of it
-        ([(0, 100, 100), (5000, 100, 100), (5001, 110, 100)], LATE),
+        ([(0, 100, 100), (5000, 100, 100), (5001, 110, 100)], Standing.LATE),
     ],
 )
 def test_time_runs_for_what_is_lacking(ticks: list[tuple[int, int, int | None]], standing: str) -> None:
@@ -128,14 +132,14 @@ def test_time_runs_for_what_is_lacking(ticks: list[tuple[int, int, int | None]],
     for now_ms, offset, ack in ticks:
         tick(made, now_ms, offset, r=offset, **({} if ack is None else {"q": ack}))
     assert made.state(Q) == standing
-    assert made.wanted == ((P, R) if standing == OVERDUE else (P, Q, R))
+    assert made.wanted == ((P, R) if standing == Standing.OVERDUE else (P, Q, R))
 
 
 def test_dead_by_gossip_is_left_out_at_once() -> None:
     made = keeper(Q, R)
     tick(made, 10, 100, q=100, r=100)
     tick(made, 20, 100, r=100, dead=frozenset({Q}))
-    assert made.state(Q) == OVERDUE
+    assert made.state(Q) == Standing.OVERDUE
     assert made.wanted == (P, R)
 
 
@@ -168,19 +172,19 @@ def deposing(*in_sync: str, began_offset: int = 100) -> InSync:
 def test_the_deposed_primary_stays_while_nobody_else_is_there() -> None:
     made = deposing()
     tick(made, 0, 100)
-    assert made.state(P) == OVERDUE
+    assert made.state(P) == Standing.OVERDUE
     assert made.wanted == (Q, P), "it has everything that was acknowledged, and may have to lead again"
     assert "pppppppp did not acknowledge" in made.short, "refused at once, not held for half a second"
     tick(made, 9000, 130, dead=frozenset({P}))
     assert made.wanted == (Q, P)
     tick(made, 9100, 130, p=130)
-    assert (made.state(P), made.short) == (IN, "")
+    assert (made.state(P), made.short) == (Standing.IN, "")
 
 
 def test_the_deposed_primary_goes_once_another_copy_showed_itself() -> None:
     made = deposing(R)
     tick(made, 0, 100)
-    assert (made.state(P), made.state(R)) == (OVERDUE, LATE)
+    assert (made.state(P), made.state(R)) == (Standing.OVERDUE, Standing.LATE)
     assert made.wanted == (Q, P, R), "R may be dead as well: nobody heard of it in this reign"
     assert made.short == "", "R has its time: writes wait for it"
     tick(made, 20, 100, r=100)
@@ -201,15 +205,17 @@ def test_neither_of_two_that_are_silent_is_left_out() -> None:
 def test_a_deposed_primary_that_follows_keeps_up_like_others() -> None:
     made = deposing()
     tick(made, 5, 100, p=100)
-    assert (made.state(P), made.wanted, made.short) == (IN, (Q, P), "")
+    assert (made.state(P), made.wanted, made.short) == (Standing.IN, (Q, P), "")
     tick(made, 10, 120)
-    assert (made.state(P), made.short) == (LATE, ""), "a link that broke has its time"
+    assert (made.state(P), made.short) == (Standing.LATE, ""), "a link that broke has its time"
 
 
 def test_a_member_that_lacks_what_earlier_reigns_acknowledged_is_not_taken_in() -> None:
     made = deposing(began_offset=100)
     tick(made, 5, 110, r=60)
-    assert made.state(R) == OUTSIDE, "nothing is committed in this reign, but up to 100 in earlier ones"
+    assert made.state(R) == Standing.OUTSIDE, (
+        "nothing is committed in this reign, but up to 100 in earlier ones"
+    )
     tick(made, 10, 110, r=100)
     assert made.wanted == (Q, R)
 
@@ -217,7 +223,7 @@ def test_a_member_that_lacks_what_earlier_reigns_acknowledged_is_not_taken_in() 
 def test_async_needs_no_acknowledgement_of_recent_writes() -> None:
     made = keeper(Q, quorum=False, bound_ms=1000)
     tick(made, 10, 100, q=0)
-    assert made.state(Q) == IN
+    assert made.state(Q) == Standing.IN
     tick(made, 20, 100, q=0, r=0)
     assert made.wanted == (P, Q, R)
     tick(made, 900, 100)
