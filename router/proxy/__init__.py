@@ -1,4 +1,4 @@
-"""Lets any Redis client use the whole cluster as one server.
+"""Lets any Redis client use the whole cluster as one server. proxy.py says what it promises, and why.
 
 all_primaries          The commands that go to every primary.
 attempts               The rule for pauses and timeouts when the proxy tries again.

@@ -3,6 +3,100 @@
 a request with keys of one slot    forwarding.pyx sends it to the slot's owner
 any other request for data         a task handles it, in the way that its row names (`Proxy._ways`)
 a request about the connection     the router's own engine answers it
+
+**The model.** A client has one connection to the router. The router has a few to each node, which clients
+share, and a node answers each in order. So an attempt ends in one of three ways. It is *answered*. It is
+*refused* (MOVED, TRYAGAIN and the like), and has not run. Or it is *lost* with its connection, and may have
+run. The router's slot map may be old. Real clients time out, close, and send their requests again.
+
+**The invariants.** Each names the tests that check it. docs/reference/proxy.md has their limits, and
+node/cluster/election.py says what a failover does to acknowledged writes.
+
+1. A client's replies come in the order of its requests, and its requests for one key run in that order. A
+   request keeps its place in the client's ring through all attempts (pipeline.pyx). A node that refuses a
+   request also refuses those behind it for that slot (routers.pyx), and the router takes no new one from the
+   client until it has resent them. Requests on old routes are answered before any takes a new route.
+     tests/node/engine/proxy/test_forwarding.py
+       test_whatever_happens_each_client_sees_one_server
+     tests/cluster/test_proxy_whole.py
+       test_nothing_overtakes_a_refused_request
+
+2. A message follows its publisher's earlier writes and messages. It leaves when those writes are answered,
+   unless it has their connection, where 1 holds (publishing.pyx). When another node takes over, its messages
+   wait until the other nodes have delivered theirs (message_order.py).
+     tests/node/engine/proxy/test_publishing.py
+       test_each_message_runs_once_in_order_and_after_the_writes_ahead_of_it
+     tests/cluster/test_clients_that_repeat.py
+       test_messages_keep_their_order_at_a_router_that_lags
+
+3. At one router, no request overtakes a closed client's write to its key, or a subscription that must hear
+   of it. The later request waits (departures.pyx, state_changes.py). If a primary fails or is out of reach,
+   the closed client's write is dropped instead, because its retry may have gone to another router.
+     tests/router/proxy/test_departures.py
+       test_a_write_that_missed_its_turn_runs_ahead_of_its_retry
+       test_the_write_of_a_closed_client_ends_with_its_primary
+     tests/router/proxy/test_state_changes.py
+       test_each_request_of_a_pipeline_waits_for_its_listeners
+
+4. The router repeats a lost request only if a second run leaves the same data. repeats.py judges it together
+   with the requests behind it, which may have run too. Otherwise the client learns that the outcome is
+   unknown, by an error or a close, and never that the request has not run. The one exception is a blocking
+   pop that was waiting at a primary which has been replaced.
+     tests/router/proxy/test_repeats.py
+       test_a_repeatable_sequence_can_run_again_from_any_point
+     tests/router/proxy/test_retries.py
+       test_a_write_is_not_resent_after_ask
+       test_a_refusal_of_the_second_attempt_does_not_deny_the_first
+
+5. Before the router closes a client, it delivers the reply to everything that has run, since a library would
+   send that again. It first stops taking requests (node/engine/proxy/pump.pyx, router/drain.py). A lost
+   request with replies behind it gets an error, so that they can pass.
+     tests/router/proxy/test_last_replies.py
+       test_no_reply_stays_behind_a_missing_one
+     tests/router/test_drain.py
+       test_new_clients_are_refused_and_the_reply_in_flight_arrives
+
+6. What a connection remembers is in force at the nodes, or its client is told. With Redis, a failure closes
+   the connection. The proxy hides the failure, so it restores the state without a gap, or ends it in a way
+   that libraries know (client_state.py). That includes the writes that WAIT speaks of (confirmations.py).
+     tests/router/proxy/test_retries.py
+       test_a_listener_does_not_stay_with_a_failed_primary
+       test_a_readers_cache_is_invalidated_when_its_replica_is_given_up
+     tests/router/proxy/test_confirmations.py
+       test_after_a_failure_a_write_has_no_copies_and_its_client_is_closed
+
+**The nine ways in which a client is held.** A held request has not run, and keeps its place. Only the reply
+gate in 5 holds what has run. The end of one hold ends no other, because each pause of the engine has its own
+owner, given in quotes. A router's timeout covers a request that a node holds, unless the row says otherwise.
+The limits are in router/time_limits.py and node/cluster/time_limits.py.
+     tests/node/engine/test_pauses.py
+       test_nobody_ends_anothers_pause
+     tests/router/proxy/test_contract.py
+       test_a_change_of_kind_holds_a_write_beyond_the_shortest_timeout
+
+                     at      begins with                            ends with
+1 no primary serves  node    a lapsed lease, a planned failover     a lease, a successor, or
+                             ("leadership"); FAILOVER ("failover")  cluster-node-timeout
+                     router  a refusal, no connection; a new        a node that serves, or the timeout;
+                             client of a group's endpoint           HOLD_S
+2 a slot moves       node    the vote on its owner: for its keys,   the decision, or HOLD_MS
+                             or for all ("slot move")               (node/slots/slot_export.py)
+3 CLIENT PAUSE       both    that command ("client")                its time, or CLIENT UNPAUSE. This
+                                                                    router's timeout stands still
+4 a process stops    node    writes: "shutdown", "last save",       a handover, the exit, SHUTDOWN ABORT;
+  or saves                   "reload", "backup"                     the load; BACKUP BEGIN or its time
+                     router  blocking pops, in a drain              the client's close by the router
+5 a copy lags        node    writes: a far replica ("throttle")     it catches up, or is dropped. No timeout
+                             replies: quorum, fsync (gate.pyx)      the copies confirm, or an error
+6 a node is busy     node    a long request; a value on disk        its end. No timeout for what a long
+                                                                    request holds at the node
+7 a rate limit       both    the user's requests exceed it          the client's turn. No timeout
+8 a database         router  the vote that freezes it               the decision, or FREEZE_S without a
+  changes its kind           (changing_databases.py)                renewal. No timeout
+9 something must     router  a closed client's write (3 above)      its reply, or its drop
+  come first                 a subscription (3 above)               its reply, PUBLISH_WAIT_S, OTHERS_WAIT_S
+                             EVALSHA of an unknown digest           the nodes' answers, or DIAL_S
+                     node    PUBLISH on a withheld channel          the routers' answers, or `withheld_ms`
 """
 
 from __future__ import annotations
