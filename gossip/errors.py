@@ -1,5 +1,9 @@
 """Errors that other members cause."""
 
+from typing import Final
+
+WRONG_KEY_REASONS: Final = ("key", "plain")
+
 
 class PeerError(Exception):
     """A peer, or a sender outside the cluster, sent something invalid. It is never a local fault.

@@ -707,6 +707,11 @@ class Codec:
         kind = MEETING if number in _ACCEPTED_ACROSS_CLUSTERS else FRAME if frame else DATAGRAM
         return self._seal.close(data, self.cluster, kind)
 
+    def key_notice(self) -> bytes:
+        """A frame without a message. Its reader learns which key we seal with, or that we have none."""
+        nothing = _pack(())
+        return nothing if self._seal is None else self._seal.close(nothing, self.cluster, MEETING)
+
     def decode(self, data: bytes, bytes_max: int, *, frame: bool = False) -> Envelope:
         """Decodes and checks one message.
 

@@ -49,7 +49,7 @@ from gossip.actions import (
 from gossip.alarm import Alarm
 from gossip.config import GossipConfig
 from gossip.duplicate_check import DuplicateCheck
-from gossip.errors import PeerError
+from gossip.errors import WRONG_KEY_REASONS, PeerError
 from gossip.exchange import as_news
 from gossip.log_names import names_in_logs
 from gossip.meeting import MeetingSide
@@ -164,6 +164,8 @@ class Service(Membership):
         """Why joining was refused, if it was; it is not tried again then."""
         self.misplaced = False
         """Set while the members around us belong to another cluster. No new member may join ours then."""
+        self.on_wrong_key: Callable[[str], None] | None = None
+        """Gets the text of each warning about a sender with another gossip key."""
         self._me = me
         self._rng = rng
         self._state_writer = StateWriter(directory, encryption)
@@ -641,12 +643,20 @@ class Service(Membership):
         """Counts a dropped message, and logs each reason at most once per LOG_PAUSE_MS."""
         self._dropped[reason] += 1
         now_ms = boottime_ms()
-        if now_ms - self._logged_ms.get(reason, -LOG_PAUSE_MS) >= LOG_PAUSE_MS:
-            self._logged_ms[reason] = now_ms
-            count = self._dropped[reason]
-            _log.info(
-                "dropped a message from %s:%s (%s); %d so far for this reason", *source[:2], detail, count
-            )
+        if now_ms - self._logged_ms.get(reason, -LOG_PAUSE_MS) < LOG_PAUSE_MS:
+            return
+
+        self._logged_ms[reason] = now_ms
+        count = self._dropped[reason]
+        text = f"dropped a message from {source[0]}:{source[1]} ({detail}); {count} so far for this reason"
+        if reason not in WRONG_KEY_REASONS:
+            _log.info("%s", text)
+            return
+
+        text += ". The sender and this member have different gossip keys: give all members the same"
+        _log.warning("%s", text)
+        if self.on_wrong_key is not None:
+            self.on_wrong_key(text)
 
     def _take(
         self, teller: str, records: tuple[MemberRecord, ...], registers: tuple[RegisterNews, ...]

@@ -16,6 +16,7 @@ connection. A peer's invalid message is counted and dropped here.
 
 import logging
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from random import Random
@@ -25,7 +26,7 @@ import trio
 
 from gossip import kernel, meeting
 from gossip.config import GossipConfig
-from gossip.errors import PeerError
+from gossip.errors import WRONG_KEY_REASONS, PeerError
 from gossip.exchange import CHUNKS_MAX, as_value, half
 from gossip.messages import (
     Address,
@@ -186,6 +187,10 @@ class TcpExchanges:
                     return await self._meet(address, automatic)
                 except trio.BrokenResourceError as error:
                     raise PeerError("malformed", "connection reset instead of an answer") from error
+                except PeerError as error:
+                    if error.reason in WRONG_KEY_REASONS:
+                        self._host.drop(error.reason, address, str(error))
+                    raise
                 except TryAgain as reason:
                     _log.debug("meeting %s:%d: %s", *address, reason)
                     await trio.sleep(MEETING_PAUSE_MS / 1000 * self._rng.random())
@@ -307,7 +312,15 @@ class TcpExchanges:
     async def _answer(
         self, stream: trio.SocketStream, reader: FrameReader, frame: bytes, source: Address, *, may_meet: bool
     ) -> None:
-        envelope = self._host.codec.decode(frame, self._config.frame_bytes_max, frame=True)
+        try:
+            envelope = self._host.codec.decode(frame, self._config.frame_bytes_max, frame=True)
+        except PeerError as error:
+            # Nobody writes to a newcomer whose messages are unreadable, so only this tells it why.
+            if error.reason in WRONG_KEY_REASONS:
+                with suppress(trio.BrokenResourceError):  # the key is the error to report
+                    await send_frame(stream, self._host.codec.key_notice())
+            raise
+
         message = envelope.message
         if isinstance(message, Meet) and may_meet:
             await self._answer_meet(stream, reader, envelope, message, source)
