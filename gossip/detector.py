@@ -178,6 +178,7 @@ class Detector:
         self._stall_ms = max(config.stall_ms, config.probe_timeout_ms * 4 // 5)
         self._behind_until_ms = 0  # one lease after our last late timer
         self.majority_ms = 0
+        self.last_answer_ms = 0
         """When a majority of the voters was last known to be reachable, directly or by gossip; 0: never."""
         self._majority_hops = 0
         self.vitals_revision = 0
@@ -413,6 +414,7 @@ class Detector:
         listed = self.members.get(member)
         if listed is not None:
             listed.answered_ms = now_ms
+            self.last_answer_ms = now_ms
 
     def answered_late(self, member: str, now_ms: int) -> None:
         """Notes a reply that took longer than a probe waits. From a voter, it shows that they are busy."""

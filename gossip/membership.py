@@ -219,6 +219,10 @@ class Membership(ABC):
         """
         return self.core.majority_heard_ms(self.now_ms())
 
+    def last_answer_ms(self) -> int:
+        """When any member last answered a request of ours, or 0. It shows that the others hear us."""
+        return self.core.detector.last_answer_ms
+
     def forgetful(self) -> bool:
         """Whether this member restarted so recently that it cannot vote for a new primary yet."""
         return self.core.forgetful(self.now_ms())

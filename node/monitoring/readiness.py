@@ -1,8 +1,8 @@
 """The liveness and readiness probes.
 
     /healthz   the event loop runs. Nothing else counts: a node must not be killed for waiting on its cluster
-    /readyz    the process can vote and do its job: a primary serves its slots, a replica has a complete copy,
-               a router knows the owner of each slot
+    /readyz    the process can vote and do its job: a primary serves its slots, a replica has a complete copy
+               and reaches the voters who would elect it, a router knows the owner of each slot
 
 A rolling update moves on when a process is ready, so a replica is ready only when it could take over. The
 reasons are those of client/inspection/member_health.py. A probe uses only local state, and asks no member.
@@ -13,14 +13,17 @@ be the last node that serves its shard's reads.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from client.inspection.member_health import ProblemKind, copy_problem, disk_failure
 from node.cluster.member_node import ClusterNode
 from node.monitoring.http import HttpResponse
 
 if TYPE_CHECKING:
+    from node.cluster.health import ClusterHealth
     from node.context import ProcessContext
+
+UNANSWERED_INTERVALS: Final = 40  # of probes. A busy member stretches its pause between two up to ninefold
 
 
 def healthz() -> HttpResponse:
@@ -62,14 +65,27 @@ def _problem(process: ProcessContext) -> ProblemKind | None:
         if member.replication.ending:
             return ProblemKind.STOPPING
         if process.is_replica:
-            return _copy_missing(process) or _disk_failed(process) or _unlisted(member)
+            return _copy_missing(process) or _disk_failed(process) or _unelectable(member)
         if not member.election.leads:
             return ProblemKind.NO_ROLE
         if not member.shard_role.has_lease:
             return ProblemKind.NO_LEASE
     if not member.health.covered:
         return ProblemKind.UNASSIGNED_SLOTS
-    return None if member.health.reaches_majority else ProblemKind.NO_MAJORITY
+    return None if _is_in_touch(member.health) else ProblemKind.NO_MAJORITY
+
+
+def _is_in_touch(health: ClusterHealth) -> bool:
+    """Whether the voters can be reached. Their messages may also arrive at a member whose own do not."""
+    if not health.reaches_majority:
+        return False
+    if health.topology.voter_set.has_quorum({health.id}):
+        return True
+
+    service = health.service
+    answer_ms = service.last_answer_ms()
+    limit_ms = UNANSWERED_INTERVALS * service.config.probe_interval_ms
+    return answer_ms > 0 and service.now_ms() - answer_ms <= limit_ms
 
 
 def _copy_missing(process: ProcessContext) -> ProblemKind | None:
@@ -84,8 +100,10 @@ def _section(process: ProcessContext, section: str) -> dict[str, str]:
     return {name: str(value) for name, value in process.info_sections[section]()}
 
 
-def _unlisted(member: ClusterNode) -> ProblemKind | None:
-    """Only a member of the in-sync set is certain to take over when its primary stops."""
+def _unelectable(member: ClusterNode) -> ProblemKind | None:
+    """Only a member of the in-sync set that reaches the voters is certain to take over from its primary."""
+    if not _is_in_touch(member.health):
+        return ProblemKind.NO_MAJORITY
     if member.id in member.election.shard.in_sync:
         return None
     return ProblemKind.NOT_IN_SYNC
