@@ -19,6 +19,7 @@ from deploy.kubernetes.retry import ApiError
 from deploy.kubernetes.service_account import ServiceAccount
 from gossip.service import Service
 from gossip.topology import Topology
+from node.cluster.health import ClusterHealth
 
 log = logging.getLogger("grapevine.pod")
 
@@ -38,12 +39,14 @@ REASONS: Final = {
     "StopDelayed": "Warning",
     "LastCopySaved": "Warning",
     "JoinRefused": "Warning",
+    "WrongGossipKey": "Warning",
 }
 QUEUE_MAX: Final = 32
 BURST: Final = 20  # after these, one event per INTERVAL_S: a flapping cluster must not flood the API
 INTERVAL_S: Final = 10.0
 SEND_S: Final = 300.0
 FLUSH_S: Final = 1.0
+REPEAT_S: Final = 300.0
 
 
 @asynccontextmanager
@@ -96,6 +99,23 @@ async def _send(account: ServiceAccount, pending: trio.MemoryReceiveChannel[dict
             failing = True
         else:
             failing = False
+
+
+class WrongKeyEvents:
+    """Turns the bus's warnings about gossip keys into events, at most one in REPEAT_S."""
+
+    def __init__(self, health: ClusterHealth, record: Record) -> None:
+        self._health = health
+        self._record = record
+        self._recorded_s = -math.inf
+
+    def note(self, warning: str) -> None:
+        """A member of a working cluster records nothing: there, the sender has the wrong key."""
+        works = self._health.reaches_majority and bool(self._health.topology.ranges())
+        if works or trio.current_time() - self._recorded_s < REPEAT_S:
+            return
+        self._recorded_s = trio.current_time()
+        self._record("WrongGossipKey", f"Cannot reach the other pods: {warning}")
 
 
 async def record_roles(service: Service, record: Record) -> None:

@@ -14,8 +14,8 @@ from __future__ import annotations
 
 import logging
 import math
-import socket
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -23,9 +23,9 @@ import trio
 
 from client.inspection.member_health import has_link
 from deploy.kubernetes.events import Record
+from deploy.kubernetes.removal import Removal
 from deploy.kubernetes.stateful_set import StatefulSet
 from deploy.operations.stopping import saves_data
-from gossip.transport import resolve
 from node.engine.requests.reply import CommandError
 from node.lifecycle.graceful_shutdown import hand_over
 from node.server import Node
@@ -37,8 +37,6 @@ GRACE_S: Final = 30  # Kubernetes's default
 SAVE_S: Final = 300  # the part of the grace period that is reserved for saving, up to half of it
 POLL_INTERVAL_S: Final = 0.1
 RETRY_S: Final = 1.0  # after a handover that failed
-REMOVAL_S: Final = 2.0
-MISSING_LOOKUPS: Final = 3
 REPORT_S: Final = 300.0
 UNLINKED_S: Final = 10.0  # a replica without a link may stop once its primary has been alive this long
 MARKER: Final = "temporary-snapshot"
@@ -48,7 +46,6 @@ class LastCopy:
     """Protects the last copy of a shard when one node's pod terminates.
 
     Args:
-        service_name: the DNS name of the nodes' headless Service.
         replicas: the number of replicas per shard, unless the cluster has a wanted shape.
         grace_s: the pod's terminationGracePeriodSeconds.
     """
@@ -57,27 +54,21 @@ class LastCopy:
         self,
         node: Node,
         stateful_set: StatefulSet,
-        service_name: str,
+        removal: Removal,
         replicas: int,
         grace_s: int,
         record: Record,
     ) -> None:
-        self._node, self._stateful_set, self._service_name = node, stateful_set, service_name
+        self._node, self._stateful_set, self._removal = node, stateful_set, removal
         self._replicas, self._grace_s, self._record = replicas, grace_s, record
         self._marker = Path(node.config.text("dir")) / MARKER
-        self._service_seen = False
         self._unlinked_s = math.inf  # since when this replica has a live primary but no link
 
     async def run(self) -> None:
-        """Deletes a temporary snapshot once it is loaded, and waits for the Service to appear in DNS."""
-        node = self._node
+        """Deletes a temporary snapshot once it is loaded."""
         if await trio.Path(self._marker).exists():
-            await node.loaded.wait()
+            await self._node.loaded.wait()
             await trio.to_thread.run_sync(self._delete_snapshot)
-        pause_s = 1.0
-        while not self._service_seen:
-            await self._service_is_missing()
-            await trio.sleep(pause_s := min(2 * pause_s, REPORT_S))
 
     def _delete_snapshot(self) -> None:
         """Deletes the temporary snapshot, which would otherwise bring back old values at a later restart."""
@@ -102,7 +93,7 @@ class LastCopy:
             if await self._stateful_set.is_stopped():
                 return
             if self._expects_copies():
-                await self._wait(limit.deadline)
+                await self._removal.interrupts(partial(self._wait, limit.deadline))
                 return
         persistence = self._node.persistence
         if persistence.shutdown_requested or self._is_persistent or not persistence.has_file:
@@ -128,13 +119,12 @@ class LastCopy:
         return not cluster.election.leads or (wish.shape.replicas if wish else self._replicas) > 0
 
     async def _wait(self, deadline_s: float) -> None:
-        """Waits until another member has the shard, or the cluster is being removed."""
+        """Waits until another member has the shard."""
         if self._node.config.text("save"):  # a drain may grant less than the grace period
             with suppress(CommandError):  # it is saving already
                 self._node.persistence.save_beside()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._report, deadline_s)
-            nursery.start_soon(self._watch_removal, nursery.cancel_scope)
             while not await self._pass_on():  # noqa: ASYNC110 - replication has no event for this
                 await trio.sleep(POLL_INTERVAL_S)
             nursery.cancel_scope.cancel()
@@ -182,24 +172,3 @@ class LastCopy:
             log.warning("not stopping yet: %s", text)
             self._record("StopDelayed", text)
             await trio.sleep(REPORT_S)
-
-    async def _watch_removal(self, waiting: trio.CancelScope) -> None:
-        """Cancels the wait if the cluster is removed. It also checks DNS: an uninstall revokes API access."""
-        missing = 0
-        while missing < MISSING_LOOKUPS:
-            await trio.sleep(REMOVAL_S)
-            stopped = await self._stateful_set.is_stopped()
-            if stopped:
-                break
-            missing = missing + 1 if stopped is None and await self._service_is_missing() else 0
-        log.info("the whole cluster is being removed")
-        waiting.cancel()
-
-    async def _service_is_missing(self) -> bool:
-        """Whether DNS definitely reports the Service as missing, after it has resolved at least once."""
-        try:
-            await resolve(self._service_name)
-        except OSError as error:
-            return self._service_seen and error.errno == socket.EAI_NONAME
-        self._service_seen = True
-        return False

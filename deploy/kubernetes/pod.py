@@ -9,6 +9,7 @@ router`, the process
     protects its shard    if it is told to stop with the last copy (last_copy.py)
     holds back a step     that would evict data (fit.py)
     waits for its turn    as a router, while the nodes restart (router_turn.py)
+    waits for nobody      when the whole cluster is being removed (removal.py)
     reports events        to Kubernetes (events.py)
 """
 
@@ -28,13 +29,14 @@ import trio
 
 from client.login import MEMBER_PASSWORD_FILE, MEMBER_USER, Login, log_in_as
 from deploy.advice.room import NodeSize
-from deploy.kubernetes.events import Record, record_roles, recording_events
+from deploy.kubernetes.events import Record, WrongKeyEvents, record_roles, recording_events
 from deploy.kubernetes.fit import find_shortage
 from deploy.kubernetes.last_copy import GRACE_S, GRACE_VARIABLE, LastCopy
 from deploy.kubernetes.memory_limit import MemoryLimit
 from deploy.kubernetes.node_zone import zone_of_node
 from deploy.kubernetes.peer_search import PeerSearch
 from deploy.kubernetes.pod_shape import PodShape, usage_of
+from deploy.kubernetes.removal import Removal
 from deploy.kubernetes.router_turn import CALM_S, TLS_CALM_S, RouterTurn
 from deploy.kubernetes.service_account import NoAccount, ServiceAccount
 from deploy.kubernetes.stateful_set import MACHINE_VARIABLE, StatefulSet
@@ -290,14 +292,18 @@ async def _find_part(
     assert service is not None
     async with trio.open_nursery() as nursery:
         nursery.start_soon(PeerSearch(service, nodes, shape.nodes, record).run)
+        assert process.cluster is not None
+        service.on_wrong_key = WrongKeyEvents(process.cluster.health, record).note
+
         if isinstance(process, Node):
             nursery.start_soon(record_roles, service, record)
             find = partial(_find_shortage, process.config, nodes)
             pod_shape = PodShape(process, service, socket.gethostname(), shape, account, record, find)
-            last_copy = LastCopy(
-                process, pod_shape.stateful_set, nodes[0], shape.replicas, _grace_s(), record
-            )
-            process.before_end = partial(_before_end, pod_shape, last_copy)
+            removal = Removal(pod_shape.stateful_set, nodes[0])
+            last_copy = LastCopy(process, pod_shape.stateful_set, removal, shape.replicas, _grace_s(), record)
+            process.before_end = partial(_before_end, pod_shape, last_copy, removal)
+
+            nursery.start_soon(removal.find_service)
             nursery.start_soon(last_copy.run)
             nursery.start_soon(pod_shape.run)
             await _take_part(process, service, shape, pod_shape)
@@ -321,10 +327,10 @@ def _grace_s() -> int:
     return int(text)
 
 
-async def _before_end(pod_shape: PodShape, last_copy: LastCopy) -> None:
+async def _before_end(pod_shape: PodShape, last_copy: LastCopy, removal: Removal) -> None:
     terminated_s = trio.current_time()
-    await pod_shape.before_end()
-    if not pod_shape.left:
+    is_removed = await removal.interrupts(pod_shape.before_end, pod_shape.others_stop)
+    if not is_removed and not pod_shape.left:
         await last_copy.protect(terminated_s)
 
 

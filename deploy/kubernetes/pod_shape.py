@@ -184,6 +184,14 @@ class PodShape:
             await service.leave()
             self.left = True
 
+    def others_stop(self) -> bool:
+        """Whether the cluster lacks nodes, a primary or its majority, as it does when all pods terminate."""
+        cluster = self._node.cluster
+        assert cluster is not None
+        topology = self._service.topology
+        lacks_nodes = topology.wish is not None and bool(due(topology, topology.wish).missing)
+        return lacks_nodes or not cluster.health.ok
+
     async def _until_unneeded(self, terminated_s: float) -> bool:
         """Returns False if the pod should rather stop as for a restart, which keeps its data."""
         logged_s, delayed_s = trio.current_time(), trio.current_time() + DELAYED_S

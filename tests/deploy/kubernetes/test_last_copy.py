@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 import trio
 
-from deploy.kubernetes import last_copy
+from deploy.kubernetes import last_copy, removal
 from deploy.kubernetes.last_copy import MARKER, LastCopy
 from deploy.kubernetes.retry import ApiError
 from deploy.kubernetes.stateful_set import StatefulSet
@@ -138,14 +138,16 @@ async def test_when_a_pod_stops(
     tmp_path, monkeypatch, autojump_clock, at_first, after_a_minute, stops_s, saves
 ):
     world = World(tmp_path, **{"grace_s": 600} | at_first)
-    for name, value in (("resolve", world.resolve), ("hand_over", world.hand_over), ("POLL_INTERVAL_S", 2)):
+    monkeypatch.setattr(removal, "resolve", world.resolve)
+    for name, value in (("hand_over", world.hand_over), ("POLL_INTERVAL_S", 2)):
         monkeypatch.setattr(last_copy, name, value)
     # The clock would jump while a thread works.
     monkeypatch.setattr(trio.to_thread, "run_sync", AsyncMock(side_effect=lambda work: work()))
     stateful_set = StatefulSet(world, "pods")
-    guard = LastCopy(world, stateful_set, "pods", world.replicas, world.grace_s, Mock())
+    watch = removal.Removal(stateful_set, "pods")
+    guard = LastCopy(world, stateful_set, watch, world.replicas, world.grace_s, Mock())
     await stateful_set.stated()
-    await guard._service_is_missing()  # as at its start
+    await watch._is_service_missing()  # as at its start
     terminated_s = trio.current_time()
 
     async def change():
