@@ -1,5 +1,8 @@
 """The program behind `helm test`: uses a release through its Service, as a client would.
 
+It also says whether the release survives the loss of a machine or a zone. A "no" does not fail the test,
+because a small Kubernetes cluster cannot do better.
+
 grapevine -m deploy.helm.release_probe redis|memcached|manage HOST PORT KEYS_DIRECTORY
 """
 
@@ -19,6 +22,8 @@ from client.call import call, connect
 from client.connection import NoAnswer
 from client.errors import Failed
 from client.inspection.databases import selection_of
+from client.inspection.discovery import members_at
+from client.inspection.machine_loss import machine_loss, zone_loss
 from client.login import Login, log_in_as
 from client.resp import ErrorReply
 from client.tls import speak_tls, trusting
@@ -68,6 +73,11 @@ async def _probe_redis(entry: Address, prefix: str) -> str:
     return f"wrote and read a key at {', '.join(map(str, primaries))}"
 
 
+async def _what_it_survives(entry: Address) -> str:
+    members = await members_at(entry)
+    return f"{machine_loss(members)}\n{zone_loss(members)}"
+
+
 def _probe_memcached(entry: Address, key: str) -> str:
     with socket.create_connection(entry, TIMEOUT_MS / 1000) as link, link.makefile("rb") as replies:
         link.sendall(f"set {key} 0 {EXPIRY_S} 2\r\nok\r\nget {key}\r\ndelete {key}\r\nquit\r\n".encode())
@@ -99,7 +109,7 @@ def use_keys(keys: Path) -> None:
 
 
 def main(protocol: str, entry: Address, keys: Path) -> int:
-    """Prints one line and returns the exit status. `keys`: as for `use_keys`."""
+    """Prints the result and returns the exit status. `keys`: as for `use_keys`."""
     use_keys(keys)
     key = f"grapevine:helm-test:{secrets.token_hex(8)}"
     try:
@@ -109,6 +119,7 @@ def main(protocol: str, entry: Address, keys: Path) -> int:
             result = _probe_memcached(entry, key)
         else:
             result = trio.run(_probe_redis, entry, key)
+            result += f"\n{trio.run(_what_it_survives, entry)}"
     except (Failed, NoAnswer, BadView, OSError, http.client.HTTPException) as error:
         print(f"{entry} does not work: {error}", file=sys.stderr)
         return 1

@@ -145,6 +145,9 @@ def named(found: list[Object], prefix: str, labels: Mapping[str, str]) -> None:
 def _name_pod(pod: Object, new: Any, labels: Mapping[str, str]) -> None:
     for constraint in pod.get("topologySpreadConstraints", ()):
         constraint["labelSelector"]["matchLabels"].update(labels)
+    apart = pod.get("affinity", {}).get("podAntiAffinity", {})
+    for preference in apart.get("preferredDuringSchedulingIgnoredDuringExecution", ()):
+        preference["podAffinityTerm"]["labelSelector"]["matchLabels"].update(labels)
     for volume in pod.get("volumes", ()):
         if "configMap" in volume:
             volume["configMap"]["name"] = new("ConfigMap", volume["configMap"]["name"])

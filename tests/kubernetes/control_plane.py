@@ -126,8 +126,8 @@ class ControlPlane:
         path.chmod(0o600)
         return path
 
-    def start(self, controllers: str = "") -> None:
-        """Until the API server is ready. `controllers`: run only these, and no scheduler."""
+    def start(self, controllers: str = "", *, schedules: bool = False) -> None:
+        """Until the API server is ready. `controllers`: only these, and a scheduler if `schedules`."""
         client, peer = (f"http://{self._host}:{port}" for port in self._etcd)
         self._run(
             "etcd", f"--data-dir={self.directory}/etcd", "--name=one", "--unsafe-no-fsync",
@@ -157,7 +157,7 @@ class ControlPlane:
             f"--service-account-private-key-file={self.accounts_key}", f"--root-ca-file={self.ca}",
             "--leader-elect=false", "--secure-port=0", f"--controllers={controllers or '*'}",
         )  # fmt: skip
-        if controllers:
+        if controllers and not schedules:
             return
         self._run(
             "kube-scheduler", f"--kubeconfig={self.kubeconfig('system:kube-scheduler')}",
@@ -183,11 +183,13 @@ class ControlPlane:
 
 
 @contextmanager
-def control_plane(directory: Path, controllers: str = "") -> Iterator[ControlPlane]:
+def control_plane(
+    directory: Path, controllers: str = "", *, schedules: bool = False
+) -> Iterator[ControlPlane]:
     """One on loopback, ended with the block."""
     made = ControlPlane(directory)
     try:
-        made.start(controllers)
+        made.start(controllers, schedules=schedules)
         yield made
     finally:
         made.close()

@@ -34,6 +34,7 @@ pytestmark = [
 VERSIONS = ("1.25", "1.31", "1.37")
 EVERYTHING = f"--values={Path(__file__).with_name('all_values.yaml')}"
 MANAGE = "architecture=manage,manage.existingSecret=keys"
+KEYS_FROM_TEMPLATES = "--set=rbac.create=false"  # as when Helm sees a cluster
 CUSTOM_KINDS = ("Certificate", "ServiceMonitor", "PrometheusRule")  # not in the schemas of Kubernetes
 VARIANTS = {
     "default": (),
@@ -287,8 +288,42 @@ def test_values_that_would_not_work_are_refused(values: str, message: str) -> No
         render(f"--set={values}")
 
 
+@pytest.mark.parametrize(
+    "values",
+    [
+        "dropIn=true",
+        "architecture=standalone",
+        "auth.enabled=true,tls.enabled=true",
+        "architecture=memcached",
+    ],
+)
+def test_without_a_cluster_the_chart_renders_the_same_each_time(values: str) -> None:
+    assert render(f"--set={values}") == render(f"--set={values}")
+
+
+def test_the_job_gets_only_the_secrets_that_it_makes() -> None:
+    objects = rendered("--set=auth.enabled=true,auth.password=own,tls.enabled=true")
+    assert [name for name in objects if name.startswith("Secret/")] == ["Secret/a-grapevine-auth"]
+    _, by_names = objects["Role/a-grapevine-keys"]["rules"]
+    assert by_names["resourceNames"] == ["a-grapevine-gossip", "a-grapevine-tls"]
+    for values in ("gossip.existingSecret=own", "image.tag=0.10.0"):
+        assert not [name for name in rendered(f"--set={values}") if "-keys" in name]
+
+
+def test_the_users_affinity_stays_beside_ours() -> None:
+    own = {"weight": 1, "podAffinityTerm": {"topologyKey": "rack"}}
+    preferred = "preferredDuringSchedulingIgnoredDuringExecution"
+    given = {"nodeAffinity": {preferred: []}, "podAntiAffinity": {preferred: [own]}}
+    objects = rendered(f"--set-json=affinity={json.dumps(given)}")
+    for name in ("a-grapevine", "a-grapevine-router"):
+        affinity = objects[f"StatefulSet/{name}"]["spec"]["template"]["spec"]["affinity"]
+        assert affinity["nodeAffinity"] == given["nodeAffinity"]
+        first, *ours = affinity["podAntiAffinity"][preferred]
+        assert (first, len(ours)) == (own, 3)
+
+
 def test_a_new_release_gives_its_members_a_password_of_their_own() -> None:
-    objects = rendered("--set=auth.enabled=true")
+    objects = rendered(KEYS_FROM_TEMPLATES, "--set=auth.enabled=true")
     keys = objects["Secret/a-grapevine-gossip"]["data"]
     assert len(base64.b64decode(keys["member-password"])) == 64
     assert keys["member-password"] != keys["gossip.keys"]
@@ -296,13 +331,13 @@ def test_a_new_release_gives_its_members_a_password_of_their_own() -> None:
 
 @pytest.mark.parametrize("name", ["gossip", "auth"])
 def test_the_passwords_that_volumes_remember_outlive_an_uninstallation(name: str) -> None:
-    secret = rendered("--set=auth.enabled=true")[f"Secret/a-grapevine-{name}"]
+    secret = rendered(KEYS_FROM_TEMPLATES, "--set=auth.enabled=true")[f"Secret/a-grapevine-{name}"]
     assert secret["metadata"]["annotations"] == {"helm.sh/resource-policy": "keep"}
 
 
 @pytest.mark.extended
 def test_strict_clients_and_helm_test_accept_the_generated_secrets(tmp_path: Path) -> None:
-    objects = rendered("--set=tls.enabled=true,auth.enabled=true")
+    objects = rendered(KEYS_FROM_TEMPLATES, "--set=tls.enabled=true,auth.enabled=true")
     for secret in ("tls", "auth"):
         for name, data in objects[f"Secret/a-grapevine-{secret}"]["data"].items():
             (tmp_path / name).write_bytes(base64.b64decode(data))

@@ -33,12 +33,24 @@ class Release:
             objects[each["kind"], "default", each["metadata"]["name"]] = each
             if "-fit-" in each["metadata"]["name"]:
                 self._store.check(each)
-        nodes = objects["StatefulSet", "default", "grapevine"]
+        if not (nodes := objects.get(("StatefulSet", "default", "grapevine"))):
+            return text
         nodes["status"] = {"readyReplicas": nodes["spec"]["replicas"]}
         for ordinal in range(nodes["spec"]["replicas"] if rolls_out else 0):
             pod = {"apiVersion": "v1", "kind": "Pod", **nodes["spec"]["template"]}
+            pod["metadata"] = {**pod["metadata"], "name": f"grapevine-{ordinal}", "namespace": "default"}
             objects["Pod", "default", f"grapevine-{ordinal}"] = pod
         return text
+
+    def orphan_pods(self, claims):
+        self._store.objects.pop(("StatefulSet", "default", "grapevine"), None)
+        for name in ("state-grapevine-0", "state-grapevine-1"):
+            self._store.objects["PersistentVolumeClaim", "default", name] = {
+                "apiVersion": "v1",
+                "kind": "PersistentVolumeClaim",
+                "metadata": {"name": name},
+                "spec": {"resources": {"requests": {"storage": claims}}},
+            }
 
 
 @pytest.fixture
@@ -63,10 +75,9 @@ def test_only_a_release_from_0_8_keeps_scaling_by_its_pod_count(release):
     assert ["SCALE_BY_POD_COUNT" in release.apply(each) for each in steps] == [True, True, False, False]
 
 
-@pytest.mark.parametrize("old", ["chart", "image", "pods"])
+@pytest.mark.parametrize("old", ["chart", "pods"])
 def test_pods_of_0_8_are_not_asked_for_fewer_replicas(release, old):
-    tag = "0.8.0" if old == "image" else "mine"
-    release.apply(f"replicasPerShard=2,image.tag={tag}", old_chart=old != "image")
+    release.apply("replicasPerShard=2", old_chart=True)
     if old == "pods":
         release.apply("replicasPerShard=2", rolls_out=False)
     with pytest.raises(HelmError, match="would dissolve a shard"):
@@ -81,8 +92,44 @@ def test_only_an_upgrade_that_takes_room_away_is_checked(release):
     assert ["pre-upgrade" in release.render(each) for each in steps] == [True, True, False, False]
 
 
-def test_an_image_without_the_check_gets_no_hook(release):
-    assert "fit_check" not in release.render("image.tag=0.8.0")
+@pytest.mark.parametrize(
+    ("installed", "change"),
+    [
+        ("dropIn=true", "resources.limits.memory=2Gi"),
+        ("dropIn=true", "resources.limits.memory=2Gi,persistence.size=4Gi"),
+        ("dropIn=true", "persistence.size=1Gi"),
+        ("shards=3", "persistence.enabled=true"),
+        ("shards=3", "persistence.storageClass=fast,router.storageClass="),
+        ("shards=3", "router.storageClass=fast"),
+        ("shards=3", "persistence.labels.a=b"),
+        ("shards=3", "persistence.annotations.a=b"),
+        ("architecture=manage,manage.existingSecret=keys", "persistence.size=30Gi"),
+    ],
+)
+def test_each_change_of_a_claim_is_refused_with_the_way(release, installed, change):
+    release.apply(installed)
+    with pytest.raises(HelmError, match="--cascade=orphan"):
+        release.render(f"{installed},{change}")
+
+
+def test_the_same_size_in_another_unit_is_no_change(release):
+    release.apply("dropIn=true")
+    assert "storage: 2048Mi" in release.render("dropIn=true,persistence.size=2048Mi")
+
+
+def test_pods_without_their_stateful_set_get_the_same_checks(release):
+    larger = "dropIn=true,resources.limits.memory=2Gi,persistence.size=4Gi"
+    release.apply("dropIn=true")
+    release.orphan_pods(claims="2Gi")
+    with pytest.raises(HelmError, match="state-grapevine-0 has 2Gi, too little"):
+        release.render(larger)
+    with pytest.raises(HelmError, match="a running release cannot change"):
+        release.render("persistence.size=4Gi")
+    assert "pre-upgrade" in release.render("dropIn=true,resources.limits.memory=512Mi")
+    assert "storage: 4Gi" in release.render("dropIn=true,persistence.size=4Gi")  # to replace the volumes
+
+    release.orphan_pods(claims="4Gi")
+    assert "storage: 4Gi" in release.render(larger)
 
 
 def test_plain_manifests_have_no_pod_that_a_second_apply_could_not_change():

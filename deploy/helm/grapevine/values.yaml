@@ -60,7 +60,7 @@ router:
     limits: {memory: 192Mi}
 
 # Each member always has a volume for its identity and votes.
-# Kubernetes does not allow changing size, storageClass, labels or annotations after the installation.
+# A later change of size, storageClass, labels or annotations takes extra steps: "More memory and larger volumes" in the guide.
 persistence:
   enabled: null # also keep the cached data on the volume: false, or true with dropIn
   save: null # the snapshot rule, as seconds and changes: 60 1, or Redis's with dropIn
@@ -118,7 +118,7 @@ podDisruptionBudget:
   enabled: true # drains evict one pod at a time, whether node or router
 
 rbac:
-  create: true # lets pods read their StatefulSet and ConfigMap, which scaling in needs, and record events
+  create: true # lets pods read their StatefulSet and ConfigMap, which scaling in needs, and record events. With Argo CD, it lets a Job make the keys
 serviceAccount:
   create: true
   name: ""
@@ -154,7 +154,7 @@ podAnnotations: {}
 priorityClassName: ""
 nodeSelector: {}
 tolerations: []
-affinity: {}
+affinity: {} # nodes and routers also get preferences that keep them apart
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []

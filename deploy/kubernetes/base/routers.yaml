@@ -37,6 +37,28 @@ spec:
         runAsUser: 10001
         seccompProfile:
           type: RuntimeDefault
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/name: grapevine
+              topologyKey: topology.kubernetes.io/zone
+            weight: 100
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/component: router
+                  app.kubernetes.io/name: grapevine
+              topologyKey: topology.kubernetes.io/zone
+            weight: 30
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/name: grapevine
+              topologyKey: kubernetes.io/hostname
+            weight: 20
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
@@ -98,7 +120,8 @@ spec:
           startupProbe:
             httpGet: {path: /healthz, port: http}
             periodSeconds: 1
-            failureThreshold: 60
+            timeoutSeconds: 5
+            failureThreshold: 3600 # a restart makes a slow start no faster
           livenessProbe:
             httpGet: {path: /healthz, port: http}
             periodSeconds: 10

@@ -63,7 +63,7 @@ spec:
           startupProbe:
             tcpSocket: {port: api}
             periodSeconds: 1
-            failureThreshold: 60
+            failureThreshold: 3600 # a restart makes a slow start no faster
           readinessProbe:
             tcpSocket: {port: api}
             periodSeconds: 5

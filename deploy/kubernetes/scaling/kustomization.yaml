@@ -18,11 +18,11 @@ patches:
     patch: |
       - {op: add, path: /spec/template/spec/serviceAccountName, value: grapevine}
       - {op: replace, path: /spec/template/spec/automountServiceAccountToken, value: true}
-  - target: {kind: StatefulSet, name: grapevine}
-    patch: |
       - op: add # turns on events
         path: /spec/template/spec/containers/0/env/-
         value: {name: POD_UID, valueFrom: {fieldRef: {fieldPath: metadata.uid}}}
+  - target: {kind: StatefulSet, name: grapevine}
+    patch: |
       # A pod that is removed migrates its slots first; a restart takes only seconds.
       - {op: replace, path: /spec/template/spec/terminationGracePeriodSeconds, value: 3600}
   - target: {kind: StatefulSet, name: grapevine-router}

@@ -65,6 +65,11 @@ services:
 {{- dig "limits" "memory" 0 .Values.resources | toJson | trimAll "\"" | include "grapevine.bytes" }}
 {{- end }}
 
+{{/* A node's maxmemory in bytes. */}}
+{{- define "grapevine.maxmemoryBytes" -}}
+{{- .Values.maxmemory | default (div (mul (include "grapevine.limitBytes" .) .Values.memoryPercent) 100) | toString | include "grapevine.redisBytes" }}
+{{- end }}
+
 {{/* A quantity such as 1Gi, in bytes. */}}
 {{- define "grapevine.bytes" -}}
 {{- $unit := regexFind "[A-Za-z]*$" . }}
@@ -97,7 +102,7 @@ architecture={{ .Values.architecture | replace "proxy" "cluster" }} auth.enabled
 
 {{/* "true" if the nodes get room to spread each database. A release from before 0.8 keeps its nodes' format. */}}
 {{- define "grapevine.spreadsAny" -}}
-{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "grapevine.fullname" .) }}
+{{- $installed := include "grapevine.installedNodes" . | fromJson }}
 {{- and (not (hasKey .Values.config "spread-databases-limit")) (or (not $installed) (contains "spread-databases-limit" (toJson $installed.spec))) }}
 {{- end }}
 
@@ -107,16 +112,11 @@ architecture={{ .Values.architecture | replace "proxy" "cluster" }} auth.enabled
 {{- if kindIs "bool" .Values.scaleByPodCount }}
 {{- .Values.scaleByPodCount }}
 {{- else }}
-{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- with include "grapevine.installedNodes" . | fromJson }}
 {{- $installed := lookup "v1" "ConfigMap" $.Release.Namespace $name | dig "data" "SCALE_BY_POD_COUNT" "" }}
 {{- or (eq $installed "yes") (not (contains "GRAPEVINE_MACHINE" (toJson .spec))) }}
 {{- end }}
 {{- end }}
-{{- end }}
-
-{{/* Not empty if this image's tag is a version before 0.9. */}}
-{{- define "grapevine.isOldImage" -}}
-{{- regexFind `:v?0\.[0-8]\.[^/]*$` . }}
 {{- end }}
 
 {{/* The parameters from config, dropIn, backups and namespaces as JSON: for each name, the values of its lines. */}}

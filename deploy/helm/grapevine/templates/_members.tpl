@@ -36,9 +36,7 @@ spec:
       shareProcessNamespace: true # the process is not PID 1, so SIGTERM also works during startup
       terminationGracePeriodSeconds: {{ int .graceSeconds }}{{ if $router }} # TERMINATION_GRACE_SECONDS to wait for the nodes' rollout, and the time to stop{{ else }} # keep TERMINATION_GRACE_SECONDS in the ConfigMap equal to this{{ end }}
       {{- include "grapevine.podSettings" $root | nindent 6 }}
-      {{- with $values.affinity }}
-      affinity: {{- toYaml . | nindent 8 }}
-      {{- end }}
+      affinity: {{- include "grapevine.affinity" (list $root .component) | nindent 8 }}
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
@@ -136,7 +134,7 @@ spec:
             - name: NODE
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
             {{- end }}
-            {{- if and $layout.hasRole (not $router) }}
+            {{- if $layout.hasRole }}
             - name: POD_UID # turns on events
               valueFrom: {fieldRef: {fieldPath: metadata.uid}}
             {{- end }}
@@ -151,7 +149,8 @@ spec:
           startupProbe:
             httpGet: {path: /healthz, port: http}
             periodSeconds: 1
-            failureThreshold: 60
+            timeoutSeconds: 5
+            failureThreshold: 3600 # a restart makes a slow start no faster
           livenessProbe:
             httpGet: {path: /healthz, port: http}
             periodSeconds: 10

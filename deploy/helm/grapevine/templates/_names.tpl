@@ -14,6 +14,19 @@
 {{ .Values.serviceAccount.name | default (print (include "grapevine.fullname" .) $suffix) }}
 {{- end }}
 
+{{/* The names in a generated certificate, separated by commas. */}}
+{{- define "grapevine.dnsNames" -}}
+{{- $name := include "grapevine.fullname" . }}
+{{- $space := .Release.Namespace }}
+{{- $hosts := list (print "*." $name) }}
+{{- range (include "grapevine.layout" . | fromYaml).services }}{{ $hosts = append $hosts (print $name "-" .name) }}{{ end }}
+{{- $names := .Values.tls.extraDnsNames }}
+{{- range $hosts }}
+{{- $names = concat $names (list . (print . "." $space) (print . "." $space ".svc") (print . "." $space ".svc." $.Values.clusterDomain)) }}
+{{- end }}
+{{- join "," $names }}
+{{- end }}
+
 {{- define "grapevine.image" -}}
 {{- $image := .Values.image -}}
 {{- with .Values.global.imageRegistry | default $image.registry }}{{ . }}/{{ end -}}
@@ -21,12 +34,12 @@
 {{- end }}
 
 {{/*
-Takes (list $ COMPONENT). An empty component selects nodes and routers. The manager and the test pod have names of
+Takes (list $ COMPONENT). An empty component selects nodes and routers. The manager, the test pod and the Job have names of
 their own, because they are not members. Selectors cannot change after the installation.
 */}}
 {{- define "grapevine.selector" -}}
 {{- $root := first . }}{{ $component := last . -}}
-app.kubernetes.io/name: {{ include "grapevine.name" $root }}{{ if has $component (list "manage" "test") }}-{{ $component }}
+app.kubernetes.io/name: {{ include "grapevine.name" $root }}{{ if has $component (list "manage" "test" "keys") }}-{{ $component }}
 {{- else if $component }}
 app.kubernetes.io/component: {{ $component }}
 {{- end }}

@@ -42,6 +42,35 @@ securityContext: {{- toYaml .Values.securityContext | nindent 2 }}
 {{- end }}
 {{- end }}
 
+{{/*
+Takes (list $ COMPONENT). The user's affinity, and preferences that keep all members apart, because nodes and routers both vote.
+The spread constraints cannot do that as well: a pod may have only one soft constraint for each kind of place.
+
+Preferences let a small Kubernetes cluster install too. The scheduler scales their sum to 200 points, against at most 100 for
+a machine's free resources. So a zone without a member wins, and with zones alike, a machine without one.
+The second term decides ties between zones, for the copies of a shard.
+*/}}
+{{- define "grapevine.affinity" -}}
+{{- $root := first . }}
+{{- $members := include "grapevine.selector" (list $root "") | fromYaml }}
+{{- $alike := include "grapevine.selector" . | fromYaml }}
+{{- $affinity := deepCopy ($root.Values.affinity | default dict) }}
+{{- $apart := $affinity.podAntiAffinity | default dict }}
+{{- $terms := $apart.preferredDuringSchedulingIgnoredDuringExecution | default list }}
+{{- range list (list 100 "topology.kubernetes.io/zone" $members) (list 30 "topology.kubernetes.io/zone" $alike) (list 20 "kubernetes.io/hostname" $members) }}
+{{- $term := dict "topologyKey" (index . 1) "labelSelector" (dict "matchLabels" (last .)) }}
+{{- $terms = append $terms (dict "weight" (first .) "podAffinityTerm" $term) }}
+{{- end }}
+{{- $_ := set $apart "preferredDuringSchedulingIgnoredDuringExecution" $terms }}
+{{- set $affinity "podAntiAffinity" $apart | toYaml }}
+{{- end }}
+
+{{/* The size of a node's volume, or of the manager's. */}}
+{{- define "grapevine.volumeSize" -}}
+{{- $layout := include "grapevine.layout" . | fromYaml }}
+{{- .Values.persistence.size | default (eq $layout.kind "manage" | ternary "20Gi" ($layout.onDisk | ternary "2Gi" "128Mi")) }}
+{{- end }}
+
 {{/* Takes (list $ NAME CLASS SIZE). A class of nil means persistence.storageClass. */}}
 {{- define "grapevine.claim" -}}
 {{- $values := (first .).Values -}}
@@ -91,6 +120,8 @@ securityContext: {{- toYaml .Values.securityContext | nindent 2 }}
   secret:
     secretName: {{ $gossip }}
     defaultMode: 0440
+    {{- if not (include "grapevine.keysForJob" . | fromYaml).gossip }}
     optional: true # if it is missing, the pod logs how to create it
+    {{- end }}
   {{- end }}
 {{- end }}

@@ -1,20 +1,15 @@
 {{- $layout := include "grapevine.layout" . | fromYaml }}
-{{- if and .Values.tls.enabled (not .Values.tls.existingSecret) }}
+{{- if and .Values.tls.enabled (not .Values.tls.existingSecret) (not (include "grapevine.keysForJob" . | fromYaml).tls) }}
 {{- $name := include "grapevine.fullname" . }}
 {{- $space := .Release.Namespace }}
-{{- $hosts := list (print "*." $name) }}
-{{- range $layout.services }}{{ $hosts = append $hosts (print $name "-" .name) }}{{ end }}
-{{- $names := .Values.tls.extraDnsNames }}
-{{- range $hosts }}
-{{- $names = concat $names (list . (print . "." $space) (print . "." $space ".svc") (print . "." $space ".svc." $.Values.clusterDomain)) }}
-{{- end }}
+{{- $names := include "grapevine.dnsNames" . | splitList "," | toJson | fromJsonArray }}{{/* genSignedCert takes no list of the type that splitList gives */}}
 {{- if .Values.tls.certManager.issuerRef }}
 apiVersion: cert-manager.io/v1
 kind: Certificate
 {{ include "grapevine.metadata" (dict "root" .) }}
 spec:
   secretName: {{ $name }}-tls
-  commonName: {{ index $hosts 1 }}
+  commonName: {{ $name }}-{{ (first $layout.services).name }}
   dnsNames: {{- toYaml $names | nindent 4 }}
   usages: [digital signature, key encipherment, server auth, client auth]
   issuerRef: {{- toYaml .Values.tls.certManager.issuerRef | nindent 4 }}

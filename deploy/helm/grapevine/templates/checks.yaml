@@ -78,6 +78,7 @@
   "architecture=manage needs manage.existingSecret: kubectl create secret generic NAME --from-file=credentials=FILE"
     (and (eq $kind "manage") (not $v.manage.existingSecret))
 }}
+{{- if and $applies (hasPrefix "set persistence.size" $message) }}{{ fail (print $message ". " (include "grapevine.wayToLargerVolumes" (list $ $name))) }}{{ end }}
 {{- if $applies }}{{ fail $message }}{{ end }}
 {{- end }}
 
@@ -106,19 +107,19 @@
 {{- fail (print "a node would refuse these parameters:" .) }}
 {{- end }}
 
-{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- with include "grapevine.installedNodes" . | fromJson }}
 {{- $wanted := include "grapevine.fixed" $ }}
 {{- $installed := lookup "v1" "ConfigMap" $.Release.Namespace $name | dig "metadata" "annotations" "grapevine/fixed" $wanted }}
 {{- if ne $installed $wanted }}
 {{- fail (printf "a running release cannot change from (%s) to (%s): repeat its values, or install a second release and migrate the data" $installed $wanted) }}
 {{- end }}
-{{- /* Pods before 0.9 divide the new number of pods by their old number of copies. */}}
+{{- /* Under the manifests of 0.8, pods divide the new number of pods by their old number of copies. */}}
 {{- $copies := lookup "v1" "ConfigMap" $.Release.Namespace $name | dig "data" "REPLICAS" "0" | add1 }}
 {{- if and (lt (int $layout.nodes) (int .spec.replicas)) (lt (max 1 (div $layout.nodes $copies)) (int64 $layout.shards)) }}
 {{- /* Of the pods that go, a rollout reaches this one last. */}}
 {{- $pod := (lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $name (int $layout.nodes))).spec | default .spec.template.spec }}
 {{- range $pod.containers }}
-{{- if and (eq .name "node") (or (not (contains "GRAPEVINE_MACHINE" (toJson .env))) (include "grapevine.isOldImage" .image)) }}
+{{- if and (eq .name "node") (not (contains "GRAPEVINE_MACHINE" (toJson .env))) }}
 {{- fail "the running pods would dissolve a shard: first roll out this chart and its image with the same replicasPerShard" }}
 {{- end }}
 {{- end }}

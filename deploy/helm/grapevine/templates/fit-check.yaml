@@ -4,21 +4,21 @@ hook of the revision that it returns to, which cannot know what comes later.
 */}}
 {{- $layout := include "grapevine.layout" . | fromYaml }}
 {{- $name := include "grapevine.fullname" . }}
-{{- if and $layout.nodes (not $layout.memcached) (not .Values.allowEviction) (not (include "grapevine.image" . | include "grapevine.isOldImage")) }}
+{{- if and $layout.nodes (not $layout.memcached) (not .Values.allowEviction) }}
 {{- $limit := include "grapevine.limitBytes" . | int64 }}
-{{- $maxmemory := .Values.maxmemory | default (div (mul $limit .Values.memoryPercent) 100) | toString }}
+{{- $maxmemory := include "grapevine.maxmemoryBytes" . }}
 {{- $tier := (.Values.tiering | default dict).size | default "0" | include "grapevine.tieringBytes" | int64 }}
 {{- $settings := (lookup "v1" "ConfigMap" .Release.Namespace $name).data }}
-{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
-{{- /* Only `helm template` gets not even an empty list. kubectl would run the hook as a pod, and fail to change it later. */}}
-{{- $operations := or $installed (lookup "apps/v1" "StatefulSet" .Release.Namespace "") | empty | ternary list (list "rollback") }}
+{{- $installed := include "grapevine.installedNodes" . | fromJson }}
+{{- /* After `helm template`, kubectl would run the hook as a pod, and fail to change it later. */}}
+{{- $operations := include "grapevine.seesCluster" . | empty | ternary list (list "rollback") }}
 {{- if and $settings $installed }}
 {{- $container := first $installed.spec.template.spec.containers }}
 {{- $oldLimit := dig "resources" "limits" "memory" "0" $container | include "grapevine.bytes" | int64 }}
-{{- $oldMaxmemory := $settings.MAXMEMORY | default (div (mul $oldLimit $settings.MEMORY_PERCENT) 100) | toString }}
+{{- $oldMaxmemory := include "grapevine.installedMaxmemoryBytes" (list $installed $settings) }}
 {{- $oldTier := join " " $container.args | regexFind "tiering-max-bytes=[0-9]+" | regexFind "[0-9]+" | int64 }}
 {{- $shrinks := or (lt (int $layout.shards) (int $settings.SHARDS)) (lt (int $layout.nodes) (int $installed.spec.replicas)) (lt $tier $oldTier) }}
-{{- range list (list $limit $oldLimit) (list (include "grapevine.redisBytes" $maxmemory) (include "grapevine.redisBytes" $oldMaxmemory)) }}
+{{- range list (list $limit $oldLimit) (list $maxmemory $oldMaxmemory) }}
 {{- $new := first . | int64 }}{{ $old := last . | int64 }}{{/* 0 is no limit */}}
 {{- $shrinks = or $shrinks (and $new (or (not $old) (lt $new $old))) }}
 {{- end }}

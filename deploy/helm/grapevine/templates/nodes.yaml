@@ -1,6 +1,6 @@
 {{- $layout := include "grapevine.layout" . | fromYaml }}
 {{- if $layout.nodes }}
-{{- $storage := .Values.persistence.size | default ($layout.onDisk | ternary "2Gi" "128Mi") }}
+{{- $storage := include "grapevine.volumeSize" . }}
 {{- $resources := merge (deepCopy .Values.resources) (dict "requests" (pick (.Values.resources.limits | default dict) "memory")) }}
 {{- $tier := .Values.tiering | default dict }}
 {{- if and $tier.size (not $tier.storageClass) }}{{/* so that the scheduler finds a machine with room */}}

@@ -1,7 +1,8 @@
 {{- $layout := include "grapevine.layout" . | fromYaml }}
 {{- /* An upgrade keeps generated secrets: pods with different ones cannot talk to each other. */}}
 {{- $name := include "grapevine.fullname" . }}
-{{- if and $layout.nodes (not $layout.memcached) (not .Values.gossip.existingSecret) }}
+{{- $forJob := include "grapevine.keysForJob" . | fromYaml }}
+{{- if and $layout.nodes (not $layout.memcached) (not .Values.gossip.existingSecret) (not $forJob.gossip) }}
 {{- $installed := lookup "v1" "Secret" .Release.Namespace (print $name "-gossip") }}
 apiVersion: v1
 kind: Secret
@@ -14,7 +15,7 @@ data:
   member-password: {{ quote . }}
   {{- end }}
 {{- end }}
-{{- if and .Values.auth.enabled (not .Values.auth.existingSecret) }}
+{{- if and .Values.auth.enabled (not .Values.auth.existingSecret) (not $forJob.auth) }}
 {{- $installed := lookup "v1" "Secret" .Release.Namespace (print $name "-auth") }}
 {{- $key := .Values.auth.existingSecretPasswordKey }}
 ---

@@ -66,7 +66,7 @@ spec:
           startupProbe:
             tcpSocket: {port: api}
             periodSeconds: 1
-            failureThreshold: 60
+            failureThreshold: 3600 # a restart makes a slow start no faster
           readinessProbe:
             tcpSocket: {port: api}
             periodSeconds: 5
@@ -86,5 +86,5 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
   volumeClaimTemplates: # as large as all snapshots together
-    {{- include "grapevine.claim" (list . "data" nil (.Values.persistence.size | default "20Gi")) | nindent 4 }}
+    {{- include "grapevine.claim" (list . "data" nil (include "grapevine.volumeSize" .)) | nindent 4 }}
 {{- end }}
