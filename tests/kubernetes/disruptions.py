@@ -21,7 +21,7 @@ DURABILITY = {
 
 
 class Release:
-    """The default cluster on three machines. Each event hits at least one primary.
+    """The default cluster, or a drop-in, on three machines. Each event hits at least one primary.
 
     Args:
         durability: a key of DURABILITY.
@@ -30,11 +30,18 @@ class Release:
         first_set_s: from the start of `helm install` until a client's first SET was acknowledged.
     """
 
-    def __init__(self, space: Namespace, machines: list[Machine], durability: str) -> None:
-        self.space, self.machine = space, machines[0]
+    def __init__(
+        self, space: Namespace, machines: list[Machine], durability: str, *, is_drop_in: bool = False
+    ) -> None:
+        self.space = space
+        self.machine = machines[0]  # the one that the present event hits
+        self._without_client = machines[:-1]
+        self._shards = 0 if is_drop_in else 3  # as `writing` counts them
         space.start_client(machines[-1].name)
         began_s = time.monotonic()
-        space.install(DURABILITY[durability], "persistence.storageClass=network")
+        space.install(
+            DURABILITY[durability], "persistence.storageClass=network", *(["dropIn=true"] * is_drop_in)
+        )
         attempt = f"timeout 1 {' '.join(CLIENT)} set greeting hello"
         space.client("sh", "-c", f'until [ "$({attempt})" = OK ]; do sleep 0.2; done', within_s=180)
         self.first_set_s = time.monotonic() - began_s
@@ -43,14 +50,20 @@ class Release:
     def measure(self, event: str) -> Outage:
         """Runs one of EVENTS under load, until all pods are ready again."""
         pod = self._primary_on_machine()
-        with self.space.writing() as felt:
+        with self.space.writing(shards=self._shards) as felt:
             EVENTS[event](self, pod)
             self.space.wait_ready(within_s=400)
         return felt[0]
 
     def _primary_on_machine(self) -> str:
-        here = f"--field-selector=spec.nodeName={self.machine.name}"
-        pod = self.space.kubectl("get", "pods", NODES, here, "-o", "jsonpath={.items[0].metadata.name}")
+        nodes = json.loads(self.space.kubectl("get", "pods", NODES, "-o", "json"))["items"]
+        self.machine, pod = next(
+            (machine, node["metadata"]["name"])
+            for machine in self._without_client
+            for node in nodes
+            if node["spec"]["nodeName"] == machine.name
+        )
+
         if self._ask(pod, "role")[0] != "master":
             assert self._ask(pod, "cluster", "failover") == ["OK"]
             self._until(lambda: self._ask(pod, "role")[0] == "master", "a failover")
@@ -134,7 +147,7 @@ class Release:
         self.space.wait_ready()
         assert self._ask(pod, "cluster", "myid") != [member]
         assert self._ask("grapevine-0", "cluster", "forget", member) == ["OK"]
-        self._until(lambda: member not in self.space.client(*CLIENT, "cluster", "nodes"), "one member fewer")
+        self._until(lambda: member not in str(self._ask(pod, "cluster", "nodes")), "one member fewer")
 
     def drain(self, pod: str) -> None:
         try:

@@ -40,7 +40,7 @@ COLUMNS = (
 class Layout:
     """Attributes:
     zones: a letter for each machine.
-    shards: 1 makes a replication group.
+    shards: 1 makes a replication group, unless `is_drop_in`.
     is_secured: with a password and TLS.
     """
 
@@ -48,6 +48,11 @@ class Layout:
     zones: str
     shards: int
     is_secured: bool = False
+    is_drop_in: bool = False
+
+    @property
+    def is_group(self) -> bool:
+        return self.shards == 1 and not self.is_drop_in
 
 
 class FilledRelease:
@@ -59,8 +64,10 @@ class FilledRelease:
         self.space, self.layout = space, layout
         self.rows: list[tuple[object, ...]] = []
         self._keys = str(KEYS_PER_SHARD * layout.shards)
-        architecture = "cluster" if layout.shards > 1 else "replication"
+        architecture = "replication" if layout.is_group else "cluster"
         values = [VALUES, f"architecture={architecture},shards={layout.shards}"]
+        if layout.is_drop_in:
+            values.append("dropIn=true,persistence.size=2Gi")
         space.install(*values, *([SECURED] if layout.is_secured else []), chart=chart, image=image)
         space.start_client()
         space.wait_ready()
@@ -73,7 +80,9 @@ class FilledRelease:
         self.space.kubectl("exec", "-i", "client", "--container=python", "--", *words, text=text)
 
     def _find_server(self) -> Server:
-        host, port = ("grapevine-client", 6378) if self.layout.shards > 1 else ("grapevine-primary", 6379)
+        host, port = ("grapevine-primary", 6379) if self.layout.is_group else ("grapevine-client", 6378)
+        if self.layout.is_drop_in:
+            port = 6379
         if not self.layout.is_secured:
             return Server(host, port)
         ca = self.space.kubectl("get", "secret", "grapevine-tls", "-o", r"jsonpath={.data.ca\.crt}")

@@ -109,6 +109,15 @@ class Namespace:
 
     def helm(self, *words: str, fails: bool = False) -> str:
         """Runs Helm and returns its output. `fails`: it must refuse."""
+        done = self._run_helm(words, fails)
+        return done.stderr if fails else done.stdout
+
+    def helm_test(self) -> str:
+        """All that a successful `helm test` prints."""
+        done = self._run_helm(("test", "grapevine"), fails=False)
+        return done.stderr + done.stdout
+
+    def _run_helm(self, words: tuple[str, ...], fails: bool) -> subprocess.CompletedProcess[str]:
         done = subprocess.run(
             ["helm", f"--kubeconfig={self.kubeconfig}", f"--namespace={self.name}", *words],
             env={**os.environ, "KUBECACHEDIR": f"{self.directory}/cache"},
@@ -116,13 +125,16 @@ class Namespace:
         )  # fmt: skip
         assert bool(done.returncode) == fails, f"{done.stderr}{done.stdout}{self.troubles()}"
         assert "PodSecurity" not in done.stderr, done.stderr
-        return done.stderr if fails else done.stdout
+        return done
 
-    def install(self, *values: str, chart: Path = CHART, image: str = IMAGE) -> None:
-        """Installs the chart as the release `grapevine`, whose objects have kustomize's names."""
+    def install(
+        self, *values: str, chart: Path = CHART, image: str = IMAGE, options: tuple[str, ...] = ()
+    ) -> str:
+        """Installs the chart as the release `grapevine`, with kustomize's names. Returns the notes."""
         name, _, tag = image.rpartition(":")
         chosen = f"--set-string=image.repository={name},image.tag={tag}"
-        self.helm("install", "grapevine", str(chart), chosen, f"--set={','.join([SMALL_PODS, *values])}")
+        given = f"--set={','.join([SMALL_PODS, *values])}"
+        return self.helm("install", "grapevine", str(chart), chosen, given, *options)
 
     def upgrade(self, values: str, fails: bool = False) -> str:
         """Changes these values of the release and keeps the others."""

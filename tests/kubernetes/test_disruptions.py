@@ -17,12 +17,14 @@ pytestmark = [pytest.mark.slow, pytest.mark.kubernetes]
 GAP_MAX_MS = 20_000  # far less than Kubernetes needs to notice a lost machine
 
 
-@pytest.fixture(scope="module")
-def release(kubeconfig: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Release]:
+@pytest.fixture(scope="module", params=["drop_in", "cluster"])
+def release(
+    request: pytest.FixtureRequest, kubeconfig: Path, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Release]:
     if not (machines := machines_of(kubeconfig)):
         pytest.skip("these tests break machines, so they need the cluster of local_cluster.py")
     with closing(Namespace(kubeconfig, tmp_path_factory.mktemp("user"))) as space:
-        yield Release(space, machines, "quorum")
+        yield Release(space, machines, "quorum", is_drop_in=request.param == "drop_in")
 
 
 @pytest.mark.parametrize("event", EVENTS)

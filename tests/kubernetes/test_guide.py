@@ -2,22 +2,24 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import os
 import re
 import subprocess
+import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 import pytest
 
 from deploy.helm.export import CHART
 from tests.kubernetes.local_cluster import Door
-from tests.kubernetes.machines import machines_of
+from tests.kubernetes.machines import Machine, machines_of
 from tests.kubernetes.namespace import Namespace
-from tests.kubernetes.pods import enter
+from tests.kubernetes.pods import enter, run
 from tests.kubernetes.quick_image import ROOT
 from tests.kubernetes.shape import CLIENT, has_shape
 from tests.kubernetes.worker import HUB
@@ -55,6 +57,31 @@ class Reader(Namespace):
         )  # fmt: skip
         assert done.returncode == 0, f"{done.stderr}{done.stdout}{self.troubles()}"
         return done.stdout
+
+    def adds_values(self, text: str) -> None:
+        with (self.directory / "values.yaml").open("a") as file:
+            file.write(f"{text}\n")
+
+    def installs(self) -> None:
+        self.types("helm install cache deploy/helm/grapevine -f values.yaml --wait")
+
+    def secret(self, name: str, key: str) -> str:
+        found = json.loads(self.kubectl("get", "secret", f"cache-grapevine-{name}", "-o", "json"))
+        return base64.b64decode(found["data"][key]).decode()
+
+    def replaces_volume(self, ordinal: int) -> list[str]:
+        """The first steps of Recovery. Returns the others, from `forget` on."""
+        ask = ("exec", f"cache-grapevine-{ordinal}", "--", "redis-cli", "-p", "7000", "cluster", "myid")
+        member = self.kubectl(*ask).strip()
+        lines = commands("kubernetes", "Recovery", {"-N": f"-{ordinal}", " ID": f" {member}"})
+        delete_claim, delete_pod, look, *others = lines
+        self.types(delete_claim, delete_pod)
+        wait_until(
+            lambda: re.search(rf"{member} \S+ \S*fail ", self.types("sleep 2", "set +e", look, "true")),
+            within_s=120,
+            describe=self.troubles,
+        )
+        return others
 
     def awaits_shards(self, shards: int) -> None:
         self.wait_ready(within_s=400)
@@ -136,19 +163,10 @@ def test_kustomize(kubeconfig: Path, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("replicas", [1, 0])
 def test_a_lost_volume(kubeconfig: Path, tmp_path: Path, replicas: int) -> None:
-    ask = ("exec", "cache-grapevine-1", "--", "redis-cli", "-p", "7000", "cluster")
     with closing(Reader(kubeconfig, tmp_path)) as reader:
         reader.helm("install", "cache", str(CHART), f"--set=shards=2,replicasPerShard={replicas}", "--wait")
         whole = reader.keys(*PLAIN, "-n", "0")
-        member = reader.kubectl(*ask, "myid").strip()
-        lines = commands("kubernetes", "Recovery", {"-N": "-1", " ID": f" {member}"})
-        delete_claim, delete_pod, look, forget, *give_up = lines
-        reader.types(delete_claim, delete_pod)
-        wait_until(
-            lambda: re.search(rf"{member} \S+ \S*fail ", reader.types("sleep 2", "set +e", look, "true")),
-            within_s=120,
-            describe=reader.troubles,
-        )
+        forget, *give_up = reader.replaces_volume(1)
         if not replicas:
             assert "ERR" in reader.types(forget)
             assert reader.types(*give_up) == "OK\nOK\n"
@@ -156,3 +174,142 @@ def test_a_lost_volume(kubeconfig: Path, tmp_path: Path, replicas: int) -> None:
         reader.wait_ready()
         assert whole() == bool(replicas)
         reader.types(in_text("helm test"))
+
+
+def test_rendered_manifests_keep_their_keys(kubeconfig: Path, tmp_path: Path) -> None:
+    def keys() -> dict[str, str]:
+        names = {"gossip.keys": "gossip", "member-password": "gossip", "password": "auth", "ca.crt": "tls"}
+        return {key: reader.secret(name, key) for key, name in (names | {"tls.crt": "tls"}).items()}
+
+    def apply() -> str:
+        said = reader.types(*commands("kubernetes", "Argo CD and `helm template`"))
+        reader.kubectl("wait", "--for=condition=Complete", "jobs", "--all", "--timeout=50s")
+        reader.wait_ready()
+        return said
+
+    with closing(Reader(kubeconfig, tmp_path)) as reader:
+        reader.adds_values("dropIn: true\nminReadySeconds: 1\nauth: {enabled: true}\ntls: {enabled: true}")
+        apply()
+        before = keys()
+        whole = reader.keys(*PLAIN, "--tls", "--insecure", "--no-auth-warning", "-a", before["password"])
+
+        assert "created" not in apply()
+        reader.kubectl("delete", "pod", "cache-grapevine-0", "cache-grapevine-router-0")
+        reader.wait_ready()
+        assert keys() == before
+        assert whole()
+
+        values = tmp_path / "values.yaml"
+        values.write_text(values.read_text().replace("tls: {", "tls: {extraDnsNames: [cache.example], "))
+        apply()
+        assert {key for key, value in keys().items() if value != before[key]} == {"tls.crt"}
+
+
+@pytest.mark.parametrize("storage_class", ["network", "local"])
+def test_more_memory_and_larger_volumes(kubeconfig: Path, tmp_path: Path, storage_class: str) -> None:
+    """Kubernetes refuses to expand a claim of the class `local`."""
+    (block,) = blocks("kubernetes", "More memory and larger volumes")
+    *expand, orphan, upgrade = block.splitlines()
+
+    with closing(Reader(kubeconfig, tmp_path)) as reader:
+        reader.adds_values(f"dropIn: true\npersistence: {{storageClass: {storage_class}}}")
+        reader.installs()
+        whole = reader.keys(*PLAIN)
+        for wrong in (upgrade, upgrade.replace(",persistence.size=4Gi", "")):
+            assert orphan.removeprefix("kubectl") in reader.types(f"! {wrong} 2>&1")
+        assert [each["status"] for each in json.loads(reader.helm("history", "cache", "-o", "json"))] == [
+            "deployed"
+        ]
+
+        if storage_class == "local":
+            assert "Forbidden" in reader.types("exec 2>&1", "set +e", *expand, "true")
+            reader.types(orphan, upgrade.replace("resources.limits.memory=2Gi,", ""))
+            for ordinal in range(2):
+                assert reader.types(reader.replaces_volume(ordinal)[0]) == "OK\n"
+                reader.wait_ready()
+                reader.types(f"until {in_text('grapevine status')}; do sleep 1; done")
+            reader.types(upgrade)
+        else:
+            reader.types(block)
+
+        reader.wait_ready()
+        assert whole()
+        sizes = (
+            "get",
+            "pvc",
+            "-l",
+            "app.kubernetes.io/component=node",
+            "-o",
+            "jsonpath={..requests.storage}",
+        )
+        assert reader.kubectl(*sizes) == "4Gi 4Gi"
+        assert str(1536 << 20) in reader.client(*PLAIN, "config", "get", "maxmemory")
+
+
+BALANCER, OUTSIDER = "198.51.100.1", "192.0.2.7"
+OUTSIDE_CLIENTS = """
+import sys, redis
+url, options = "rediss://cache.example.com:6378", {"password": sys.argv[1], "ssl_ca_certs": sys.argv[2]}
+plain, cluster = redis.from_url(url, **options), redis.RedisCluster.from_url(url, **options)
+assert [node.name for node in cluster.get_nodes()] == ["cache.example.com:6378"]
+for number in range(100):
+    writer, reader = (plain, cluster) if number % 2 else (cluster, plain)
+    assert writer.set(f"key:{number}", number) and int(reader.get(f"key:{number}")) == number
+"""
+
+
+@contextmanager
+def outside(machine: Machine, directory: Path) -> Iterator[tuple[str, ...]]:
+    """The prefix of a command on a host that reaches nothing but BALANCER, through the first machine."""
+    name, hub = f"{machine.hub}-outside", machine.hub
+    (directory / "hosts").write_text(f"{BALANCER} cache.example.com\n")
+    run(f"ip netns add {name}")
+    try:
+        run(
+            f"ip -n {hub} link add outside type veth peer name eth0 netns {name} &&"
+            f" ip -n {hub} addr add 192.0.2.1/24 dev outside && ip -n {hub} link set outside up &&"
+            f" ip netns exec {hub} sysctl -qw net.ipv4.ip_forward=1 &&"
+            f" ip -n {hub} route replace {BALANCER} via 10.79.0.2 &&"
+            f" ip -n {name} addr add {OUTSIDER}/24 dev eth0 && ip -n {name} link set eth0 up &&"
+            f" ip -n {name} route add {BALANCER} via 192.0.2.1"
+        )
+        with_hosts = f'mount --bind {directory}/hosts /etc/hosts && exec "$@"'
+        yield "nsenter", f"--net=/run/netns/{name}", "unshare", "--mount", "sh", "-c", with_hosts, "sh"
+    finally:
+        run(f"ip -n {hub} link del outside; ip netns del {name}")
+
+
+@pytest.mark.parametrize("values", ["shards: 2", "dropIn: true"])
+def test_clients_outside_kubernetes(kubeconfig: Path, tmp_path: Path, values: str) -> None:
+    page = (PAGES / "kubernetes.md").read_text()
+    (recipe,) = re.findall(r"## Clients outside Kubernetes\n.*?```yaml\n(.*?)```", page, re.DOTALL)
+
+    with (
+        closing(Reader(kubeconfig, tmp_path)) as reader,
+        outside(machines_of(kubeconfig)[0], tmp_path) as there,
+    ):
+        reader.adds_values(f"{values}\nminReadySeconds: 1\n{recipe}")
+        # No cloud runs here, so the test gives the Service its address. `--wait` would wait for that.
+        reader.types("helm install cache deploy/helm/grapevine -f values.yaml")
+        address = json.dumps({"status": {"loadBalancer": {"ingress": [{"ip": BALANCER}]}}})
+        reader.kubectl("patch", "service/cache-grapevine-client", "--subresource=status", "-p", address)
+        reader.wait_ready()
+        password, ca = reader.secret("auth", "password"), tmp_path / "ca.crt"
+        ca.write_text(reader.secret("tls", "ca.crt"))
+
+        subprocess.run([*there, sys.executable, "-c", OUTSIDE_CLIENTS, password, ca], check=True, timeout=60)
+        reader.kubectl("delete", "pod", "cache-grapevine-0", "cache-grapevine-router-0")
+        cli = (
+            "redis-cli",
+            "-c",
+            "--tls",
+            "--cacert",
+            ca,
+            "-h",
+            "cache.example.com",
+            "-p",
+            "6378",
+            "-a",
+            password,
+        )
+        assert subprocess.check_output([*there, *cli, "get", "key:7"], text=True, timeout=60) == "7\n"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
+import time
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -129,3 +130,40 @@ def test_a_stopping_router_refuses_no_connection(space: Namespace) -> None:
         space.wait_ready()
     assert set(space.client("sh", "-c", "touch /tmp/stop; cat /tmp/attempts").splitlines()) == {"connected"}
     assert (felt[0].lost, felt[0].unread) == (0, ""), felt
+
+
+def test_a_slow_pod_gets_the_time_to_start(space: Namespace) -> None:
+    began_s = time.monotonic()
+    space.install("architecture=standalone,resources.requests.cpu=10m,resources.limits.cpu=10m")
+    space.wait_ready(within_s=900)
+    assert time.monotonic() - began_s > 70, "this machine is too fast for the test"
+    assert space.kubectl("get", "pod", "grapevine-0", "-o", "jsonpath={..restartCount}") == "0"
+
+
+@pytest.mark.parametrize("pod", ["grapevine-1", "grapevine-router-1"])
+def test_a_pod_with_a_wrong_key_says_so_and_is_not_ready(space: Namespace, pod: str) -> None:
+    def restart_with(key: str) -> None:
+        space.kubectl(
+            "patch", "secret", "grapevine-gossip", "-p", json.dumps({"stringData": {"gossip.keys": key}})
+        )
+        space.kubectl("delete", "pod", pod)
+
+    space.install("dropIn=true")
+    space.wait_ready()
+    right = secret(space, "gossip")["gossip.keys"]
+
+    restart_with("ab" * 32)
+    space.said(pod, "have different gossip keys")
+    events = (
+        "get",
+        "events",
+        "--field-selector=reason=WrongGossipKey",
+        "-o",
+        "jsonpath={..involvedObject.name}",
+    )
+    assert wait_until(lambda: space.kubectl(*events), describe=space.troubles) == pod
+    assert not space.succeeds("wait", "--for=condition=Ready", f"pod/{pod}", "--timeout=15s")
+    assert space.kubectl("get", "pdb", "grapevine", "-o", "jsonpath={.status.disruptionsAllowed}") == "0"
+
+    restart_with(right)
+    assert passes_helm_test(space)

@@ -28,11 +28,12 @@ pytestmark = [pytest.mark.slow, pytest.mark.kubernetes]
 ONE_ZONE = Layout("one_zone", "aaa", shards=2)
 THREE_ZONES = Layout("three_zones", "abc", shards=2)
 GROUP = Layout("group", "aaa", shards=1, is_secured=True)
+DROP_IN = Layout("drop_in", "abc", shards=1, is_drop_in=True)
 TIERING_BYTES = ("redis-cli", "-p", "7000", "config", "get", "tiering-max-bytes")
 
 
 def shards(release: FilledRelease) -> None:
-    release.change("shards=3", "shards=2")
+    release.change(f"shards={release.layout.shards + 1}", f"shards={release.layout.shards}")
 
 
 def replicas(release: FilledRelease) -> None:
@@ -56,6 +57,17 @@ def memory(release: FilledRelease) -> None:
     ):
         release.change(values)
         assert {shard["bytes_max"] for shard in release.status()["shards"]} == {size_mib << 20}
+
+
+def volumes(release: FilledRelease) -> None:
+    """The guide's way. The volumes stay larger."""
+    space = release.space
+    larger = json.dumps({"spec": {"resources": {"requests": {"storage": "4Gi"}}}})
+    with release.operation("larger volumes, more memory"):
+        space.kubectl("patch", "pvc", "state-grapevine-0", "state-grapevine-1", "-p", larger)
+        space.kubectl("delete", "statefulset", "grapevine", "--cascade=orphan")
+        space.upgrade("persistence.size=4Gi,resources.limits.memory=300Mi")
+    release.change(MEMORY)
 
 
 def too_small(release: FilledRelease) -> None:
@@ -133,7 +145,8 @@ def wrong_image(release: FilledRelease) -> None:
 Routine = Callable[[FilledRelease], None]
 OF_GROUPS: list[Routine] = [too_small, wrong_image, replicas, routers, drains, too_small_by_kubectl]
 OF_CLUSTERS: list[Routine] = [shards, same_pods, memory, tiering, architecture, *OF_GROUPS]
-ROUTINES = {ONE_ZONE: OF_CLUSTERS, THREE_ZONES: OF_CLUSTERS, GROUP: OF_GROUPS}
+OF_DROP_INS: list[Routine] = [shards, memory, volumes, tiering, *OF_GROUPS]
+ROUTINES = {DROP_IN: OF_DROP_INS, ONE_ZONE: OF_CLUSTERS, THREE_ZONES: OF_CLUSTERS, GROUP: OF_GROUPS}
 
 
 class Site:

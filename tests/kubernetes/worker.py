@@ -241,4 +241,5 @@ STORAGE = {
     "metadata": {"name": "local", "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}},
     "provisioner": "kubernetes.io/no-provisioner", "volumeBindingMode": "WaitForFirstConsumer",
 }  # fmt: skip
-NETWORK_STORAGE = {**STORAGE, "metadata": {"name": "network"}}
+# Its claims accept a larger size. No driver follows, and each volume has room enough.
+NETWORK_STORAGE = {**STORAGE, "metadata": {"name": "network"}, "allowVolumeExpansion": True}
