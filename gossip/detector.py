@@ -178,9 +178,10 @@ class Detector:
         self._stall_ms = max(config.stall_ms, config.probe_timeout_ms * 4 // 5)
         self._behind_until_ms = 0  # one lease after our last late timer
         self.majority_ms = 0
-        self.last_answer_ms = 0
         """When a majority of the voters was last known to be reachable, directly or by gossip; 0: never."""
         self._majority_hops = 0
+        self.last_answer_ms = 0
+        """When any member last answered a probe or request of ours; 0: never."""
         self.vitals_revision = 0
         """Counts changes of other members' offsets and epochs, which are too frequent to announce singly."""
         self.vitals_moved: set[str] = set()

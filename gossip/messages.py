@@ -732,6 +732,8 @@ class Codec:
             unpacked = msgpack.unpackb(data, raw=False, use_list=False, strict_map_key=True, max_ext_len=0)
         except (ValueError, RecursionError, msgpack.exceptions.UnpackException) as error:
             raise PeerError("malformed", f"not one msgpack value ({type(error).__name__})") from None
+        if frame and unpacked == ():  # see `key_notice`
+            raise PeerError("key", "the sender cannot read our messages")
         header, body, news = _array(unpacked, 3)[:3]
         if type(header) is not tuple or not header or type(header[0]) is not int:
             raise _malformed("a header", header)

@@ -111,7 +111,7 @@ class WrongKeyEvents:
 
     def note(self, warning: str) -> None:
         """A member of a working cluster records nothing: there, the sender has the wrong key."""
-        works = self._health.reaches_majority and bool(self._health.topology.ranges())
+        works = self._health.is_in_touch and bool(self._health.topology.ranges())
         if works or trio.current_time() - self._recorded_s < REPEAT_S:
             return
         self._recorded_s = trio.current_time()

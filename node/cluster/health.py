@@ -18,6 +18,7 @@ from node.config.config import Config
 # A member has lost contact with the majority after this many lease periods without news of it. In a quiet
 # cluster of 60 members, gossip takes up to 2 lease periods to carry a primary's contact to the last member.
 MAJORITY_LEASES: Final = 3
+UNANSWERED_INTERVALS: Final = 40  # of probes. A busy member stretches its pause between two up to ninefold
 
 
 class ClusterHealth:
@@ -48,6 +49,18 @@ class ClusterHealth:
         """Whether this member is in recent contact with a majority of the voters."""
         silence_ms = self.service.now_ms() - self.service.majority_heard_ms()
         return silence_ms <= MAJORITY_LEASES * self.service.config.lease_ms and not self.topology.replaced
+
+    @property
+    def is_in_touch(self) -> bool:
+        """Whether it also gets answers. The voters' messages may arrive at a member whose own do not."""
+        if not self.reaches_majority:
+            return False
+        if self.topology.voter_set.has_quorum({self.id}):
+            return True
+
+        answer_ms = self.service.last_answer_ms()
+        limit_ms = UNANSWERED_INTERVALS * self.service.config.probe_interval_ms
+        return answer_ms > 0 and self.service.now_ms() - answer_ms <= limit_ms
 
     @property
     def node_timeout_ms(self) -> int:

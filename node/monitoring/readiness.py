@@ -13,17 +13,14 @@ be the last node that serves its shard's reads.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from client.inspection.member_health import ProblemKind, copy_problem, disk_failure
 from node.cluster.member_node import ClusterNode
 from node.monitoring.http import HttpResponse
 
 if TYPE_CHECKING:
-    from node.cluster.health import ClusterHealth
     from node.context import ProcessContext
-
-UNANSWERED_INTERVALS: Final = 40  # of probes. A busy member stretches its pause between two up to ninefold
 
 
 def healthz() -> HttpResponse:
@@ -72,20 +69,7 @@ def _problem(process: ProcessContext) -> ProblemKind | None:
             return ProblemKind.NO_LEASE
     if not member.health.covered:
         return ProblemKind.UNASSIGNED_SLOTS
-    return None if _is_in_touch(member.health) else ProblemKind.NO_MAJORITY
-
-
-def _is_in_touch(health: ClusterHealth) -> bool:
-    """Whether the voters can be reached. Their messages may also arrive at a member whose own do not."""
-    if not health.reaches_majority:
-        return False
-    if health.topology.voter_set.has_quorum({health.id}):
-        return True
-
-    service = health.service
-    answer_ms = service.last_answer_ms()
-    limit_ms = UNANSWERED_INTERVALS * service.config.probe_interval_ms
-    return answer_ms > 0 and service.now_ms() - answer_ms <= limit_ms
+    return None if member.health.is_in_touch else ProblemKind.NO_MAJORITY
 
 
 def _copy_missing(process: ProcessContext) -> ProblemKind | None:
@@ -102,7 +86,7 @@ def _section(process: ProcessContext, section: str) -> dict[str, str]:
 
 def _unelectable(member: ClusterNode) -> ProblemKind | None:
     """Only a member of the in-sync set that reaches the voters is certain to take over from its primary."""
-    if not _is_in_touch(member.health):
+    if not member.health.is_in_touch:
         return ProblemKind.NO_MAJORITY
     if member.id in member.election.shard.in_sync:
         return None

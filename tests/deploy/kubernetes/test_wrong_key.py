@@ -1,5 +1,6 @@
 """Each kind of member restarts with keys that cut it off the bus. It must say so, and must not be ready."""
 
+import re
 import time
 
 import pytest
@@ -30,6 +31,11 @@ def test_a_member_off_the_bus_is_not_ready(tmp_path, keyrings):
         keys.write_text("\n".join(keyring))
         pods.start(number, kind="router" if number == ROUTER else "node")
 
+    def has_warned(number, log):
+        """All pods share the log. Only the one with the wrong key names the others' addresses."""
+        senders = set(re.findall(r"dropped a message from ([\d.]+):.*different gossip keys", log))
+        return senders & {pods.host(each) for each in range(4) if each != number}
+
     with LoopbackPods(tmp_path, 2, f"gossip-key-file={keys}") as pods:
         for number in range(4):
             start(number, right)
@@ -38,14 +44,14 @@ def test_a_member_off_the_bus_is_not_ready(tmp_path, keyrings):
 
         for number in (replica, ROUTER):
             pods.kill(number)
-            warnings = pods.log().count("different gossip keys")
+            log_start = len(pods.log())
             start(number, wrong)
             pods.wait(lambda n=number: pods.page(n, "healthz"), "it runs")
             end_s = time.monotonic() + WATCH_S
             while time.monotonic() < end_s:
                 assert not pods.page(number, "readyz"), pods.log()
                 time.sleep(0.1)
-            pods.wait(lambda before=warnings: pods.log().count("different gossip keys") > before, "a warning")
+            pods.wait(lambda n=number, at=log_start: has_warned(n, pods.log()[at:]), "its own warning")
 
             pods.kill(number)
             start(number, right)
