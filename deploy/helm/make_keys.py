@@ -1,8 +1,10 @@
-"""The Job that makes a release's keys inside the cluster: `grapevine -m deploy.helm.make_keys`.
+"""The Job that makes a release's keys inside the cluster.
 
 Argo CD and `helm template` render the chart without seeing the cluster, so a key from a template would be
 new at each sync. This program creates the Secrets that are missing, and never replaces a key. It only issues
 a new certificate, from the same CA, when the names have changed.
+
+The chart carries this file into the Job, so it may import only what the last release has too.
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ from typing import Final
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import NameOID
 
 from deploy.local.plan import ClusterPlan
@@ -23,6 +23,8 @@ from deploy.local.tls_files import tls_directory
 from node.cluster.announcement import announced
 from node.config.config import Config
 from node.network.listeners import addresses_to_bind
+
+Signer = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey  # Helm's templates make an RSA key
 
 VALID: Final = timedelta(days=3650)
 EARLIER: Final = timedelta(days=1)  # backdates certificates, because clocks differ
@@ -122,23 +124,23 @@ def is_generated(certificate: x509.Certificate) -> bool:
     return has_own_subject and kinds in (_OWN_EXTENSIONS, (*_OWN_EXTENSIONS, x509.SubjectAlternativeName))
 
 
-def _read_authority(directory: Path) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
+def _read_authority(directory: Path) -> tuple[x509.Certificate, Signer]:
     files = tls_directory(directory)
     try:
         ca = x509.load_pem_x509_certificate((files / "ca.crt").read_bytes())
         ca_key = serialization.load_pem_private_key((files / "ca.key").read_bytes(), None)
     except (ValueError, TypeError):  # not PEM, or a key with a passphrase
         ca_key = None
-    if not isinstance(ca_key, ec.EllipticCurvePrivateKey) or ca_key.public_key() != ca.public_key():
-        raise OSError(errno.EINVAL, "ca.crt and ca.key are not a CA and its unencrypted EC key", str(files))
+    if not isinstance(ca_key, Signer) or ca_key.public_key() != ca.public_key():
+        raise OSError(errno.EINVAL, "ca.crt and ca.key are not a CA and its unencrypted key", str(files))
     return ca, ca_key
 
 
 def _certificate(
     name: str,
-    key: ec.EllipticCurvePublicKey,
+    key: ec.EllipticCurvePublicKey | rsa.RSAPublicKey,
     issuer: x509.Certificate | None,
-    signer: ec.EllipticCurvePrivateKey,
+    signer: Signer,
     names: Iterable[str] = (),
 ) -> x509.Certificate:
     """Signs a certificate. With `issuer` None, it is a self-signed CA."""
@@ -154,9 +156,7 @@ def _certificate(
         .not_valid_after(now + VALID if issuer is None else issuer.not_valid_after_utc)
         .add_extension(x509.BasicConstraints(ca=issuer is None, path_length=None), critical=True)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
-        .add_extension(
-            x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key()), critical=False
-        )
+        .add_extension(_authority_identifier(issuer, signer), critical=False)
         .add_extension(
             x509.KeyUsage(
                 digital_signature=issuer is not None,
@@ -178,6 +178,14 @@ def _certificate(
             x509.SubjectAlternativeName([_general_name(each) for each in names]), critical=False
         )
     return made.sign(signer, hashes.SHA256())
+
+
+def _authority_identifier(issuer: x509.Certificate | None, signer: Signer) -> x509.AuthorityKeyIdentifier:
+    """The CA's own identifier if it has one, because other tools derive it from the key in another way."""
+    for extension in () if issuer is None else issuer.extensions:
+        if isinstance(extension.value, x509.SubjectKeyIdentifier):
+            return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(extension.value)
+    return x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key())
 
 
 def _general_name(name: str) -> x509.GeneralName:

@@ -18,6 +18,7 @@ import pytest
 import yaml
 
 from client.ports import free_ports
+from deploy.helm import make_keys
 from deploy.helm.export import CHART, FILES, MANIFESTS, VALUES, HelmError, content, documents, render
 from deploy.local.drop_in import PRESET
 from deploy.local.plan import last_settings
@@ -260,6 +261,7 @@ def test_prometheus_accepts_the_alerts_of_a_release(tmp_path: Path) -> None:
         ("architecture=memcached,auth.enabled=true", "does not support auth.enabled"),
         (f"{MANAGE},tls.enabled=true", "does not support tls.enabled"),
         ("architecture=manage", "needs manage.existingSecret"),
+        ("service.type=NodePort,service.loadBalancerSourceRanges={192.0.2.0/24}", "needs service.type"),
         ("auth.password=x", "need auth.enabled"),
         ("auth.enabled=true,auth.password=x,auth.existingSecret=y", "either auth.password or"),
         ("tls.existingSecret=x", "need tls.enabled"),
@@ -306,8 +308,18 @@ def test_the_job_gets_only_the_secrets_that_it_makes() -> None:
     assert [name for name in objects if name.startswith("Secret/")] == ["Secret/a-grapevine-auth"]
     _, by_names = objects["Role/a-grapevine-keys"]["rules"]
     assert by_names["resourceNames"] == ["a-grapevine-gossip", "a-grapevine-tls"]
-    for values in ("gossip.existingSecret=own", "image.tag=0.10.0"):
-        assert not [name for name in rendered(f"--set={values}") if "-keys" in name]
+    assert not [name for name in rendered("--set=gossip.existingSecret=own") if "-keys" in name]
+
+
+def test_the_job_signs_with_the_ca_of_an_earlier_chart(tmp_path: Path) -> None:
+    installed = rendered(KEYS_FROM_TEMPLATES, "--set=tls.enabled=true")["Secret/a-grapevine-tls"]
+    data = make_keys._certificate("cache.example", installed)["data"]
+    assert data["ca.crt"] == installed["data"]["ca.crt"]
+
+    for name in ("ca.crt", "tls.crt"):
+        (tmp_path / name).write_bytes(base64.b64decode(data[name]))
+    verify = ["openssl", "verify", "-x509_strict", "-CAfile", "ca.crt", "-verify_hostname", "cache.example"]
+    assert subprocess.run([*verify, "tls.crt"], cwd=tmp_path, check=False, timeout=60).returncode == 0
 
 
 def test_the_users_affinity_stays_beside_ours() -> None:

@@ -44,6 +44,12 @@ class Release:
 
     def orphan_pods(self, claims):
         self._store.objects.pop(("StatefulSet", "default", "grapevine"), None)
+        self.set_claims(claims)
+
+    def nodes(self):
+        return self._store.objects["StatefulSet", "default", "grapevine"]
+
+    def set_claims(self, claims):
         for name in ("state-grapevine-0", "state-grapevine-1"):
             self._store.objects["PersistentVolumeClaim", "default", name] = {
                 "apiVersion": "v1",
@@ -126,10 +132,38 @@ def test_pods_without_their_stateful_set_get_the_same_checks(release):
     with pytest.raises(HelmError, match="a running release cannot change"):
         release.render("persistence.size=4Gi")
     assert "pre-upgrade" in release.render("dropIn=true,resources.limits.memory=512Mi")
-    assert "storage: 4Gi" in release.render("dropIn=true,persistence.size=4Gi")  # to replace the volumes
 
-    release.orphan_pods(claims="4Gi")
+    release.apply("dropIn=true,persistence.size=4Gi")  # to replace the volumes
+    with pytest.raises(HelmError, match="too little"):
+        release.render(larger)
+    release.set_claims("4Gi")
     assert "storage: 4Gi" in release.render(larger)
+
+
+def test_memory_cannot_outgrow_the_volumes(release):
+    release.apply("dropIn=true,persistence.size=2Gi")
+    release.set_claims("2Gi")
+    assert "memory: 2Gi" in release.render("dropIn=true,persistence.size=2Gi,resources.limits.memory=2Gi")
+    with pytest.raises(HelmError, match="too little"):
+        release.render("dropIn=true,persistence.size=2Gi,resources.limits.memory=16Gi")
+
+
+def test_persistence_cannot_begin_on_volumes_without_room(release):
+    release.apply("shards=1")
+    release.orphan_pods(claims="128Mi")
+    with pytest.raises(HelmError, match="too little"):
+        release.render("shards=1,persistence.enabled=true")
+
+
+@pytest.mark.parametrize("is_of_0_10", [False, True])
+def test_what_a_post_renderer_adds_to_a_claim_is_no_change(release, is_of_0_10):
+    release.apply("dropIn=true")
+    release.nodes()["spec"]["volumeClaimTemplates"][0]["metadata"]["labels"] = {"team": "shop"}
+    if is_of_0_10:
+        del release.nodes()["metadata"]["annotations"]
+    assert "maxclients 99" in release.render("dropIn=true,config.maxclients=99")
+    with pytest.raises(HelmError, match="--cascade=orphan"):
+        release.render("dropIn=true,persistence.size=4Gi")
 
 
 def test_plain_manifests_have_no_pod_that_a_second_apply_could_not_change():

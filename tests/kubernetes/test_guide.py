@@ -20,7 +20,7 @@ from tests.kubernetes.local_cluster import Door
 from tests.kubernetes.machines import Machine, machines_of
 from tests.kubernetes.namespace import Namespace
 from tests.kubernetes.pods import enter, run
-from tests.kubernetes.quick_image import ROOT
+from tests.kubernetes.quick_image import RELEASED, RELEASED_TAG, ROOT
 from tests.kubernetes.shape import CLIENT, has_shape
 from tests.kubernetes.worker import HUB
 from tests.machines.recipes import PAGES, blocks, commands
@@ -203,6 +203,13 @@ def test_rendered_manifests_keep_their_keys(kubeconfig: Path, tmp_path: Path) ->
         values.write_text(values.read_text().replace("tls: {", "tls: {extraDnsNames: [cache.example], "))
         apply()
         assert {key for key, value in keys().items() if value != before[key]} == {"tls.crt"}
+
+        if RELEASED:
+            before = keys()
+            values.write_text(values.read_text().replace("image: {", f"image: {{tag: {RELEASED_TAG}, "))
+            apply()
+            assert keys() == before
+            assert whole()
 
 
 @pytest.mark.parametrize("storage_class", ["network", "local"])

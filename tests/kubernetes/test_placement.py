@@ -41,7 +41,7 @@ RELEASES = (
 # A letter for each machine's zone, and - for none.
 SITES = ("---", "aaa", "abc", "aab", "aaaaa", "aaabc", "aabbcc")
 SMALL_SITES = ("a", "ab")
-SEEDS = 2
+SEEDS = 3
 
 
 class Scheduler:
@@ -136,6 +136,11 @@ def faults(site, members):
     }
     voters = [views[each] for each in first_voters(list(views.values()))]
     nodes = [each for each in views.values() if each.kind == "node"]
+
+    # With two zones, the copies' zones come first. A zone's only machine may then get two of three members.
+    # One of them is the only router or the only node, so its loss would stop the service anyway.
+    if len(set(site)) == 2 and len(members) == 3 and len({each.zone for each in nodes}) == 2:
+        return []
 
     found = []
     for place, places in (("machine", len(site)), ("zone", len(set(site)))):

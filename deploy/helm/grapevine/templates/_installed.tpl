@@ -18,10 +18,33 @@ They then stand for it, so that the next upgrade gets the same checks as any oth
 {{- if regexMatch (printf "^%s-[0-9]+$" $name) .metadata.name }}{{ $pods = append $pods . }}{{ end }}
 {{- end }}
 {{- with $pods }}
-{{- $found = dict "spec" (dict "replicas" (len .) "template" (pick (first .) "spec")) "status" (dict "readyReplicas" (len .)) }}
+{{- $pod := (first .).spec }}
+{{- range $pod.containers }}{{/* without injected sidecars */}}
+{{- if eq .name "node" }}{{ $_ := set $pod "containers" (list .) }}{{ end }}
+{{- end }}
+{{- $metadata := dict "annotations" (dict "grapevine/claims-may-differ" "true") }}
+{{- $found = dict "metadata" $metadata "spec" (dict "replicas" (len .) "template" (dict "spec" $pod)) "status" (dict "readyReplicas" (len .)) }}
 {{- end }}
 {{- end }}
 {{- toJson $found }}
+{{- end }}
+
+{{/* Not empty if the nodes' StatefulSet has been replaced, so that its claims may be smaller than it says. */}}
+{{- define "grapevine.claimsMayDiffer" -}}
+{{- include "grapevine.installedNodes" . | fromJson | dig "metadata" "annotations" "grapevine/claims-may-differ" "" }}
+{{- end }}
+
+{{/*
+Takes the arguments of grapevine.claim. As YAML, the annotation that lets the next upgrade see whether the values change the claim.
+The installed claim cannot tell, because a post-renderer or a webhook may have added to it.
+*/}}
+{{- define "grapevine.claimRecord" -}}
+{{- if include "grapevine.seesCluster" (first .) }}
+{{- with include "grapevine.claim" . | fromYamlArray | first }}
+{{- $facts := list (include "grapevine.bytes" .spec.resources.requests.storage) .spec.storageClassName .metadata.labels .metadata.annotations }}
+grapevine/claim: {{ toJson $facts | sha256sum | trunc 8 | quote }}
+{{- end }}
+{{- end }}
 {{- end }}
 
 {{/* Takes (list STATEFULSET SETTINGS), the latter from the ConfigMap. The running nodes' maxmemory in bytes. */}}
@@ -32,13 +55,12 @@ They then stand for it, so that the next upgrade gets the same checks as any oth
 
 {{/*
 The Secrets that the Job in keys.yaml makes, as YAML: gossip, auth and tls. Where Helm sees the cluster, the templates make
-and keep them, which needs neither a pod nor a permission. They also do so without rbac.create, and for an image that lacks the program.
+and keep them, which needs neither a pod nor a permission. They also do so without rbac.create.
 */}}
 {{- define "grapevine.keysForJob" -}}
 {{- $layout := include "grapevine.layout" . | fromYaml }}
 {{- $name := include "grapevine.fullname" . }}
-{{- $isOldImage := include "grapevine.image" . | regexMatch `:v?0\.([0-9]|10)\.[^/]*$` }}
-{{- if and $layout.hasRole (not $isOldImage) (not (include "grapevine.seesCluster" .)) }}
+{{- if and $layout.hasRole (not (include "grapevine.seesCluster" .)) }}
 {{- if not .Values.gossip.existingSecret }}
 gossip: {{ $name }}-gossip
 {{- end }}

@@ -11,10 +11,12 @@ storage, minReadySeconds and annotations. Users' kustomize patches address list 
 {{- $port := $router | ternary 6379 7000 }}
 {{- $tier := $router | ternary dict ($values.tiering | default dict) }}
 {{- /* Members follow a new shard count without a restart, and any shape if they may read the ConfigMap. */}}
-{{- $readAtStart := list (omit (include "grapevine.settings" $root | fromYaml) "SHARDS" "SCALE_BY_POD_COUNT" ($layout.hasRole | ternary "REPLICAS" "")) $values.auth.password -}}
+{{- $readAtStart := list (omit (include "grapevine.settings" $root | fromYaml) "SHARDS" "SCALE_BY_POD_COUNT" ($layout.hasRole | ternary "REPLICAS" "")) $values.auth.password }}
+{{- $claim := list $root "state" ($router | ternary $values.router.storageClass nil) .storage }}
+{{- $annotations := merge (include "grapevine.claimRecord" $claim | fromYaml) (.annotations | default dict) -}}
 apiVersion: apps/v1
 kind: StatefulSet
-{{ include "grapevine.metadata" . }}
+{{ include "grapevine.metadata" (set . "annotations" $annotations) }}
 spec:
   serviceName: {{ $name }}
   replicas: {{ .replicas }}
@@ -198,6 +200,6 @@ spec:
   volumeClaimTemplates: []
   {{- else }}
   volumeClaimTemplates: # the member's identity and votes; cached data only with persistence
-    {{- include "grapevine.claim" (list $root "state" ($router | ternary $values.router.storageClass nil) .storage) | nindent 4 }}
+    {{- include "grapevine.claim" $claim | nindent 4 }}
   {{- end }}
 {{- end }}

@@ -51,6 +51,8 @@
     (and (or $v.rbac.create $v.zones.readFromNodes) (not $v.serviceAccount.create) (not $v.serviceAccount.name))
   "scaleByPodCount needs rbac.create=true, and the architecture cluster or proxy"
     (and $v.scaleByPodCount (not (and $layout.hasRole (eq $layout.clusterMode "enabled"))))
+  "service.loadBalancerSourceRanges needs service.type=LoadBalancer"
+    (and $layout.nodes $v.service.loadBalancerSourceRanges (ne $v.service.type "LoadBalancer"))
   "set resources.limits.memory or maxmemory"
     (and (not $limit) (not $v.maxmemory))
   "memoryPercent leaves less than 50Mi for the process: lower it, or raise resources.limits.memory"

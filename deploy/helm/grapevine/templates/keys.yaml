@@ -1,9 +1,15 @@
 {{- /* Argo CD and `helm template` would render new keys each time. For them, this Job makes the keys once, inside the cluster. */}}
 {{- with $secrets := include "grapevine.keysForJob" . | fromYaml }}
 {{- $name := print (include "grapevine.fullname" $) "-keys" }}
-{{- /* Argo CD runs it before it starts the pods, and before it prunes the Secrets of an earlier chart. */}}
-{{- $object := dict "root" $ "name" $name "component" "keys" "annotations" (dict "argocd.argoproj.io/sync-wave" "-1") }}
 {{- $job := include "grapevine.keysJob" (list $ $secrets) }}
+{{- /* A Job cannot change, so another one gets another name. */}}
+{{- $jobName := print $name "-" (sha256sum $job | trunc 8) }}
+{{- /*
+Argo CD runs it before it starts the pods, and before it prunes the Secrets of an earlier chart.
+It compares no hooks, so the other objects name the Job: a new one then causes a sync.
+*/}}
+{{- $annotations := dict "argocd.argoproj.io/sync-wave" "-1" "grapevine/job" $jobName }}
+{{- $object := dict "root" $ "name" $name "component" "keys" "annotations" $annotations }}
 apiVersion: v1
 kind: ServiceAccount
 {{ include "grapevine.metadata" $object }}
@@ -24,14 +30,14 @@ subjects:
 ---
 apiVersion: batch/v1
 kind: Job
-{{- /* A Job cannot change, so another one gets another name. */}}
-{{ include "grapevine.metadata" (merge (dict "name" (print $name "-" (sha256sum $job | trunc 8))) $object) }}
+{{ include "grapevine.metadata" (merge (dict "name" $jobName "annotations" (dict "argocd.argoproj.io/hook" "Sync")) $object) }}
 spec: {{- $job | nindent 2 }}
 {{- end }}
 
 {{- /* Takes (list $ SECRETS). */}}
 {{- define "grapevine.keysJob" -}}
 {{- $root := first . }}{{ $secrets := last . -}}
+ttlSecondsAfterFinished: 120 # so that the next `kubectl apply` runs it again
 template:
   metadata:
     labels: {{- include "grapevine.podLabels" (list $root "keys") | nindent 6 }}
@@ -42,7 +48,11 @@ template:
     containers:
       - name: keys
         {{- include "grapevine.containerSettings" $root | nindent 8 }}
-        command: [grapevine, -m, deploy.helm.make_keys]
+        {{- /* The chart brings the program along, so that a way back to the image of 0.10 keeps the keys too. */}}
+        command: [python, -c, "import grapevine, os; exec(os.environ['PROGRAM'])"]
+        env:
+          - name: PROGRAM
+            value: | {{- $root.Files.Get "make_keys.py" | trim | nindent 14 }}
         args:
           {{- range $option, $secret := $secrets }}
           - --{{ $option }}={{ $secret }}

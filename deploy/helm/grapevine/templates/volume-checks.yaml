@@ -11,11 +11,15 @@
 {{- if $layout.hasRouters }}{{ $_ := set $claims (print $name "-router") (list . "state" .Values.router.storageClass "128Mi") }}{{ end }}
 
 {{- range $set, $claim := $claims }}
-{{- $wanted := include "grapevine.claim" $claim | fromYamlArray | first }}
-{{- range $installed := lookup "apps/v1" "StatefulSet" $space $set | dig "spec" "volumeClaimTemplates" list }}
-{{- if ne (include "grapevine.claimFacts" $installed) (include "grapevine.claimFacts" $wanted) }}
-{{- $sizes := list $installed.spec.resources.requests.storage $wanted.spec.resources.requests.storage }}
-{{- $what := printf "size (installed: %s, wanted: %s), storage class, labels or annotations" (first $sizes) (last $sizes) }}
+{{- $installed := lookup "apps/v1" "StatefulSet" $space $set }}
+{{- range dig "spec" "volumeClaimTemplates" list $installed }}
+{{- $installedSize := .spec.resources.requests.storage }}
+{{- $differs := ne (include "grapevine.bytes" $installedSize) (include "grapevine.bytes" (last $claim)) }}
+{{- with dig "metadata" "annotations" "grapevine/claim" "" $installed }}{{/* since 0.11 */}}
+{{- $differs = ne . (get (include "grapevine.claimRecord" $claim | fromYaml) "grapevine/claim") }}
+{{- end }}
+{{- if $differs }}
+{{- $what := printf "size (installed: %s, wanted: %s), storage class, labels or annotations" $installedSize (last $claim) }}
 {{- fail (printf "nothing was changed: Kubernetes cannot change the %s of the volumes of StatefulSet %s. %s" $what $set (include "grapevine.wayToLargerVolumes" (list $ $set))) }}
 {{- end }}
 {{- end }}
@@ -25,23 +29,23 @@
 {{- $settings := (lookup "v1" "ConfigMap" $space $name).data }}
 {{- if and $layout.onDisk $nodes $settings }}
 {{- $maxmemory := include "grapevine.maxmemoryBytes" . | int64 }}
-{{- if gt $maxmemory (include "grapevine.installedMaxmemoryBytes" (list $nodes $settings) | int64) }}
-{{- $needed := min (mul 2 $maxmemory) (include "grapevine.bytes" $size) }}
+{{- $wasOnDisk := (first $nodes.spec.template.spec.containers).args | join " " | contains "--set=save=" }}
+{{- $grows := or (not $wasOnDisk) (gt $maxmemory (include "grapevine.installedMaxmemoryBytes" (list $nodes $settings) | int64)) }}
+{{- /* Twice maxmemory, or less if the user says so, but room for one snapshot. */}}
+{{- $bytes := include "grapevine.bytes" $size | int64 }}
+{{- $needed := max $maxmemory (min (mul 2 $maxmemory) $bytes) }}
+{{- /* An upgrade that cannot be at fault needs no permission to read the claims. */}}
+{{- if and $grows (or (lt $bytes $needed) (include "grapevine.claimsMayDiffer" .)) }}
 {{- range until (int $layout.nodes) }}
 {{- with lookup "v1" "PersistentVolumeClaim" $space (printf "state-%s-%d" $name .) }}
 {{- $asked := .spec.resources.requests.storage }}
 {{- if lt (max (include "grapevine.bytes" $asked) (dig "status" "capacity" "storage" "0" . | include "grapevine.bytes")) $needed }}
-{{- fail (printf "nothing was changed: the claim %s has %s, too little for the new memory. %s" .metadata.name $asked (include "grapevine.wayToLargerVolumes" (list $ $name))) }}
+{{- $way := include "grapevine.wayToLargerVolumes" (list $ $name) }}
+{{- fail (printf "nothing was changed: the claim %s has %s, too little for the new memory. Set persistence.size to twice maxmemory. %s" .metadata.name $asked $way) }}
 {{- end }}
 {{- end }}
 {{- end }}
 {{- end }}
-{{- end }}
-
-{{- /* The fields of a claim template that the values set. */}}
-{{- define "grapevine.claimFacts" -}}
-{{- $bytes := include "grapevine.bytes" .spec.resources.requests.storage }}
-{{- list $bytes (.spec.storageClassName | default "") (.metadata.labels | default dict) (.metadata.annotations | default dict) | toJson }}
 {{- end }}
 
 {{- /* Takes (list $ STATEFULSET). */}}

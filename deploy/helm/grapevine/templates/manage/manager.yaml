@@ -14,7 +14,8 @@ spec:
 # Exactly one pod: its volume holds the desired state and the snapshots.
 apiVersion: apps/v1
 kind: StatefulSet
-{{ include "grapevine.metadata" $object }}
+{{- $claim := list . "data" nil (include "grapevine.volumeSize" .) }}
+{{ include "grapevine.metadata" (merge (dict "annotations" (include "grapevine.claimRecord" $claim | fromYaml)) $object) }}
 spec:
   serviceName: {{ include "grapevine.fullname" . }}-manage
   replicas: 1
@@ -86,5 +87,5 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
   volumeClaimTemplates: # as large as all snapshots together
-    {{- include "grapevine.claim" (list . "data" nil (include "grapevine.volumeSize" .)) | nindent 4 }}
+    {{- include "grapevine.claim" $claim | nindent 4 }}
 {{- end }}
