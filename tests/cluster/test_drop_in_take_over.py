@@ -3,12 +3,12 @@
 import os
 import shutil
 import signal
-import subprocess
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import pytest
 
+from chaos.launching import ServerProcess, answers
 from client.ports import free_ports
 from client.topology import parse_fields
 from deploy.local.first_start import OPENED_FILE
@@ -54,7 +54,7 @@ class TakeOver:
 
     @contextmanager
     def launcher(self):
-        with subprocess.Popen(grapevine_argv(self.words), stdin=subprocess.DEVNULL) as process:
+        with ServerProcess("launcher", grapevine_argv(self.words), self.home.with_suffix(".log")) as process:
             try:
                 yield process
                 process.wait(END_S)
@@ -84,14 +84,11 @@ def dump_of_redis(tmp_path_factory):
     if (program := shutil.which("redis-server")) is None:
         pytest.skip("redis-server is not installed")
 
-    words = ["--port", str(port), "--bind", "127.0.0.1", "--enable-debug-command", "yes", "--logfile", "log"]
+    words = ["--port", str(port), "--bind", "127.0.0.1", "--enable-debug-command", "yes"]
     log = folder / "log"
-    with subprocess.Popen([program, *words], cwd=folder) as redis:
-        try:
-            wait_until(lambda: log.exists() and "Ready to accept" in log.read_text())
-            last(port, f"DEBUG POPULATE {KEYS} key 200|SAVE")
-        finally:
-            redis.kill()
+    with ServerProcess("redis-server", [program, *words], log, cwd=folder) as redis:
+        redis.wait_ready(lambda: answers(port))
+        last(port, f"DEBUG POPULATE {KEYS} key 200|SAVE")
     return folder / "dump.rdb"
 
 

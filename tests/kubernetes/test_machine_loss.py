@@ -63,7 +63,9 @@ def write_all(space, router, port, value):
 def wait_healthy(space, router):
     def is_healthy():
         time.sleep(1)
-        status = "report=$(grapevine status --port 6379) && echo $report | grep -q 'machine? yes: any one of 3'"
+        status = (
+            "report=$(grapevine status --port 6379) && echo $report | grep -q 'machine? yes: any one of 3'"
+        )
         return space.succeeds("exec", router, "--", "sh", "-c", status)
 
     wait_until(is_healthy, "a healthy cluster", within_s=240, describe=space.troubles)
