@@ -120,6 +120,7 @@ class Release:
         def reasons() -> list[str]:
             return [each.get("reason") for each in self._pod(pod)["status"]["conditions"]]
 
+        self.space.occupy(self.machine.name, memory="128Mi")  # a drop-in's node may be alone there
         container = self._pod(pod)["status"]["containerStatuses"][0]["containerID"]
         request(512 << 20)
         self._until(lambda: follows(512 << 20), "a higher maxmemory")
@@ -131,6 +132,7 @@ class Release:
         self._until(lambda: follows(256 << 20), "a lower maxmemory")
         self._until(lambda: self._has_event(pod, "MaxmemoryChanged"), "the event")
         assert self._pod(pod)["status"]["containerStatuses"][0]["containerID"] == container
+        self.space.kubectl("delete", "pod", f"other-{self.machine.name}")
 
     def lose_zone(self, pod: str) -> None:
         """Until Kubernetes has noticed it. Each machine is a zone."""

@@ -180,6 +180,15 @@ class Namespace:
         self._apply_object("Pod", {"name": "client"}, spec=spec)
         self.kubectl("wait", "--for=condition=Ready", "pod/client", "--timeout=120s", within_s=130)
 
+    def occupy(self, machine: str, **requests: str) -> None:
+        """Puts another tenant's pod on a machine. It requests these resources, and uses none."""
+        container = {
+            "name": "other", "image": "redis:8", "command": ["sleep", "infinity"],
+            "securityContext": UNPRIVILEGED, "resources": {"requests": requests},
+        }  # fmt: skip
+        spec = {"nodeName": machine, "containers": [container], "terminationGracePeriodSeconds": 0}
+        self._apply_object("Pod", {"name": f"other-{machine}"}, spec=spec)
+
     def client(self, *words: str, within_s: float = 60) -> str:
         """What a program answers that runs in a pod beside the cluster."""
         return self.kubectl("exec", "client", "--container=redis", "--", *words, within_s=within_s)

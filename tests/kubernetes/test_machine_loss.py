@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 
 from tests.kubernetes.machines import machines_of
-from tests.kubernetes.namespace import UNPRIVILEGED, Namespace
+from tests.kubernetes.namespace import Namespace
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.kubernetes]
@@ -34,13 +34,7 @@ def space(kubeconfig, tmp_path):
 def use_unevenly(space):
     for machine, percent in zip(machines_of(space.kubeconfig), USED_PERCENT, strict=True):
         cores = int(space.kubectl("get", "node", machine.name, "-o", "jsonpath={.status.allocatable.cpu}"))
-        container = {
-            "name": "other", "image": "redis:8", "command": ["sleep", "infinity"],
-            "securityContext": UNPRIVILEGED, "resources": {"requests": {"cpu": f"{cores * percent * 10}m"}},
-        }  # fmt: skip
-        spec = {"nodeName": machine.name, "containers": [container], "terminationGracePeriodSeconds": 0}
-        pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": f"other-{machine.name}"}, "spec": spec}
-        space.kubectl("apply", "-f", "-", text=json.dumps(pod))
+        space.occupy(machine.name, cpu=f"{cores * percent * 10}m")
 
 
 def router_beside(space, machine):
