@@ -43,7 +43,7 @@ STUCK_MS: Final = 200  # no connection is stuck after a shorter silence
 RETIRED_MS: Final = 250  # how long a failed primary may take to answer pending requests
 REPLACED_MS: Final = 1_500  # a former primary that lives has redirected its waiting commands by then
 THROTTLED_MS: Final = 10_000  # how long a node counts as throttling after its last notice
-IDLE_MS: Final = 30_000  # a node connection of any kind is closed after this time without use
+IDLE_MS: Final = 30_000  # a node connection that no client uses or shares is closed after this time
 REDIAL_S: Final = 0.2  # between two connects to a machine that does not answer
 # A subscriber or a waiting worker cannot notice that its node connection is dead, so the router checks often.
 NODE_KEEPALIVE_S: Final = 15

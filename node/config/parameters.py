@@ -665,7 +665,8 @@ ROUTER_PARAMETERS = (
     Parameter(
         "router-timeout-ms", Integer(100, 600000), 10000, unit="ms", grapevine_only=True,
         doc="With `router-mode proxy`, how long a request waits for a node's reply, including failovers and"
-        " slot migrations, but not a long script or command. After that the client gets an error.",
+        " slot migrations, but not a long script or command. After that the client gets an error."
+        " Give nodes and routers the same value.",
     ),
     Parameter(
         "router-split-batches", _YES_NO, True, grapevine_only=True,

@@ -134,7 +134,7 @@ SECURITY_PARAMETERS: Final = (
     Parameter(
         "priority-subnets", Networks(commas=True), "", confidential=True,
         doc="Networks whose clients may use the connections of `maxclients-reserved`, separated by spaces or"
-        " commas. They get no other privilege.",
+        " commas. They get no other privilege. Empty: none, and nothing is reserved.",
     ),
     Parameter(
         "http-allow", _NETWORKS, "", grapevine_only=True, confidential=True,

@@ -16,6 +16,7 @@ node/cluster/election.py says what a failover does to acknowledged writes.
    request keeps its place in the client's ring through all attempts (pipeline.pyx). A node that refuses a
    request also refuses those behind it for that slot (routers.pyx), and the router takes no new one from the
    client until it has resent them. Requests on old routes are answered before any takes a new route.
+   A read that goes to a replica or to a hot key's copy has no order with the client's writes.
      tests/node/engine/proxy/test_forwarding.py
        test_whatever_happens_each_client_sees_one_server
      tests/cluster/test_proxy_whole.py
@@ -77,6 +78,8 @@ The limits are in router/time_limits.py and node/cluster/time_limits.py.
                      at      begins with                            ends with
 1 no primary serves  node    a lapsed lease, a planned failover     a lease, a successor, or
                              ("leadership"); FAILOVER ("failover")  cluster-node-timeout
+                             a new lease, with tags ("leadership")  the missed invalidations, or LEARN_MS
+                             no majority, at a replica (the same)   a majority, or cluster-node-timeout
                      router  a refusal, no connection; a new        a node that serves, or the timeout;
                              client of a group's endpoint           HOLD_S
 2 a slot moves       node    the vote on its owner: for its keys,   the decision, or HOLD_MS
