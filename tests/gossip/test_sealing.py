@@ -284,15 +284,18 @@ async def test_hostile_bytes_on_both_ways_are_dropped_and_counted(tmp_path: Path
                     await stranger.sendto(packet, ("127.0.0.1", first.bus_port))
                 missed = before + (1 if counted == "replay" else len(sent))
                 await until(lambda: first.statistics().dropped.get(counted, 0) >= missed)  # noqa: B023
-        for frame in (
-            Codec(first.cluster_id).encode(envelope(Fetch(())), frame=True),
-            good.encode(envelope(Fetch(())), frame=True)[:-3],
-            Codec(THERE, seal(OLD)).encode(envelope(Fetch(())), frame=True),
+        for frame, lacks_key in (
+            (Codec(first.cluster_id).encode(envelope(Fetch(())), frame=True), True),
+            (good.encode(envelope(Fetch(())), frame=True)[:-3], False),
+            (Codec(THERE, seal(OLD)).encode(envelope(Fetch(())), frame=True), False),
         ):
             stream = await trio.open_tcp_stream("127.0.0.1", first.bus_port)
             async with stream:
                 await send_frame(stream, frame)
+                reader = FrameReader(stream, 1 << 20)
                 with trio.fail_after(5):
-                    assert await FrameReader(stream, 1 << 20).next() is None  # hung up, not a word
+                    if lacks_key:  # an empty frame tells the sender that it needs a key, and nothing else
+                        assert len(await reader.next()) == len(good.key_notice())
+                    assert await reader.next() is None
         assert status(first, second) == "alive"
         assert status(second, first) == "alive"

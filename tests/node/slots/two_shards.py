@@ -111,6 +111,7 @@ class Primary:
     login = ShardRole.login
     observe = route = ShardRole.route
     _tell_slots = ShardRole._tell_slots
+    _leads_slots = ShardRole._leads_slots
 
     def _announce_takeover(self):
         """No router subscribes here."""
@@ -118,7 +119,7 @@ class Primary:
     def __init__(self, voters, shard):
         self.id, self.service, self.node = SHARDS[shard][0], voters, Ours("cluster-enabled=yes")
         self.engine, self.has_lease, self.handing_over = self.node.engine, True, False
-        self.election = SimpleNamespace(shard=ShardView(shard), leads=True, state="leading")
+        self.election = SimpleNamespace(shard=ShardView(shard), leads=True, follows=False, state="leading")
         self.copy = LocalCopy()
         self.wake = Mock()
         self.serving = SimpleNamespace(serve_or_not=lambda: self.engine.set_serving(True))
