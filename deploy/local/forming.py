@@ -41,15 +41,23 @@ class Forming:
 
     Args:
         before_serving: called before any command that could let clients write, and when all is ready.
+        on_writable: called after each poll in which the cluster `takes_writes`, but is not ready.
     Attributes:
         seen: the last poll.
         waiting_for: what was missing in it; '' if nothing.
     """
 
-    def __init__(self, cluster: Launched, plan: ClusterPlan, before_serving: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        cluster: Launched,
+        plan: ClusterPlan,
+        before_serving: Callable[[], None] = lambda: None,
+        on_writable: Callable[[], None] = lambda: None,
+    ) -> None:
         self._cluster = cluster
         self._plan = plan
         self._before_serving = before_serving
+        self._on_writable = on_writable
         self._adopts = cluster.stage is Stage.ADOPTING
         self._formation = Formation(plan, assign=not cluster.record.formed, empty=not self._adopts)
         # The plan's port, by address.
@@ -80,6 +88,8 @@ class Forming:
                     self._before_serving()
                 if step.ready:
                     return
+                if self.takes_writes:
+                    self._on_writable()
 
                 if self._cluster.stage is not Stage.SERVING:  # nothing would clear the line any more
                     self._cluster.reporter.progress(f"waiting for {self._awaited()}")

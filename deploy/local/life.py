@@ -1,6 +1,7 @@
 """The life of a launcher, as one table. No I/O.
 
     CREATING --> STARTING --> SERVING --> STOPPING --> INTERRUPTED --> KILLING
+                 STARTING --> SYNCING --> SERVING
                  ADOPTING --> SERVING
                  ADOPTING --> LEAVING
 
@@ -15,6 +16,7 @@ from typing import Final
 class Stage(Enum):
     CREATING = "creating"  # a new cluster, to which no client can write yet
     STARTING = "starting"  # clients can write, or could before
+    SYNCING = "syncing"  # clients use their data, while a replica gets its copy
     ADOPTING = "adopting"  # the processes of a dead launcher
     SERVING = "serving"
     STOPPING = "stopping"
@@ -30,7 +32,7 @@ class Stage(Enum):
     @property
     def keeps_processes(self) -> bool:
         """Whether a process that dies is restarted, and all outlive a failure of the launcher."""
-        return self in (Stage.ADOPTING, Stage.SERVING, Stage.LEAVING)
+        return self in (Stage.SYNCING, Stage.ADOPTING, Stage.SERVING, Stage.LEAVING)
 
     @property
     def is_ending(self) -> bool:
@@ -39,6 +41,7 @@ class Stage(Enum):
 
 class LifeEvent(Enum):
     OPEN = "clients are about to be served"
+    WRITABLE = "a drop-in or a restored cluster takes writes"
     READY = "the start is complete"
     STOP = "SIGTERM, SHUTDOWN, or a failed start"
     INTERRUPT = "Ctrl-C"
@@ -49,9 +52,13 @@ TABLE: Final = {
     (Stage.CREATING, LifeEvent.OPEN): Stage.STARTING,
     (Stage.CREATING, LifeEvent.STOP): Stage.STOPPING,
     (Stage.CREATING, LifeEvent.INTERRUPT): Stage.INTERRUPTED,
+    (Stage.STARTING, LifeEvent.WRITABLE): Stage.SYNCING,
     (Stage.STARTING, LifeEvent.READY): Stage.SERVING,
     (Stage.STARTING, LifeEvent.STOP): Stage.STOPPING,
     (Stage.STARTING, LifeEvent.INTERRUPT): Stage.INTERRUPTED,
+    (Stage.SYNCING, LifeEvent.READY): Stage.SERVING,
+    (Stage.SYNCING, LifeEvent.STOP): Stage.STOPPING,
+    (Stage.SYNCING, LifeEvent.INTERRUPT): Stage.INTERRUPTED,
     (Stage.ADOPTING, LifeEvent.READY): Stage.SERVING,
     (Stage.ADOPTING, LifeEvent.STOP): Stage.STOPPING,
     (Stage.ADOPTING, LifeEvent.INTERRUPT): Stage.LEAVING,  # the data may be in memory only

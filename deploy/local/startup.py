@@ -92,7 +92,7 @@ class Startup:
         else:
             await self._start_processes(cluster.children)
 
-        forming = await self._form(cluster.plan, before_serving=self._open)
+        forming = await self._form(Forming(cluster, cluster.plan, self._open, self._keep_for_clients))
         if forming.waiting_for and cluster.stage is Stage.ADOPTING:
             cluster.reporter.note(
                 f"the cluster is supervised again, but is still waiting for {forming.waiting_for}"
@@ -107,7 +107,7 @@ class Startup:
     async def _finish_first_start(self) -> None:
         """A replica's first copy may take longer than an adoption waits, and `scale` waits for the record."""
         cluster = self._cluster
-        forming = Forming(cluster, cluster.plan, before_serving=lambda: None)
+        forming = Forming(cluster, cluster.plan)
         await forming.run()
         if not forming.waiting_for or forming.takes_writes:
             cluster.set_record(replace(cluster.record, formed=True))
@@ -118,7 +118,7 @@ class Startup:
             await nursery.start(run_witness, cluster, self._spawner)
             try:
                 await self._start_processes([each for each in cluster.children if each.plan in plan.nodes()])
-                await self._form(plan)
+                await self._form(Forming(cluster, plan))
                 for companion in self._holders:
                     await companion.before_clients(cluster)
             except Failed as error:  # the nursery would wrap it
@@ -146,14 +146,17 @@ class Startup:
             raise Failed("it was stopped")
         self.has_admitted_clients = True
 
-    async def _form(self, plan: ClusterPlan, before_serving: Callable[[], None] = lambda: None) -> Forming:
+    def _keep_for_clients(self) -> None:
+        """A replica that dies or gets no copy is no reason to take the data from its clients."""
+        if self._restored or is_drop_in(self._cluster.plan.settings):
+            self._cluster.handle(LifeEvent.WRITABLE)
+
+    async def _form(self, forming: Forming) -> Forming:
         """Raises Failed, unless the cluster is ready or is worth keeping as it is."""
-        forming = Forming(self._cluster, plan, before_serving)
         await forming.run()
 
-        # A replica that gets no copy is no reason to take a Redis, or restored data, from its clients.
-        is_in_use = self._cluster.stage is Stage.STARTING and (self._restored or is_drop_in(plan.settings))
-        may_stay = self._cluster.stage is Stage.ADOPTING or (is_in_use and forming.takes_writes)
+        stage = self._cluster.stage
+        may_stay = stage is Stage.ADOPTING or (stage is Stage.SYNCING and bool(forming.members))
         if forming.waiting_for and not may_stay:
             raise Failed(forming.describe_failure())
         return forming

@@ -7,6 +7,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import pytest
+import redis
 
 from chaos.launching import ServerProcess, answers
 from client.ports import free_ports
@@ -14,7 +15,7 @@ from client.topology import parse_fields
 from deploy.local.first_start import OPENED_FILE
 from deploy.local.record import existing_record
 from deploy.local.spawn import grapevine_argv
-from tests.cluster.asking import last
+from tests.cluster.asking import ask, last, until
 from tests.cluster.local import grapevine
 from tests.support.waiting import wait_until
 
@@ -132,6 +133,26 @@ def test_a_crash_loses_no_key(server, moment, victim):
 
     server.up()
     server.check_copies()
+
+
+@pytest.mark.long
+def test_a_replica_that_dies_without_a_copy_does_not_stop_the_drop_in(server):
+    server.words += ["--set", "masterauth=wrong"]
+    with server.launcher() as launcher, redis.Redis(port=server.replica) as replica:
+        until(server.port, "SET early 1", ["OK"])
+        until(server.replica, "PING", ["PONG"])
+        before = replica.info()
+        polled = before["total_connections_received"] + 3  # so the launcher has seen that writes work
+        wait_until(lambda: replica.info()["total_connections_received"] >= polled)
+
+        kill([before["process_id"]])
+        wait_until(lambda: not Path(f"/proc/{before['process_id']}").exists())
+        until(server.replica, "PING", ["PONG"])
+        replica.config_set("masterauth", "")
+
+        wait_until(lambda: existing_record(server.home).formed, "the end of the start")
+        assert ask(server.port, "GET early|SET a 1|WAIT 1 10000") == ["1", "OK", 1]
+        launcher.terminate()
 
 
 @pytest.mark.long
