@@ -123,8 +123,8 @@ def _slot_in(cursor: int) -> int:
 def scanned(reply: bytes, last: int) -> bytes:
     """Adjusts the cursor in a node's reply, so that the scan visits all slots in order.
 
-    A node of 0.8 skips the slots between its ranges. So when it leaves the current range, the cursor is set
-    to the next slot, which another node owns.
+    If the node has no more keys in the current range, the scan goes on at the next slot, which another node
+    owns.
 
     Args:
         last: the last slot of the current range. Keys beyond it may be returned again, as SCAN allows.
