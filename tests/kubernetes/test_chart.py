@@ -331,7 +331,7 @@ def test_the_users_affinity_stays_beside_ours() -> None:
         affinity = objects[f"StatefulSet/{name}"]["spec"]["template"]["spec"]["affinity"]
         assert affinity["nodeAffinity"] == given["nodeAffinity"]
         first, *ours = affinity["podAntiAffinity"][preferred]
-        assert (first, len(ours)) == (own, 3)
+        assert (first, len(ours)) == (own, 4)
 
 
 def test_a_new_release_gives_its_members_a_password_of_their_own() -> None:

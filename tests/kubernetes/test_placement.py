@@ -40,8 +40,8 @@ RELEASES = (
 )
 # A letter for each machine's zone, and - for none.
 SITES = ("---", "aaa", "abc", "aab", "aaaaa", "aaabc", "aabbcc")
-SMALL_SITES = ("a", "ab")
-SEEDS = 3
+SMALL_SITES = ("a", "ab", "aa")
+SEEDS = 4
 
 
 class Scheduler:

@@ -45,20 +45,27 @@ spec:
                 matchLabels:
                   app.kubernetes.io/name: grapevine
               topologyKey: topology.kubernetes.io/zone
-            weight: 100
+            weight: 60
           - podAffinityTerm:
               labelSelector:
                 matchLabels:
                   app.kubernetes.io/component: node
                   app.kubernetes.io/name: grapevine
               topologyKey: topology.kubernetes.io/zone
-            weight: 30
+            weight: 100
           - podAffinityTerm:
               labelSelector:
                 matchLabels:
                   app.kubernetes.io/name: grapevine
               topologyKey: kubernetes.io/hostname
-            weight: 20
+            weight: 60
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/component: node
+                  app.kubernetes.io/name: grapevine
+              topologyKey: kubernetes.io/hostname
+            weight: 40
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1

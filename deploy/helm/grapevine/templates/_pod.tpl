@@ -48,7 +48,8 @@ The spread constraints cannot do that as well: a pod may have only one soft cons
 
 Preferences let a small Kubernetes cluster install too. The scheduler scales their sum to 200 points, against at most 100 for
 a machine's free resources. So a zone without a member wins, and with zones alike, a machine without one.
-The second term decides ties between zones, for the copies of a shard.
+Pods of the same kind count again, which parts the copies of a shard. The weights are close to each other, because a small one
+would lose against free resources. tests/kubernetes/test_placement.py checks them.
 */}}
 {{- define "grapevine.affinity" -}}
 {{- $root := first . }}
@@ -57,7 +58,9 @@ The second term decides ties between zones, for the copies of a shard.
 {{- $affinity := deepCopy ($root.Values.affinity | default dict) }}
 {{- $apart := $affinity.podAntiAffinity | default dict }}
 {{- $terms := $apart.preferredDuringSchedulingIgnoredDuringExecution | default list }}
-{{- range list (list 100 "topology.kubernetes.io/zone" $members) (list 30 "topology.kubernetes.io/zone" $alike) (list 20 "kubernetes.io/hostname" $members) }}
+{{- $zone := "topology.kubernetes.io/zone" }}
+{{- $machine := "kubernetes.io/hostname" }}
+{{- range list (list 60 $zone $members) (list 100 $zone $alike) (list 60 $machine $members) (list 40 $machine $alike) }}
 {{- $term := dict "topologyKey" (index . 1) "labelSelector" (dict "matchLabels" (last .)) }}
 {{- $terms = append $terms (dict "weight" (first .) "podAffinityTerm" $term) }}
 {{- end }}
