@@ -41,10 +41,8 @@ def _is_refused_otherwise(step: Step) -> bool:
     if name in ("xread", "xreadgroup") and b"STREAMS" in options:
         streams_at = [word.upper() for word in step].index(b"STREAMS")
         return len(step[streams_at + 1 :]) % 2 == 1
-    if name.startswith("eval") and any(
-        word.lower().decode("latin-1").startswith(ALGEBRA) for word in step[3:4]
-    ):
-        return _is_refused_otherwise(step[3:])  # the script runs its arguments as a command
+    if name.startswith("eval") and len(step) > 3 and step[2].isdigit():
+        return _is_refused_otherwise(step[3 + int(step[2]) :])  # the script runs its arguments as a command
     if name in ("sort", "sort_ro"):
         return not options.isdisjoint((b"BY", b"GET"))
     counts_keys = name in ("sintercard", "zintercard", "lmpop", "zmpop") or name.startswith(ALGEBRA)
