@@ -68,7 +68,8 @@ for file in /etc/grapevine/router-*.conf; do
     elif grep -q '^# Written by grapevine setup' "$file" && grep -qx 'router-votes no' "$file"; then
         # A further router that is no longer wanted. With its old state, it could not come back after the cluster has forgotten it.
         systemctl disable --quiet --now "$unit"
-        systemctl clean --what=state "$unit" || say "remove the state directory of $unit before you add that router again"
+        state=grapevine/$(basename "$file" .conf)
+        rm -rf "/var/lib/${state:?}" "/var/lib/private/${state:?}" # systemctl clean would need D-Bus
         rm "$file"
     fi
 done

@@ -7,7 +7,6 @@ restrictions, and its processes are root's.
 import os
 import re
 import select
-import shutil
 import signal
 import subprocess
 import sys
@@ -75,8 +74,6 @@ def systemctl(verb, *words):
         elif verb == "disable" and "--now" in words:
             (ENABLED / unit).unlink()
             stop(pid)
-        elif verb == "clean" and "--what=state" in words:
-            shutil.rmtree(Path("/var/lib", settings_of(unit)["StateDirectory"]))
         else:
             raise SystemExit(f"the stand-in lacks systemctl {verb}")
 
