@@ -105,7 +105,7 @@ def test_scaling(local):
     station = local.station
     station.run("grapevine up --detach --fork --set maxmemory=100mb")
     local.fill()
-    grow, shrink, plan, by_port, by_url = commands("scaling", "Scaling", {"HOST:PORT": "127.0.0.1:7000"})
+    grow, shrink, plan, by_port, by_url, _ = commands("scaling", "Scaling", {"HOST:PORT": "127.0.0.1:7000"})
     with station.losing_no_write():
         station.succeeds(grow, by_port, by_url, shrink, plan, *commands("scaling", "Rebalancing"))
         for command in commands("scaling", "Autoscaling"):
@@ -309,7 +309,7 @@ def test_enabling_tls(local, mode):
         lines = [each.replace("7103", "7104") for each in parameters]
         processes.enter_context(supervised(station, "router", 7004, "port 0", *lines))
         wait_until(lambda: 7104 in local.ports("router"), "the new router", within_s=60)
-        by_port, by_url = commands(
+        by_port, by_url, _ = commands(
             "security",
             "The command line",
             {"7000": 7100, "user:password@host": f"default:{PASSWORD}@localhost"},
@@ -336,12 +336,14 @@ def test_a_single_node_with_tls_or_encrypted_files(station):
 def test_a_secured_cluster_with_tiering(local):
     station = local.station
     (secured,) = commands("security", "Security")
+    *_, by_directory = commands("security", "The command line")
     (tiered,) = commands("tiering", "Turn it on", {"/mnt/ssd": station.home / "ssd"})
     station.ca_file = station.home / ".cluster/tls/ca.crt"
     for up in (secured, tiered):
         with station.serving(up, READY):
             local.fill()
             station.load("check", KEYS)
+            station.succeeds(by_directory)
     assert len(list(station.home.glob("ssd/*"))) == 6
 
 
@@ -387,7 +389,7 @@ def test_passwords_and_settings(station):
     station.run("export REDISCLI_AUTH=NEW\n")
     with station.losing_no_write():
         station.succeeds(remove)
-        assert "noeviction" in station.succeeds(*blocks("settings", "Settings of a cluster"))
+        assert str(3 << 29) in station.succeeds(*blocks("settings", "Settings of a cluster"))
         local.ask("client kill type replica")
         local.healthy()
     local.check_keys()
