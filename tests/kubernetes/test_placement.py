@@ -109,11 +109,16 @@ def _site(space, site, rng):
         {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": space}},
         {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default", "namespace": space}},
     ]
+    has_busy_zone = len(set(site)) == 3 and rng.random() < 0.5
     for number, zone in enumerate(site):
         name = f"{space}.zone{zone.strip('-')}.{number}"
         labels = {"site": space, "kubernetes.io/hostname": name, **({} if zone == "-" else {ZONE: zone})}
         room = {"cpu": str(CORES), "memory": "64Gi", "pods": "110"}
-        used = {"cpu": f"{rng.randint(20, 70) * CORES * 10}m", "memory": f"{rng.randint(20, 70) * 655}Mi"}
+        low, high = (20, 70) if not has_busy_zone else (70, 70) if zone == "c" else (20, 20)
+        used = {
+            "cpu": f"{rng.randint(low, high) * CORES * 10}m",
+            "memory": f"{rng.randint(low, high) * 655}Mi",
+        }
         container = {"name": "other", "image": "other", "resources": {"requests": used}}
         items += [
             {

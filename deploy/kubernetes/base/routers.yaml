@@ -45,7 +45,7 @@ spec:
                 matchLabels:
                   app.kubernetes.io/name: grapevine
               topologyKey: topology.kubernetes.io/zone
-            weight: 60
+            weight: 100
           - podAffinityTerm:
               labelSelector:
                 matchLabels:
@@ -58,14 +58,14 @@ spec:
                 matchLabels:
                   app.kubernetes.io/name: grapevine
               topologyKey: kubernetes.io/hostname
-            weight: 60
+            weight: 90
           - podAffinityTerm:
               labelSelector:
                 matchLabels:
                   app.kubernetes.io/component: router
                   app.kubernetes.io/name: grapevine
               topologyKey: kubernetes.io/hostname
-            weight: 40
+            weight: 60
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1

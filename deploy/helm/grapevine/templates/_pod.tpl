@@ -46,8 +46,8 @@ securityContext: {{- toYaml .Values.securityContext | nindent 2 }}
 Takes (list $ COMPONENT). The user's affinity, and preferences that keep all members apart, because nodes and routers both vote.
 The spread constraints cannot do that as well: a pod may have only one soft constraint for each kind of place.
 
-Preferences let a small Kubernetes cluster install too. The scheduler scales their sum to 200 points, against at most 100 for
-a machine's free resources. So a zone without a member wins, and with zones alike, a machine without one.
+Preferences let a small Kubernetes cluster install too. The scheduler scales their sum to 200 points, and gives one for each
+percent of a machine's free resources. So a zone without a member wins, unless 57% more of it is in use. With zones alike, a machine without one wins.
 Pods of the same kind count again, which parts the copies of a shard. The weights are close to each other, because a small one
 would lose against free resources. tests/kubernetes/test_placement.py checks them.
 */}}
@@ -60,7 +60,7 @@ would lose against free resources. tests/kubernetes/test_placement.py checks the
 {{- $terms := $apart.preferredDuringSchedulingIgnoredDuringExecution | default list }}
 {{- $zone := "topology.kubernetes.io/zone" }}
 {{- $machine := "kubernetes.io/hostname" }}
-{{- range list (list 60 $zone $members) (list 100 $zone $alike) (list 60 $machine $members) (list 40 $machine $alike) }}
+{{- range list (list 100 $zone $members) (list 100 $zone $alike) (list 90 $machine $members) (list 60 $machine $alike) }}
 {{- $term := dict "topologyKey" (index . 1) "labelSelector" (dict "matchLabels" (last .)) }}
 {{- $terms = append $terms (dict "weight" (first .) "podAffinityTerm" $term) }}
 {{- end }}
