@@ -22,6 +22,7 @@ from deploy.local.password import password_file
 from deploy.local.plan import ClusterPlan
 from deploy.local.processes import bytes_read
 from gossip.pacing import pause_ms
+from gossip.slots import SLOT_COUNT
 
 POLL_INTERVAL_MS: Final = 40  # between two polls of all processes
 POLL_PER_PROCESS_MS: Final = 5  # each poll loads every member, so large clusters are polled less often
@@ -41,7 +42,7 @@ class Forming:
 
     Args:
         before_serving: called before any command that could let clients write, and when all is ready.
-        on_writable: called after each poll in which the cluster `takes_writes`, but is not ready.
+        on_writable: called after each poll in which all answer and clients can write, until it is ready.
     Attributes:
         seen: the last poll.
         waiting_for: what was missing in it; '' if nothing.
@@ -88,7 +89,7 @@ class Forming:
                     self._before_serving()
                 if step.ready:
                     return
-                if self.takes_writes:
+                if self.all_answer and self.takes_writes:
                     self._on_writable()
 
                 if self._cluster.stage is not Stage.SERVING:  # nothing would clear the line any more
@@ -104,16 +105,23 @@ class Forming:
         return {at: view for at, view in self.seen.items() if isinstance(view, NodeView) and not view.removed}
 
     @property
+    def all_answer(self) -> bool:
+        return len(self._views) == len(self._ports)
+
+    @property
     def takes_writes(self) -> bool:
-        """Whether all processes answer, and clients can write to every slot."""
-        views = self._views.values()
-        primaries = [view for view in views if view.owned]
-        is_whole = len(views) == len(self._ports) and all(view.covers_all_slots for view in views)
-        return is_whole and bool(primaries) and all(v.serving and not v.writes_refused for v in primaries)
+        """Whether clients can write to every slot, through every router. Replicas may be silent."""
+        views = self._views
+        routers = [views.get(each.port) for each in self._plan.router_processes()]
+        if not all(view is not None and view.covers_all_slots for view in routers):
+            return False
+
+        writable = [view for view in views.values() if view.serving and not view.writes_refused]
+        return sum(last - first + 1 for view in writable for first, last in view.owned) >= SLOT_COUNT
 
     def warnings(self) -> list[str]:
         """What is unusual about a cluster that serves."""
-        found = self._formation.odd_ones(self._views)
+        found = self._formation.odd_ones(self._views) if self.all_answer else []
         if self.waiting_for:
             found.append(f"still waiting for {self._awaited()}; logs: {self._plan.directory}/*/node.log")
         return found

@@ -156,7 +156,7 @@ class Startup:
         await forming.run()
 
         stage = self._cluster.stage
-        may_stay = stage is Stage.ADOPTING or (stage is Stage.SYNCING and bool(forming.members))
+        may_stay = stage is Stage.ADOPTING or (stage is Stage.SYNCING and forming.takes_writes)
         if forming.waiting_for and not may_stay:
             raise Failed(forming.describe_failure())
         return forming

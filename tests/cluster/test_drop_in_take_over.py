@@ -78,19 +78,22 @@ class TakeOver:
         assert int(last(self.port, "SET a 1|WAIT 1 10000")) == 1
 
 
-@pytest.fixture(scope="module")
-def dump_of_redis(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("redis")
+def saved_by_redis(folder, key_count):
     (port,) = free_ports(1)
     if (program := shutil.which("redis-server")) is None:
         pytest.skip("redis-server is not installed")
 
     words = ["--port", str(port), "--bind", "127.0.0.1", "--enable-debug-command", "yes"]
     log = folder / "log"
-    with ServerProcess("redis-server", [program, *words], log, cwd=folder) as redis:
-        redis.wait_ready(lambda: answers(port))
-        last(port, f"DEBUG POPULATE {KEYS} key 200|SAVE")
+    with ServerProcess("redis-server", [program, *words], log, cwd=folder) as peer:
+        peer.wait_ready(lambda: answers(port))
+        last(port, f"DEBUG POPULATE {key_count} key 200|SAVE")
     return folder / "dump.rdb"
+
+
+@pytest.fixture(scope="module")
+def dump_of_redis(tmp_path_factory):
+    return saved_by_redis(tmp_path_factory.mktemp("redis"), KEYS)
 
 
 @pytest.fixture
@@ -136,22 +139,23 @@ def test_a_crash_loses_no_key(server, moment, victim):
 
 
 @pytest.mark.long
-def test_a_replica_that_dies_without_a_copy_does_not_stop_the_drop_in(server):
-    server.words += ["--set", "masterauth=wrong"]
+@pytest.mark.parametrize("returns", [True, False])
+def test_a_replica_that_dies_without_a_copy_does_not_stop_the_drop_in(server, tmp_path_factory, returns):
+    shutil.copy(saved_by_redis(tmp_path_factory.mktemp("large"), 15 * KEYS), server.dump)
+    server.words += [] if returns else ["--no-restart"]
     with server.launcher() as launcher, redis.Redis(port=server.replica) as replica:
         until(server.port, "SET early 1", ["OK"])
-        until(server.replica, "PING", ["PONG"])
+        server.wait_for("asks for a full sync")
         before = replica.info()
-        polled = before["total_connections_received"] + 3  # so the launcher has seen that writes work
+        polled = before["total_connections_received"] + 2  # so the launcher has seen that writes work
         wait_until(lambda: replica.info()["total_connections_received"] >= polled)
 
         kill([before["process_id"]])
-        wait_until(lambda: not Path(f"/proc/{before['process_id']}").exists())
-        until(server.replica, "PING", ["PONG"])
-        replica.config_set("masterauth", "")
+        assert not existing_record(server.home).formed
 
-        wait_until(lambda: existing_record(server.home).formed, "the end of the start")
-        assert ask(server.port, "GET early|SET a 1|WAIT 1 10000") == ["1", "OK", 1]
+        wait_until(lambda: existing_record(server.home).formed, "the end of the start", within_s=120)
+        assert ask(server.port, "GET early|SET a 1|WAIT 1 2000") == ["1", "OK", int(returns)]
+        assert launcher.poll() is None
         launcher.terminate()
 
 
