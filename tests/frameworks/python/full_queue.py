@@ -9,6 +9,7 @@ from celery import Celery
 from kombu.exceptions import OperationalError
 from redis import Redis, ResponseError
 from rq import Queue
+from rq_job import stop
 
 URL = f"redis://127.0.0.1:{os.environ['REDIS_PORT']}/1"
 NAMESPACES = (
@@ -64,8 +65,7 @@ def drain(enqueue, worker_words):
                 produce()
             time.sleep(0.05)
     finally:
-        worker.terminate()
-        worker.wait(30)
+        stop(worker)
     print(f"{worker_words[0]}: {len(accepted)} jobs accepted and done, {refusals} refused")
 
 

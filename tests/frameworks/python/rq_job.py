@@ -35,6 +35,16 @@ def result_of(job, deadline_s=60):
     raise AssertionError(f"{job} has no result: {job.get_status()}")
 
 
+def stop(worker):
+    """redis-py can swallow the exception of RQ's signal handler. A second signal then ends the worker."""
+    worker.terminate()
+    try:
+        worker.wait(10)
+    except subprocess.TimeoutExpired:
+        worker.terminate()
+        worker.wait(30)
+
+
 def main():
     connection = Redis.from_url(URL)
     queue = Queue("work", connection=connection)
@@ -56,8 +66,7 @@ def main():
         assert retried.latest_result().return_value == "done"
         assert connection.get("tries") == b"2"
     finally:
-        worker.terminate()
-        worker.wait(30)
+        stop(worker)
 
 
 if __name__ == "__main__":
