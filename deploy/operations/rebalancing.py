@@ -30,6 +30,8 @@ if TYPE_CHECKING:
     from deploy.local.report import InteractiveReporter
 
 RANGES_SHOWN: Final = 6
+FIRST_LINK_S: Final = 30  # the wait for a new replica's first copy
+POLL_S: Final = 0.2
 
 
 def rebalance(
@@ -127,8 +129,13 @@ async def see(
         Failed: no member answers, or the cluster is unhealthy. No slots should move then.
     """
     first, seen = await discover(address)
+    with trio.move_on_after(FIRST_LINK_S):
+        while _has_new_replica(seen.values()):
+            await trio.sleep(POLL_S)
+            first, seen = await discover(address)
     if isinstance(first, str):
         raise Failed(explain_no_answer(address, first))
+
     views = {at: view for at, view in seen.items() if isinstance(view, NodeView)}
     dead = [] if needs_all else dead_nodes(views.values())
     spared = {line.address for line in dead if line.primary_id}
@@ -143,6 +150,17 @@ async def see(
     if troubles:
         raise Failed(f"the cluster is not healthy, so nothing is moved: {'; '.join(troubles)}")
     return views
+
+
+def _has_new_replica(seen: Collection[NodeView | str]) -> bool:
+    """Whether a node that has just become a replica is on its way to its first link, as on a new machine."""
+    views = {view.id: view for view in seen if isinstance(view, NodeView)}
+    return any(
+        view.info.get("master_link_down_since_seconds") == "-1"
+        and "grapevine_link_trouble" not in view.info
+        and view.primary_id in views
+        for view in views.values()
+    )
 
 
 def show_moves(
