@@ -326,8 +326,8 @@ def save_journal(station, machine, place):
 def docker_host(tmp_path, wheels):
     """A workstation with the image, and no route to its containers."""
     compose = shutil.which("docker-compose")
-    if compose is None:
-        pytest.skip("docker-compose is not on PATH")
+    if compose is None or " version 1." in subprocess.getoutput(f"{compose} --version"):
+        pytest.skip("docker-compose 2 or newer is not on PATH")
     docker = f'#!/bin/sh\nexec {sys.executable} {HERE / "docker.py"} {compose} {name("")} "$@"\n'
     station = Workstation(tmp_path, {"docker": docker})
     image = tmp_path / "image"
