@@ -8,7 +8,7 @@ import pytest
 from gossip.detector import Detector
 from gossip.members import MemberStatus
 from gossip.messages import MemberRecord, News
-from tests.gossip.test_detector import CONFIG, ME, START_MS, deliver, meta, quiet, run
+from tests.gossip.one_detector import CONFIG, ME, START_MS, deliver, meta, quiet, run
 
 SLOW = replace(CONFIG, lease_ms=2_000, probe_interval_ms=800, probe_timeout_ms=200)
 

@@ -7,7 +7,7 @@ import trio
 
 from client.errors import Failed
 from deploy.operations import rebalancing
-from tests.client.inspection.test_cluster_view import A, B, C, view
+from tests.support.member_answers import A, B, C, view
 
 NEVER_LINKED = "master_link_status:down\r\nmaster_link_down_since_seconds:-1\r\n"
 

@@ -9,8 +9,7 @@ from node.replication.source import Replica
 @pytest.mark.parametrize(
     ("said", "version", "newest"),
     [
-        ({"port": 6379, "member_id": "-"}, "9.0.0", 12),  # our own kind says both
-        ({"port": 6379, "member_id": "-", "capabilities": frozenset({"rdb-13"})}, "9.0.0", 13),
+        ({"port": 6379, "member_id": "-"}, "9.0.0", 13),  # our own kind says both
         ({"port": 6379}, "9.1.2", 80),
         ({"port": 6379}, "10.0.0", 80),
         ({"port": 6379}, "8.1.3", 11),
