@@ -252,6 +252,11 @@ class Membership(ABC):
             for member in self.core.detector.members
         )
 
+    def answered_ms(self, member_id: str) -> int:
+        """`Contact.answered_ms` of one member; 0 if it is not listed."""
+        member = self.core.detector.members.get(member_id)
+        return 0 if member is None else member.answered_ms
+
     def register(self, name: str) -> Plain:
         """The newest decided content of a register that we know; None if there is none.
 

@@ -6,7 +6,7 @@ connections replace the pump's sockets. Everything else is the real node.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Any, Final, cast
@@ -169,7 +169,7 @@ class SimulatedShardRole(ShardRole):
     def shard_role(self) -> ShardRole:
         return self
 
-    def pongs_ms(self) -> dict[str, int]:
+    def pongs_ms(self, _member_ids: Iterable[str]) -> dict[str, int]:
         return {}
 
 

@@ -6,7 +6,7 @@ A router uses this class directly. A node extends it in member_node.py.
 from __future__ import annotations
 
 import time
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, nullcontext
 from typing import Protocol
 from urllib.parse import quote
@@ -156,13 +156,13 @@ class ClusterMember:
             name = "grapevine_replaced_at" if topology.replaced else "grapevine_recovered_at"
             yield name, topology.recovery.unix_ms // 1000
 
-    def pongs_ms(self) -> dict[str, int]:
-        """When each member last answered us, in Unix ms. Members that never answered are omitted."""
+    def pongs_ms(self, member_ids: Iterable[str]) -> dict[str, int]:
+        """When these members last answered us, in Unix ms. Members that never answered are omitted."""
         ahead_ms = time.time_ns() // 1_000_000 - self.service.now_ms()
         return {
-            link.member_id: ahead_ms + link.answered_ms
-            for link in self.service.links()
-            if link.answered_ms > 0
+            member_id: ahead_ms + answered_ms
+            for member_id in member_ids
+            if (answered_ms := self.service.answered_ms(member_id)) > 0
         }
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:

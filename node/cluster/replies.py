@@ -25,11 +25,14 @@ def shown_members(topology: Topology, me: str) -> list[MemberView]:
     others = [
         topology.members[member_id]
         for member_id in sorted(topology.members)
-        if member_id != me
-        and topology.members[member_id].kind == "node"
-        and not is_hidden(topology, topology.members[member_id])
+        if member_id != me and is_shown(topology, topology.members[member_id], me)
     ]
     return [topology.members[me], *others] if me in topology.members else others
+
+
+def is_shown(topology: Topology, member: MemberView, me: str) -> bool:
+    """Whether the member `me` lists this one to clients."""
+    return member.id == me or (member.kind == "node" and not is_hidden(topology, member))
 
 
 def is_hidden(topology: Topology, member: MemberView) -> bool:

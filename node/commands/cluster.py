@@ -33,10 +33,10 @@ from node.cluster.recovery import enter_recovered, survivor_report
 from node.cluster.replies import (
     info_fields,
     is_hidden,
+    is_shown,
     leads,
     nodes_text,
     shards_reply,
-    shown_members,
     slots_reply,
     to_do,
 )
@@ -54,7 +54,7 @@ from node.context import node_of, process_of
 from node.engine.requests.authorization import forbids_like
 from node.engine.requests.databases import hides
 from node.engine.requests.reply import OK, CommandError, Failure, Reply, Verbatim
-from node.network.endpoints import topology_for
+from node.network.endpoints import member_for, topology_for
 from node.slot_databases import slot_size
 from node.slots.setslot import SLOT_HAS_KEYS
 from node.slots.shard_ids import shard_id_of
@@ -245,7 +245,7 @@ def nodes(session: Session, _args: list[bytes]) -> Reply:
     text = nodes_text(
         topology_for(session, member.health.as_shown(member.service.client_topology)),
         member.id,
-        member.pongs_ms(),
+        member.pongs_ms(member.topology.members),
         moving=member.health.moving(),
         secure=session.secure,
     )
@@ -301,16 +301,19 @@ def replicas(session: Session, args: list[bytes]) -> Reply:
     """CLUSTER REPLICAS and SLAVES: lines as in NODES."""
     member = _member(session)
     primary = _known(member, args[2])
-    topology = topology_for(session, member.topology)
+    topology = member.topology
     if not leads(topology, primary):
         raise CommandError("ERR The specified node is not a master")
-    following = topology.replicas_of(shard_id_of(topology, primary.id))
-    pongs_ms = member.pongs_ms()
-    shown_too = frozenset(view.id for view in shown_members(topology, member.id))
+
+    following = [
+        member_for(session, each)
+        for each in topology.replicas_of(shard_id_of(topology, primary.id))
+        if is_shown(topology, each, member.id)
+    ]
+    pongs_ms = member.pongs_ms(each.id for each in following)
     return [
         nodes_text(topology, member.id, pongs_ms, shown=[replica], secure=session.secure).rstrip()
         for replica in following
-        if replica.id in shown_too
     ]
 
 
@@ -322,7 +325,8 @@ def count_failure_reports(session: Session, args: list[bytes]) -> Reply:
 def links(session: Session, _args: list[bytes]) -> Reply:
     """CLUSTER LINKS. Gossip has no persistent connections, so each reachable member counts as a link."""
     member = _member(session)
-    pongs_ms = member.pongs_ms()
+    contacts = member.service.links()
+    pongs_ms = member.pongs_ms(each.member_id for each in contacts)
     return [
         {
             b"direction": b"to",
@@ -332,7 +336,7 @@ def links(session: Session, _args: list[bytes]) -> Reply:
             b"send-buffer-allocated": 0,
             b"send-buffer-used": 0,
         }
-        for link in member.service.links()
+        for link in contacts
         if link.status in ("alive", "suspect")
     ]
 

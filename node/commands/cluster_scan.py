@@ -19,9 +19,8 @@ from node.command_table import KeySpec, command
 from node.commands.arguments import SYNTAX_ERROR, integer, shown
 from node.commands.slot_migration import read_slot, shard_role_of
 from node.context import process_of
+from node.engine.commands.keys import scan_listed
 from node.engine.data.keyspace import TYPE_NUMBERS
-from node.engine.memory.glob import matches
-from node.engine.requests.databases import is_listed
 from node.engine.requests.reply import CommandError, Reply
 
 if TYPE_CHECKING:
@@ -64,16 +63,15 @@ def cluster_scan(session: Session, args: list[bytes]) -> Reply:
 
     keyspace, process = session.engine.keyspace, process_of(session).run_id[:8].encode()
     position = int(cursor[2]) % (1 << _POSITION_BITS) if cursor[1] == process else 0
-    end = min(last, next((high for low, high, _ in topology.ranges() if low <= slot <= high), slot))
-    following, names = keyspace.scan(
-        session.database, slot << _POSITION_BITS | position, min(options.count, _COUNT_MAX)
+    ranges = topology.ranges_of(topology.slot_owner(slot))
+    end = min(last, next((high for low, high in ranges if low <= slot <= high), slot))
+    following, names = scan_listed(
+        session, slot << _POSITION_BITS | position, min(options.count, _COUNT_MAX), options.pattern
     )
     found: list[Reply] = [
         name
         for name in names
         if keyspace.slot_of(name) <= end
-        and is_listed(session, name, options.pattern)
-        and (options.pattern == b"*" or matches(options.pattern, name))
         and (not options.type or keyspace.type(session.database, name).lower() == options.type)
     ]
     slot, position = divmod(following, 1 << _POSITION_BITS)

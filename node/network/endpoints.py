@@ -25,14 +25,15 @@ _LOOPBACK: Final = re.compile(rb"\b127\.0\.0\.1\b")
 
 def topology_for(session: Session | None, topology: Topology) -> Topology:
     """The topology with the hosts at which this client reaches the members. None stands for any client."""
-    host = DIALLED.host_for(session)
-    if host == LOOPBACK:
+    if DIALLED.host_for(session) == LOOPBACK:
         return topology
-    members = {
-        each.id: replace(each, host=host) if each.host == LOOPBACK else each
-        for each in topology.members.values()
-    }
+    members = {each.id: member_for(session, each) for each in topology.members.values()}
     return replace(topology, members=MappingProxyType(members), _replicas={})
+
+
+def member_for(session: Session | None, member: MemberView) -> MemberView:
+    """The same for one member."""
+    return replace(member, host=DIALLED.host_for(session)) if member.host == LOOPBACK else member
 
 
 def info_for(session: Session, text: bytes) -> bytes:

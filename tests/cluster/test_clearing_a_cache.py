@@ -82,6 +82,20 @@ def test_no_listing_leads_to_the_queue(cluster):
     assert sorted(line.split()[1] for line in items) == PAGES
 
 
+@pytest.mark.parametrize("command", ["SCAN", "CLUSTERSCAN"])
+def test_a_scan_takes_no_steps_for_the_keys_of_a_whole_database(cluster, command):
+    pairs = " ".join(f"job:{number} 1" for number in range(5_000))
+    assert last(cluster.proxy_port, f"SELECT 1|MSET {pairs}") == "OK"
+
+    cursor, found, steps = None, [], 0
+    while cursor != "0":
+        cursor, names = last(cluster.router_port, f"{command} {cursor or 0} COUNT 10")
+        found += names
+        steps += 1
+    assert sorted(found) == PAGES
+    assert steps < 10
+
+
 def test_a_program_may_use_stored_names_except_at_the_port_for_plain_clients(cluster):
     with cluster.client(cluster.port) as client:
         assert client.rpush("{db1}:queue", "d") == 4

@@ -747,6 +747,26 @@ cdef int _scan(Session s) except -1:
     return _write_names(s, names)
 
 
+def scan_listed(Session s not None, uint64_t cursor, int64_t count, bytes text not None):
+    """As `Keyspace.scan`, for the names that match a pattern. Like SCAN, it passes over the keys of whole databases."""
+    cdef Entry *found[GATHER_MAX]
+    cdef uint32_t gathered
+    cdef Span pattern = span_of(<const char *> text, len(text))
+    cdef const Span *wanted = NULL if text == b"*" else &pattern
+    cdef ScopeCounts listed = _listed_keys(s, wanted)
+    names = []
+    while True:
+        if _is_passed(s, listed, cursor >> 32):
+            count -= _collect_passed(s, listed, cursor >> 32, wanted, NULL, names)
+            cursor = _cursor_behind(s, listed, cursor >> 32)
+        else:
+            gathered = _walk(s, &cursor, found)
+            _collect(s, found, gathered, wanted, NULL, names)
+            count -= gathered
+        if cursor == 0 or count <= 0:
+            return cursor, names
+
+
 # RANDOMKEY with a prefix that is no database's: walks from a random position to the end, and then from the beginning.
 cdef int _random_own(Session s) except -1:
     cdef Entry *found[GATHER_MAX]

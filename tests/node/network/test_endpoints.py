@@ -74,7 +74,7 @@ def test_links_have_the_same_fields() -> None:
         ours = Ours("cluster-enabled=yes")
         link = Contact("f" * 40, ("127.0.0.1", 1), "alive", 5, 5)
         service = SimpleNamespace(links=lambda: (link,))
-        ours.cluster = SimpleNamespace(service=service, pongs_ms=lambda: {link.member_id: 5})  # type: ignore[assignment]
+        ours.cluster = SimpleNamespace(service=service, pongs_ms=lambda _: {link.member_id: 5})  # type: ignore[assignment]
         for resp in (b"2", b"3"):
             theirs.call(b"HELLO", resp)
             ours.call(b"HELLO", resp)
