@@ -26,7 +26,7 @@ from node.engine.commands.keys import own_names
 from node.engine.data.database_layout import FlushScope
 from node.engine.data.flushing import count_of, flush, names_of
 from node.engine.data.hidden_databases import ARRIVED
-from node.engine.data.survey import count_wholes
+from node.engine.data.survey import filled_wholes
 
 
 cdef inline bint _has_valid_option(Session s) noexcept:
@@ -114,13 +114,12 @@ cdef object _scope_around_wholes(Session s):
     if not shares_database(s):
         return None
 
-    numbers = set(count_wholes(s.keyspace, 0))
+    numbers = filled_wholes(s.keyspace, 0)
     if s.keyspace.database_count > ARRIVED * s.keyspace.shown_count:  # these may be ours already
-        numbers.update(count_wholes(s.keyspace, ARRIVED * s.keyspace.shown_count))
+        numbers += filled_wholes(s.keyspace, ARRIVED * s.keyspace.shown_count)
 
-    layout = layout_of(s).for_flush(s.engine.database_layout)
-    spared = frozenset(filter(layout.is_prefixed, numbers))
-    return FlushScope(spared, True) if spared else None
+    scope = layout_of(s).for_flush(s.engine.database_layout).around(numbers)
+    return scope if scope.wholes else None
 
 
 # Whether another shard has a final copy of some of the client's keys, or we have one of theirs. The flush would miss that copy.

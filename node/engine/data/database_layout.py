@@ -60,8 +60,7 @@ class FlushScope(NamedTuple):
     @property
     def command(self) -> list[bytes]:
         """Its flush, as the stream and the AOF have it (node/engine/commands/flush.pyx)."""
-        numbers = [b"%d" % number for number in sorted(self.wholes)]
-        return [b"FLUSHDB", b"ASYNC", b"EXCEPT" if self.spares else b"ONLY", *numbers]
+        return [b"FLUSHDB", b"ASYNC", b"EXCEPT" if self.spares else b"ONLY", *_words_of(self.wholes)]
 
     def has(self, name: bytes) -> bool:
         """Whether it has the key with this stored name."""
@@ -112,6 +111,10 @@ class DatabaseLayout:
     def around_wholes(self) -> FlushScope:
         """The keys that a client without a prefix has in the nodes' database 0."""
         return _around_wholes(self)
+
+    def around(self, numbers: tuple[int, ...]) -> FlushScope:
+        """The same, at a node that has keys only with the prefixes of these numbers."""
+        return _around(self, numbers)
 
     def is_prefixed(self, number: int) -> bool:
         return self.is_whole(number) or number == self.reserved
@@ -178,3 +181,13 @@ class DatabaseLayout:
 @lru_cache(maxsize=8)
 def _around_wholes(layout: DatabaseLayout) -> FlushScope:
     return FlushScope(frozenset(layout.prefixed), spares=True)
+
+
+@lru_cache(maxsize=8)
+def _around(layout: DatabaseLayout, numbers: tuple[int, ...]) -> FlushScope:
+    return FlushScope(frozenset(filter(layout.is_prefixed, numbers)), spares=True)
+
+
+@lru_cache(maxsize=8)
+def _words_of(numbers: frozenset[int]) -> tuple[bytes, ...]:
+    return tuple(b"%d" % number for number in sorted(numbers))

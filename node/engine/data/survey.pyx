@@ -77,6 +77,18 @@ def count_wholes(Keyspace keyspace not None, int number):
     return counts
 
 
+def filled_wholes(Keyspace keyspace not None, int number):
+    """The numbers in `count_wholes`, as a tuple."""
+    keyspace.check_database(number)
+    cdef Part *part = database_first_part(keyspace.databases[number])
+    cdef list numbers = []
+    while part != NULL:
+        if part.count > 0:
+            numbers.append(part.whole)
+        part = part.next
+    return tuple(numbers)
+
+
 def count_keys(Keyspace keyspace not None):
     """For each database that has keys: their number, those that expire, and hashes whose fields do."""
     cdef dict counts = {}
