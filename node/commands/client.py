@@ -264,7 +264,11 @@ def kill(session: Session, args: list[bytes]) -> Reply:
     by_address = len(args) == 3
     words = [b"addr", args[2]] if by_address else [b"skipme", b"yes", *args[2:]]
     fits = read_filters(session, split_options(words, SYNTAX_ERROR))
-    victims = list(filter(fits, pump.sessions.values()))
+
+    id_words = dict(split_options(words, SYNTAX_ERROR)).get("id", ())
+    ids = {integer(word) for word in with_checkpoints(id_words)}
+    candidates = filter(None, map(pump.sessions.get, ids)) if ids else pump.sessions.values()
+    victims = list(filter(fits, candidates))
     for other in victims:
         if other is session:
             session.close_after_reply("killed by itself")

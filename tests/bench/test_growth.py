@@ -18,7 +18,7 @@ COUNT = 40  # of each thing
 NOISE_CALLS = COUNT * 3 // 4  # a walk makes at least one call for each
 NOISE_SHARE = 0.1
 ONLY_STAND_ALONE = {"move", "swapdb"}
-WALKS = ["client|kill", "client|list", "pubsub|channels"]  # as in Redis
+WALKS = ["client|list", "pubsub|channels"]  # as in Redis
 UNCOUNTED = (
     # They wait for a vote, so their counts include the periodic work of a time that varies.
     *("acl|setuser", "acl|deluser", "config|set", "ft.", "namespace|set"),
