@@ -31,17 +31,19 @@ class _Owner(NamedTuple):
 
 
 class ProxyConnections:
-    """The shared connections of proxies to this node. `sessions` are the pump's, by id."""
+    """The shared connections of proxies to this node. `sessions` are the pump's, by id.
+
+    Attributes:
+        owners: by the id of the session, which may have ended.
+    """
 
     def __init__(self, sessions: Mapping[int, Session]) -> None:
         self._sessions = sessions
-        self._owners: dict[int, _Owner] = {}
+        self.owners: dict[int, _Owner] = {}
 
     def add(self, session: Session, router_id: bytes, token: bytes) -> None:
         """HELLO ROUTER SHARED."""
-        self._owners[session.id] = _Owner(
-            router_id[:WORD_BYTES_MAX].decode("latin-1"), token[:WORD_BYTES_MAX]
-        )
+        self.owners[session.id] = _Owner(router_id[:WORD_BYTES_MAX].decode("latin-1"), token[:WORD_BYTES_MAX])
 
     def recall(self, token: bytes) -> int | None:
         """HELLO ROUTER RECALL. Returns the bytes that have arrived; None if that connection has ended."""
@@ -65,8 +67,8 @@ class ProxyConnections:
                 send_no_lease_notice(session)
 
     def _open(self) -> Iterator[tuple[Session, _Owner]]:
-        for session_id, owner in list(self._owners.items()):
+        for session_id, owner in list(self.owners.items()):
             if session_id in self._sessions:
                 yield self._sessions[session_id], owner
             else:
-                del self._owners[session_id]
+                del self.owners[session_id]

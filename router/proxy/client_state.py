@@ -143,6 +143,7 @@ class ClientStates:
             pool.links = links = NodeConnections(
                 identity, pool, self._pump, self._start, self.refusals, self.clock, self._awake, on_push
             )
+            pool.on_missing = links.on_missing if identity.connects_on_demand else None
             pool.on_lanes_busy = links.on_lanes_busy
             pool.on_throttle_notice = links.on_throttle_notice
             pool.on_no_lease = links.on_no_lease

@@ -1,6 +1,6 @@
 """Client-side caching (CLIENT TRACKING) through the proxy.
 
-A node tracks keys per connection, so a tracking client gets its own connections to all nodes. Their
+A node tracks keys per connection, so a tracking client gets its own connections to the nodes. Their
 invalidation messages go to that client, or to the client that it names with REDIRECT. With REDIRECT, each
 connection has a second, RESP3 connection that receives the invalidations (node_connections.py), because a
 RESP2 connection cannot. When a node fails or slots move, the record of tracked keys is lost, so the client is

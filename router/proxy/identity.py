@@ -130,6 +130,11 @@ class Identity:
         return any(word.lower() == b"bcast" for words in self.tracking[-1:] for word in words)
 
     @property
+    def connects_on_demand(self) -> bool:
+        """Whether it needs only the nodes that it uses: the others track no key for it."""
+        return bool(self.owner) and not self.broadcasts
+
+    @property
     def redirects(self) -> bool:
         """Whether tracking uses REDIRECT, so that another client receives the invalidations."""
         return any(redirect_at(words) is not None for words in self.tracking)

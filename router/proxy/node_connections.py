@@ -2,6 +2,7 @@
 
 There is one to each node in the slot map, reopened when it breaks. A node with data tiering gets several
 (tiering_connections.py), and one that throttles writes gets a bypass for reads (engine/proxy/backends.pyx).
+A tracking client shares none, so it gets a connection only with its first request for that node.
 
 A shared connection is *stuck* if it loses its packets, or the bus does not hear its silent node. Requests
 then wait in the router. One that loses packets is replaced as soon as the node takes a new one, and the node
@@ -33,6 +34,7 @@ from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT, Backend, Pool
 from node.engine.proxy.messages import ListeningBackend
 from node.engine.proxy.pipeline import INVALIDATE_ALL
 from node.engine.sockets.tls import TlsStream
+from node.engine.structures.whole_databases import home_of
 from node.network.member_tls import present_context, shake_hands
 from node.network.tcp_health import LOST_RETRANSMISSIONS, tcp_retransmissions
 from router.proxy.attempts import Attempts
@@ -172,6 +174,7 @@ class NodeConnections:
         self._on_push = on_push
 
         self._routes = SlotOwners()
+        self._demanded: set[Address] = set()  # the primaries in use, if the identity connects on demand
         self._shared: dict[Place, Backend] = {}  # the open connections that the routes want
         self._dialing: dict[Place, int] = {}  # since when each is being connected
         self._lanes: dict[Place, Lanes] = {}  # of the nodes with data tiering
@@ -199,6 +202,8 @@ class NodeConnections:
             for backend in (*self._shared.values(), *further):
                 self._let_messages_follow(backend)
         self.spares.apply_owners(routes.owners)
+        if self.identity.connects_on_demand:
+            self._keep_demanded()
 
         wanted = self._wanted()
         for place in self._shared.keys() - wanted:
@@ -206,13 +211,31 @@ class NodeConnections:
         for place in self._lanes.keys() - wanted:
             lanes = self._lanes.pop(place)
             self._retired |= dict.fromkeys(lanes.backends, self.pool.engine.monotonic_now_ms)
-        for place in wanted - self._shared.keys() - self._dialing.keys():
-            self._dialing[place] = self.pool.engine.monotonic_now_ms
-            self._start(self._keep, place)
+        self._dial_missing(wanted)
 
         if new and not began:
             self.forget_copies()
         self._connect(new_routes=new)
+
+    def _keep_demanded(self) -> None:
+        """Forgets former primaries. One connection always stays, on which the client hears of a flush."""
+        self._demanded.intersection_update(self._routes.owners)
+        first = self.owner(home_of(self.identity.database) if self.identity.whole else 0)
+        if not self._demanded and first is not None:
+            self._demanded.add(first)
+
+    def on_missing(self, owner: int) -> None:
+        """Connects to the primary with this index, which a request needs."""
+        address = self._routes.owners[owner]
+        if address not in self._demanded:
+            self._demanded.add(address)
+            self._dial_missing(self._wanted())
+            self.wake()
+
+    def _dial_missing(self, wanted: set[Place]) -> None:
+        for place in wanted - self._shared.keys() - self._dialing.keys():
+            self._dialing[place] = self.pool.engine.monotonic_now_ms
+            self._start(self._keep, place)
 
     def _let_messages_follow(self, backend: Backend) -> None:
         """With a quorum, a node delivers a message while a failover can still undo the write ahead of it."""
@@ -269,7 +292,8 @@ class NodeConnections:
             await self._changed.wait()
 
     def _wanted(self) -> set[Place]:
-        wanted: set[Place] = {(address, "any") for address in self._routes.owners}
+        owners = self._demanded if self.identity.connects_on_demand else self._routes.owners
+        wanted: set[Place] = {(address, "any") for address in owners}
         if not self.identity.owner:  # a tracking client's connection, like a lane, has no other client
             wanted |= {
                 (address, "bypass")
@@ -280,7 +304,7 @@ class NodeConnections:
             wanted |= {
                 (reader, "replica")
                 for reader, owner in zip(self._routes.readers, self._routes.owners, strict=True)
-                if reader != owner
+                if reader != owner and (owner, "any") in wanted
             }
         elif self.identity.may_read_stale:
             wanted |= {(helper, "any") for helpers in self._routes.helpers for helper in helpers}

@@ -102,7 +102,7 @@ class Scripts:
             self._flush_marks.pop(address, None)
 
     def on_flush_mark(self, address: str, mark: int) -> None:
-        """A node has told its flush mark, as it does on each of its connections."""
+        """A node has told its flush mark, in a greeting, a reply or a notice."""
         if mark > self._flush_marks.setdefault(address, mark):
             self._flush_marks[address] = mark
             self.flush()

@@ -710,6 +710,45 @@ def test_the_end_of_tracking_invalidates_nothing(say, connect):
     assert listener.value("PING") == [b"pong", b""]
 
 
+def tracking_counts(cluster):
+    return sorted(cluster.node(port).info("clients")["tracking_clients"] for port in cluster.ports)
+
+
+@pytest.mark.parametrize(
+    "read", ["GET {}", "MGET {} other", "MULTI|GET {}|EXEC", "EVAL_RO return(redis.call('get',KEYS[1])) 1 {}"]
+)
+def test_a_tracking_client_connects_to_a_primary_when_it_needs_it(cluster, say, connect, read):
+    wait_until(lambda: tracking_counts(cluster) == [0, 0], "earlier clients have gone")
+    reader = connect()
+    assert [reader("HELLO 3")[:1], reader("CLIENT TRACKING ON"), reader("GET b")] == [
+        b"%",
+        OK,
+        b"$1\r\n1\r\n",
+    ]
+    wait_until(lambda: tracking_counts(cluster) == [0, 1], "the options are validated")
+
+    assert b"$1\r\n1\r\n" in [reader(line) for line in read.format("a").split("|")][-1]
+    assert tracking_counts(cluster) == [1, 1]
+    assert say("SET a 2") == OK
+    assert reader.wire.receive() == b">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\na\r\n"
+
+
+def test_a_router_gets_one_notice_of_a_script_flush(cluster, connect):
+    def routers_connection(router_id):
+        made = connect(cluster.ports[0])
+        for words in ("2 SETNAME grapevine-router", "ROUTER RESUME", f"ROUTER SHARED {router_id} token"):
+            assert not made(f"HELLO {words}").startswith(b"-")
+        return made
+
+    def count_notices(connection):
+        connection.send("PING")
+        return len(list(iter(connection.wire.receive, b"+PONG\r\n")))
+
+    routers = [[routers_connection(name) for _ in range(3)] for name in ("one", "other")]
+    assert connect(cluster.ports[0])("SCRIPT FLUSH") == OK
+    assert [sum(map(count_notices, each)) for each in routers] == [1, 1]
+
+
 def test_every_key_of_a_whole_database_can_be_drawn(say):
     assert [say("SELECT 2"), say("MSET x 1 y 1 z 1")] == [OK, OK]
     assert len(set(say.wire.pipeline([[b"RANDOMKEY"]] * 100))) == 3

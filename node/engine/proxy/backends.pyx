@@ -383,6 +383,8 @@ cdef class Pool:
         if found is None:
             found = <Backend> self.backends[owner]
         if found is None or found.closing:
+            if self.on_missing is not None:
+                self.on_missing(owner)
             return None
         return found if found.lanes is None else self._lane(found, client)
 

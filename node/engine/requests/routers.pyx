@@ -123,13 +123,28 @@ def send_throttle_notices(sessions):
             session.push(span_of(<const char *> notice, len(notice)))
 
 
-def send_flush_notices(sessions, long long mark):
-    """Tells the routers among these sessions of a SCRIPT FLUSH."""
-    cdef Session session
-    cdef bytes notice = b"%b%d\r\n" % (FLUSH_NOTICE, mark)
+def send_flush_notices(sessions, dict owners not None, long long mark):
+    """Tells the routers among these sessions of a SCRIPT FLUSH.
+
+    A router has connections for each login and database in use. Only the one that was used last gets the notice.
+
+    Args:
+        owners: ProxyConnections.owners. A connection that is not in it stands for a router of its own.
+    """
+    cdef Session session, other
+    cdef dict receivers = {}
     for session in sessions:
-        if _may_be_shared(session) and session.tracking is None:  # a router of 0.9 would pass it on to a tracking client
-            _push(session, notice)
+        if not _may_be_shared(session) or session.tracking is not None:  # a router of 0.9 would pass it on to a tracking client
+            continue
+        owner = owners.get(session.id)
+        router = session if owner is None else owner.router_id
+        other = receivers.get(router)
+        if other is None or other.active_ms <= session.active_ms:
+            receivers[router] = session
+
+    cdef bytes notice = b"%b%d\r\n" % (FLUSH_NOTICE, mark)
+    for session in receivers.values():
+        _push(session, notice)
 
 
 cdef _push(Session session, bytes notice):

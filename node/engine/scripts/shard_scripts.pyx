@@ -55,7 +55,9 @@ def flush(Engine engine not None):
     cache.flush()
     if _is_member(engine) and not engine.loading:  # a flush in the AOF is no news
         cache.flush_mark = max(cache.flush_mark + 1, engine.now_ms)  # the clock lets it rise across a restart too
-        send_flush_notices(list(engine.context.pump.sessions.values()), cache.flush_mark)
+        member = engine.context.cluster
+        owners = {} if member is None else member.shard_role.serving.proxies.owners
+        send_flush_notices(list(engine.context.pump.sessions.values()), owners, cache.flush_mark)
 
 
 def kind_of(Engine engine not None, bytes digest not None):
