@@ -60,13 +60,9 @@ VOTED: Final = ("acl|setuser", "acl|deluser", "namespace|set")  # every member l
 OWN_WALKS: Final = (
     ("memory|compression", "keys keys-elsewhere databases", "it compresses a sample, which has a limit"),
     ("memory|purge", "keys keys-elsewhere databases", "it gives back what they have left in malloc's heap"),
-    ("flushdb", "databases", "a spread database 0 tells the replicas which whole databases to spare"),
     ("flushall flushdb", "watching", "Redis walks the watched keys too, behind a larger constant part"),
     ("swapdb", "tracking", "it invalidates the clients' caches, which Redis leaves stale"),
-    ("client|kill client|list script|flush", "databases", "the proxy has node connections for each database"),
-    ("client|tracking", "shards", "the proxy gives a tracking client a connection to each primary"),
     ("cluster|links cluster|nodes cluster|shards cluster|slots", "shards", "the reply lists them"),
-    ("cluster|replicas cluster|slaves", "shards", "they choose their lines from those of CLUSTER NODES"),
 )
 
 

@@ -171,11 +171,11 @@ def keys_elsewhere(site: Site, count: int) -> Iterator[None]:
 
 @contextmanager
 def databases(site: Site, count: int) -> Iterator[None]:
-    """So many other databases, with two keys each."""
-    requests = []
-    for number in range(2, 2 + count):
-        requests += [encode_command("SELECT", number), _set("a", 0), _set("b", 1)]
-    with _stored(site, requests):
+    """So many other databases in use: each has two keys, and the client that has written them."""
+    with _stored(site, []), ExitStack() as stack:
+        for number in range(2, 2 + count):
+            client = stack.enter_context(Client(site.door))
+            client.ask([encode_command("SELECT", number), _set("a", 0), _set("b", 1)])
         yield
 
 
