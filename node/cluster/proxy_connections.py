@@ -34,7 +34,7 @@ class ProxyConnections:
     """The shared connections of proxies to this node. `sessions` are the pump's, by id.
 
     Attributes:
-        owners: by the id of the session, which may have ended.
+        owners: the router of each connection, by the id of its session. Some sessions may have ended.
     """
 
     def __init__(self, sessions: Mapping[int, Session]) -> None:

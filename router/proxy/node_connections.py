@@ -2,7 +2,7 @@
 
 There is one to each node in the slot map, reopened when it breaks. A node with data tiering gets several
 (tiering_connections.py), and one that throttles writes gets a bypass for reads (engine/proxy/backends.pyx).
-A tracking client shares none, so it gets a connection only with its first request for that node.
+A tracking client shares none. Without BCAST, it begins with one, and gets the others when it needs them.
 
 A shared connection is *stuck* if it loses its packets, or the bus does not hear its silent node. Requests
 then wait in the router. One that loses packets is replaced as soon as the node takes a new one, and the node
@@ -400,6 +400,9 @@ class NodeConnections:
                         self.refusal = error.reply
                     if self.forbidden is not None:  # the node is reachable; only this user is refused
                         self._dialing[place] = self.pool.engine.monotonic_now_ms
+                    elif self.identity.owner and place[1] == "any" and error.reply.startswith(b"-NOPERM "):
+                        self._refusing[place[0]] = error.reply[1:-2]  # its user may no longer track
+                        self._connect()
                     backend = None
 
                 if backend is not None:

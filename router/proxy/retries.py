@@ -213,18 +213,17 @@ class Retries:
         counts = counts or [1] * len(requests)
         since_ms = links.pool.engine.monotonic_now_ms
         replies = [b""] * len(requests)
-        by_node: dict[Backend | None, list[int]] = {}
+        by_node: dict[Backend | Address | None, list[int]] = {}
         for at, (slot, _) in enumerate(requests):
-            by_node.setdefault(links.pool.backend(slot), []).append(at)
+            by_node.setdefault(links.pool.backend(slot) or links.owner(slot), []).append(at)
 
         async def finish(at: int, tried: list[bytes]) -> None:
             replies[at] = await self.ask(links, *requests[at], counts[at], since_ms=since_ms, tried=tried)
 
-        async def ask_node(connection: Backend | None, places: list[int]) -> None:
+        async def ask_node(places: list[int]) -> None:
             piece = b"".join(requests[at][1] for at in places)
             count = sum(counts[at] for at in places)
-            # Requests without a connection may be for several nodes.
-            backend = None if connection is None else _backend_for(links, requests[places[0]][0], piece)
+            backend = await self._await_backend(links, requests[places[0]][0], piece, since_ms)
             got = iter(await _attempt(links, backend, piece, count, again=False))
             failed = []
             for at in places:
@@ -235,8 +234,21 @@ class Retries:
                     replies[at] = final_reply(tried)
             await gather(failed)
 
-        await gather([partial(ask_node, *each) for each in by_node.items()])
+        await gather([partial(ask_node, places) for places in by_node.values()])
         return replies
+
+    async def _await_backend(
+        self, links: NodeConnections, slot: int, requests: bytes, since_ms: int
+    ) -> Backend | None:
+        """The connection for requests that have not been sent; None if none comes in time. Raises Broken."""
+        attempts = Attempts(links, self.timeout_ms(), since_ms=since_ms)
+        while (backend := _backend_for(links, slot, requests)) is None:
+            if links.pool.unavailable_reason(slot) or not await attempts.again(UNSENT):
+                break
+            await self._await_leavers(requests)
+            if self._is_dropped(requests, may_have_run=False):
+                raise Broken
+        return backend
 
     async def probe(self, links: NodeConnections, slot: int, request: bytes) -> bytes:
         """Sends a request once to the owner of `slot`. Returns its reply or refusal, or one of BROKEN."""

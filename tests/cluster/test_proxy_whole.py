@@ -733,6 +733,32 @@ def test_a_tracking_client_connects_to_a_primary_when_it_needs_it(cluster, say, 
     assert reader.wire.receive() == b">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\na\r\n"
 
 
+def test_a_node_gets_its_parts_in_one_piece_also_on_a_new_connection(cluster, say, connect):
+    def count_reads():
+        return sum(cluster.node(port).info("stats")["total_reads_processed"] for port in cluster.ports)
+
+    client, before = connect(), count_reads()
+    lines = ["CLIENT TRACKING ON", "MULTI", *(f"SET key:{number} 1" for number in range(4_000)), "EXEC"]
+    assert client.wire.pipeline([line.encode().split() for line in lines])[-1] == b"*4000\r\n" + OK * 4_000
+    assert count_reads() - before < 55
+
+
+def test_a_client_that_may_no_longer_track_hears_so_at_once(cluster, say, connect):
+    def change(rules, sign):
+        assert say(f"ACL SETUSER tracker {rules}") == OK
+        for each in map(connect, cluster.ports):
+            wait_until(lambda each=each: sign in each("ACL LIST"), "the user")
+
+    change("on >x ~* +@all", b"tracker on")
+    client = connect()
+    assert [client("AUTH tracker x"), client("CLIENT TRACKING ON"), client.value("GET b")] == [OK, OK, b"1"]
+
+    change("-client|tracking", b"-client|tracking")
+    client.socket.settimeout(5)  # half of the router's timeout
+    assert [client("GET a")[:7], client("GET a")[:7], client.value("GET b")] == [b"-NOPERM", b"-NOPERM", b"1"]
+    assert [client("RESET"), client.value("GET a")] == [b"+RESET\r\n", b"1"]
+
+
 def test_a_router_gets_one_notice_of_a_script_flush(cluster, connect):
     def routers_connection(router_id):
         made = connect(cluster.ports[0])

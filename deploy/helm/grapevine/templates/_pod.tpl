@@ -47,7 +47,8 @@ Takes (list $ COMPONENT). The user's affinity, and preferences that keep all mem
 The spread constraints cannot do that as well: a pod may have only one soft constraint for each kind of place.
 
 Preferences let a small Kubernetes cluster install too. The scheduler scales their sum to 200 points, and gives one for each
-percent of a machine's free resources. So a zone without a member wins, unless 57% more of it is in use. With zones alike, a machine without one wins.
+percent of a machine's free resources. So a machine in a zone without a member wins, unless it is 57 points busier.
+With zones alike, a machine without a member wins.
 Pods of the same kind count again, which parts the copies of a shard. The weights are close to each other, because a small one
 would lose against free resources. tests/kubernetes/test_placement.py checks them.
 */}}
