@@ -478,7 +478,6 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             self.wake()
 
     def replicate(self, action: Replicate) -> None:
-        self.routes.replicated.heard = None  # an older primary would never correct it
         self.route()  # first, so that a deposed primary serves nothing more
         self.durability.step_down(f"shard {action.shard_id} epoch {action.epoch} has another primary")
         self.service.lease_wanted = True

@@ -4,7 +4,8 @@ A replica learns the slot map from gossip, and the keys from the stream, and eit
 answers for a slot only while both say that the slot is its shard's. It redirects the others to its primary.
 Otherwise it would report keys as missing that have not arrived yet, or have just left.
 
-The note is a REPLCONF capa, which older members and redis-server ignore. Without one, the slot map decides.
+The note is a REPLCONF capa, which redis-server ignores. Before the first one, the slot map decides.
+The last one outlasts a failover, because the next primary may gain a slot before its replicas are linked.
 Data from disk may be older than a slot's arrival, so it answers only for the slots of which it has keys.
 """
 
@@ -24,7 +25,7 @@ class ReplicatedSlots:
     """Both sides of the note.
 
     Attributes:
-        heard: the slots that our primary's stream has named last; None if it has named none.
+        heard: the slots that our stream has named last, as a replica or a primary; None if it has named none.
         stored: the slots that had keys on our disk; None once a primary has confirmed or replaced that data.
     """
 
@@ -47,6 +48,7 @@ class ReplicatedSlots:
         """
         is_news = not readers <= self._told_to or self._told not in (None, own)
         self._told_to = readers
+        self.heard = own
         if not is_news:
             return []
         self._told = own
