@@ -105,7 +105,7 @@ def test_scaling(local):
     station = local.station
     station.run("grapevine up --detach --fork --set maxmemory=100mb")
     local.fill()
-    grow, shrink, plan, by_port, by_url, _ = commands("scaling", "Scaling", {"HOST:PORT": "127.0.0.1:7000"})
+    grow, shrink, plan, by_port, by_url = commands("scaling", "Scaling", {"HOST:PORT": "127.0.0.1:7000"})
     with station.losing_no_write():
         station.succeeds(grow, by_port, by_url, shrink, plan, *commands("scaling", "Rebalancing"))
         for command in commands("scaling", "Autoscaling"):
