@@ -190,6 +190,9 @@ def _asks_all(case: Case, site: Site) -> bool:
     if spec.group == "search" or "cluster_wide" in spec.internal_flags or spec.name in VOTED:
         return True
 
+    if spec.name == "psubscribe":  # any primary may publish on a channel that matches
+        return bool(site.node_pids)
+
     is_fanned_out = spec.fan_out not in (None, "any_primary") or spec.report is not None
     return bool(site.node_pids) and (is_fanned_out or spec.proxy in ("report", "all_primaries"))
 

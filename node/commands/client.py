@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Generator, Sequence
 from functools import partial
+from itertools import filterfalse
 from typing import TYPE_CHECKING
 
 from client.resp import as_bytes
@@ -23,6 +24,7 @@ from node.commands.client_filters import (
     Filter,
     capa_of,
     flags_of,
+    is_unlisted,
     read_filters,
     split_options,
     state_of,
@@ -105,7 +107,9 @@ def listing_steps(session: Session, args: list[bytes]) -> Generator[None, None, 
     id_words = with_checkpoints(options.pop("id", ()))
     ids = [integer(word, _INVALID_ID) for word in id_words]  # the reply keeps this order
     fits = read_filters(session, options.items())
-    return _list_in_steps(session, ids or sorted(process_of(session).pump.sessions), fits)
+    if not ids:
+        ids = sorted(each.id for each in filterfalse(is_unlisted, process_of(session).pump.sessions.values()))
+    return _list_in_steps(session, ids, fits)
 
 
 def _list_in_steps(session: Session, ids: list[int], fits: Filter) -> Generator[None, None, Verbatim]:

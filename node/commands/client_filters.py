@@ -83,6 +83,11 @@ def split_options(words: list[bytes], id_error: str) -> Iterator[tuple[str, list
         at = end
 
 
+def is_unlisted(session: Session) -> bool:
+    """Whether it is a proxy's own connection, or a client that the proxy is closing."""
+    return getattr(session, "is_unlisted", False)
+
+
 def read_filters(caller: Session, options: Iterable[tuple[str, list[bytes]]]) -> Filter:
     """Combines all options into one filter. If an option is repeated, the last one counts.
 
@@ -91,7 +96,7 @@ def read_filters(caller: Session, options: Iterable[tuple[str, list[bytes]]]) ->
     """
     filters = {option: _read_filter(caller, option, values) for option, values in options}
     return lambda other: (
-        not getattr(other, "is_unlisted", False)  # a proxy's own connection, or a client that it is closing
+        not is_unlisted(other)
         and SIBLING_NOTE not in (other.notes or ())
         and all(fits(other) != option.startswith("not-") for option, fits in filters.items())
     )
