@@ -594,8 +594,13 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         if moving:
             self.migrations.imports.adopt()
         self.routes.unsettled = self.migrations.withheld() | self.manual_moves.withheld() if moving else set()
-        follows = election.follows
-        self.routes.apply(self.service.client_topology, election.shard, leads=election.leads, follows=follows)
+        self.routes.apply(
+            self.service.client_topology,
+            election.shard,
+            leads=election.leads,
+            follows=election.follows,
+            stands=election.is_candidate,
+        )
 
         if moving and not self.copy.is_loading:
             self.misplaced_keys.check()

@@ -62,13 +62,16 @@ class Routes:
         for slot in sorted(self.importing):
             yield f"[{slot}-<-{self.importing[slot]}]"
 
-    def apply(self, topology: Topology, mine: ShardView, *, leads: bool, follows: bool = False) -> bool:
+    def apply(
+        self, topology: Topology, mine: ShardView, *, leads: bool, follows: bool = False, stands: bool = False
+    ) -> bool:
         """Installs the slot owners and our role in the engine. Returns whether they have changed.
 
         Args:
             mine: our shard. Right after an election it is newer than the one in `topology`.
             leads: we are its primary.
             follows: we are a replica, which remembers migration marks but does not install them.
+            stands: we are a candidate. Another one may have won, and gained slots that we lack.
         """
         shards = dict(topology.shards)
         if mine.id and (mine.id not in shards or mine.epoch >= shards[mine.id].epoch):
@@ -85,7 +88,7 @@ class Routes:
             tuple(sorted(self.importing)),
             tuple(sorted(self.leaving | self.unsettled)),
         )
-        held = self.replicated.held if follows else None
+        held = self.replicated.held if follows or stands else None
         own_id = mine.id if mine.id in primaries else ""
         wanted = (ranges, addresses, self.preferred, own_id, leads, follows, moves, held)
         if wanted == self._installed:
@@ -105,7 +108,7 @@ class Routes:
             engine.set_migrating(slot, -1)
             engine.set_importing(slot, False)
         engine.set_slot_range(0, SLOT_COUNT - 1, -1)
-        lacking = list(self.replicated.lacking(self.own_ranges)) if follows else []
+        lacking = [] if held is None else list(self.replicated.lacking(self.own_ranges))
         if lacking:  # our primary once more, as an owner that the engine does not take for our shard
             endpoints = [*endpoints, endpoints[own]]
             secure_endpoints = [*secure_endpoints, secure_endpoints[own]]

@@ -89,6 +89,16 @@ def test_what_was_decided_for_us_counts_before_gossip_comes_round(engine: Engine
     assert client.feed(b"GET k\r\n") == MOVED
 
 
+@pytest.mark.parametrize("role", ["follows", "stands"])
+def test_a_copy_does_not_answer_for_a_slot_that_its_stream_has_not_named(engine: Engine, role: str) -> None:
+    routes, client = Routes(engine), Session(engine)
+    client.readonly_mode = True
+    for last, reply in ((SLOT, b"$-1\r\n"), (SLOT - 1, MOVED)):
+        routes.replicated.hear(b"0-%d" % last)
+        routes.apply(ALL_THEIRS, THEIRS, leads=False, **{role: True})
+        assert client.feed(b"GET k\r\n") == reply
+
+
 def test_an_address_that_leads_another_shard_now_is_news(engine: Engine) -> None:
     routes, client = Routes(engine), Session(engine)
     nobody = ShardView("t", "", (), 2)
