@@ -391,18 +391,15 @@ class NodeConnections:
                     backend = await self.open(place[0], reading=reading, shared=True, needed=needed)
                     self._refusing.pop(place[0], None)
                 except NotAccepted as error:
-                    if place[1] == "any":
-                        self._refusing[place[0]] = error.reply[1:-2]
-                        self._connect()
+                    self._note_refusing(place, error.reply)
                     backend = None
                 except LoginRefused as error:
                     if needed:
                         self.refusal = error.reply
                     if self.forbidden is not None:  # the node is reachable; only this user is refused
                         self._dialing[place] = self.pool.engine.monotonic_now_ms
-                    elif self.identity.owner and place[1] == "any" and error.reply.startswith(b"-NOPERM "):
-                        self._refusing[place[0]] = error.reply[1:-2]  # its user may no longer track
-                        self._connect()
+                    elif self.identity.owner and error.reply.startswith(b"-NOPERM "):
+                        self._note_refusing(place, error.reply)  # its user may no longer track
                     backend = None
 
                 if backend is not None:
@@ -416,6 +413,13 @@ class NodeConnections:
         finally:
             del self._dialing[place]
             self._refusing.pop(place[0], None)
+
+    def _note_refusing(self, place: Place, reply: bytes) -> None:
+        """Only news counts as a change. A change ends the pauses between the attempts at other nodes."""
+        address, use = place
+        if use == "any" and self._refusing.get(address) != reply[1:-2]:
+            self._refusing[address] = reply[1:-2]
+            self._connect()
 
     def _needs(self, place: Place) -> bool:
         return place in self._wanted() and (place not in self._shared or self._shared[place].is_stuck)

@@ -240,9 +240,13 @@ class Retries:
     async def _await_backend(
         self, links: NodeConnections, slot: int, requests: bytes, since_ms: int
     ) -> Backend | None:
-        """The connection for requests that have not been sent; None if none comes in time. Raises Broken."""
+        """The connection for requests that have not been sent. Raises Broken.
+
+        Returns None if none comes in time, or if slots move, so that the requests may have several nodes.
+        """
         attempts = Attempts(links, self.timeout_ms(), since_ms=since_ms)
-        while (backend := _backend_for(links, slot, requests)) is None:
+        ranges = links.routes.ranges
+        while (backend := _backend_for(links, slot, requests)) is None and links.routes.ranges == ranges:
             if links.pool.unavailable_reason(slot) or not await attempts.again(UNSENT):
                 break
             await self._await_leavers(requests)
