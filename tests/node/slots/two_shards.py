@@ -119,7 +119,9 @@ class Primary:
     def __init__(self, voters, shard):
         self.id, self.service, self.node = SHARDS[shard][0], voters, Ours("cluster-enabled=yes")
         self.engine, self.has_lease, self.handing_over = self.node.engine, True, False
-        self.election = SimpleNamespace(shard=ShardView(shard), leads=True, follows=False, state="leading")
+        self.election = SimpleNamespace(
+            shard=ShardView(shard), leads=True, follows=False, is_candidate=False, state="leading"
+        )
         self.copy = LocalCopy()
         self.wake = Mock()
         self.serving = SimpleNamespace(serve_or_not=lambda: self.engine.set_serving(True))
