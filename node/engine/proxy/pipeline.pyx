@@ -55,11 +55,19 @@ OUTCOME_UNKNOWN = b"-ERR the node did not answer: whether it has executed the co
 cdef bytes NOT_EXECUTED = b"-TRYAGAIN the router closes this connection, and has not executed the command\r\n"
 cdef bytes DROPPED = b"-ERR the reply exceeds client-output-buffer-limit\r\n"
 
+# These errors say that a command has not run, for a reason that can arise between two attempts.
+cdef tuple DENIALS = (
+    b"-BUSY ", b"-CLUSTERDOWN ", b"-EXECABORT ", b"-MISCONF ", b"-NOAUTH ", b"-NOPERM ", b"-NOREPLICAS ", b"-OOM ", b"-WRONGPASS ",
+)
+cdef bytes NO_CONNECTION = b" (connecting to node "  # in such an error of router/proxy/refusals.py, whatever its code
+cdef bytes MAY_HAVE_RUN = b" (whether an earlier attempt was executed is unknown)\r\n"
+
 
 def after_loss(bytes reply not None):
     """The reply for a write that was resent after a broken connection. If a node refuses it now, the first attempt may have run."""
-    if reply.startswith((b"-CLUSTERDOWN ", b"-EXECABORT ", b"-MISCONF ", b"-NOREPLICAS ", b"-OOM ")):
-        return reply[:-2] + b" (whether an earlier attempt was executed is unknown)\r\n"
+    cdef bint is_denial = reply.startswith(DENIALS) or (reply.startswith(b"-") and NO_CONNECTION in reply)
+    if is_denial and not reply.endswith(MAY_HAVE_RUN):
+        return reply[:-2] + MAY_HAVE_RUN
     return reply
 
 

@@ -7,8 +7,12 @@ import trio
 
 from bench.harness.samples import rows, sample
 from client.ports import free_port
+from client.topology import Address
 from node.engine.proxy.messages import ListeningBackend
+from node.engine.proxy.pipeline import after_loss
 from node.engine.requests.pubsub import HANDOVER_NOTICE
+from router.proxy.refusals import AT_ACCEPT, NO_DESCRIPTOR, NO_HANDSHAKE, Refusals
+from router.time_limits import REFUSAL_LASTS_MS
 from tests.node.replication.parts import Client
 from tests.router.proxy.scripted_nodes import CLOSED, Cluster
 from tests.support.views import topology_of
@@ -108,12 +112,20 @@ async def test_only_a_waiting_write_moves_to_the_successor(cluster, monkeypatch,
 
 
 @pytest.mark.parametrize("lines", ["SET k v", "MULTI|SET k v|EXEC"])
-@pytest.mark.parametrize("error", [b"-NOREPLICAS few\r\n", b"-OOM full\r\n"])
-async def test_a_refusal_of_the_second_attempt_does_not_deny_the_first(cluster, lines, error):
+@pytest.mark.parametrize("code", ["NOREPLICAS", "OOM", "MISCONF", "NOPERM", "NOAUTH", "BUSY"])
+async def test_a_refusal_of_the_second_attempt_does_not_deny_the_first(cluster, lines, code):
+    error = f"-{code} not now\r\n".encode()
     for replies in ([None, error], [error]):
         cluster.replies["a"] = list(replies)
         await cluster.send(lines)
         assert ("is unknown" in str(await cluster.outcome(lines.count("|") + 1))) == (None in replies)
+
+
+@pytest.mark.parametrize("reason", [NO_DESCRIPTOR, NO_HANDSHAKE, *(each[1:].decode() for each in AT_ACCEPT)])
+def test_a_refused_connection_does_not_deny_the_first_attempt(reason):
+    refusals, node = Refusals(), Address("127.0.0.1", 1)
+    *_, error = (refusals.record(node, reason, now_ms) for now_ms in (0, REFUSAL_LASTS_MS))
+    assert after_loss(after_loss(error)).count(b"is unknown") == 1
 
 
 async def test_a_subscriber_that_leaves_does_not_wait_for_a_dead_node(cluster):
