@@ -218,7 +218,7 @@ class NodeConnections:
         self._connect(new_routes=new)
 
     def _keep_demanded(self) -> None:
-        """Forgets former primaries. One connection always stays, on which the client hears of a flush."""
+        """Forgets former primaries. It keeps at least one primary, so that the client hears of a flush."""
         self._demanded.intersection_update(self._routes.owners)
         first = self.owner(home_of(self.identity.database) if self.identity.whole else 0)
         if not self._demanded and first is not None:
