@@ -156,7 +156,8 @@ class Retries:
                 reply = links.refusal_at(slot) or timed_out(slot, attempts.passed_ms, why)
                 break
 
-        return after_loss(reply) if may_have_run else reply
+        may_have_written = may_have_run and any(map(_may_write, commands_of(request)))
+        return after_loss(reply) if may_have_written else reply
 
     async def _ask_once(
         self, links: NodeConnections, slot: int, request: bytes, replies: int, attempts: Attempts
@@ -213,9 +214,13 @@ class Retries:
         counts = counts or [1] * len(requests)
         since_ms = links.pool.engine.monotonic_now_ms
         replies = [b""] * len(requests)
-        by_node: dict[Backend | Address | None, list[int]] = {}
-        for at, (slot, _) in enumerate(requests):
-            by_node.setdefault(links.pool.backend(slot) or links.owner(slot), []).append(at)
+
+        async def ask_nodes(places: Iterable[int]) -> None:
+            by_node: dict[Backend | Address | None, list[int]] = {}
+            for at in places:
+                slot = requests[at][0]
+                by_node.setdefault(links.pool.backend(slot) or links.owner(slot), []).append(at)
+            await gather([partial(ask_node, each) for each in by_node.values()])
 
         async def finish(at: int, tried: list[bytes]) -> None:
             replies[at] = await self.ask(links, *requests[at], counts[at], since_ms=since_ms, tried=tried)
@@ -223,7 +228,13 @@ class Retries:
         async def ask_node(places: list[int]) -> None:
             piece = b"".join(requests[at][1] for at in places)
             count = sum(counts[at] for at in places)
+
+            ranges = links.routes.ranges
             backend = await self._await_backend(links, requests[places[0]][0], piece, since_ms)
+            if links.routes.ranges != ranges:
+                await ask_nodes(places)  # they may have several nodes now
+                return
+
             got = iter(await _attempt(links, backend, piece, count, again=False))
             failed = []
             for at in places:
@@ -234,7 +245,7 @@ class Retries:
                     replies[at] = final_reply(tried)
             await gather(failed)
 
-        await gather([partial(ask_node, places) for places in by_node.values()])
+        await ask_nodes(range(len(requests)))
         return replies
 
     async def _await_backend(
@@ -242,7 +253,7 @@ class Retries:
     ) -> Backend | None:
         """The connection for requests that have not been sent. Raises Broken.
 
-        Returns None if none comes in time, or if slots move, so that the requests may have several nodes.
+        Returns None if none comes in time, or if slots move meanwhile.
         """
         attempts = Attempts(links, self.timeout_ms(), since_ms=since_ms)
         ranges = links.routes.ranges

@@ -12,6 +12,7 @@ from node.engine.proxy.messages import ListeningBackend
 from node.engine.proxy.pipeline import after_loss
 from node.engine.requests.pubsub import HANDOVER_NOTICE
 from router.proxy.refusals import AT_ACCEPT, NO_DESCRIPTOR, NO_HANDSHAKE, Refusals
+from router.proxy.retries import Retries
 from router.time_limits import REFUSAL_LASTS_MS
 from tests.node.replication.parts import Client
 from tests.router.proxy.scripted_nodes import CLOSED, Cluster
@@ -111,14 +112,15 @@ async def test_only_a_waiting_write_moves_to_the_successor(cluster, monkeypatch,
     assert cluster.received.count("b") == was_waiting
 
 
-@pytest.mark.parametrize("lines", ["SET k v", "MULTI|SET k v|EXEC"])
+@pytest.mark.parametrize("lines", ["SET k v", "MULTI|SET k v|EXEC", "GET k", "MULTI|GET k|EXEC"])
 @pytest.mark.parametrize("code", ["NOREPLICAS", "OOM", "MISCONF", "NOPERM", "NOAUTH", "BUSY"])
 async def test_a_refusal_of_the_second_attempt_does_not_deny_the_first(cluster, lines, code):
     error = f"-{code} not now\r\n".encode()
     for replies in ([None, error], [error]):
         cluster.replies["a"] = list(replies)
         await cluster.send(lines)
-        assert ("is unknown" in str(await cluster.outcome(lines.count("|") + 1))) == (None in replies)
+        outcome = str(await cluster.outcome(lines.count("|") + 1))
+        assert ("is unknown" in outcome) == (None in replies and "SET" in lines)
 
 
 @pytest.mark.parametrize("reason", [NO_DESCRIPTOR, NO_HANDSHAKE, *(each[1:].decode() for each in AT_ACCEPT)])
@@ -139,6 +141,37 @@ async def test_the_requests_for_a_moving_slot_share_one_timeout(cluster):
     cluster.replies["a"] = [b"-TRYAGAIN Multiple keys request during rehashing of slot\r\n"] * 10_000
     await cluster.send("|".join(["GET k"] * 30))
     assert "CLUSTERDOWN" in str(await cluster.outcome(30))  # 30 timeouts would exceed its patience
+
+
+@pytest.mark.parametrize("last_slot", [15_999, 8_000], ids=["another slot", "their slots"])
+async def test_parts_that_wait_for_a_connection_stay_together_when_slots_move(
+    cluster, monkeypatch, last_slot
+):
+    def route(last, port):
+        members = {"a": {"port": port}, "b": {"port": cluster.ports["b"]}}
+        members = {name: {"host": "127.0.0.1", **facts} for name, facts in members.items()}
+        slots = [(0, last, "s"), (last + 1, 16_383, "t")]
+        cluster.router.proxy.apply_topology(topology_of({"s": "a", "t": "b"}, slots, voters="a", **members))
+
+    def count_calls(name):
+        calls, method = [], getattr(Retries, name)
+        monkeypatch.setattr(Retries, name, lambda *args, **more: calls.append(1) or method(*args, **more))
+        return calls
+
+    waits, asked_alone = count_calls("_await_backend"), count_calls("ask")
+    cluster.router.config.set_many([("router-timeout-ms", "10000")])
+    cluster.replies = {name: [b"*1\r\n+OK\r\n"] * 20 for name in "ab"}
+    nobody = free_port()
+    route(16_000, nobody)
+    await cluster.send("|".join(["MULTI", *(f"SET k{number} v" for number in range(20)), "EXEC"]))
+    await until(lambda: waits)
+
+    waits.clear()
+    route(last_slot, nobody)
+    await until(lambda: waits or asked_alone)
+    route(last_slot, cluster.ports["a"])
+    assert len(await cluster.outcome(22)) == len(cluster.received) == 20
+    assert not asked_alone, "each part would pause before its attempt, so a large batch would time out"
 
 
 async def test_a_request_waits_for_a_dead_node_for_the_whole_timeout(cluster):
