@@ -254,7 +254,9 @@ _LONG: Final = {
     "pause-machine-20": _long("a machine pauses 20 s", partial(_paused, _machine), 20, machines=[VICTIM]),
     "blip-3.5": _long("no link between machines for 3.5 s", _between_machines(), 3.5),
     "blip-12": _long("no link between machines for 12 s", _between_machines(), 12),
-    "blip-loaded": _long("no link for 5.5 s, at 2 MB/s a shard", partial(_loaded, _between_machines()), 5.5),
+    # Writes are held for about 0.5 s less than a cut lasts. If that equals a client's timeout, its
+    # close races the reply, and chance decides whether a write runs twice.
+    "blip-loaded": _long("no link for 6.5 s, at 2 MB/s a shard", partial(_loaded, _between_machines()), 6.5),
     "cut-proxy-7.5": _long(
         "the proxy's machine is cut off 7.5 s", _cut_off(PROXY_MACHINE), 7.5, machines=[PROXY_MACHINE]
     ),
