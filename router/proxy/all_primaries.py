@@ -238,7 +238,7 @@ class AllPrimaries:
         requests = [
             (slot, request) for slot in slots if not first or links.owner(slot) != links.owner(first.slot)
         ]
-        replies = await self._retries.ask_each(links, requests)
+        replies = await self._retries.ask_each(links, requests, shards_of=links.routes)
         return join([first.reply, *replies] if first else replies)
 
 

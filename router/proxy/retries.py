@@ -30,6 +30,7 @@ from node.network.boundary import boundary
 from router.proxy.attempts import WRITES_ELSEWHERE, Attempts, timed_out
 from router.proxy.node_connections import BROKEN, LoginRefused, NodeConnections, send_and_wait, serving
 from router.proxy.repeats import Aspect, commands_of, footprint_of, is_repeatable, unrepeatable
+from router.proxy.slot_owners import SlotOwners
 from router.proxy.suspect_requests import NOT_RESENT, suspect_error
 from router.time_limits import PAUSES_MS
 
@@ -112,6 +113,7 @@ class Retries:
         after: bytes = b"",
         since_ms: int = 0,
         tried: Sequence[bytes] = (),
+        shards_of: SlotOwners | None = None,
     ) -> bytes:
         """Sends requests in one piece to the current owner of `slot`, and returns the last reply.
 
@@ -119,6 +121,7 @@ class Retries:
             after: the owner's refusal, if it has had them already.
             since_ms: when their timeout began, if not now.
             tried: the replies to a first attempt that was made already.
+            shards_of: `slot` is one of this map's `slots`, and stands for its shard even if it moves away.
         Raises:
             Broken: they must not run twice, and it is unknown whether they were executed. Or they write,
                 and their client has left.
@@ -126,12 +129,14 @@ class Retries:
         attempts = Attempts(links, self.timeout_ms(), why=after, since_ms=since_ms)
         lost_before = False  # a connection has broken with it in flight
         may_have_run = False
+        given_slot = slot
 
         while True:
             if not tried:
                 await self._await_leavers(request)
                 if self._is_dropped(request, may_have_run=may_have_run or after in (UNKNOWN, SILENT)):
                     raise Broken
+            slot = _slot_now(links, given_slot, shards_of)
             got = tried or await self._ask_once(links, slot, request, replies, attempts)
             last = got[-1]
             tried = ()
@@ -156,7 +161,7 @@ class Retries:
                 reply = links.refusal_at(slot) or timed_out(slot, attempts.passed_ms, why)
                 break
 
-        may_have_written = may_have_run and any(map(_may_write, commands_of(request)))
+        may_have_written = may_have_run and not all(map(_only_reads, commands_of(request)))
         return after_loss(reply) if may_have_written else reply
 
     async def _ask_once(
@@ -202,7 +207,12 @@ class Retries:
             await woken.wait()
 
     async def ask_each(
-        self, links: NodeConnections, requests: Sequence[tuple[int, bytes]], counts: Sequence[int] = ()
+        self,
+        links: NodeConnections,
+        requests: Sequence[tuple[int, bytes]],
+        counts: Sequence[int] = (),
+        *,
+        shards_of: SlotOwners | None = None,
     ) -> list[bytes]:
         """`ask` for each (slot, request), all within one timeout. Raises Broken as `ask` does.
 
@@ -210,6 +220,7 @@ class Retries:
 
         Args:
             counts: the number of replies to each request, if not 1.
+            shards_of: as for `ask`.
         """
         counts = counts or [1] * len(requests)
         since_ms = links.pool.engine.monotonic_now_ms
@@ -218,19 +229,22 @@ class Retries:
         async def ask_nodes(places: Iterable[int]) -> None:
             by_node: dict[Backend | Address | None, list[int]] = {}
             for at in places:
-                slot = requests[at][0]
+                slot = _slot_now(links, requests[at][0], shards_of)
                 by_node.setdefault(links.pool.backend(slot) or links.owner(slot), []).append(at)
             await gather([partial(ask_node, each) for each in by_node.values()])
 
         async def finish(at: int, tried: list[bytes]) -> None:
-            replies[at] = await self.ask(links, *requests[at], counts[at], since_ms=since_ms, tried=tried)
+            replies[at] = await self.ask(
+                links, *requests[at], counts[at], since_ms=since_ms, tried=tried, shards_of=shards_of
+            )
 
         async def ask_node(places: list[int]) -> None:
             piece = b"".join(requests[at][1] for at in places)
             count = sum(counts[at] for at in places)
 
             ranges = links.routes.ranges
-            backend = await self._await_backend(links, requests[places[0]][0], piece, since_ms)
+            slot = _slot_now(links, requests[places[0]][0], shards_of)
+            backend = await self._await_backend(links, slot, piece, since_ms)
             if links.routes.ranges != ranges:
                 await ask_nodes(places)  # they may have several nodes now
                 return
@@ -446,6 +460,15 @@ def _backend_for(links: NodeConnections, slot: int, request: bytes) -> Backend |
     if bypass is None or any(map(_may_write, commands_of(request))):
         return links.pool.backend(slot)
     return bypass
+
+
+def _slot_now(links: NodeConnections, slot: int, shards_of: SlotOwners | None) -> int:
+    return slot if shards_of is None else links.routes.slot_of_same_shard(slot, shards_of)
+
+
+def _only_reads(words: list[bytes]) -> bool:
+    spec = find_command(words)
+    return spec is not None and ("readonly" in spec.flags or spec.name in ("multi", "exec"))
 
 
 def _may_write(words: list[bytes]) -> bool:

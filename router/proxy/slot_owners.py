@@ -32,6 +32,7 @@ class SlotOwners:
         slotless: the live nodes whose shard has no slots, or that have no shard.
         unheard: the primaries that gossip suspects, or holds dead.
         with_quorum: the primaries that acknowledge a write only when their replicas have it.
+        shard_ids: for each owner, its shard.
     """
 
     owners: tuple[Address, ...] = ()
@@ -46,6 +47,7 @@ class SlotOwners:
     relieved: frozenset[Address] = frozenset()
     unheard: frozenset[Address] = frozenset()
     with_quorum: frozenset[Address] = frozenset()
+    shard_ids: tuple[str, ...] = ()
 
     def ranges_of(self, address: Address) -> list[tuple[int, int]]:
         """The first and last slot of each range that this node owns."""
@@ -64,6 +66,13 @@ class SlotOwners:
             if first <= slot <= last:
                 return self.owners[owner]
         return None
+
+    def slot_of_same_shard(self, slot: int, earlier: SlotOwners) -> int:
+        """A slot of the shard that `slot` stands for in `earlier.slots`; `slot` if that shard has none."""
+        if earlier is self:
+            return slot
+        shard_id = earlier.shard_ids[earlier.slots.index(slot)]
+        return self.slots[self.shard_ids.index(shard_id)] if shard_id in self.shard_ids else slot
 
 
 def routes_of(topology: Topology, zone: str, *, helped: bool = False) -> SlotOwners:
@@ -102,4 +111,5 @@ def routes_of(topology: Topology, zone: str, *, helped: bool = False) -> SlotOwn
         with_quorum=frozenset(
             member_address(owners[each]) for each in owners if topology.shards[each].quorum
         ),
+        shard_ids=tuple(owners),
     )

@@ -10,6 +10,7 @@ import trio
 
 from client.ports import free_port
 from gossip.topology import ShardView
+from router.routes import redirections_of
 from router.server import build_parser, make_router
 from tests.node.replication.parts import Client
 from tests.support.views import topology_of
@@ -85,6 +86,14 @@ class Cluster:
                 self._shard.epoch + 1, intact=by_plan
             )
         self.router.proxy.apply_topology(replace(topology, shards={"s": self._shard}))
+
+    def share(self, ranges, **ports):
+        """Makes a and b two shards. `ranges`: (first slot, last slot, node). `ports`: other addresses."""
+        members = {name: {"host": "127.0.0.1", "port": port} for name, port in (self.ports | ports).items()}
+        slots = [(first, last, {"a": "s", "b": "t"}[name]) for first, last, name in ranges]
+        topology = topology_of({"s": "a", "t": "b"}, slots, voters="a", **members)
+        redirections_of(topology).install(self.router.engine)
+        self.router.proxy.apply_topology(topology)
 
     def kill(self, name):
         self._scopes[name].cancel()

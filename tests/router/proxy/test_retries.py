@@ -8,6 +8,7 @@ import trio
 from bench.harness.samples import rows, sample
 from client.ports import free_port
 from client.topology import Address
+from gossip.slots import slot_of
 from node.engine.proxy.messages import ListeningBackend
 from node.engine.proxy.pipeline import after_loss
 from node.engine.requests.pubsub import HANDOVER_NOTICE
@@ -112,7 +113,9 @@ async def test_only_a_waiting_write_moves_to_the_successor(cluster, monkeypatch,
     assert cluster.received.count("b") == was_waiting
 
 
-@pytest.mark.parametrize("lines", ["SET k v", "MULTI|SET k v|EXEC", "GET k", "MULTI|GET k|EXEC"])
+@pytest.mark.parametrize(
+    "lines", ["SET k v", "MULTI|SET k v|EXEC", "SCRIPT FLUSH", "GET k", "MULTI|GET k|EXEC"]
+)
 @pytest.mark.parametrize("code", ["NOREPLICAS", "OOM", "MISCONF", "NOPERM", "NOAUTH", "BUSY"])
 async def test_a_refusal_of_the_second_attempt_does_not_deny_the_first(cluster, lines, code):
     error = f"-{code} not now\r\n".encode()
@@ -120,7 +123,7 @@ async def test_a_refusal_of_the_second_attempt_does_not_deny_the_first(cluster, 
         cluster.replies["a"] = list(replies)
         await cluster.send(lines)
         outcome = str(await cluster.outcome(lines.count("|") + 1))
-        assert ("is unknown" in outcome) == (None in replies and "SET" in lines)
+        assert ("is unknown" in outcome) == (None in replies and "GET" not in lines)
 
 
 @pytest.mark.parametrize("reason", [NO_DESCRIPTOR, NO_HANDSHAKE, *(each[1:].decode() for each in AT_ACCEPT)])
@@ -143,35 +146,50 @@ async def test_the_requests_for_a_moving_slot_share_one_timeout(cluster):
     assert "CLUSTERDOWN" in str(await cluster.outcome(30))  # 30 timeouts would exceed its patience
 
 
+def calls_of(monkeypatch, name):
+    """A list that grows with each call of this method of Retries."""
+    calls, method = [], getattr(Retries, name)
+    monkeypatch.setattr(Retries, name, lambda *args, **more: calls.append(1) or method(*args, **more))
+    return calls
+
+
 @pytest.mark.parametrize("last_slot", [15_999, 8_000], ids=["another slot", "their slots"])
-async def test_parts_that_wait_for_a_connection_stay_together_when_slots_move(
-    cluster, monkeypatch, last_slot
-):
-    def route(last, port):
-        members = {"a": {"port": port}, "b": {"port": cluster.ports["b"]}}
-        members = {name: {"host": "127.0.0.1", **facts} for name, facts in members.items()}
-        slots = [(0, last, "s"), (last + 1, 16_383, "t")]
-        cluster.router.proxy.apply_topology(topology_of({"s": "a", "t": "b"}, slots, voters="a", **members))
-
-    def count_calls(name):
-        calls, method = [], getattr(Retries, name)
-        monkeypatch.setattr(Retries, name, lambda *args, **more: calls.append(1) or method(*args, **more))
-        return calls
-
-    waits, asked_alone = count_calls("_await_backend"), count_calls("ask")
+async def test_parts_that_wait_for_a_node_stay_together_when_slots_move(cluster, monkeypatch, last_slot):
+    waits, asked_alone = calls_of(monkeypatch, "_await_backend"), calls_of(monkeypatch, "ask")
+    keys = [f"k{number}" for number in range(20)]
     cluster.router.config.set_many([("router-timeout-ms", "10000")])
-    cluster.replies = {name: [b"*1\r\n+OK\r\n"] * 20 for name in "ab"}
+    cluster.replies = {name: [b"*1\r\n+OK\r\n"] * len(keys) for name in "ab"}
     nobody = free_port()
-    route(16_000, nobody)
-    await cluster.send("|".join(["MULTI", *(f"SET k{number} v" for number in range(20)), "EXEC"]))
+    cluster.share([(0, 16_000, "a"), (16_001, 16_383, "b")], a=nobody)
+    await cluster.send("|".join(["MULTI", *(f"SET {key} v" for key in keys), "EXEC"]))
     await until(lambda: waits)
 
     waits.clear()
-    route(last_slot, nobody)
+    moved = [(0, last_slot, "a"), (last_slot + 1, 16_383, "b")]
+    cluster.share(moved, a=nobody)
     await until(lambda: waits or asked_alone)
-    route(last_slot, cluster.ports["a"])
-    assert len(await cluster.outcome(22)) == len(cluster.received) == 20
+    cluster.share(moved)
+
+    assert len(await cluster.outcome(len(keys) + 2)) == len(keys)
+    assert sorted(cluster.received) == sorted("ab"[slot_of(key.encode()) > last_slot] for key in keys)
     assert not asked_alone, "each part would pause before its attempt, so a large batch would time out"
+
+
+@pytest.mark.parametrize("line", ["FLUSHALL", "DBSIZE", "FUNCTION FLUSH"])
+@pytest.mark.parametrize("is_sent", [False, True], ids=["waiting", "refused"])
+async def test_each_primary_gets_a_command_for_all_while_slots_move(cluster, monkeypatch, line, is_sent):
+    waits = calls_of(monkeypatch, "_await_backend")
+    cluster.router.config.set_many([("router-timeout-ms", "10000")])
+    cluster.replies["a"] = [b"-LOADING now\r\n"] * 10_000 * is_sent
+    cluster.share([(0, 8_000, "a"), (8_001, 16_383, "b")], **({} if is_sent else {"a": free_port()}))
+    await cluster.send(line)
+    await until(lambda: "b" in cluster.received and (cluster.commands["a"] if is_sent else waits))
+
+    refused = len(cluster.commands["a"])
+    cluster.replies["a"].clear()
+    cluster.share([(0, 0, "b"), (1, 8_000, "a"), (8_001, 16_383, "b")])
+    await cluster.outcome()
+    assert (len(cluster.commands["a"]) - refused, len(cluster.commands["b"])) == (1, 1)
 
 
 async def test_a_request_waits_for_a_dead_node_for_the_whole_timeout(cluster):
