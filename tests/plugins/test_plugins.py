@@ -146,6 +146,19 @@ def test_too_late(): assert False
 
 
 @pytest.mark.slow
+def test_collecting_does_not_use_up_the_time_limit(tmp_path: Path) -> None:
+    source = """
+import time
+time.monotonic = lambda clock=time.monotonic: clock() + 1000
+def test_first(): pass
+"""
+
+    done = run(tmp_path, {"test_a.py": source}, "-p", "tests.plugins.time_limit", "--time-limit=900")
+
+    assert "1 passed" in done.stdout
+
+
+@pytest.mark.slow
 def test_a_failure_without_a_line_number_is_reported_and_the_run_goes_on(tmp_path: Path) -> None:
     source = """
 def fail(): raise OSError("the cause")

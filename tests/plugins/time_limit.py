@@ -1,5 +1,6 @@
 """`--time-limit SECONDS` skips the tests that have not begun by then. A running test may finish.
 
+The time counts from the first test, because collecting the tests can take a minute.
 The run lists the files that it has not finished, and fails if the time allowed no test at all.
 """
 
@@ -12,13 +13,22 @@ REASON = "not reached within --time-limit"
 
 class TimeLimit:
     def __init__(self, limit_s: float) -> None:
-        self._deadline_s = time.monotonic() + limit_s
+        self._limit_s = limit_s
+        self._began_s: float | None = None
         self._unfinished_files: set[str] = set()
         self._has_run_a_test = False
 
+    @property
+    def _left_s(self) -> float:
+        return self._limit_s if self._began_s is None else self._began_s + self._limit_s - time.monotonic()
+
+    def pytest_runtest_logstart(self) -> None:
+        if self._began_s is None:
+            self._began_s = time.monotonic()
+
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_setup(self) -> None:
-        if time.monotonic() >= self._deadline_s:
+        if self._left_s <= 0:
             pytest.skip(REASON)
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
@@ -37,11 +47,13 @@ class TimeLimit:
     @pytest.hookimpl(optionalhook=True)
     def pytest_configure_node(self, node) -> None:
         """A worker that replaces a crashed one must not get the whole time again."""
-        node.workerinput["time_left_s"] = self._deadline_s - time.monotonic()
+        node.workerinput["time_left_s"] = self._left_s
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--time-limit", type=float, metavar="SECONDS", help="begin no test after this time")
+    parser.addoption(
+        "--time-limit", type=float, metavar="SECONDS", help="begin no test this long after the first"
+    )
 
 
 def pytest_configure(config: pytest.Config) -> None:
