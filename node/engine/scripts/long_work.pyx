@@ -71,6 +71,7 @@ cdef class LongWork(Supervisor):
     cdef bint had_socket
     cdef int64_t began_ms
     cdef bint halted_in_lease  # so the replies before its own were made under the lease
+    cdef bint has_resumed  # it has had a second slice
     cdef bytes stop_error  # its reads end with this
     cdef str dropped  # why its reply is dropped
 
@@ -168,6 +169,7 @@ cdef class LongWork(Supervisor):
             self.root.switch(None)
         finally:
             progress.halted = False
+        self.has_resumed = True
         progress.due_ticks = engine.tick_source() + <uint64_t> (SLICE_US * engine.ticks_per_us)
         if self.had_socket and self.session.fd < 0:
             self.dropped = self.session.close_reason or "closed"
@@ -188,11 +190,12 @@ cdef class LongWork(Supervisor):
     cdef bint _is_past_threshold(self, int64_t began_ms) noexcept:
         return 0 < self.scripts.busy_after_ms <= _now_ms() - began_ms
 
-    # As in Redis, nobody is served beside a script until busy-reply-threshold.
+    # As in Redis, nobody is served beside a script until busy-reply-threshold. If the process was paused, even the shortest
+    # script halts, and seems to have passed it. So each script first gets a second slice.
     cdef int _serve_others(self) except -1:
         cdef Engine engine = self.engine
         cdef bint is_script = self.scripts.running is not None
-        cdef bint is_busy = is_script and self._is_past_threshold(self.scripts.began_ms)
+        cdef bint is_busy = is_script and self.has_resumed and self._is_past_threshold(self.scripts.began_ms)
         cdef uint64_t ticks_mark = engine.ticks_mark
         cdef int timed_count = engine.timed_count
         if is_busy and engine.busy_error is None:
@@ -291,6 +294,7 @@ cdef class LongWork(Supervisor):
         self.turn_halted_ms = max(self.turn_halted_ms, 0) + halted_ms
         self._mark_in_halt(False)
         self.session = self.waker = self.engine.busy_error = None
+        self.has_resumed = False
         progress.noted = False
         self.pump._is_overtime = self.pump._others_due = True
         return 0

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import platform
 import socket
 import time
@@ -48,6 +49,9 @@ class Client:
     async def ask(self, *words: str) -> bytes:
         await self.send(*words)
         return (await self.hear())[0]
+
+    def fileno(self) -> int:
+        return self._stream.socket.fileno()
 
     async def close(self) -> None:
         await self._stream.aclose()
@@ -140,6 +144,23 @@ async def test_others_are_told_that_it_is_busy_and_can_end_it(served: Served) ->
     assert replies[0].startswith(KILLED)
     assert replies[1] == b"+PONG\r\n"
     assert await third.ask("GET", "a") == b"$-1\r\n"
+
+
+async def test_a_short_script_that_was_paused_makes_nobody_hear_busy(served: Served) -> None:
+    served.scripts.busy_after_ms = 20
+    one, other = await served.connect(), await served.connect()
+    assert await other.ask("PING") == b"+PONG\r\n"
+    halt = served.scripts.halt
+
+    def stand_still_and_halt():
+        os.write(other.fileno(), b"GET a\r\n")
+        time.sleep(0.05)  # as if the process were stopped
+        served.scripts.slice_us = 100_000_000  # the rest fits into one slice, on any machine
+        halt()
+
+    served.scripts.halt = stand_still_and_halt
+    assert await one.ask("EVAL", SPIN % 0.05 + " return 1", "0") == b":1\r\n"
+    assert await other.hear() == [b"$-1\r\n"]
 
 
 @pytest.mark.slow
