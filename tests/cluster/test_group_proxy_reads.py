@@ -3,8 +3,10 @@
 import socket
 
 import pytest
+import redis
 
 from client.ports import free_ports
+from tests.cluster.access import connect
 from tests.cluster.asking import until
 from tests.cluster.group import running_group
 from tests.cluster.line_client import Connection
@@ -14,6 +16,17 @@ from tests.support.waiting import wait_until
 pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 HOT_KEYS = ("--set", "hot-key-replica-ms=2000")
+
+
+def assert_writing_scripts_fail_at_once(proxy, reader):
+    script, library = "#!lua\nreturn 1", "#!lua name=lib\nredis.register_function('f', function() end)"
+    with connect(proxy) as writer, connect(reader) as client:
+        digest = writer.script_load(script)
+        writer.function_load(library)
+        wait_until(lambda: writer.wait(1, 100), "the replica has the function")
+        for words in (("EVAL_RO", script), ("EVALSHA_RO", digest), ("FCALL_RO", "f")):
+            with pytest.raises(redis.ResponseError, match="script with write flag"):
+                client.execute_command(*words, 1, "key")
 
 
 def test_a_groups_replica_serves_the_reader_port_and_announced_hot_keys(tmp_path_factory):
@@ -34,5 +47,6 @@ def test_a_groups_replica_serves_the_reader_port_and_announced_hot_keys(tmp_path
             with group.client(replica) as node:
                 wait_until(lambda: node.get("key") == b"1", "the replica has the key")
             wait_until(lambda: reads_at_replica(reader), "the replica serves the reader port")
+            assert_writing_scripts_fail_at_once(proxy, reader)
             wait_until(lambda: reads_at_replica(proxy), "the replica serves the hot key")
             assert group.info(replica)["grapevine_hot_key_answers"] > 0

@@ -37,7 +37,7 @@ cdef class Scripts:
     cdef int run(self, Session caller, Script script, int first, int key_count, bint read_only) except -1
     cdef int _fail(self, Session caller, Script script, int status, Py_ssize_t mark) except -1
     cdef bytes _error(self, int status)
-    cdef bytes _refusal(self, Script script, bint read_only)
+    cdef bytes _refusal(self, Session caller, Script script, bint read_only)
 
 
 cdef Scripts scripts_of(Engine engine)

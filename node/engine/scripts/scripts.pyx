@@ -16,7 +16,7 @@ from node.engine.requests.engine cimport Engine
 from node.engine.requests.frame cimport Frame
 from node.engine.requests.registry cimport FLAG_DENYOOM, FLAG_MAY_REPLICATE, FLAG_WRITE, Command
 from node.engine.requests.resp cimport resp_line
-from node.engine.requests.routers cimport mark_executed
+from node.engine.requests.routers cimport is_router, mark_executed
 from node.engine.requests.session cimport Session
 from node.engine.scripts.cache cimport Script, ScriptCache
 from node.engine.scripts.shebang cimport (
@@ -66,6 +66,7 @@ cdef enum:
 
 MEMORY_LIMIT_BYTES = 256 << 20
 cdef bytes OUT_OF_MEMORY = b"ERR not enough memory for the script: it may use %d bytes"
+cdef bytes NOT_READ_ONLY = b"ERR Can not execute a script with write flag using *_ro command."
 SLICE_US = 5_000
 BUSY_AFTER_MS = 5_000
 cdef int LOAD_MS = 500  # the time limit for a library to register its functions
@@ -313,7 +314,7 @@ cdef class Scripts:
         if script.flags & SCRIPT_NO_CLUSTER and self.engine.cluster and caller.key_prefix is None:  # a prefix has all keys in one slot
             refusal = b"ERR Can not run script on cluster, 'no-cluster' flag is set."
         elif script.flags != SCRIPT_PLAIN or self.machine.running:
-            refusal = self._refusal(script, read_only)
+            refusal = self._refusal(caller, script, read_only)
         if refusal is not None:
             return caller.reply_error_bytes(refusal)
 
@@ -479,7 +480,7 @@ cdef class Scripts:
         text = lua.tolstring(L, -1, &len_bytes)
         return b"ERR " + (text[:len_bytes] if text != NULL else b"an error without a text")
 
-    cdef bytes _refusal(self, Script script, bint read_only):
+    cdef bytes _refusal(self, Session caller, Script script, bint read_only):
         """Returns the error if a script with flags may not begin, else None (scriptPrepareForRun in Redis's script.c)."""
         cdef Engine engine = self.engine
         cdef int flags = script.flags
@@ -488,12 +489,14 @@ cdef class Scripts:
         if engine.stale and not flags & SCRIPT_ALLOW_STALE:
             return NO_DATA
         if not flags & SCRIPT_NO_WRITES:
+            if read_only and is_router(caller):  # a router would take a replica's READONLY for a failover, and try again
+                return NOT_READ_ONLY
             if engine.read_only or (engine.keyspace.replica_mode and engine.write_refusal is None):
                 return b"READONLY You can't write against a read only replica."
             if engine.write_refusal is not None:
                 return engine.write_refusal
             if read_only:
-                return b"ERR Can not execute a script with write flag using *_ro command."
+                return NOT_READ_ONLY
             if not flags & SCRIPT_ALLOW_OOM and engine.evictor.refuses_writes():
                 return b"OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'"
         return None
