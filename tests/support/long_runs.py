@@ -168,7 +168,9 @@ class Run:
             broken.add("the replica outgrows the limit")
         evicted = self.ours.keyspace.evicted - evicted
         work = REQUEST_WORK + EVICTION_WORK * evicted + BYTE_WORK * self.added_bytes
-        work *= 3 if self.limit == "tiering" else 1  # it also looks for values to move
+        if self.limit == "tiering":
+            # It also looks for values to move. Among tiny keys, each takes a sweep over thousands of keys.
+            work *= 6 if self.is_among_tiny_keys else 3
         return took_ns / (2 * roomy_ns + work * work_ns)
 
     def _has_no_plain_values(self):
