@@ -53,5 +53,5 @@ for (const RESP of [2, 3]) {
     }
   }
   subscriber.destroy();
-  client.destroy();
+  await client.close(); // the last message may have arrived before the reply to its SPUBLISH
 }
