@@ -191,7 +191,7 @@ cdef class LongWork(Supervisor):
         return 0 < self.scripts.busy_after_ms <= _now_ms() - began_ms
 
     # As in Redis, nobody is served beside a script until busy-reply-threshold. If the process was paused, even the shortest
-    # script halts, and seems to have passed it. So each script first gets a second slice.
+    # script halts, and seems to have passed it. So the request first gets a second slice.
     cdef int _serve_others(self) except -1:
         cdef Engine engine = self.engine
         cdef bint is_script = self.scripts.running is not None
