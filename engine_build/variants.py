@@ -3,10 +3,19 @@
 from dataclasses import dataclass
 from typing import Final
 
+# GCC 14 and current Clang reject these. Older compilers only warn, so a fault would show on users' machines.
+_ERRORS: Final = (
+    "implicit-function-declaration",
+    "implicit-int",
+    "incompatible-pointer-types",
+    "int-conversion",
+)
 _EVERYWHERE: Final = (
     "-fno-strict-aliasing",
     "-fsigned-char",  # as on amd64, where the tests run; arm64 defaults to unsigned
+    "-ffp-contract=off",  # arm64 would fuse a * b + c, and round it differently from amd64
     *("-Wno-unused-function", "-Wno-unreachable-code"),
+    *(f"-Werror={name}" for name in _ERRORS),
 )
 _SANITIZERS: Final = "-fsanitize=address,undefined"
 

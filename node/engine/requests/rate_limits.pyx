@@ -221,7 +221,9 @@ def set_rate_limit(Engine engine not None, User user not None, int64_t per_s):
     """Sets the user's requests a second, at most a billion; 0: no limit. It holds for the waiting clients too."""
     cdef RateLimit limit = user.rate_limit
     if per_s > 0:
-        user.rate_limit = limit = limit or RateLimit(engine.monotonic_ms)
+        if limit is None:
+            limit = RateLimit(engine.monotonic_ms)
+            user.rate_limit = limit
         limit.data.per_s, limit.control.per_s = per_s, max(per_s, <int64_t> CONTROL_PER_S_MIN)
     elif limit is not None:
         user.rate_limit = None
