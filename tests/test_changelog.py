@@ -10,23 +10,24 @@ from node.version import GRAPEVINE_VERSION
 
 ROOT = Path(__file__).resolve().parents[1]
 SECTIONS = (ROOT / "CHANGELOG.md").read_text().split("\n## ")[1:]
+RELEASED = re.compile(r"(?P<version>[\d.]+) \((?P<date>[\d-]{10}), commit (?P<commit>[0-9a-f]{8})\)")
 LEAD = re.compile(
     r".+\n\n\*\*Upgrade urgency: (?P<urgency>high|moderate|low)\.\*\* (?:.+\n)+\n"
     r"\*\*Fixes for lost or damaged data:\*\*(?: none\.\n|\n\n(?P<risk>- .+))"
 )
 
 
-def test_released_versions_are_dated_and_the_newest_comes_first() -> None:
-    headings = [section.partition("\n")[0] for section in SECTIONS]
-    assert headings[0].split()[0] == GRAPEVINE_VERSION
-    dates = {}
-    for heading in headings:
-        if heading != f"{GRAPEVINE_VERSION} (not released)":
-            found = re.fullmatch(r"([\d.]+) \(([\d-]{10})\)", heading)
-            assert found, f"{heading} has no date"
-            dates[found[1]] = date.fromisoformat(found[2])
-    assert (ROOT / "tests/last_release.txt").read_text().split()[1] in dates
-    assert list(dates.values()) == sorted(dates.values(), reverse=True)
+def test_released_versions_have_a_date_and_a_commit_and_the_newest_comes_first() -> None:
+    current, *released = (section.partition("\n")[0] for section in SECTIONS)
+    # A release cannot name its own commit.
+    assert re.fullmatch(rf"{GRAPEVINE_VERSION} \((not released|[\d-]{{10}})\)", current)
+    assert [heading for heading in released if not RELEASED.fullmatch(heading)] == []
+
+    releases = list(map(RELEASED.fullmatch, released))
+    dates = [date.fromisoformat(each["date"]) for each in releases]
+    assert dates == sorted(dates, reverse=True)
+    last_release = (ROOT / "tests/last_release.txt").read_text().split()
+    assert last_release == [releases[0]["commit"], releases[0]["version"]]
 
 
 @pytest.mark.parametrize("section", SECTIONS, ids=lambda section: section.split()[0])
