@@ -16,9 +16,13 @@ sys.path.insert(0, str(Path(__file__).resolve().parent))  # pip's builds leave t
 
 from engine_build.builder import Builder, replace_file
 from engine_build.cache import Cache, choose_directory
+from engine_build.jobs import job_count
 from engine_build.sources import module_name
 from engine_build.translator import BuildError
 from engine_build.variants import VARIANTS
+
+if sys.platform != "linux":
+    raise SystemExit("Grapevine runs on Linux only: run it in a container (README.md, 'In a container')")
 
 ENGINE = Path("node/engine")
 VARIANT = os.environ.get("GRAPEVINE_BUILD", "release")
@@ -59,7 +63,7 @@ class BuildEngine(build_ext):
         cache = Cache(choose_directory(os.environ))
         try:
             builder = Builder(VARIANTS[VARIANT], self.compiler.compiler_so, self.compiler.linker_so, cache)
-            compiled = builder.build(self._targets, jobs=len(os.sched_getaffinity(0)))
+            compiled = builder.build(self._targets, jobs=job_count(len(os.sched_getaffinity(0))))
         except BuildError as error:
             raise SystemExit(f"error: {error}") from None
         print(

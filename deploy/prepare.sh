@@ -13,6 +13,8 @@ set -u
 cd "$(dirname "$0")/.." || exit 1
 root=$PWD
 log=$root/.venv/prepare.log
+constraints=${GRAPEVINE_CONSTRAINTS:-constraints.txt}
+in_a_container="run it in a container, from 'make image' (README.md, 'In a container')"
 
 say() { printf 'grapevine: %s\n' "$*"; }
 fail() {
@@ -33,17 +35,20 @@ find_python() {
 explain_python() {
     found=$("${PYTHON:-python3}" -c 'import platform; print(platform.python_version())' 2>/dev/null) ||
         fail "no ${PYTHON:-python3} here: install Python 3.11 or newer (Debian, Ubuntu: apt-get install python3-dev python3-venv)"
-    fail "Python $found is too old: Grapevine needs 3.11 or newer (name one with: make PYTHON=/path/to/python3.11 ...)"
+    fail "Python $found is too old: Grapevine needs 3.11 or newer. Install one (with uv: uv python install 3.13) and name it: make PYTHON=python3.13 ... Or $in_a_container"
 }
 
 # pip's own words are long and its exit status is always 1, so the log decides which line to print.
 pip_install() {
-    "$python" -m pip install --disable-pip-version-check --no-input --retries 3 "$@" >>"$log" 2>&1 && return 0
+    "$python" -m pip install --disable-pip-version-check --no-input --retries 3 --constraint "$constraints" "$@" >>"$log" 2>&1 && return 0
     if grep -qiE 'NewConnectionError|name resolution|ConnectTimeout|ReadTimeout|ProxyError|SSLError|Connection refused|Network is unreachable' "$log"; then
         fail "could not download Python packages: no network, or the package index does not answer (details: .venv/prepare.log)"
     fi
     if grep -q 'No space left on device' "$log"; then
         fail "could not install Python packages: no space left on the disk (details: .venv/prepare.log)"
+    fi
+    if grep -q 'requested (constraint)' "$log"; then
+        fail "could not install the versions that $constraints pins: GRAPEVINE_CONSTRAINTS=/dev/null lets pip choose others (details: .venv/prepare.log)"
     fi
     reason=$(grep -E '^ *(ERROR|error): ' "$log" | head -1 | sed 's/^ *//')
     fail "could not install Python packages: ${reason:-pip failed} (details: .venv/prepare.log)"
@@ -67,14 +72,23 @@ check_compiler() {
         fail "the C compiler '$wanted' cannot build a program: are the C library's headers installed? (Debian, Ubuntu: apt-get install libc6-dev; details: .venv/prepare.log)"
     # shellcheck disable=SC2086
     printf '#include <malloc.h>\nint main(void) { return malloc_trim(0) + mallopt(M_TOP_PAD, 0); }\n' | $wanted -x c -o /dev/null - >>"$log" 2>&1 ||
-        fail "Grapevine needs glibc, and '$wanted' builds for another C library, such as Alpine's musl: use a distribution with glibc, or the container image (docs/start/install.md)"
+        fail "Grapevine needs glibc, and '$wanted' builds for another C library, such as Alpine's musl: use a distribution with glibc, or $in_a_container"
     headers=$("$1" -c 'import sysconfig; print(sysconfig.get_path("include"))')
     [ -e "$headers/Python.h" ] ||
         fail "Python's C headers are missing ($headers/Python.h): install them (Debian, Ubuntu: apt-get install python3-dev)"
     compiler_checked=yes
 }
 
+# Args: those of compileall. Its own `-j 0` would start a process for each core of a container's host.
+compile_python() {
+    "$python" -m compileall -q -j "$("$python" -m engine_build.jobs)" "$@"
+} >>"$log" 2>&1
+
+# Args: the build's exit status.
 explain_build() {
+    if [ "$1" -eq 137 ] || grep -qE 'Killed|status -9' "$log"; then
+        fail "the build of node/engine was killed, probably for lack of memory: give it 600 MB (details: .venv/prepare.log)"
+    fi
     reason=$(grep -E 'error:|Error:|\.p[yx][xd]:[0-9]+:[0-9]+: ' "$log" | grep -vE '^(warning|performance hint)' | head -1 | cut -c1-160)
     fail "could not build node/engine: ${reason:-the compiler failed} (details: .venv/prepare.log)"
 }
@@ -131,7 +145,7 @@ all_compiled() {
     }
 }
 
-[ "$(uname -s)" = Linux ] || fail "Grapevine runs on Linux only (its nodes stand on epoll)"
+[ "$(uname -s)" = Linux ] || fail "Grapevine runs on Linux only, and this is $(uname -s): $in_a_container"
 
 extras=
 for part in "$@"; do
@@ -167,7 +181,7 @@ fi
 
 stale=
 for part in run $extras; do
-    fresh ".venv/.installed-$part" pyproject.toml || stale="$stale $part"
+    fresh ".venv/.installed-$part" pyproject.toml constraints.txt || stale="$stale $part"
 done
 if [ -n "$stale" ]; then
     : >"$log"
@@ -177,7 +191,7 @@ if [ -n "$stale" ]; then
     pip_install --quiet --no-compile -r .venv/requirements.txt
     install_rare
     # pip would use one processor for this. As with pip, a file that does not compile is no failure.
-    "$python" -m compileall -q -j 0 -x 'site-packages/.*/(_?[Tt]ests|lexers)/' .venv/lib >>"$log" 2>&1
+    compile_python -x 'site-packages/.*/(_?[Tt]ests|lexers)/' .venv/lib
     for part in $stale; do printf '%s\n' "$identity" >".venv/.installed-$part"; done
 fi
 
@@ -198,19 +212,19 @@ fi
 [ -e .venv/.installed-test ] && GRAPEVINE_TEST_MODULES=1 || GRAPEVINE_TEST_MODULES=0
 export GRAPEVINE_TEST_MODULES
 drop_orphans
-if ! fresh .venv/.built setup.py engine_build node/engine '(' -name '*.p[yx][xd]' -o -name '*.h' -o -path 'engine_build/*.py' -o -name setup.py ')' ||
+if ! fresh .venv/.built setup.py constraints.txt engine_build node/engine '(' -name '*.p[yx][xd]' -o -name '*.h' -o -path 'engine_build/*.py' -o -name setup.py -o -name constraints.txt ')' ||
     ! all_compiled; then
     : >"$log"
     check_compiler "$python"
     rm -f .venv/.built
     printf '%s\n' "$identity" >.venv/.building # its time is the beginning: what changes meanwhile is built next time
     say "compiling node/engine (a few minutes the first time on a machine)"
-    GRAPEVINE_PROGRESS=3 "$python" setup.py --quiet build_ext --inplace 3>&1 >>"$log" 2>&1 || explain_build
+    GRAPEVINE_PROGRESS=3 "$python" setup.py --quiet build_ext --inplace 3>&1 >>"$log" 2>&1 || explain_build $?
     mv .venv/.building .venv/.built
 fi
 
 # Seven processes that start at once would each compile the same Python files.
 if ! fresh .venv/.compiled gossip client node router chaos console deploy manage bench -name '*.py'; then
-    "$python" -m compileall -q -j 0 gossip client node router chaos console deploy manage bench >>"$log" 2>&1 || fail "Python files cannot be compiled (details: .venv/prepare.log)"
+    compile_python gossip client node router chaos console deploy manage bench || fail "Python files cannot be compiled (details: .venv/prepare.log)"
     printf '%s\n' "$identity" >.venv/.compiled
 fi

@@ -1,5 +1,6 @@
 #!/bin/sh
 # Builds the last release from git history below build/, and prints the path of its grapevine command.
+# With --sources it only unpacks the release, and prints that directory. Its build.env has the variables for a build.
 # Prints nothing if the history lacks that commit, as in a shallow clone.
 set -eu
 read -r commit _ <tests/last_release.txt
@@ -13,5 +14,20 @@ if [ ! -d "$tree" ]; then
     git archive "$commit" | tar -x -C "$tree.partial"
     mv "$tree.partial" "$tree"
 fi
-(cd "$tree" && sh deploy/prepare.sh run >&2)
+
+# Releases before 0.12 pin nothing, and those from 0.9 on have a line that current compilers reject.
+if [ -e "$tree/constraints.txt" ]; then
+    : >"$tree/build.env"
+else
+    cp constraints.txt "$tree/pinned.txt"
+    pinned=file://$(echo "$tree" | sed 's/ /%20/g')/pinned.txt # pip splits these values at spaces
+    printf '%s\n' "PIP_CONSTRAINT=$pinned" CPPFLAGS=-Wno-error=incompatible-pointer-types >"$tree/build.env"
+fi
+if [ "${1:-}" = --sources ]; then
+    echo "$tree"
+    exit 0
+fi
+
+# shellcheck disable=SC2046  # a list of words
+(cd "$tree" && env $(cat build.env) sh deploy/prepare.sh run >&2)
 echo "$tree/.venv/bin/grapevine"

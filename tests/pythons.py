@@ -61,7 +61,7 @@ def build(python, place, sources):
     shutil.copytree(sources, checkout)
     if not builder.exists():
         run(python, "-m", "venv", place / "tools")
-    run(builder, "-m", "pip", "install", *tools)
+    run(builder, "-m", "pip", "install", "--constraint", ROOT / "constraints.txt", *tools)
     run(builder, "setup.py", "--quiet", "build_ext", "--inplace", cwd=checkout)
     wheel = checkout / run(builder, "-m", "deploy.packaging.wheel", cwd=checkout).strip()
     assert "manylinux" in wheel.name

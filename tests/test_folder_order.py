@@ -18,9 +18,10 @@ NODE = (
     *("apply_config.py", "server.py", "__main__.py"),
 )
 ORDER = (
-    *("engine_build", "gossip", "node/__init__.py", "node/engine", "client"),
+    *("gossip", "node/__init__.py", "node/engine", "client"),
     *(f"node/{name}" for name in NODE),
     *(
+        "engine_build",
         "router",
         "deploy",
         "console",

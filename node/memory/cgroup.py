@@ -45,10 +45,7 @@ class Cgroup:
     """
 
     def __init__(self, proc: Path = Path("/proc/self")) -> None:
-        try:
-            directories = list(_directories(proc))
-        except FileNotFoundError:  # a kernel without cgroups
-            directories = []
+        directories = cgroup_directories(proc, "memory")
         files = (directory / name for directory in directories for name in _LIMIT_FILES)
         self._files = [file for file in files if file.exists()]
         # Version 1 reports the limits of ancestors that are not mounted, such as that of an ECS task.
@@ -77,17 +74,28 @@ def _statistics(directory: Path) -> dict[bytes, bytes]:
     return dict(zip(words[::2], words[1::2], strict=False))
 
 
-def _directories(proc: Path) -> Iterator[Path]:
-    """The directories from our cgroup up to the mount point, in each hierarchy that may control memory."""
+def cgroup_directories(proc: Path, controller: str) -> list[Path]:
+    """The directories from our cgroup up to the mount point, in each hierarchy that may have `controller`.
+
+    Args:
+        proc: this process's directory in /proc.
+    """
+    try:
+        return list(_directories(proc, controller))
+    except FileNotFoundError:  # a kernel without cgroups
+        return []
+
+
+def _directories(proc: Path, controller: str) -> Iterator[Path]:
     own = {}  # our cgroup's path, by file system type
     for line in (proc / "cgroup").read_text(errors="replace").splitlines():
         _, controllers, path = line.split(":", 2)
-        if not controllers or "memory" in controllers.split(","):
+        if not controllers or controller in controllers.split(","):
             own["cgroup" if controllers else "cgroup2"] = PurePosixPath(path)
     for line in (proc / "mountinfo").read_text(errors="replace").splitlines():
         mount, _, source = line.partition(" - ")
         kind, options = source.split(" ")[0], source.split(" ")[-1].split(",")
-        if kind in own and (kind == "cgroup2" or "memory" in options):
+        if kind in own and (kind == "cgroup2" or controller in options):
             root, point = mount.split(" ")[3:5]
             # A container may have its own cgroup mounted, and still see the host's name for it.
             inside = own[kind].is_relative_to(root) and ".." not in own[kind].parts

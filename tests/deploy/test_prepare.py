@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 from packaging.markers import Marker
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
 
 ROOT = Path(__file__).resolve().parents[2]
 TOOLS = (
@@ -35,6 +37,7 @@ def checkout(tmp_path: Path) -> Path:
     (place / "deploy").mkdir(parents=True)
     shutil.copy(ROOT / "deploy" / "prepare.sh", place / "deploy")
     shutil.copy(ROOT / "pyproject.toml", place)
+    shutil.copy(ROOT / "constraints.txt", place)
     return place
 
 
@@ -91,7 +94,22 @@ def test_no_python(checkout: Path, tools: Path) -> None:
 
 def test_an_old_python(checkout: Path, tools: Path) -> None:
     write_python(tools, version="3.9.2", new_enough=False)
-    assert "Python 3.9.2 is too old: Grapevine needs 3.11" in complaint(prepare(checkout, tools))
+    line = complaint(prepare(checkout, tools))
+
+    assert "Python 3.9.2 is too old: Grapevine needs 3.11" in line
+    assert "make PYTHON=" in line
+    assert "make image" in line
+
+
+def test_macos_is_sent_to_the_container(checkout: Path, tools: Path) -> None:
+    (tools / "uname").unlink()
+    (tools / "uname").write_text("#!/bin/sh\necho Darwin\n")
+    (tools / "uname").chmod(0o755)
+
+    line = complaint(prepare(checkout, tools))
+
+    assert line.endswith("is Darwin: run it in a container, from 'make image' (README.md, 'In a container')")
+    assert "# In a container\n" in (ROOT / "README.md").read_text()
 
 
 def test_no_compiler(checkout: Path, tools: Path) -> None:
@@ -227,3 +245,23 @@ def test_pip_installs_the_rare_libraries_unasked_where_they_have_wheels(minor: i
     }
     for extra in ("lz4", "stemming"):
         assert installed.issuperset(project["optional-dependencies"][extra]) == (minor < 15)
+
+
+@pytest.mark.parametrize("minor", range(11, 15))
+def test_the_constraints_pin_each_requirement_to_a_version_that_it_allows(minor: int) -> None:
+    lines = (ROOT / "constraints.txt").read_text().splitlines()
+    pinned = {
+        pin.name: str(pin.specifier).removeprefix("==")
+        for pin in (Requirement(line) for line in lines if not line.startswith("#"))
+        if not pin.marker or pin.marker.evaluate({"python_full_version": f"3.{minor}.0"})
+    }
+
+    settings = tomllib.loads((ROOT / "pyproject.toml").read_text())
+    required = settings["build-system"]["requires"] + settings["project"]["dependencies"]
+    for extra in settings["project"]["optional-dependencies"].values():
+        required += extra
+
+    for each in map(Requirement, required):
+        version = pinned.get(canonicalize_name(each.name))
+        assert version, f"{each} is not pinned: run make constraints"
+        assert version in each.specifier, f"{each} excludes {version}: run make constraints"

@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from engine_build.variants import VARIANTS
+
 pytestmark = pytest.mark.slow
 ROOT = Path(__file__).resolve().parents[2]
 ENGINE = {
@@ -28,6 +30,7 @@ class Checkout:
         for name, text in ENGINE.items():
             self.write(name, text)
         (path / "node/__init__.py").touch()
+        shutil.copytree(ROOT / "node/memory", path / "node/memory")
 
     def write(self, name: str, text: str) -> None:
         path = self.path / "node/engine" / name
@@ -89,6 +92,25 @@ def test_an_error_fails_the_build_and_names_its_line(tmp_path: Path, name: str) 
     checkout.write(name, ENGINE[name])
     assert "user.c" in checkout.build()
     assert checkout.size() == 1
+
+
+@pytest.mark.parametrize(
+    "code",
+    [
+        "int *f(long *p) { return p; }",
+        "int *f(long n) { return n; }",
+        "int f(void) { return undeclared(); }",
+        "static n;",
+    ],
+)
+@pytest.mark.parametrize("variant", VARIANTS)
+def test_every_compiler_rejects_what_gcc_14_rejects(variant: str, code: str) -> None:
+    def compiles(text: str) -> bool:
+        command = ["cc", *VARIANTS[variant].compile_flags, "-fsyntax-only", "-xc", "-"]
+        return subprocess.run(command, input=text, text=True, check=False).returncode == 0
+
+    assert compiles("int n;")
+    assert not compiles(code)
 
 
 @pytest.mark.extended
