@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
+import weakref
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Final
@@ -26,12 +27,14 @@ class MetricsStore:
     def __init__(self, file: Path | None) -> None:
         """`file`: None: in memory."""
         self._db = sqlite3.connect(file or ":memory:", check_same_thread=False)
+        # A start that fails never reaches `close`.
+        self._close = weakref.finalize(self, self._db.close)
         self._db.execute("PRAGMA journal_mode=WAL")
         self._db.execute("PRAGMA synchronous=NORMAL")  # a loss of power may cost the last minutes
         self._db.executescript(_SCHEMA)
 
     def close(self) -> None:
-        self._db.close()
+        self._close()
 
     def add(self, minute: int, measured: Mapping[str, Mapping[str, float]]) -> None:
         """Keeps what each node measured in a minute (Unix time / 60), and drops what is too old."""
