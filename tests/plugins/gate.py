@@ -1,4 +1,10 @@
-"""Gives the marker `gate` to the `extended` tests that .ci/run runs. `make nightly` runs all the others."""
+"""Gives the marker `gate` to the `extended` tests that .ci/run runs. `make nightly` runs all the others.
+
+.ci/run runs `make test` with only the README's programs, and with `--record-ran FILE`. Its next step has all
+peers, and `--gate-rest FILE` gives the marker to the short tests that have not run yet.
+"""
+
+from pathlib import Path
 
 import pytest
 
@@ -34,13 +40,40 @@ GATE_PATHS = (
     "tests/test_folder_order.py",
 )
 NIGHTLY_MARKERS = frozenset(("long", "alone", "failure_detection"))
+_RAN = pytest.StashKey[set[str]]()
+
+
+class Recorder:
+    def __init__(self, record: Path) -> None:
+        self._record = record
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        if report.failed or (report.when == "call" and report.passed):
+            with self._record.open("a") as record:
+                print(report.nodeid, file=record)
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--record-ran", type=Path, metavar="FILE", help="append each test that was not skipped")
+    parser.addoption("--gate-rest", type=Path, metavar="FILE", help="mark the other short tests as `gate`")
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line("markers", "gate: is `extended`, and runs in .ci/run (tests/plugins/gate.py)")
+    config.addinivalue_line("markers", "gate: runs in .ci/run, after `make test` (tests/plugins/gate.py)")
+    if record := config.getoption("gate_rest"):
+        config.stash[_RAN] = set(record.read_text().splitlines())
+
+    # The controller gets the reports of all workers.
+    if (record := config.getoption("record_ran")) and not hasattr(config, "workerinput"):
+        config.pluginmanager.register(Recorder(record))
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
     markers = {marker.name for marker in item.iter_markers()}
-    if "extended" in markers and not markers & NIGHTLY_MARKERS and item.nodeid.startswith(GATE_PATHS):
+    if "extended" in markers:
+        is_wanted = item.nodeid.startswith(GATE_PATHS)
+    else:
+        is_wanted = _RAN in item.config.stash and item.nodeid not in item.config.stash[_RAN]
+
+    if is_wanted and not markers & NIGHTLY_MARKERS:
         item.add_marker("gate")

@@ -173,3 +173,29 @@ def test_later(): pass
 
     assert "OSError: the cause" in done.stdout
     assert "1 failed, 1 passed" in done.stdout
+
+
+NEEDING_A_PEER = """
+import os, pytest
+HAS_PEER = os.path.exists("peer")
+def test_plain(): pass
+def test_fails(): assert HAS_PEER
+@pytest.mark.skipif(not HAS_PEER, reason="no peer")
+def test_skipped(): pass
+@pytest.mark.parametrize("peer", ["old", "new"] if HAS_PEER else ["old"])
+def test_each(peer): pass
+@pytest.mark.long
+def test_long(): pass
+"""
+
+
+@pytest.mark.slow
+def test_the_gate_runs_with_the_peers_what_did_not_run_without_them(tmp_path: Path) -> None:
+    plugin = ("-p", "tests.plugins.gate")
+    run(tmp_path, {"test_a.py": NEEDING_A_PEER}, *plugin, "-m", "not long", "--record-ran=first")
+    run(tmp_path, {"peer": ""}, *plugin, "-m", "gate", "--gate-rest=first", "--record-ran=second")
+
+    assert (tmp_path / "second").read_text().split() == [
+        "test_a.py::test_skipped",
+        "test_a.py::test_each[new]",
+    ]
