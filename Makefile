@@ -1,10 +1,12 @@
 # Every target prepares .venv first (deploy/prepare.sh: quick when nothing changed).
 # Options for a target's command go into ARGS: make test ARGS="-k router -x"
 .DEFAULT_GOAL := help
-.PHONY: help up manage test long nightly jitter quick peers lowest pythons machines frameworks awsclients sequences console sanitize mutants kubernetes partitions lifecycle operator owner interruptions site image build wheel bench lint clean
+.PHONY: help up manage test long nightly jitter quick peers constraints lowest pythons systems arm64 peerversions machines frameworks awsclients sequences console sanitize mutants kubernetes partitions lifecycle operator owner interruptions site image build wheel bench lint clean
 ARGS ?=
 BIN := .venv/bin
-export PATH := $(PATH):$(CURDIR)/.venv/peers/bin
+# The programs of `make peers`. `make test PEERS=` runs without them.
+PEERS := $(CURDIR)/.venv/peers/bin
+export PATH := $(PATH)$(if $(PEERS),:$(PEERS))
 # Some images set this. Each test process would then compile the tests again.
 unexport PYTHONDONTWRITEBYTECODE
 # Everything that exercises the engine and starts no other server.
@@ -16,7 +18,7 @@ PREPARE := @PYTHON='$(PYTHON)' sh deploy/prepare.sh
 help: ## this list
 	@echo "Grapevine: a cache cluster that Redis clients use unmodified."
 	@echo
-	@sed -n 's/^\([a-z]*\):.*## \(.*\)/  make \1|\2/p' Makefile | awk -F'|' '{ printf "%-20s %s\n", $$1, $$2 }'
+	@sed -n 's/^\([a-z0-9]*\):.*## \(.*\)/  make \1|\2/p' Makefile | awk -F'|' '{ printf "%-20s %s\n", $$1, $$2 }'
 	@echo
 	@echo 'Options for the command go into ARGS: make test ARGS="-k router -x"'
 
@@ -56,6 +58,23 @@ quick: ## build and run only the fast tests
 peers: ## install Redis 7.4, Redis 8, Valkey 9, Helm and Kubernetes for the tests that use them (needs micromamba)
 	@sh tests/install_peers.sh
 
+constraints: ## pin what pyproject.toml requires in constraints.txt (ARGS=--upgrade: the newest versions)
+	@PYTHON='$(PYTHON)' sh deploy/packaging/constraints.sh $(ARGS)
+
+# It needs root, debootstrap and slirp4netns, and tests what is committed.
+systems: ## run the README word for word, as an ordinary user on a bare Debian 12 and 13 (ARGS="-k debian-13": one)
+	$(PREPARE) test
+	@$(BIN)/python -m pytest -s -m systems -o faulthandler_timeout=3600 tests/systems/test_readme.py $(ARGS)
+
+# It needs root, debootstrap, qemu-user-static, gcc-aarch64-linux-gnu and libc6-dev-arm64-cross.
+arm64: ## cross-compile for arm64, and compare its replies under qemu with this machine's
+	$(PREPARE) test
+	@$(BIN)/python -m pytest -m systems -o faulthandler_timeout=3600 tests/systems/test_arm64.py $(ARGS)
+
+peerversions: ## run the tests that use redis-server with Redis 7.2, 8.0, 8.8, Valkey and none (needs micromamba)
+	$(PREPARE) test
+	@$(BIN)/python -m tests.peer_versions $(ARGS)
+
 lowest: ## run a node and a cluster with the lowest declared version of each dependency
 	$(PREPARE) test
 	@$(BIN)/python -m tests.lowest_versions $(ARGS)
@@ -94,10 +113,10 @@ mutants: ## plant small bugs in guards and decision cores, and list those that n
 	@$(BIN)/python -m tests.mutants $(ARGS)
 
 # GRAPEVINE_KUBECONFIG=FILE names the cluster, GRAPEVINE_IMAGE=NAME:TAG the image as it finds it. Without them three nodes are
-# made here, as root, from the programs that tests/kubernetes/local_cluster.py names.
+# made here, as root, from the programs that tests/kubernetes/local_cluster.py names, and run the image of deploy/Containerfile.
 kubernetes: ## test the manifests on a real Kubernetes (yours, or a local one), with faults under load
 	$(PREPARE) test
-	@released="$$(sh tests/build_released.sh)" && GRAPEVINE_RELEASED="$$released" \
+	@released="$$(sh tests/build_released.sh --sources)" && GRAPEVINE_RELEASED="$$released" \
 		$(BIN)/python -m pytest -m "kubernetes or not kubernetes" -o faulthandler_timeout=3600 $(or $(ARGS),tests/kubernetes tests/manage/test_pod_platform.py)
 
 # GRAPEVINE_RUNS=5 repeats each cut. It needs root, iproute2 and iptables.

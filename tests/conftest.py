@@ -76,14 +76,14 @@ def pytest_collection():
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Tests that need AWS's clients or minutes of a Kubernetes run only when -m names their marker.
+    """Tests that need AWS's clients, a Kubernetes or another system run only when -m names their marker.
 
     With several workers, the files run in a fixed shuffled order. Tests that wait then overlap with tests
     that compute, and not all clusters start at once.
     """
     if hasattr(config, "workerinput"):
         items.sort(key=lambda each: zlib.crc32(each.nodeid.partition("::")[0].encode()))
-    for marker in ("aws_clients", "kubernetes"):
+    for marker in ("aws_clients", "kubernetes", "systems"):
         if marker not in config.getoption("markexpr"):
             config.hook.pytest_deselected(items=[each for each in items if each.get_closest_marker(marker)])
             items[:] = [each for each in items if not each.get_closest_marker(marker)]

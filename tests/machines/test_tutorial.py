@@ -7,13 +7,10 @@ import pytest
 
 from client.topology import parse_fields
 from tests.machines.machine import ROOT
+from tests.support.pages import blocks_of
 from tests.support.waiting import wait_until
 
 TUTORIAL = (ROOT / "docs/start/tutorial.md").read_text()
-
-
-def blocks_of(text, language):
-    return [code for kind, code in re.findall(r"(?ms)^```(\w*)\n(.*?)^```", text) if kind == language]
 
 
 def test_the_tutorial_quotes_the_shop_as_it_is():
