@@ -7,7 +7,8 @@ takes no root. The programs are found on PATH:
 
     conda-forge   kubernetes-server kubernetes-client kubernetes-helm etcd,
                   and for nodes kubernetes-node runc coredns
-    Debian        for nodes containerd containernetworking-plugins nftables iproute2
+    Debian        for nodes containerd containernetworking-plugins nftables iproute2,
+                  and for their images buildah debootstrap
 """
 
 from __future__ import annotations
@@ -26,17 +27,14 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import asdict
 from pathlib import Path
 
-from node.version import GRAPEVINE_VERSION
-from tests.kubernetes import control_plane, machines, worker
+from tests.kubernetes import control_plane, images, machines, worker
 from tests.kubernetes.control_plane import ControlPlane, missing
 from tests.kubernetes.pods import enter, possible, run
-from tests.kubernetes.quick_image import RELEASED, RELEASED_TAG, write_image
 from tests.kubernetes.worker import HUB, NETWORK_STORAGE, STORAGE, Worker, make_hub, plugins, worker_name
 from tests.support.waiting import wait_until
 
 CLUSTERS = itertools.count()
 ZONES = ("a", "b", "c")
-NAMES = ("pause:1", "redis:8", f"grapevine:{GRAPEVINE_VERSION}")
 COREFILE = """
 .:53 {{
     bind {address}
@@ -52,7 +50,7 @@ COREFILE = """
 
 def lacks(workers: int) -> str:
     """Why there can be none here; '' if there can."""
-    gone = missing(*control_plane.PROGRAMS, *(worker.PROGRAMS if workers else ()))
+    gone = missing(*control_plane.PROGRAMS, *(worker.PROGRAMS + images.PROGRAMS if workers else ()))
     if gone:
         return f"{', '.join(gone)} not on PATH: {__file__} says what to install"
     if not workers:
@@ -104,12 +102,8 @@ def _carry(source: socket.socket, target: socket.socket) -> None:
 
 
 @contextmanager
-def local_cluster(directory: Path, workers: int = 3, images: tuple[Path, ...] = ()) -> Iterator[Path]:
-    """Its kubeconfig, that of somebody who may do everything. Nodes are in zones a, b and c in turn.
-
-    Args:
-        images: archives with the images `grapevine`, `pause:1` and `redis:8`, instead of this checkout.
-    """
+def local_cluster(directory: Path, workers: int = 3) -> Iterator[Path]:
+    """Its kubeconfig, that of somebody who may do everything. Nodes are in zones a, b and c in turn."""
     directory.mkdir(parents=True, exist_ok=True)
     with ExitStack() as ends:
         if not workers:
@@ -118,6 +112,8 @@ def local_cluster(directory: Path, workers: int = 3, images: tuple[Path, ...] = 
             plane.start()
             yield plane.admin
             return
+
+        archives = images.images().archives
         hub = f"kube{os.getpid()}x{next(CLUSTERS)}"
         ends.callback(run, f"ip netns del {hub}")
         make_hub(hub, workers)
@@ -128,17 +124,10 @@ def local_cluster(directory: Path, workers: int = 3, images: tuple[Path, ...] = 
         plane.start()
         (directory / "Corefile").write_text(COREFILE.format(address=HUB, kubeconfig=plane.admin))
         plane.programs.start("coredns", *inside, "coredns", "-conf", f"{directory}/Corefile")
-        made = list(images)
-        if not made:
-            made = [directory / "image.tar"]
-            write_image(made[0], NAMES)
-            if RELEASED:
-                made.append(directory / "released.tar")
-                write_image(made[1], (f"grapevine:{RELEASED_TAG}",), RELEASED)
         nodes = []
         for number in numbers:
             zone = ZONES[(number - 1) % len(ZONES)]
-            nodes.append(Worker(number, workers, hub, plane, made, zone, bare=bool(images)))
+            nodes.append(Worker(number, workers, hub, plane, archives, zone))
             ends.callback(nodes[-1].close)
         (directory / machines.FILE).write_text(json.dumps([asdict(node.machine) for node in nodes]))
         ends.callback((directory / machines.FILE).unlink)

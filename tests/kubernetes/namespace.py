@@ -208,7 +208,7 @@ class Namespace:
     def writing(self, entry: str = CLIENTS, shards: int = 3, rate: int = 100) -> Iterator[list[Outage]]:
         """Writes to every shard during the block; what clients felt is in the list afterwards. For the
         arguments see writers.py."""
-        # In the real image, only `import grapevine` makes our packages importable.
+        # In the image, only `import grapevine` makes our packages importable.
         words = ("-c", f"import grapevine; exec({WRITERS.read_text()!r})", entry, str(shards), str(rate))
         found: list[Outage] = []
         with self.running_python(words, "writing") as finish:

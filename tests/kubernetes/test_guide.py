@@ -16,11 +16,11 @@ from pathlib import Path
 import pytest
 
 from deploy.helm.export import CHART
+from tests.kubernetes.images import RELEASED, RELEASED_TAG, ROOT
 from tests.kubernetes.local_cluster import Door
 from tests.kubernetes.machines import Machine, machines_of
 from tests.kubernetes.namespace import Namespace
 from tests.kubernetes.pods import enter, run
-from tests.kubernetes.quick_image import RELEASED, RELEASED_TAG, ROOT
 from tests.kubernetes.shape import CLIENT, has_shape
 from tests.kubernetes.worker import HUB
 from tests.machines.recipes import PAGES, blocks, commands
@@ -110,7 +110,7 @@ class TestHelm:
     def reader(cls, kubeconfig: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Reader]:
         with closing(Reader(kubeconfig, tmp_path_factory.mktemp("reader"))) as made:
             lines = commands("kubernetes", "From an empty namespace to the first SET", {"REGISTRY": REGISTRY})
-            # test_image.py builds the image.
+            # images.py builds the image.
             made.types(*(line for line in lines if not line.startswith(("make ", "docker "))))
             assert made.client(*PLAIN, "-n", "0", "get", "greeting") == "hello\n"
             yield made

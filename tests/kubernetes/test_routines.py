@@ -18,10 +18,10 @@ import pytest
 
 from node.version import GRAPEVINE_VERSION
 from tests.kubernetes.filled_release import MEMORY, WAIT_MAX_S, FilledRelease, Layout
+from tests.kubernetes.images import RELEASED, RELEASED_TAG
 from tests.kubernetes.local_cluster import ZONES
 from tests.kubernetes.machines import machines_of
 from tests.kubernetes.namespace import Namespace
-from tests.kubernetes.quick_image import RELEASED, RELEASED_TAG
 
 pytestmark = [pytest.mark.slow, pytest.mark.kubernetes]
 

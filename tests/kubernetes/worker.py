@@ -21,7 +21,6 @@ from chaos.launching import ServerProcess
 from tests.kubernetes.control_plane import ControlPlane
 from tests.kubernetes.machines import ALLOCATABLE_BYTES, Machine
 from tests.kubernetes.pods import run
-from tests.kubernetes.quick_image import mounts
 from tests.support.waiting import wait_until
 
 PROGRAMS = ("containerd", "ctr", "runc", "kubelet", "kube-proxy", "coredns", "nft", "ip")
@@ -69,12 +68,10 @@ class Worker:
     Args:
         hub: name of the network namespace.
         images: archives of images that it has.
-        bare: these images are complete; otherwise they show this machine's programs and this checkout.
     """
 
     def __init__(
         self, number: int, workers: int, hub: str, plane: ControlPlane, images: list[Path], zone: str,
-        *, bare: bool,
     ) -> None:  # fmt: skip
         self.name = worker_name(number)
         self.directory = plane.directory / self.name
@@ -90,7 +87,7 @@ class Worker:
             f" ip netns exec {self.net} sysctl -qw net.ipv4.ip_forward=1"
         )
         connect_pods(self.net, (each for each in range(1, workers + 1) if each != number))
-        self._configure(number, plane, bare)
+        self._configure(number, plane)
         self.groups = own_groups(self.net)
         self.machine = Machine(self.name, hub, f"v{number}", str(self.groups["memory"]))
         for controller, path in self.groups.items():
@@ -107,14 +104,12 @@ class Worker:
         log = self.directory / "worker.log"
         self.process = ServerProcess(self.name, argv, log, env=environment, start_new_session=True)
 
-    def _configure(self, number: int, plane: ControlPlane, bare: bool) -> None:
+    def _configure(self, number: int, plane: ControlPlane) -> None:
         here = self.directory
         specification = json.loads(
             subprocess.run(["ctr", "oci", "spec"], capture_output=True, text=True, check=True).stdout
         )
         specification["process"].pop("rlimits", None)
-        if not bare:
-            specification["mounts"] += mounts()
         (here / "specification.json").write_text(json.dumps(specification))
         (here / "containerd.toml").write_text(
             CONTAINERD.format(here=here, plugins=plugins(), runc=shutil.which("runc"))
