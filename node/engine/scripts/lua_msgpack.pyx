@@ -7,6 +7,7 @@ https://github.com/msgpack/msgpack/blob/master/spec.md
 from libc.stdint cimport int16_t, int32_t, int64_t, int8_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy
 
+from node.engine.memory.truncation cimport truncate_to_int64
 from node.engine.scripts.lua cimport (
     LUA_TBOOLEAN,
     LUA_TNUMBER,
@@ -288,7 +289,7 @@ cdef int _unpack_one(lua_State *L) noexcept:
 
 
 cdef int _unpack_limit(lua_State *L) noexcept:
-    return _read(L, <int64_t> lua.checknumber(L, 2), lua.optinteger(L, 3, 0))
+    return _read(L, truncate_to_int64(lua.checknumber(L, 2)), lua.optinteger(L, 3, 0))
 
 
 cdef int open_cmsgpack(lua_State *L) noexcept:

@@ -17,13 +17,13 @@ Nothing here holds a Python object while Lua may raise (lua.pxd says why).
 
 import re
 
-from libc.math cimport isfinite
-from libc.stdint cimport INT64_MIN, int64_t, uint8_t
+from libc.stdint cimport int64_t, uint8_t
 from libc.stdlib cimport strtod
 from libc.string cimport memchr, memmove
 
 from node.engine.memory.buf cimport buf_append
 from node.engine.memory.checkpoints cimport checkpoint_reply
+from node.engine.memory.truncation cimport truncate_to_int64
 from node.engine.requests.frame cimport Frame, ReplyReader, reader_bulk, reader_int64, reader_line
 from node.engine.requests.metering cimport count_failure
 from node.engine.requests.session cimport Session
@@ -185,11 +185,6 @@ cdef int _write_null(ReplyWriter *writer) except -1:
     return buf_append(writer.out, b"$-1\r\n", 5)
 
 
-cdef int64_t _whole(double value) noexcept:
-    # A number out of range gives INT64_MIN. That is the result of the cast on x86-64, but undefined in C.
-    return <int64_t> value if isfinite(value) and -9223372036854775808.0 <= value < 9223372036854775808.0 else INT64_MIN
-
-
 cdef bint _passes_output_limit(Py_ssize_t more_bytes) except -1:
     """True: the reply is dropped and the connection will close. The script still ends normally, because it may have written."""
     try:
@@ -208,7 +203,7 @@ cdef int lua_write_reply(lua_State *L, ReplyWriter *writer) except -1:
     if type == LUA_TSTRING:
         return resp_bulk(writer.out, _text(L))
     if type == LUA_TNUMBER:
-        return resp_prefixed(writer.out, 58, _whole(lua.tonumber(L, -1)))
+        return resp_prefixed(writer.out, 58, truncate_to_int64(lua.tonumber(L, -1)))
     if type == LUA_TBOOLEAN:
         if writer.script_resp >= 3:
             if writer.resp >= 3:

@@ -32,6 +32,7 @@ from libc.stdint cimport uint64_t
 from libc.stdlib cimport free, realloc
 from libc.string cimport memcpy, strlen, strncpy
 
+from node.engine.memory.truncation cimport truncate_to_int64
 from node.engine.scripts.lua cimport (
     LUA_GCRESTART,
     LUA_GLOBALSINDEX,
@@ -528,7 +529,7 @@ cdef int _random(lua_State *L) noexcept:
 
 
 cdef int _randomseed(lua_State *L) noexcept:
-    machine_seed(machine_of(L), <unsigned int> <long long> lua.checknumber(L, 1))
+    machine_seed(machine_of(L), <unsigned int> truncate_to_int64(lua.checknumber(L, 1)))
     return 0
 
 

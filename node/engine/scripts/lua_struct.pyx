@@ -12,6 +12,7 @@ from libc.stdint cimport int64_t, uint8_t, uint64_t
 from libc.string cimport memchr, memcpy
 
 from node.engine.memory.characters cimport is_digit
+from node.engine.memory.truncation cimport truncate_to_int64, truncate_to_uint64
 from node.engine.scripts.lua cimport LuaApi, lua_load, lua_State
 from node.engine.scripts.lua_sandbox cimport Text, machine_of, machine_poll
 from node.engine.scripts.lua_text cimport raise_here, set_function, text_begin, text_push, text_put, text_put_byte
@@ -137,7 +138,7 @@ cdef int _pack(lua_State *L) noexcept:
             small = <float> number
             _put_swapped(L, text, <const uint8_t *> &small, 4, layout.little)
         else:
-            integer = <uint64_t> <int64_t> number if number < 0 else <uint64_t> number
+            integer = truncate_to_uint64(number)
             for index in range(layout.size):
                 bytes[index] = <uint8_t> integer
                 integer >>= 8
@@ -171,7 +172,7 @@ cdef int _unpack(lua_State *L) noexcept:
     cdef uint8_t bytes[8]
     _begin(L, &layout)
     data = <const uint8_t *> lua.checklstring(L, 2, &len_bytes)
-    at = 1 if lua.type(L, 3) <= 0 else <size_t> <int64_t> lua.checknumber(L, 3)
+    at = 1 if lua.type(L, 3) <= 0 else <size_t> truncate_to_int64(lua.checknumber(L, 3))
     if at == 0:
         return lua.argerror(L, 3, b"offset must be 1 or greater")
     at -= 1
@@ -180,7 +181,7 @@ cdef int _unpack(lua_State *L) noexcept:
         if layout.option == 99 and layout.size == 0:
             if found == 0 or not lua.isnumber(L, -1):
                 return raise_here(L, b"format 'c0' needs a previous size")
-            layout.size = <size_t> <int64_t> lua.tonumber(L, -1)
+            layout.size = <size_t> truncate_to_int64(lua.tonumber(L, -1))
             lua.settop(L, -2)
             found -= 1
         if layout.size > len_bytes or at > len_bytes - layout.size:

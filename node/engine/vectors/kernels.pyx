@@ -21,22 +21,23 @@ cdef extern from * nogil:
 
     #define PRODUCT(type, i) (AT(type, a + (i)) * AT(type, b + (i)))
     #define SQUARE(type, i) ((AT(type, a + (i)) - AT(type, b + (i))) * (AT(type, a + (i)) - AT(type, b + (i))))
-    /* Four sums, so that an addition does not wait for the one before it. */
+    #define UNROLLED(j, count) _Pragma("GCC unroll 8") for (int j = 0; j < (count); j++)
+    /* Four sums, so that an addition does not wait for the one before it. Each has 32 bytes, in one register or in two.
+       All processors then add in the same order, and get the same digits. */
     #define FLOAT_KERNEL(name, TERM, width) KERNEL(name) { \
         typedef float lanes __attribute__((vector_size(width), aligned(1), may_alias)); \
-        lanes s0 = {0}, s1 = {0}, s2 = {0}, s3 = {0}; \
+        enum { parts = 32 / width }; \
+        float __attribute__((vector_size(width))) s[4 * parts], all; \
         float sum = 0; \
         size_t i = 0; \
-        for (; i + 4 * width <= len; i += 4 * width) { \
-            s0 += TERM(lanes, i); \
-            s1 += TERM(lanes, i + width); \
-            s2 += TERM(lanes, i + 2 * width); \
-            s3 += TERM(lanes, i + 3 * width); \
-        } \
-        for (; i + width <= len; i += width) s0 += TERM(lanes, i); \
+        UNROLLED(j, 4 * parts) s[j] = (lanes) {0}; \
+        for (; i + 128 <= len; i += 128) { UNROLLED(j, 4 * parts) s[j] += TERM(lanes, i + j * width); } \
+        for (; i + 32 <= len; i += 32) { UNROLLED(j, parts) s[j] += TERM(lanes, i + j * width); } \
         for (; i < len; i += 4) sum += TERM(loose_float, i); \
-        s0 = (s0 + s1) + (s2 + s3); \
-        for (i = 0; i < width / 4; i += 4) sum += (s0[i] + s0[i + 1]) + (s0[i + 2] + s0[i + 3]); \
+        UNROLLED(j, parts) { \
+            all = (s[j] + s[parts + j]) + (s[2 * parts + j] + s[3 * parts + j]); \
+            for (i = 0; i < width / 4; i += 4) sum += (all[i] + all[i + 1]) + (all[i + 2] + all[i + 3]); \
+        } \
         return sum; \
     }
     #define BIT_KERNEL(name) KERNEL(name) { \
@@ -58,7 +59,7 @@ cdef extern from * nogil:
     }
 
     #ifdef __x86_64__
-    #define AVX2 __attribute__((target("avx2,fma,popcnt")))
+    #define AVX2 __attribute__((target("avx2,popcnt")))
     AVX2 FLOAT_KERNEL(dot_avx2, PRODUCT, 32)
     AVX2 FLOAT_KERNEL(l2_avx2, SQUARE, 32)
     AVX2 BIT_KERNEL(bits_avx2)
@@ -78,7 +79,7 @@ cdef extern from * nogil:
         return sum;
     }
     #define CHOOSE(name, portable) \
-        (!(portable) && __builtin_cpu_supports("avx2") && __builtin_cpu_supports("fma") ? name##_avx2 : name##_portable)
+        (!(portable) && __builtin_cpu_supports("avx2") ? name##_avx2 : name##_portable)
     #else
     #define CHOOSE(name, portable) name##_portable
     #endif

@@ -89,6 +89,18 @@ def test_distances_are_right_at_every_length(metric: str, form: str, borrows: bo
         assert Search(index, b, 1).finish() == [(7, pytest.approx(wanted, rel=1e-4, abs=1e-4))]
 
 
+@pytest.mark.parametrize("metric", ["l2", "ip", "cosine"])
+def test_every_processor_gets_the_same_digits(metric: str) -> None:
+    random = Random(3)
+    for dimensions in (*range(1, 70), 2_049):
+        a, b = scattered(random, dimensions), scattered(random, dimensions)
+        native, portable = (Index(dimensions, metric, "float32", portable=each) for each in (False, True))
+        native.add(a, 7)
+        portable.add(a, 7)
+
+        assert Search(native, b, 1).finish() == Search(portable, b, 1).finish()
+
+
 @pytest.mark.parametrize(
     ("metric", "form"), [("l2", "float32"), ("ip", "float32"), ("cosine", "float32"), ("cosine", "int8")]
 )
