@@ -39,8 +39,8 @@ long: ## run the tests that make test leaves out: the costly ones, and those tha
 	$(PREPARE) test
 	@$(BIN)/python -m pytest -n 4 --dist loadfile --no-loadscope-reorder -m "$(LONG)" $(ARGS)
 
-# It needs root and what .ci/install installs. The first builds take minutes, so they come before the hour begins.
-nightly: ## run for an hour what .ci/run leaves out, with a new seed (ARGS="--seed 7 lifecycle": one step)
+# It needs root and what `.ci/install --nightly` installs. The first builds take minutes, so they come before the hour begins.
+nightly: ## run for an hour what .ci/run leaves out, with a new seed, and then the other systems (ARGS="--seed 7 lifecycle": one step)
 	$(PREPARE) test
 	@sh deploy/sanitize.sh true || echo "grapevine: the steps with sanitizers will fail"
 	@sh tests/build_released.sh >/dev/null || echo "grapevine: the lifecycle step will fail"

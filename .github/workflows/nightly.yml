@@ -15,7 +15,7 @@ concurrency:
 jobs:
   nightly:
     runs-on: ubuntu-24.04
-    timeout-minutes: 150
+    timeout-minutes: 240
     # Debian 12 with git. Every step runs as root, and the tests may create namespaces and mounts.
     container:
       image: buildpack-deps:bookworm
@@ -38,10 +38,10 @@ jobs:
           path: ~/.cache/grapevine/engine
           key: engine-nightly-${{ hashFiles('node/engine/**/*.pyx', 'node/engine/**/*.pxd', 'engine_build/*.py', 'setup.py', 'tests/last_release.txt') }}
           restore-keys: engine-nightly-
-      - run: .ci/install
+      - run: .ci/install --nightly
         timeout-minutes: 20
       - run: make nightly
-        timeout-minutes: 120 # below the job's limit, so that a run that hangs leaves its logs
+        timeout-minutes: 210 # below the job's limit, so that a run that hangs leaves its logs
       - name: Put the summary on the run's page
         if: always()
         run: |

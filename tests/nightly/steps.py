@@ -48,12 +48,13 @@ class Command:
 
     name: str
     line: str
+    hung_s: float = HUNG_S
 
     def command(self, log: Path, left_s: float) -> str:
         return self.line
 
     def timeout_s(self, left_s: float) -> float:
-        return HUNG_S
+        return self.hung_s
 
     def repeats(self, log: Path, is_complete: bool) -> list[str]:
         """The commands that repeat its failures. `is_complete`: the step has neither crashed nor hung."""
@@ -108,7 +109,12 @@ Stage = Sequence[Lane]  # its lanes run side by side
 
 
 def stages(seed: int) -> list[Stage]:
-    """The whole run. The steps that share the remaining time come last."""
+    """The whole run. The other systems follow the hour, so that they take no time from the long tests."""
+    return [*stages_of_the_hour(seed), [_other_systems(seed)]]
+
+
+def stages_of_the_hour(seed: int) -> list[Stage]:
+    """The steps that share the remaining time come last."""
     return [
         [[Pytest("seeded", "long", seed, f"seeded and not (long or {TIMED})")]],
         # The lifecycle test mostly waits, and has ports of its own.
@@ -120,6 +126,20 @@ def stages(seed: int) -> list[Stage]:
         [[Pytest("jitter", "jitter", seed, "not (long or alone or gate or seeded)", time_share=0.1)]],
         [[Pytest("long", "long", seed, f"long and not ({TIMED})", time_share=1)]],
     ]
+
+
+def _other_systems(seed: int) -> Lane:
+    """Each may have to compile the engine."""
+    lines = {
+        "debian-12": make("systems", "-q", "--strict-skips", "-k", "debian-12"),
+        "debian-13": make("systems", "-q", "--strict-skips", "-k", "debian-13"),
+        "image": make(
+            "kubernetes", "-q", "--strict-skips", "-k", "not sbom", "tests/kubernetes/test_image.py"
+        ),
+        "arm64": make("arm64", "-q", "--strict-skips", f"--seed={seed}"),
+        "peer-versions": make("peerversions"),
+    }
+    return [Command(name, line, hung_s=2 * HUNG_S) for name, line in lines.items()]
 
 
 def _growth(seed: int) -> Command:

@@ -12,7 +12,16 @@ from _pytest.mark.expression import Expression
 
 from tests.nightly import runner
 from tests.nightly.runner import Runner
-from tests.nightly.steps import GRAPEVINE, HUNG_S, ROOT, Command, Pytest, new_test_files, stages
+from tests.nightly.steps import (
+    GRAPEVINE,
+    HUNG_S,
+    ROOT,
+    Command,
+    Pytest,
+    new_test_files,
+    stages,
+    stages_of_the_hour,
+)
 from tests.plugins.gate import NIGHTLY_MARKERS
 from tests.support.waiting import until
 
@@ -65,9 +74,14 @@ def test_each_test_outside_the_gate_and_each_seeded_one_runs_in_one_step():
         assert sum(selects(step.markers, markers) for step in plain) == is_wanted, markers
 
 
-def test_another_seed_changes_every_step(tmp_path):
+def test_another_seed_changes_every_step_of_the_hour(tmp_path):
     def commands(seed):
-        return {step.command(tmp_path, 3600) for stage in stages(seed) for lane in stage for step in lane}
+        return {
+            step.command(tmp_path, 3600)
+            for stage in stages_of_the_hour(seed)
+            for lane in stage
+            for step in lane
+        }
 
     assert commands(100) == commands(100)
     assert not commands(100) & commands(200)
