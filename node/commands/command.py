@@ -229,12 +229,12 @@ COMMANDS = (
             ),
             _command(
                 # Its arguments may be a MIGRATE with a password.
-                "command|getkeys", -4, "loading stale", secrets=all_from(3),
+                "command|getkeys", -3, "loading stale", secrets=all_from(3),
                 handler=getkeys, since="2.8.13", complexity="O(N) in the number of words",
                 summary="Returns the keys among the words of a command.",
             ),
             _command(
-                "command|getkeysandflags", -4, "loading stale", secrets=all_from(3),
+                "command|getkeysandflags", -3, "loading stale", secrets=all_from(3),
                 handler=getkeysandflags, since="7.0.0", complexity="O(N) in the number of words",
                 summary="Returns the keys of a command and what it does to each.",
             ),

@@ -194,7 +194,7 @@ COMMANDS = (
         event=KeyEvent("g", "move_from", arrival="move_to", no_del=True),
         retry=False,
         internal_flags="moves_to_database",
-        summary="Moves a key to another database.",
+        summary="Takes a key from this database into another.",
     ),
     _key(
         "keys", 2, "readonly",
@@ -227,7 +227,7 @@ COMMANDS = (
         since="1.0.0", tips="request_policy:all_shards response_policy:agg_sum",
         fan_out="total",
         internal_flags="whole_database",
-        summary="Returns the number of keys in the database.",
+        summary="Returns how many keys the database has.",
     ),
     _server(
         "flushdb", -1, "write", audit=True,

@@ -44,7 +44,7 @@ COMMANDS = (
         "smembers", 2, "readonly",
         keys=_READ, since="1.0.0", arguments="key:key",
         complexity="O(N) in the size of the set", tips="nondeterministic_output_order",
-        summary="Returns all members of a set.",
+        summary="Returns every member of a set.",
     ),
     _set(
         "scard", 2, "readonly fast",
@@ -83,7 +83,7 @@ COMMANDS = (
     _set(
         "sinterstore", -3, "write denyoom",
         internal_flags="stoppable",
-        keys=(KeySpec("RW update"), _SOURCES), since="1.0.0", arguments="destination:key key:key...",
+        keys=(KeySpec("OW update"), _SOURCES), since="1.0.0", arguments="destination:key key:key...",
         complexity="O(N*M) in the size of the smallest set and the number of sets",
         event=KeyEvent("s", "sinterstore", del_only=True), retry=True, proxy="same_slot",
         summary="Stores what all the sets have in common; returns how many members that is.",
