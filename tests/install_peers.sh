@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs newer Redis and Valkey servers, Helm, kubectl, the control plane of Kubernetes, actionlint and SeaweedFS
+# Installs Redis and Valkey servers, Helm, kubectl, the control plane of Kubernetes, actionlint and SeaweedFS
 # from conda-forge below .venv, where the Makefile finds them.
 set -eu
 cd "$(dirname "$0")/.."
@@ -17,11 +17,13 @@ install() {
     for program; do ln -sf "$prefix/bin/$program" "$peers/bin/$program"; done
 }
 
+install redis-server redis-server=7.0 redis-server redis-cli redis-benchmark redis-check-aof redis-check-rdb
+redis-server --version 2>/dev/null | grep -q 'v=7\.0\.' || install redis-server-7.0 redis-server=7.0 redis-server
 install redis-server-6.2 redis-server=6.2 redis-server
 install redis-server-7.4 redis-server=7.4 redis-server
 install redis-server-8 redis-server=8.6 redis-server
 install redis-server-8.8 redis-server=8.8 redis-server
-install valkey-server valkey-server=9.1 valkey-server
+install valkey-server-9 valkey-server=9.1 valkey-server valkey-server
 install helm kubernetes-helm helm
 install kubectl kubernetes-client kubectl
 install kube-apiserver kubernetes-server=1.34 kube-apiserver kube-controller-manager kube-scheduler

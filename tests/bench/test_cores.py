@@ -1,6 +1,5 @@
 """`grapevine bench cores`, with one short round."""
 
-import shutil
 import subprocess
 import sys
 import time
@@ -11,6 +10,7 @@ import pytest
 from bench import cores
 from bench.harness.cgroups import cpu_quota, own_cgroup
 from bench.harness.measure import cpu_ns
+from tests.support.peers import SYSTEM, needs
 from tests.support.waiting import wait_until
 
 needs_cgroup = pytest.mark.skipif(own_cgroup("cpu") is None, reason="needs a CPU cgroup that it may write to")
@@ -40,7 +40,7 @@ def has(members, pid):
 @pytest.mark.oracle
 @pytest.mark.long
 @pytest.mark.failure_detection
-@pytest.mark.skipif(not all(map(shutil.which, ("redis-server", "redis-benchmark"))), reason="needs Redis")
+@needs(SYSTEM, "redis-benchmark")
 def test_each_kind_of_row_is_measured_and_shown(tmp_path, monkeypatch):
     names = ["routers-1", "get-16", "result", "scan", "info"]
     monkeypatch.setattr(cores, "QUOTA_REQUESTS", 1_000)

@@ -1,7 +1,6 @@
 """The benchmarks of processor time run from end to end, with next to no load."""
 
 import json
-import shutil
 import sys
 from dataclasses import asdict, replace
 from pathlib import Path
@@ -14,10 +13,9 @@ from bench.harness.servers import grapevine_kind
 from bench.registry import main
 from bench.shape_rows import PUBLISHED, Cost, kept_costs, select
 from bench.shapes import save
+from tests.support.peers import SYSTEM, needs
 
-pytestmark = pytest.mark.skipif(
-    not (shutil.which("redis-server") and shutil.which("redis-benchmark")), reason="needs Redis's programs"
-)
+pytestmark = needs(SYSTEM, "redis-benchmark")
 
 
 def costs(output: str) -> dict[str, list[float]]:

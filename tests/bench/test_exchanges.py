@@ -1,17 +1,16 @@
 """`grapevine bench exchanges`, with one short round."""
 
-import shutil
-
 import pytest
 
 from bench import exchange_tables, exchanges
 from bench.exchange_rows import EXCHANGES
+from tests.support.peers import SYSTEM, needs
 
 
 @pytest.mark.oracle
 @pytest.mark.long
 @pytest.mark.failure_detection
-@pytest.mark.skipif(shutil.which("redis-server") is None, reason="redis-server is not on PATH")
+@needs(SYSTEM)
 def test_every_exchange_and_celery_run_at_the_proxy_and_at_redis(tmp_path, monkeypatch):
     monkeypatch.setattr(exchanges, "EXCHANGES_PER_TURN", 16)
     monkeypatch.setattr(exchanges, "JOBS_PER_TURN", 3)

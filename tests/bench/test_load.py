@@ -2,7 +2,6 @@
 
 import json
 import os
-import shutil
 import signal
 from pathlib import Path
 
@@ -14,6 +13,7 @@ from bench.harness.measure import cpu_ns, machine, resident_bytes
 from bench.harness.result_files import write_figures
 from bench.harness.servers import floor_kind, redis_kind, running
 from chaos.launching import ServerFailed
+from tests.support.peers import SYSTEM, needs
 
 CASE = Case("get", 50, 16)
 ANSWER = """====== GET ======
@@ -132,7 +132,7 @@ def test_a_mistake_is_one_line(words: list[str], capsys: pytest.CaptureFixture[s
 
 @pytest.mark.slow
 @pytest.mark.oracle
-@pytest.mark.skipif(shutil.which("redis-benchmark") is None, reason="no redis-benchmark on PATH")
+@needs("redis-benchmark")
 def test_the_floor_answers_pipelines(tmp_path: Path) -> None:
     with running(floor_kind(tmp_path), tmp_path) as server:
         measured = run(Case("get", 2, 16, keys=100), server.port, server.pid, 20_000)
@@ -142,7 +142,7 @@ def test_the_floor_answers_pipelines(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.oracle
-@pytest.mark.skipif(shutil.which("redis-server") is None, reason="no redis-server on PATH")
+@needs(SYSTEM)
 def test_a_real_server_is_measured(tmp_path: Path) -> None:
     kind = redis_kind()
     assert kind is not None

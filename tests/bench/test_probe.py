@@ -13,6 +13,7 @@ from bench.harness.load import LoadFailed
 from bench.harness.probe import Probe
 from bench.harness.servers import grapevine_kind, memcached_kind, running
 from client.resp import encode_command
+from tests.support.peers import needs
 
 pytestmark = [
     pytest.mark.slow,
@@ -82,7 +83,7 @@ def test_a_refusal_is_told(probe: Probe, tmp_path: Path) -> None:
 
 
 @pytest.mark.oracle
-@pytest.mark.skipif(shutil.which("memcached") is None, reason="no memcached on PATH")
+@needs("memcached")
 def test_memcached_is_asked_alike(probe: Probe, tmp_path: Path) -> None:
     kind = memcached_kind()
     assert kind is not None

@@ -16,8 +16,7 @@ from bench.harness.load import Case, Sample
 from bench.registry import DEFAULT_SECTIONS, SECTIONS
 from bench.sections import Workspace, proxy_costs, route_costs
 from bench.suite import build_parser, main
-
-NEEDED = ("redis-server", "redis-benchmark", "cc")
+from tests.support.peers import SYSTEM, needs
 
 
 def test_every_section_has_a_part_of_the_page() -> None:
@@ -58,7 +57,7 @@ def test_proxies_has_the_routes_too_and_they_are_measured_once(
 
 @pytest.mark.slow
 @pytest.mark.oracle
-@pytest.mark.skipif(any(shutil.which(name) is None for name in NEEDED), reason=f"needs {', '.join(NEEDED)}")
+@needs(SYSTEM, "redis-benchmark", "cc")
 @pytest.mark.long
 def test_a_benchmark_run_becomes_the_results_page(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(commands, "LIST", [row for row in LIST if row[0] in ("GET", "LPOP", "XADD")])

@@ -14,14 +14,14 @@ from chaos.lifecycle.application.terms import Harm, Server
 from chaos.lifecycle.model import Failure
 from tests.cluster.local import grapevine, running_cluster
 from tests.support.oracle import RedisServer
-from tests.support.peers import needs
+from tests.support.peers import SYSTEM, needs
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.mark.oracle
 @pytest.mark.extended
-@needs("redis-7.0")
+@needs(SYSTEM)
 def test_a_frozen_redis_keeps_every_promise():
     with RedisServer() as peer, redis.Redis(port=peer.port) as admin:
         admin.config_set("requirepass", "secret")
@@ -37,7 +37,7 @@ def test_a_frozen_redis_keeps_every_promise():
 
 
 @pytest.mark.oracle
-@needs("redis-7.0")
+@needs(SYSTEM)
 @pytest.mark.parametrize(
     ("part", "database", "pattern", "damage", "verdict"),
     [

@@ -10,7 +10,7 @@ from chaos.hiccups.table import Harm, Row
 from chaos.hiccups.verdict import Habit, Severity, faults
 from chaos.lifecycle import machine
 from tests.cluster.local import grapevine
-from tests.support.peers import needs
+from tests.support.peers import needs, program
 
 
 @pytest.mark.parametrize(
@@ -90,7 +90,7 @@ def test_a_client_that_waits_for_the_old_primary_has_never_found_the_new_one() -
 
 
 def test_a_group_stands_for_its_kinds() -> None:
-    options = build_parser().parse_args(["--kinds", "cut,outages"])
+    options = build_parser().parse_args(["--kinds", "cut,outages", "--peer", "true"])  # any program will do
     assert options.kinds == ["cut", "kill", "silence", "silence-quorum", "long-cut"]
 
 
@@ -100,7 +100,7 @@ def compare(*options):
         machine.check_available()
     except machine.Unavailable as error:
         pytest.skip(str(error))
-    run = grapevine("chaos", "hiccups", *options, timeout_s=300)
+    run = grapevine("chaos", "hiccups", "--peer", program("valkey-9"), *options, timeout_s=300)
     assert run.returncode in (0, 1), run.stdout + run.stderr
 
     lines = (line for line in run.stdout.splitlines() if line.startswith("|") and "---" not in line)

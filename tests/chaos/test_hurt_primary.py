@@ -2,7 +2,6 @@
 
 import io
 import json
-import shutil
 from pathlib import Path
 
 import pytest
@@ -15,11 +14,12 @@ from chaos.scenarios.hurt_primary import Fault, Plan, run
 from chaos.scenarios.watch import CannotBegin, Timeouts
 from chaos.workloads.writers import Load
 from client.connection import Connection, WriteOutcome
+from tests.support.peers import SYSTEM, needs
 
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.oracle,
-    pytest.mark.skipif(shutil.which("redis-server") is None, reason="needs redis-server"),
+    needs(SYSTEM),
     pytest.mark.failure_detection,
 ]
 

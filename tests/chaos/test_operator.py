@@ -17,7 +17,7 @@ from deploy.commands.main import build_parser
 from deploy.local.spawn import child_environment, grapevine_argv
 from node.config.argument_parser import command_parsers
 from node.config.redis_conf import EFFECTIVE_PARAMETERS
-from tests.support.oracle import RedisServer
+from tests.support.peers import SYSTEM, needs
 from tests.support.views import node_views
 
 # The runner adds these to any command, but for --tls and the password's file (test_access_options.py).
@@ -121,14 +121,14 @@ def test_a_cluster_that_demands_client_certificates_starts_and_is_corrected() ->
 
 @pytest.mark.slow
 @pytest.mark.extended
-@pytest.mark.skipif(not RedisServer.is_installed(), reason="no redis-server")
+@needs(SYSTEM)
 def test_an_owners_scripts_see_what_they_see_with_redis() -> None:
     operate("--seed", 1, "--events", "lines:0,signals:1,rewrite:3,edit:4,shutdown:5", person="owner")
 
 
 @pytest.mark.slow
 @pytest.mark.long
-@pytest.mark.skipif(not RedisServer.is_installed(), reason="no redis-server")
+@needs(SYSTEM)
 def test_each_of_an_owners_steps() -> None:
     events = [f"{name}:{number}" for number, name in enumerate(["kept-path", "short-move", *OWNER_STEPS])]
     operate("--seed", 2, "--events", ",".join(events), person="owner")

@@ -16,6 +16,7 @@ import redis
 from tests.cluster.access import open_socket
 from tests.cluster.local import LocalCluster, running_cluster
 from tests.support.oracle import RedisServer, Wire, compare
+from tests.support.peers import SYSTEM, needs
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -72,7 +73,7 @@ def execute(wire: Wire, *lines: str) -> bytes:
     return wire.pipeline(commands("MULTI", *lines, "EXEC"))[-1]
 
 
-@pytest.mark.skipif(not RedisServer.is_installed(), reason="redis-server is not installed")
+@needs(SYSTEM)
 @pytest.mark.parametrize(("resp", "database"), [(2, 0), (3, 2)])
 def test_random_batches_reply_as_one_redis_does(wire: Wire, resp: int, database: int) -> None:
     chance = random.Random(resp)

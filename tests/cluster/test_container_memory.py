@@ -17,7 +17,7 @@ from deploy.local.spawn import grapevine_argv
 from tests.cluster.local import kill_leftovers
 from tests.support.container import counted_container, real_container
 from tests.support.oracle import RedisServer
-from tests.support.peers import needs
+from tests.support.peers import SYSTEM, needs
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.long]
@@ -87,7 +87,7 @@ def test_a_small_container_gets_a_message_or_no_replica(drop_in):
     assert (drop_in.client.incr("a"), drop_in.client.wait(1, 0)) == (2, 1)
 
 
-@needs("redis-7.0")
+@needs(SYSTEM)
 def test_data_that_fits_once_is_served_and_a_lower_limit_harms_no_file(drop_in, tmp_path):
     with RedisServer() as server, redis.Redis(port=server.port) as peer:
         fill(peer, 130, bytes(2000))  # the file is far smaller

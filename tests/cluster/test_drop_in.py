@@ -18,10 +18,12 @@ from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import existing_record, read_record
 from tests.cluster.asking import ask, last, until
 from tests.cluster.local import grapevine, launched, running_cluster
+from tests.support.newer_differences import known_reason
 from tests.support.oracle import RedisServer
+from tests.support.peers import SYSTEM, needs, version
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(not RedisServer.is_installed(), reason="no redis-server")]
+pytestmark = [pytest.mark.slow, needs(SYSTEM)]
 
 PROBES = (
     "CLUSTER INFO|CLUSTER SLOTS|CLUSTER SHARDS|CLUSTER NODES|CLUSTER MYID|CLUSTER KEYSLOT a"
@@ -68,7 +70,10 @@ def test_any_keys_go_together_in_every_database(port):
 
 
 def test_probes_find_a_stand_alone_server(port, redis):
-    assert ask(port, PROBES) == ask(redis.port, PROBES)
+    for line, own, its in zip(PROBES.split("|"), ask(port, PROBES), ask(redis.port, PROBES), strict=True):
+        assert own == its or known_reason(
+            version(), line.encode().split(), str(own).encode(), str(its).encode()
+        )
     assert all(line.count(":") == 1 for line in last(port, "INFO cluster").splitlines()[1:])
     with Redis(port=port, protocol=3) as client:
         assert client.config_get("cluster-*")["cluster-enabled"] == "no"
@@ -96,7 +101,10 @@ def test_tools_work_at_its_port(port, redis, tmp_path):
     run(port, "config", "set", "spread-databases", "2")
     run(port, "restore", "--replace", "--db", "2", "--from", str(tmp_path / "saved"))
     assert last(port, "SELECT 2|MGET a b") == ["1", "2"]
-    assert ask(port, PROBES) == ask(redis.port, PROBES)
+    for line, own, its in zip(PROBES.split("|"), ask(port, PROBES), ask(redis.port, PROBES), strict=True):
+        assert own == its or known_reason(
+            version(), line.encode().split(), str(own).encode(), str(its).encode()
+        )
 
 
 @pytest.mark.long

@@ -22,12 +22,12 @@ from router.dump.record import RECORD_FILE
 from tests.cluster.asking import ask, last
 from tests.cluster.local import grapevine, kill_leftovers
 from tests.support.oracle import RedisServer
-from tests.support.peers import needs
+from tests.support.peers import SYSTEM, needs
 from tests.support.redis_files import redis_on
 from tests.support.seeds import seeds
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.slow, needs("redis-7.0")]
+pytestmark = [pytest.mark.slow, needs(SYSTEM)]
 
 READ = "GET day|SELECT 5|GET day"
 

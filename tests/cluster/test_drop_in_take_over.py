@@ -17,6 +17,7 @@ from deploy.local.record import existing_record
 from deploy.local.spawn import grapevine_argv
 from tests.cluster.asking import ask, last, until
 from tests.cluster.local import grapevine
+from tests.support.peers import program
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended]
@@ -80,12 +81,10 @@ class TakeOver:
 
 def saved_by_redis(folder, key_count):
     (port,) = free_ports(1)
-    if (program := shutil.which("redis-server")) is None:
-        pytest.skip("redis-server is not installed")
 
     words = ["--port", str(port), "--bind", "127.0.0.1", "--enable-debug-command", "yes"]
     log = folder / "log"
-    with ServerProcess("redis-server", [program, *words], log, cwd=folder) as peer:
+    with ServerProcess("redis-server", [program(), *words], log, cwd=folder) as peer:
         peer.wait_ready(lambda: answers(port))
         last(port, f"DEBUG POPULATE {key_count} key 200|SAVE")
     return folder / "dump.rdb"

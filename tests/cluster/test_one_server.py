@@ -27,6 +27,7 @@ from tests.cluster.local import grapevine, launched
 from tests.cluster.namespaces import machines
 from tests.support.container import real_container
 from tests.support.import_graph import ROOT
+from tests.support.peers import program
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -232,7 +233,7 @@ def test_it_answers_where_a_redis_with_that_bind_does(tmp_path, bind):
     ip("-n", name(HERE), "addr", "add", "fd00::1/64", "dev", "eth0", "nodad")
     (tmp_path / "redis.conf").write_text(f'bind {bind}\nport 9000\nprotected-mode no\nsave ""\n')
     with launching.ServerProcess(
-        "Redis", ["redis-server", "./redis.conf"], tmp_path / "log", cwd=tmp_path
+        "Redis", [program(), "./redis.conf"], tmp_path / "log", cwd=tmp_path
     ) as peer:
         peer.wait_ready(lambda: "Ready to accept" in peer.log.read_text())
         with launched(tmp_path / "cluster", "--fork", *SMALL, "--set", f"bind={bind}"):

@@ -408,8 +408,6 @@ def keys_called_old(port: int, options: list[bytes], caching: list[bytes], owed:
 def test_whose_copies_are_old(
     cluster: LocalCluster, client: redis.Redis, options: list[bytes], caching: list[bytes]
 ) -> None:
-    if not RedisServer.is_installed():
-        pytest.skip("redis-server is not on PATH")
     with RedisServer() as server:
         expected = keys_called_old(server.port, options, caching)
     assert keys_called_old(cluster.router_port, options, caching, len(expected)) == expected
@@ -452,8 +450,6 @@ def compare_with_our_choices(ours: Wire, theirs: Wire, commands: list[Command]) 
 @pytest.mark.oracle
 @pytest.mark.parametrize("database", [0, 3])
 def test_random_sequences_are_answered_as_by_one_server(cluster: LocalCluster, database: int) -> None:
-    if not RedisServer.is_installed():
-        pytest.skip("redis-server is not on PATH")
     known = families()
     with RedisServer() as server, server.connect() as theirs, wire(cluster.router_port) as ours:
         for seed in seeds(60):

@@ -1,7 +1,6 @@
 """Random requests give the same replies and data through the proxy as in Redis, memcached and a node."""
 
 import re
-import shutil
 from fnmatch import filter as matching
 from pathlib import Path
 
@@ -14,13 +13,13 @@ from tests.cluster.proxy_differential.search import REQUESTS as SEARCHES
 from tests.cluster.proxy_differential.state import SCENES
 from tests.cluster.proxy_differential.table import LEFT_OUT, PARTS, REDIS, ROWS
 from tests.cluster.proxy_differential.whole import NEVER_SUCCEEDS
-from tests.support.peers import needs
+from tests.support.peers import SYSTEM, needs
 from tests.support.seeds import one_seed, seeds
 
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.oracle,
-    pytest.mark.skipif(not all(map(shutil.which, ("redis-server", "memcached"))), reason="needs the peers"),
+    needs(SYSTEM, "memcached"),
     needs(REDIS),
 ]
 

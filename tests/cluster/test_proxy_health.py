@@ -14,7 +14,7 @@ from deploy.local.drop_in import preset_beside
 from tests.cluster.access import connect
 from tests.cluster.local import grapevine, running_cluster, up
 from tests.support.oracle import RedisServer
-from tests.support.peers import needs
+from tests.support.peers import SYSTEM, needs
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended]
@@ -64,7 +64,7 @@ def test_pong_waits_for_the_data_of_all_shards(tmp_path):
             assert (health(owner), health(port), proxy.dbsize()) == ("PONG", "PONG", KEYS)
 
 
-@needs("redis-7.0")
+@needs(SYSTEM)
 def test_a_failover_and_a_sync_are_no_loading_and_monitors_see_the_replica(tmp_path):
     with (
         running_cluster(tmp_path, shards=1, settings=preset_beside(())) as cluster,

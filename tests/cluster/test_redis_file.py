@@ -16,11 +16,11 @@ from tests.cluster.access import open_socket
 from tests.cluster.asking import ask, last
 from tests.cluster.local import grapevine, running_cluster
 from tests.support.oracle import RedisServer
-from tests.support.peers import needs, peers
+from tests.support.peers import SYSTEM, needs, peers
 from tests.support.redis_files import redis_on
 from tests.support.seeds import one_seed, seeds
 
-pytestmark = [pytest.mark.slow, pytest.mark.extended, needs("redis-7.0")]
+pytestmark = [pytest.mark.slow, pytest.mark.extended, needs(SYSTEM)]
 
 LIBRARY = "#!lua name=shop\nredis.register_function('answer', function() return 42 end)"
 LATER_MS = 4_000_000_000_000
@@ -76,12 +76,12 @@ def fetch(cluster, path, *options, kind="--rdb"):
     return subprocess.run(words, capture_output=True, text=True, timeout=60, check=False)
 
 
-def read(path, lines, peer="redis-7.0"):
+def read(path, lines, peer=SYSTEM):
     with redis_on(path, peer) as port:
         return ask(port, lines)
 
 
-@pytest.mark.parametrize("peer", peers("redis-7.0", "redis-8.8"))
+@pytest.mark.parametrize("peer", peers(SYSTEM, "redis-8.8"))
 @pytest.mark.parametrize("way", [back_up, fetch])
 def test_redis_finds_what_the_clients_wrote(cluster, expected, tmp_path, way, peer):
     done = way(cluster, tmp_path / "all.rdb")

@@ -16,6 +16,7 @@ from tests.cluster.access import PASSWORD, cli_options
 from tests.cluster.local import LocalCluster, process, running_cluster
 from tests.cluster.slot_moves import move
 from tests.support.oracle import RedisServer
+from tests.support.peers import SYSTEM, needs
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended]
@@ -149,7 +150,7 @@ def test_redis_cli_creates_a_cluster_that_wants_a_password(tmp_path: Path) -> No
 
 
 @pytest.mark.oracle
-@pytest.mark.skipif(not RedisServer.is_installed(), reason="needs redis-server")
+@needs(SYSTEM)
 def test_keys_go_to_a_redis_server(tmp_path: Path) -> None:
     port = free_ports(1).start
     with (

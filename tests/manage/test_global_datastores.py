@@ -13,7 +13,7 @@ from tests.manage.local import PATIENCE_S, running_manager, wait_status
 from tests.manage.world import Driver, World
 from tests.node.follow.clusters import Peer
 from tests.support.oracle import RedisServer
-from tests.support.peers import needs
+from tests.support.peers import SYSTEM, needs
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.extended
@@ -110,7 +110,7 @@ def test_a_global_datastore_keeps_its_data_through_every_operation(manager):
 
 
 @pytest.mark.slow
-@needs("redis-7.0")
+@needs(SYSTEM)
 def test_a_migration_moves_a_redis_server_into_a_group(manager):
     api, target = manager.client(), {"ReplicationGroupId": "target"}
     api.create_replication_group(**FIRST | target)

@@ -9,8 +9,6 @@ from tests.support.oracle import NodeServer, Ours, RedisServer, Wire
 
 @pytest.fixture(scope="module")
 def redis_server() -> Iterator[RedisServer]:
-    if not RedisServer.is_installed():
-        pytest.skip("redis-server is not on PATH: install it to compare our replies with a real server's")
     with RedisServer() as server:
         yield server
 

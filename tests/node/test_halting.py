@@ -25,7 +25,8 @@ from node.event_loop import drive_pump
 from node.halting import despite_halts, hold_during_halts, run_as_request
 from tests.support.certificates import Authority
 from tests.support.long_commands import LONG, PATTERN, running
-from tests.support.oracle import NodeServer, Ours, RedisServer
+from tests.support.oracle import NodeServer, Ours
+from tests.support.peers import SYSTEM, needs
 from tests.support.protocol import request
 from tests.support.pumps import make
 from tests.support.waiting import until, wait_until
@@ -250,7 +251,7 @@ def test_an_endless_request_does_not_prevent_a_shutdown(name, tmp_path):
 
 @pytest.mark.oracle
 @pytest.mark.extended
-@pytest.mark.skipif(not RedisServer.is_installed(), reason="redis-server is not on PATH")
+@needs(SYSTEM)
 def test_random_sequences_agree_with_redis_when_they_halt_at_every_checkpoint():
     """With all values encrypted on disk. docs/internals/halting.md has the command for a long run."""
     modes = {"GRAPEVINE_DEBUG_HALTS": "1", "GRAPEVINE_DEBUG_TIERING": "1"}

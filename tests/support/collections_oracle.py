@@ -37,8 +37,10 @@ from hypothesis import strategies as st
 from bench.harness.measure import commit
 from node.engine.requests.reply import Reply
 from tests.support.held_clock import HeldClock
+from tests.support.newer_differences import CACHES_THE_TIME, known_reason
 from tests.support.old_peer import CHANGED, request_for_old_peer
 from tests.support.oracle import FORGETFUL, Ours, RedisServer, Wire, decoded, same
+from tests.support.peers import SYSTEM
 from tests.support.protocol import request, split_replies
 from tests.support.strategies import FLOATS, NUMBERS, ODD_NUMBERS, Command
 
@@ -191,6 +193,12 @@ class Pair:
         self.ours = Ours(*self._settings, clock=self.clock)
         self._runs = 0
 
+    def advance(self, ms: int) -> None:
+        """Moves the clock of both servers."""
+        self.clock.advance(ms)
+        if self.theirs.version.is_in(CACHES_THE_TIME):
+            time.sleep(0.0012)
+
     def begin(self, wanted: Script) -> None:
         """Empties both and puts both connections into the state that a sequence wants."""
         self._runs += 1
@@ -239,6 +247,10 @@ def difference(pair: Pair, family: Family, wanted: Script) -> str:
             end += 1
         if end > at and (text := _stretch(pair, family, steps[at:end])):
             number, reported = text
+            if not reported:
+                for side in (pair.ours, pair.theirs):
+                    side.pipeline([[b"RESET"], [b"SCRIPT", b"FLUSH"], [b"FUNCTION", b"FLUSH"]])
+                return ""
             before = "\n".join(f"  {step!r}," for step in steps[: at + number])
             return (
                 f"{reported}\nnumber {at + number} with {wanted.settings!r} in RESP{wanted.resp} of\n{before}"
@@ -246,13 +258,16 @@ def difference(pair: Pair, family: Family, wanted: Script) -> str:
         if end < len(steps):
             passed_ms = steps[end]
             assert isinstance(passed_ms, int)
-            pair.clock.advance(passed_ms)
+            pair.advance(passed_ms)
         at = end + 1
     return ""
 
 
 def _stretch(pair: Pair, family: Family, steps: Sequence[Step]) -> tuple[int, str] | None:
-    """Commands between two moves of the clock: the place of the first difference, and what it is."""
+    """Commands between two moves of the clock: the place of the first difference, and what it is.
+
+    The text is empty for a known difference after which the servers may hold different data.
+    """
     commands = [step for step in steps if not isinstance(step, int)]
     sent = list(map(request, commands))
     whole = b"".join(sent)
@@ -262,7 +277,7 @@ def _stretch(pair: Pair, family: Family, steps: Sequence[Step]) -> tuple[int, st
     if swapping:
         stream = pair.ours.feed(whole)
         for number, (words, own) in enumerate(zip(commands, split_replies(stream), strict=True)):
-            sent[number] = request_for_old_peer(words, own)
+            sent[number] = request_for_old_peer(pair.theirs.version, words, own)
             swap = family.instead.get(words[0].lower())
             other = swap(words, decoded(own)) if swap is not None else None
             if other is not None:
@@ -286,7 +301,11 @@ def _stretch(pair: Pair, family: Family, steps: Sequence[Step]) -> tuple[int, st
                 text = f"{words!r}\n   ours: {own[:600]!r}\n  redis: {raw[:600]!r} to {sent[number]!r}"
                 return number, text
         elif not equal(words, own, raw):
-            return number, f"{words!r}\n   ours: {own[:600]!r}\n  redis: {raw[:600]!r}"
+            reason = known_reason(pair.theirs.version, words, own, raw, equal)
+            if reason is None:
+                return number, f"{words!r}\n   ours: {own[:600]!r}\n  redis: {raw[:600]!r}"
+            if reason.ends_sequence(words):
+                return number, ""
     return None
 
 
@@ -310,7 +329,7 @@ def smaller(pair: Pair, family: Family, wanted: Script) -> str:
 
 
 @contextmanager
-def paired(peer: str = "redis-7.0", settings: Sequence[str] = ()) -> Iterator[Pair]:
+def paired(peer: str = SYSTEM, settings: Sequence[str] = ()) -> Iterator[Pair]:
     """A real server of its own with a held clock, and ours beside it."""
     with HeldClock() as clock, RedisServer(clock=clock, peer=peer) as server, server.connect() as theirs:
         yield Pair(theirs, clock, settings)

@@ -15,7 +15,9 @@ from client.ports import free_port
 from gossip.slots import SLOT_COUNT, slot_of
 from tests.support.collections_oracle import Chooser, Family, Pair, Script, Step
 from tests.support.held_clock import HeldClock
+from tests.support.newer_differences import SCRIPTS_STAY_IN_ONE_SLOT
 from tests.support.oracle import RedisServer, Wire
+from tests.support.peers import version
 from tests.support.waiting import wait_until
 
 BALLAST_DATABASE = 11
@@ -41,6 +43,9 @@ def _is_refused_otherwise(step: Step) -> bool:
     if name in ("xread", "xreadgroup") and b"STREAMS" in options:
         streams_at = [word.upper() for word in step].index(b"STREAMS")
         return len(step[streams_at + 1 :]) % 2 == 1
+    is_plain_script = name.startswith("eval") and len(step) > 1 and not step[1].startswith(b"#!")
+    if is_plain_script and b"call" in step[1] and version().is_in(SCRIPTS_STAY_IN_ONE_SLOT):
+        return True
     if name.startswith("eval") and len(step) > 3 and step[2].isdigit():
         return _is_refused_otherwise(step[3 + int(step[2]) :])  # the script runs its arguments as a command
     if name in ("sort", "sort_ro"):

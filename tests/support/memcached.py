@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
 import socket
 import sys
 import tempfile
@@ -15,7 +14,6 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Self
 
-import pytest
 from pymemcache.client.base import Client as Pymemcache
 
 from client.ports import free_port
@@ -33,16 +31,14 @@ from router.proxy.command_routing import routings_of
 from router.proxy.fan_out import Join
 from router.proxy.memcached import WholeCluster
 from tests.support import oracle
+from tests.support.peers import needs
 from tests.support.processes import ServerProcess
 
 DEADLINE_S = 30.0
 HASH_KEY = b"memcached oracle"
 NOW_MS = 1_800_000_000_000
 
-needs_memcached = pytest.mark.skipif(
-    shutil.which("memcached") is None,
-    reason="memcached is not installed (Debian, Ubuntu: apt-get install memcached)",
-)
+needs_memcached = needs("memcached")
 
 
 END_ASKED = b"mn\r\nmg . Oend\r\n"

@@ -8,7 +8,6 @@ It counts the differences that `known_reason` explains, and fails on any other.
 from __future__ import annotations
 
 import argparse
-import time
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
@@ -165,8 +164,7 @@ def differences(pair: Pair, family: Family, seed: int) -> Iterator[tuple[Command
     pair.begin(wanted)
     for waits, steps in groupby([*wanted.steps, *family.questions], lambda step: isinstance(step, int)):
         if waits:
-            pair.clock.advance(sum(steps))
-            time.sleep(0.0012)  # Valkey reads the time of day once in a real millisecond
+            pair.advance(sum(steps))
             continue
         commands = list(steps)
         mine = pair.ours.pipeline(commands)
@@ -189,7 +187,7 @@ def run(peer: str, sequences: int) -> tuple[Counter[str], list[str]]:
             pair.renew()
             for seed in range(sequences):
                 for words, own, its in differences(pair, family, seed):
-                    reason = known_reason(peer, words, own, its)
+                    reason = known_reason(pair.theirs.version, words, own, its, equal)
                     if reason is None:
                         unknown.append(f"{family.name} {seed}: {words!r:.200} {own!r:.200} {its!r:.200}")
                         break

@@ -1,18 +1,23 @@
-"""Makes redis-server 7.0, the oracle, follow the rules that later versions changed and that Grapevine has.
+"""Makes Redis 7.0 and 7.2 follow the rules that later versions changed and that Grapevine has.
 
 Replies are still compared one by one: extra commands go out behind CLIENT REPLY SKIP.
 """
 
 from __future__ import annotations
 
+from tests.support.newer_differences import BEFORE_7_4
+from tests.support.peers import Version
 from tests.support.protocol import Words, request
 
 CHANGED = frozenset({b"bitcount", b"bitpos", b"lpos", b"xreadgroup", b"xclaim", b"xautoclaim"})
 _ARGUMENT_ERRORS = (b"-ERR syntax error", b"-ERR value is not an integer")
 
 
-def request_for_old_peer(words: Words, our_reply: bytes) -> bytes:
-    """What to send to redis-server 7.0 for a command that we answered with `our_reply`."""
+def request_for_old_peer(peer: Version | None, words: Words, our_reply: bytes) -> bytes:
+    """What to send to a peer for a command that we answered with `our_reply`."""
+    if peer is None or not peer.is_in(BEFORE_7_4):
+        return request(words)
+
     name = words[0].lower() if words else b""
     if name in (b"bitcount", b"bitpos") and our_reply.startswith(_ARGUMENT_ERRORS):
         # Arguments are checked first. 7.0 checks them only for a string, and the unit not for every range.

@@ -7,7 +7,8 @@
 `Ours` is the real engine, command table and session without sockets (`Session.feed`); `Wire` speaks to any
 server over TCP, so a node process can stand on either side.
 
-Where we differ on purpose, `compare` knows (LOOSE below); everything else is compared byte by byte.
+Where we differ on purpose, `compare` knows: LOOSE below holds for every peer, and newer_differences.py for
+some versions. Everything else is compared byte by byte.
 """
 
 from __future__ import annotations
@@ -15,7 +16,6 @@ from __future__ import annotations
 import os
 import re
 import secrets
-import shutil
 import socket
 import sys
 import tempfile
@@ -46,8 +46,9 @@ from node.search_hooks import LazyIndexes
 from tests.support import timings
 from tests.support.halts import Intruders
 from tests.support.held_clock import HeldClock
+from tests.support.newer_differences import breaks, known_reason, without_idempotency
 from tests.support.old_peer import request_for_old_peer
-from tests.support.peers import NEWEST, OLDEST, PROGRAMS
+from tests.support.peers import SYSTEM, Version, program, version
 from tests.support.processes import ServerProcess
 from tests.support.protocol import Incomplete, Words, parse_reply, reply_end, request, split_replies
 
@@ -62,6 +63,8 @@ FORGETFUL = frozenset({b"sort", b"sort_ro", b"exec"})
 SORT takes a number for one out of range when errno says so, and does not clear it before: any earlier command
 of any client that met a number out of range (`ZCOUNT z 1e999 2`) makes it refuse what can be sorted.
 """
+# These go apart too. Since Redis 7.2, a failed login gets no reply while earlier replies wait to be sent.
+LOGINS = frozenset({b"auth", b"hello"})
 
 
 # -------------------------------------------------------------------------------------------- servers
@@ -71,6 +74,7 @@ class Server:
     """A server process of our own: free port, directory of its own, ended by its process id."""
 
     name = "server"
+    version: Version | None = None  # of a peer
 
     def __init__(self, *options: str, clock: HeldClock | None = None) -> None:
         self._options = options
@@ -114,7 +118,7 @@ class Server:
     def connect(self) -> Iterator[Wire]:
         with (
             socket.create_connection(("127.0.0.1", self.port), timeout=REPLY_DEADLINE_S) as connection,
-            closing(Wire(connection)) as wire,
+            closing(Wire(connection, self.version)) as wire,
         ):
             yield wire
 
@@ -122,16 +126,12 @@ class Server:
 class RedisServer(Server):
     """A real redis-server, or another of the peers in tests/support/peers.py."""
 
-    def __init__(self, *options: str, clock: HeldClock | None = None, peer: str = "redis-7.0") -> None:
+    def __init__(self, *options: str, clock: HeldClock | None = None, peer: str = SYSTEM) -> None:
         super().__init__(*options, clock=clock)
-        self.name = (PROGRAMS | NEWEST | OLDEST)[peer]
-
-    @staticmethod
-    def is_installed() -> bool:
-        return shutil.which("redis-server") is not None
+        self.name, self.version = peer, version(peer)
 
     def command(self, directory: Path) -> list[str]:
-        command = [self.name, "--port", str(self.port), "--bind", "127.0.0.1", "--save", ""]
+        command = [program(self.name), "--port", str(self.port), "--bind", "127.0.0.1", "--save", ""]
         command += ["--dir", str(directory), "--enable-debug-command", "yes"]
         if self._clock is not None:
             # Its allocator's thread sleeps until a time of day, which by a held clock has always come.
@@ -152,9 +152,10 @@ class NodeServer(Server):
 
 
 class Wire:
-    """A connection to some server."""
+    """A connection to some server. Only a peer has a `version`, and with it a right to known differences."""
 
-    def __init__(self, connection: socket.socket) -> None:
+    def __init__(self, connection: socket.socket, version: Version | None = None) -> None:
+        self.version = version
         self._socket = connection
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._received = b""
@@ -179,7 +180,7 @@ class Wire:
         return replies
 
     def ask_peer(self, commands: Sequence[Words], requests: Sequence[bytes] = ()) -> list[bytes]:
-        """As `pipeline`, of a redis-server whose own faults must not show (FORGETFUL).
+        """As `pipeline`, of a redis-server whose own faults must not show (FORGETFUL, LOGINS).
 
         Args:
             commands: what is meant.
@@ -189,7 +190,7 @@ class Wire:
         replies: list[bytes] = []
         begin = 0
         for end in range(1, len(commands) + 1):
-            apart = end < len(commands) and commands[end] and commands[end][0].lower() in FORGETFUL
+            apart = end < len(commands) and commands[end] and commands[end][0].lower() in FORGETFUL | LOGINS
             if apart or end == len(commands) or end - begin == COMMANDS_AT_ONCE:
                 if commands[begin] and commands[begin][0].lower() in FORGETFUL:
                     self._clear_errno()
@@ -572,13 +573,6 @@ def _without_moments(reply: Reply) -> object:
     return kept
 
 
-def without_idempotency(raw: bytes) -> bytes:
-    """A reply of XINFO STREAM without the fields that Redis 8.6 added."""
-    raw, count = re.subn(rb"\$\d+\r\n(?:idmp|pids|iids)-[a-z]+\r\n:\d+\r\n", b"", raw)
-    head, _, rest = raw.partition(b"\r\n")
-    return b"%b%d\r\n%b" % (head[:1], int(head[1:]) - count * (1 if head[:1] == b"%" else 2), rest)
-
-
 def _same_but_for_moments(ours: bytes, theirs: bytes) -> bool:
     if b"idmp-" in ours and b"idmp-" not in theirs:
         ours = without_idempotency(ours)
@@ -687,20 +681,35 @@ def _same_each(queued: Sequence[Words], ours: bytes, theirs: bytes) -> bool:
 def compare(ours: Ours | Wire, theirs: Wire, commands: Sequence[Words]) -> None:
     """Runs commands on both sides, in one pipeline each, and compares every reply."""
     mine = ours.pipeline(commands)
-    its = theirs.ask_peer(commands, list(map(request_for_old_peer, commands, mine)))
+    its = theirs.ask_peer(
+        commands, [request_for_old_peer(theirs.version, *each) for each in zip(commands, mine, strict=True)]
+    )
     queued: list[Words] = []
     for number, (words, own, other) in enumerate(zip(commands, mine, its, strict=True)):
         if own == b"+QUEUED\r\n":
             queued.append(words)
         elif own == b"+OK\r\n" and words[0].lower() == b"multi":
             queued = []
-        if not same(words, own, other) and not (
-            words[0].lower() == b"exec" and _same_each(queued, own, other)
-        ):
+        if same(words, own, other) or (words[0].lower() == b"exec" and _same_each(queued, own, other)):
+            continue
+
+        reason = known_reason(theirs.version, words, own, other, same)
+        if reason is None:
             history = "\n".join(f"  {b' '.join(before)!r}" for before in commands[:number])
             raise AssertionError(
                 f"{b' '.join(words)!r}\n   ours: {own[:500]!r}\n  redis: {other[:500]!r}\nafter\n{history}"
             )
+        if reason.ends_sequence(words):
+            return
+
+
+def compare_exactly(ours: Ours | Wire, theirs: Wire, *commands: Words) -> None:
+    """Runs all commands, one at a time. Only a known difference of the peer's version may change a byte."""
+    for words in commands:
+        if breaks(theirs.version, words):
+            continue
+        own, its = ours.call(*words), theirs.call(*words)
+        assert own == its or known_reason(theirs.version, words, own, its), words
 
 
 def fresh(ours: Ours | Wire, theirs: Wire, resp: int) -> None:

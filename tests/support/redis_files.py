@@ -7,11 +7,12 @@ from contextlib import contextmanager
 from redis import Redis
 
 from tests.support.oracle import RedisServer
+from tests.support.peers import SYSTEM
 from tests.support.waiting import wait_until
 
 
 @contextmanager
-def redis_on(path, peer="redis-7.0"):
+def redis_on(path, peer=SYSTEM):
     """The port of a Redis that has loaded a copy of this file."""
     with tempfile.TemporaryDirectory() as directory:
         shutil.copy(path, f"{directory}/dump.rdb")

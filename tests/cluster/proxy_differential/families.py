@@ -10,6 +10,7 @@ import re
 from tests.cluster.proxy_differential.dialects import DATABASES
 from tests.cluster.proxy_differential.setting import Setting
 from tests.support.collections_oracle import Family, Rolled, equal
+from tests.support.newer_differences import known_reason
 from tests.support.old_peer import request_for_old_peer
 from tests.support.oracle import Wire, decoded, same
 from tests.support.protocol import split_replies
@@ -36,6 +37,18 @@ def _without_cached_count(words: list[bytes], setting: Setting) -> list[bytes]:
     return [*words, words[1]] if may_reach_a_replica and is_single_count else words
 
 
+def _is_same(words: list[bytes], queued: list[list[bytes]] | None, own: bytes, its: bytes) -> bool:
+    name = words[0].lower()
+    if name == b"exec" and queued is not None and own[:1] == its[:1] == b"*" and own != its:
+        parts = (split_replies(each.partition(b"\r\n")[2]) for each in (own, its))
+        return all(same(*each) for each in zip(queued, *parts, strict=True))
+    if name == b"copy" and own[:4] == its[:4] == b"-ERR":
+        return True  # another of two errors comes first
+
+    # The router finds some errors before a node would, and EXECABORT then names the cause.
+    return equal(words, own, its) or own[:10] == its[:10] == b"-EXECABORT"
+
+
 def play(family: Family, setting: Setting, ours: Wire, theirs: Wire, *, length: int) -> int:
     """Compares one sequence, and then all databases. Returns how many commands both have run."""
     seed, spread, ran = setting.seed, setting.arena.spread, []
@@ -50,7 +63,7 @@ def play(family: Family, setting: Setting, ours: Wire, theirs: Wire, *, length: 
     queued: list[list[bytes]] | None = None
 
     def compare(words: list[bytes]) -> bool:
-        """False: a script was refused midway, so Redis cannot follow."""
+        """False: Redis cannot follow, after a script that was refused midway or a known difference."""
         nonlocal queued
         words = _without_cached_count(words, setting)
         name, own = words[0].lower(), ours.call(*words)
@@ -68,16 +81,12 @@ def play(family: Family, setting: Setting, ours: Wire, theirs: Wire, *, length: 
         if other is not None:
             assert decoded(theirs.call(*other[0])) == other[1], (opening, words, own, ran)
         else:
-            [its] = theirs.ask_peer([words], [request_for_old_peer(words, own)])
-            if name == b"exec" and queued is not None and own[:1] == its[:1] == b"*" and own != its:
-                parts = (split_replies(each.partition(b"\r\n")[2]) for each in (own, its))
-                is_same = all(same(*each) for each in zip(queued, *parts, strict=True))
-            else:  # the router finds some errors before a node would, and EXECABORT then names the cause
-                is_same = equal(words, own, its) or own[:10] == its[:10] == b"-EXECABORT"
-                is_same |= (
-                    name == b"copy" and own[:4] == its[:4] == b"-ERR"
-                )  # another of two errors comes first
-            assert is_same, (family.name, setting, words, own[:300], its[:300], ran[-12:])
+            [its] = theirs.ask_peer([words], [request_for_old_peer(theirs.version, words, own)])
+            is_same = _is_same(words, queued, own, its)
+            reason = None if is_same else known_reason(theirs.version, words, own, its, equal)
+            assert is_same or reason, (family.name, setting, words, own[:300], its[:300], ran[-12:])
+            if reason and reason.ends_sequence(words):
+                return False
         if own == b"+QUEUED\r\n" and queued is not None:
             queued.append(words)
         elif name in (b"multi", b"exec", b"discard") and len(words) == 1:

@@ -21,9 +21,11 @@ from node.commands.syntax import Argument
 from tests.cluster.proxy_differential.dialects import DATABASES
 from tests.cluster.proxy_differential.families import REFUSALS
 from tests.cluster.proxy_differential.setting import Setting
+from tests.support.collections_oracle import equal
 from tests.support.command_table import plain, tokens
 from tests.support.newer_differences import Reason, known_reason
 from tests.support.oracle import LOOSE, Wire, decoded, same
+from tests.support.peers import version
 from tests.support.protocol import split_replies
 from tests.support.sample_requests import samples
 
@@ -308,7 +310,7 @@ class Sequence:
 
     def _stated_difference(self, words: list[bytes], own: bytes, its: bytes) -> Reason | None:
         """An error may have another text than Redis's."""
-        return known_reason(REDIS, words, own, its) if self._theirs is self._redis else None
+        return known_reason(version(REDIS), words, own, its, equal) if self._theirs is self._redis else None
 
     def _compare_data(self) -> None:
         ours, theirs = map(self._contents, (self._ours, self._theirs))

@@ -7,11 +7,11 @@ import redis
 
 from client.topology import Address
 from tests.support.oracle import RedisServer
-from tests.support.peers import program
+from tests.support.peers import SYSTEM, program
 
 
 class Peer(RedisServer):
-    def __init__(self, *options, name="redis-7.0"):
+    def __init__(self, *options, name=SYSTEM):
         super().__init__("--repl-diskless-sync-delay", "0", "--shutdown-timeout", "0", *options)
         self.name = name
 

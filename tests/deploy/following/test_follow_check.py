@@ -16,10 +16,10 @@ from deploy.following.side import Side, survey
 from deploy.following.traffic import Traffic
 from tests.cluster.local import running_cluster
 from tests.deploy.following.sides import Peer, ask, at, url, vacant_port
-from tests.support.peers import needs, peers
+from tests.support.peers import SYSTEM, needs, peers
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.slow, needs("redis-7.0"), pytest.mark.extended]
+pytestmark = [pytest.mark.slow, needs(SYSTEM), pytest.mark.extended]
 
 REQUESTS = (
     "MGET a b; MSET a 1 b 2; DEL a b; PFCOUNT a b",
@@ -121,7 +121,7 @@ def queue_and_cache(port):
         thread.join()
 
 
-@pytest.mark.parametrize("name", peers("redis-7.0", "redis-8", "valkey-9"))
+@pytest.mark.parametrize("name", peers(SYSTEM, "redis-8", "valkey-9"))
 def test_a_request_forbids_spreading_exactly_if_the_proxy_refuses_it(name, new):
     with Peer(name=name) as old, socket.create_connection(at(old.port), 30) as monitor:
         for port in (old.port, new.proxy_port):

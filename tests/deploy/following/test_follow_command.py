@@ -22,10 +22,10 @@ from tests.deploy.following.sides import Peer, ask, at, url
 from tests.support.foreign_module import foreign_module
 from tests.support.module_values import SAMPLES
 from tests.support.oracle import NodeServer
-from tests.support.peers import needs, peers
+from tests.support.peers import SYSTEM, needs, peers
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.slow, needs("redis-7.0"), pytest.mark.extended]
+pytestmark = [pytest.mark.slow, needs(SYSTEM), pytest.mark.extended]
 
 # A value of each type, and a change that keeps its length.
 VALUES = {

@@ -14,10 +14,10 @@ from tests.cluster.local import grapevine, running_cluster, up
 from tests.deploy.following.sides import Peer, ask, url
 from tests.support.foreign_module import foreign_module
 from tests.support.oracle import NodeServer
-from tests.support.peers import needs
+from tests.support.peers import SYSTEM, needs
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.slow, needs("redis-7.0"), pytest.mark.extended]
+pytestmark = [pytest.mark.slow, needs(SYSTEM), pytest.mark.extended]
 
 
 @pytest.fixture(scope="module")

@@ -18,13 +18,13 @@ from chaos.lifecycle.application.terms import PREFIX, Harm, Server
 from deploy.local.password import read_password
 from tests.cluster.local import HERE, grapevine, kill_leftovers
 from tests.deploy.following.sides import Peer, ask, vacant_port
-from tests.support.peers import needs
+from tests.support.peers import SYSTEM, needs
 from tests.support.seeds import seeds
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 PAGE = (HERE / "docs/start/migration.md").read_text()
-KINDS = ("redis-7.0", "redis-8", "valkey-9", "dump.rdb")
+KINDS = (SYSTEM, "redis-8", "valkey-9", "dump.rdb")
 CONTENTS = {
     b"string": lambda client, key: client.get(key),
     b"list": lambda client, key: client.lrange(key, 0, -1),

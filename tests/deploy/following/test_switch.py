@@ -19,10 +19,10 @@ from deploy.following.switch_core import SwitchCore, SwitchOptions
 from tests.cluster.local import grapevine, running_cluster, up
 from tests.deploy.following.sides import ask, at, url
 from tests.support.oracle import NodeServer, Server
-from tests.support.peers import OLDEST, needs, peers, program
+from tests.support.peers import OLDEST, SYSTEM, needs, peers, program
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.slow, needs("redis-7.0"), pytest.mark.extended]
+pytestmark = [pytest.mark.slow, needs(SYSTEM), pytest.mark.extended]
 
 SCRIPT = "return redis.call('incr', KEYS[1])"
 
@@ -30,7 +30,7 @@ SCRIPT = "return redis.call('incr', KEYS[1])"
 class Peer(Server):
     """With only those options that Redis 5 has too."""
 
-    def __init__(self, *options, name="redis-7.0"):
+    def __init__(self, *options, name=SYSTEM):
         newer = () if name in OLDEST else ("--shutdown-timeout", "0", "--enable-debug-command", "yes")
         super().__init__(
             "--bind", "127.0.0.1", "--save", "", "--repl-diskless-sync-delay", "0", *newer, *options
@@ -241,7 +241,7 @@ class Sentinel(Server):
             f"port {self.port}\nbind 127.0.0.1\ndir {directory}\n"
             f"sentinel monitor old 127.0.0.1 {self._primary_port} 1\nsentinel auth-pass old secret\n"
         )
-        return [program("redis-7.0"), str(file), "--sentinel"]
+        return [program(SYSTEM), str(file), "--sentinel"]
 
 
 @pytest.mark.parametrize("removed", [True, False], ids=["as documented", "forgotten"])

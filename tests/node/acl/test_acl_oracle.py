@@ -8,11 +8,12 @@ from hypothesis import strategies as st
 
 from node.acl.rules import CATEGORIES, MODULE_CATEGORIES
 from tests.support.oracle import Ours, RedisServer, Wire
+from tests.support.peers import SYSTEM, needs
 from tests.support.protocol import parse_reply
 
 pytestmark = [
     pytest.mark.oracle,
-    pytest.mark.skipif(not RedisServer.is_installed(), reason="needs redis-server"),
+    needs(SYSTEM),
 ]
 
 COMMANDS = (

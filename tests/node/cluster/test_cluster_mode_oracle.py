@@ -21,8 +21,6 @@ MISSING_FROM = 3301
 
 
 def _clusters(last: int, coverage: str) -> Iterator[tuple[RedisServer, Ours]]:
-    if not RedisServer.is_installed():
-        pytest.skip("redis-server is not on PATH: install it to compare our replies with a real server's")
     options = ["--cluster-enabled", "yes", "--cluster-require-full-coverage", coverage]
     options += ["--cluster-port", str(free_port())]  # its default, port + 10000, need not be a port
     with RedisServer(*options) as server:

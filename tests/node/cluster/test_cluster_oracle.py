@@ -11,13 +11,15 @@ from client.ports import free_port
 from node.engine.requests.reply import Reply
 from tests.node.cluster.parts import fields, lines, members
 from tests.node.replication.parts import Client, clients, running
+from tests.support.newer_differences import SHARDS_HAVE_IDS, known_reason
 from tests.support.oracle import RedisServer
+from tests.support.peers import SYSTEM, needs, version
 from tests.support.waiting import until
 
 pytestmark = [
     pytest.mark.oracle,
     pytest.mark.slow,
-    pytest.mark.skipif(not RedisServer.is_installed(), reason="redis-server is not installed"),
+    needs(SYSTEM),
 ]
 
 UNKNOWN = "f" * 40
@@ -109,7 +111,9 @@ async def test_answers_equal_a_real_servers(tmp_path: Path) -> None:
                 for command in SAME:
                     words = [word.encode() for word in command.split()]
                     mine, its = as_text(await ours(*words)), as_text(await theirs(*words))
-                    if mine != its:
+                    if mine != its and not known_reason(
+                        server.version, words, str(mine).encode(), str(its).encode()
+                    ):
                         differences.append(f"{command}: {mine!r}, a real server {its!r}")
                 assert not differences, "\n".join(differences)
                 await _compare_shapes(ours, theirs)
@@ -131,6 +135,8 @@ async def _compare_shapes(ours: Client, theirs: Client) -> None:
     """Answers with ids and ports in them: the same structure, the same names of fields."""
     for command in ("SLOTS", "SHARDS", "MYID"):
         mine = _shape(await ours(b"CLUSTER", command.encode()))
+        if command == "SHARDS" and version().is_in(SHARDS_HAVE_IDS):
+            mine[0] += [b"id", 40]
         assert mine == _shape(await theirs(b"CLUSTER", command.encode())), command
     (mine_line,) = lines(await ours(b"CLUSTER", b"NODES"))
     (its_line,) = lines(await theirs(b"CLUSTER", b"NODES"))

@@ -166,7 +166,8 @@ def test_hello_describes_the_server_and_sets_the_protocol(ours: Ours, theirs: Wi
         assert isinstance(mine, dict)
         assert isinstance(its, dict)
         assert list(mine) == list(its)
-        for field in (b"server", b"proto", b"mode", b"role"):
+        assert mine[b"server"] == b"redis"
+        for field in (b"proto", b"mode", b"role"):
             assert mine[field] == its[field]
         assert mine[b"version"] == REDIS_VERSION.encode()
     assert ours.value(b"CLIENT", b"GETNAME") == b"me"

@@ -4,7 +4,7 @@
 import pytest
 
 from node.engine.scripts.functions import dump_codes
-from tests.support.oracle import Ours, Wire
+from tests.support.oracle import Ours, Wire, compare_exactly
 from tests.support.protocol import parse_reply
 
 pytestmark = pytest.mark.oracle
@@ -151,10 +151,10 @@ LIBRARIES = [
 def test_functions_answer_as_a_real_servers(ours: Ours, theirs: Wire) -> None:
     theirs.call(b"FUNCTION", b"FLUSH")
     for command in COMMANDS:
-        left, right = ours.call(*command), theirs.call(*command)
         if command[1] == b"LIST":  # in any order
-            left, right = bytes(sorted(left)), bytes(sorted(right))
-        assert left == right, command
+            assert sorted(ours.call(*command)) == sorted(theirs.call(*command)), command
+        else:
+            compare_exactly(ours, theirs, command)
 
 
 @pytest.mark.parametrize(
@@ -223,7 +223,7 @@ def test_a_restore_is_one_step(ours: Ours, theirs: Wire, codes: list[bytes], pol
         [b"FUNCTION", b"RESTORE", dump_codes(codes), policy],
         *([b"FCALL", name, b"0"] for name in (b"count", b"first", b"other")),
     ):
-        assert ours.call(*command) == theirs.call(*command), command
+        compare_exactly(ours, theirs, command)
 
 
 @pytest.mark.parametrize("earlier", [None, b"cjson.decode_max_depth(1)", b"error('stop')"])

@@ -11,15 +11,14 @@ import pytest
 from node.commands import all_commands
 from node.commands.slot_migration import _read_moves
 from node.engine.memory.crc64 import crc64
-from tests.node.persistence.parts import Lasting, LastingRedis, installed
+from tests.node.persistence.parts import Lasting, LastingRedis
 from tests.support import memcached
 from tests.support.engines import answers, effects_since
 from tests.support.oracle import Ours, RedisServer, Wire, compare
-from tests.support.peers import peers
+from tests.support.peers import SYSTEM, needs, peers
 from tests.support.waiting import wait_until
 
 LIBRARY = b"#!lua name=lib\nredis.register_function('one', function() return 1 end)"
-needs_redis = pytest.mark.skipif(not installed(), reason="redis-server is not installed")
 
 
 @pytest.mark.parametrize(
@@ -94,7 +93,7 @@ def test_memcached_append_with_n_creates_a_missing_item(mode: bytes, value: byte
 
 
 @pytest.mark.slow
-@needs_redis
+@needs(SYSTEM)
 def test_redis_loads_what_redis_cli_downloads(tmp_path: Path) -> None:
     with Lasting(tmp_path / "ours").start() as node:
         node.call(b"FUNCTION", b"LOAD", LIBRARY)
@@ -108,7 +107,7 @@ def test_redis_loads_what_redis_cli_downloads(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@needs_redis
+@needs(SYSTEM)
 def test_bgrewriteaof_writes_a_base_while_the_log_is_off(tmp_path: Path) -> None:
     with Lasting(tmp_path, "appendonly=yes").start() as node:
         node.call(b"SET", b"of an older log", b"v")

@@ -7,8 +7,9 @@ import pytest
 
 from node.commands.command import describe, document
 from tests.support.command_table import ALL, IN_7_0, facts, plain, tokens
+from tests.support.newer_differences import VECTOR_SETS_LACK_ARITIES
 from tests.support.oracle import RedisServer, Wire, decoded
-from tests.support.peers import NEWEST, PROGRAMS, peers
+from tests.support.peers import NEWEST, USUAL, peers
 
 # Patterns for a command, or for a command and one of its options. docs/reference/compatibility.md has them.
 MISSING = {
@@ -19,7 +20,7 @@ MISSING = {
 }
 
 
-@pytest.fixture(scope="module", params=peers(*PROGRAMS, *NEWEST))
+@pytest.fixture(scope="module", params=peers(*USUAL, *NEWEST))
 def peer(request: pytest.FixtureRequest) -> Iterator[Wire]:
     with RedisServer(peer=request.param) as server, server.connect() as wire:
         wire.call(b"HELLO", b"3")
@@ -52,6 +53,8 @@ def test_cluster_clients_and_acl_rules_treat_newer_commands_as_on_the_peer(peer:
             ours, theirs = facts(describe(ALL[name])), facts(row)
             if ALL[name].group == "vectorset":  # Redis gives them no category, so that -@write allows VADD
                 theirs["categories"] = theirs["categories"] or ours["categories"]
+                if peer.version.is_in(VECTOR_SETS_LACK_ARITIES):
+                    theirs["arity"] = ours["arity"]
             for fact in ("arity", "positions", "categories"):
                 if ours[fact] != theirs[fact]:
                     different[name, fact] = ours[fact], theirs[fact]

@@ -6,7 +6,7 @@ import random
 import pytest
 
 from tests.fuzz.scripts import pattern_call
-from tests.support.oracle import Ours, Wire
+from tests.support.oracle import Ours, Wire, compare_exactly
 
 pytestmark = pytest.mark.oracle
 
@@ -316,7 +316,7 @@ cjson.encode_sparse_array(true,3,5) local r = cjson.encode({[1]=1,[200]=2}) cjso
 def test_libraries_answer_as_a_real_servers(ours: Ours, theirs: Wire) -> None:
     for script in SCRIPTS:
         command = [b"EVAL", script.encode(), b"0"]
-        assert ours.call(*command) == theirs.call(*command), script
+        compare_exactly(ours, theirs, command)
 
 
 def test_a_script_cannot_change_the_libraries_of_others(ours: Ours) -> None:
@@ -335,7 +335,7 @@ def test_patterns_match_as_a_real_servers(ours: Ours, theirs: Wire) -> None:
             f"return {{pcall(function() return {{{pattern_call(chance)}}} end)}}".encode(),
             b"0",
         ]
-        assert ours.call(*command) == theirs.call(*command), command
+        compare_exactly(ours, theirs, command)
 
 
 @pytest.mark.parametrize("order", ["a[1] < b[1]", "a[1] <= b[1]", "true", "#seen % 3 == 0"])
@@ -345,4 +345,4 @@ def test_sort_compares_in_a_real_servers_order(ours: Ours, theirs: Wire, order: 
         items = ", ".join(f"{{{chance.randrange(5)}, {number}}}" for number in range(count))
         script = f"local t, seen = {{{items}}}, {{}} return {{t, seen, pcall(table.sort, t, function(a, b) seen[#seen + 1] = {{a, b}} return {order} end)}}"
         command = [b"EVAL", script.encode(), b"0"]
-        assert ours.call(*command) == theirs.call(*command), script
+        compare_exactly(ours, theirs, command)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.oracle import Ours, Wire
+from tests.support.oracle import Ours, Wire, compare_exactly
 
 pytestmark = pytest.mark.oracle
 
@@ -273,19 +273,8 @@ COMMANDS: list[list[bytes]] = [
 ]
 
 
-def differences(
-    ours: Ours, theirs: Wire, commands: list[list[bytes]]
-) -> list[tuple[list[bytes], bytes, bytes]]:
-    found = []
-    for words in commands:
-        left, right = ours.call(*words), theirs.call(*words)
-        if left != right:
-            found.append((words, left, right))
-    return found
-
-
 def test_scripts_answer_as_a_real_servers(ours: Ours, theirs: Wire) -> None:
-    assert not differences(ours, theirs, [[b"EVAL", script.encode(), b"0"] for script in SCRIPTS])
+    compare_exactly(ours, theirs, *[[b"EVAL", script.encode(), b"0"] for script in SCRIPTS])
 
 
 @pytest.mark.parametrize("resp", [b"2", b"3"])
@@ -298,11 +287,17 @@ def test_values_travel_in_both_protocols(ours: Ours, theirs: Wire, resp: bytes) 
     ):
         ours.call(*words)
         theirs.call(*words)
-    assert not differences(ours, theirs, [[b"EVAL", script.encode(), b"0"] for script in RESP3_SCRIPTS])
+    compare_exactly(ours, theirs, *[[b"EVAL", script.encode(), b"0"] for script in RESP3_SCRIPTS])
+
+
+def test_a_line_end_in_an_error_does_not_split_the_reply(ours: Ours) -> None:
+    assert ours.call(b"EVAL", rb"error('multi\r\nline')", b"0").startswith(
+        b"-ERR user_script:1: multi  line "
+    )
 
 
 def test_commands_about_scripts_answer_as_a_real_servers(ours: Ours, theirs: Wire) -> None:
-    assert not differences(ours, theirs, COMMANDS)
+    compare_exactly(ours, theirs, *COMMANDS)
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,6 @@ import os
 import random
 import shlex
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -16,7 +15,7 @@ from node.engine.data.digest import digest
 from tests.support.engines import answers
 from tests.support.held_clock import HeldClock
 from tests.support.oracle import NodeServer, Ours, RedisServer, Wire, decoded, fresh
-from tests.support.peers import needs, program
+from tests.support.peers import SYSTEM, needs
 from tests.support.protocol import request
 from tests.support.seeds import seeds
 from tests.support.waiting import wait_until
@@ -31,11 +30,6 @@ UNUSED = {b"idmp-duration": 100, b"idmp-maxsize": 100} | dict.fromkeys(
 ODD_WORDS = ("''", "x", "0", "-1", "2", "IDS", "ACKED", "IDMP", "IDMPAUTO", "CLAIM", "text", "99999")
 
 
-class Redis8(RedisServer):
-    def command(self, directory: Path) -> list[str]:
-        return [program("redis-8"), *super().command(directory)[1:]]
-
-
 @pytest.fixture(scope="module")
 def clock() -> Iterator[HeldClock]:
     with HeldClock() as held:
@@ -44,7 +38,7 @@ def clock() -> Iterator[HeldClock]:
 
 @pytest.fixture
 def redis8(clock: HeldClock) -> Iterator[Wire]:
-    with Redis8(clock=clock) as server, server.connect() as wire:
+    with RedisServer(clock=clock, peer="redis-8") as server, server.connect() as wire:
         yield wire
 
 
@@ -159,7 +153,7 @@ def test_random_sequences_match_redis_and_reach_a_replica(redis8: Wire, clock: H
         assert digest(replica.engine.keyspace) == digest(ours.engine.keyspace), history
 
 
-@pytest.mark.parametrize("peer", ["redis-7.0", "redis-8"])
+@pytest.mark.parametrize("peer", [SYSTEM, "redis-8"])
 @pytest.mark.extended
 def test_redis_applies_our_effects(redis8: Wire, theirs: Wire, clock: HeldClock, peer: str) -> None:
     replica = redis8 if peer == "redis-8" else theirs
@@ -237,7 +231,12 @@ def test_a_node_follows_redis_8_as_its_own_replica_does(redis8: Wire, clock: Hel
         wait_until(lambda: replica.call(b"GET", b"mark") == redis8.call(b"GET", b"mark"), "it catches up")
         return replicated(replica)
 
-    with NodeServer() as node, node.connect() as mine, Redis8() as peer, peer.connect() as its:
+    with (
+        NodeServer() as node,
+        node.connect() as mine,
+        RedisServer(peer="redis-8") as peer,
+        peer.connect() as its,
+    ):
         for _ in range(max(5, SEQUENCES // 20)):
             for _ in range(300):
                 clock.advance(1)

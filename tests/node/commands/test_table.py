@@ -12,6 +12,7 @@ from node.commands.syntax import NotationError, parse
 from node.engine.requests.key_events import events_of
 from node.engine.requests.reply import SetReply, Status
 from tests.support.command_table import ALL, IN_7_0, facts, plain, tokens
+from tests.support.newer_differences import NEWER, as_we_describe, differing_docs
 from tests.support.oracle import Ours, Wire, decoded
 
 # Cluster clients send these to all shards. The proxy answers them itself or asks the shards that it wrote to.
@@ -26,34 +27,25 @@ NO_FAN_OUT = {
     "wait",
     "waitaof",
 }
-# Newer options changed the shape of their argument trees.
-RESHAPED = {"bgsave", "bitop", "client|kill", "cluster|replicate", "geosearch", "geosearchstore"}
-# Later versions gave these an option.
-LONGER = {"cluster|replicate", "zrank", "zrevrank"}
-# Redis 7.2 answers these while it loads; 7.0 did not yet.
-NEWER_FLAGS = {"cluster|shards": "loading", "cluster|slots": "loading"}
-NEWER_FLAGS["cluster|failover"] = "loading"  # ours: TAKEOVER ends a restarted primary's wait
-# Redis 7.2 lets scripts call these, which answer at once there; 7.0 does not.
-IN_SCRIPTS = {"blpop", "brpop", "blmove", "brpoplpush", "bzpopmin", "bzpopmax", "wait"}
 
 
-def syntax_tree(arguments: list[Any], known: set[str]) -> list[Any]:
+def syntax_tree(arguments: list[Any], known: set[str], fields: tuple[str, ...]) -> list[Any]:
     """An argument tree without version notes, and without options that have none of the `known` words."""
     return [
         {
-            **{key: node[key] for key in ("name", "type", "key_spec_index") if key in node},
+            **{key: node[key] for key in fields if key in node},
             **(
                 {"token": node["token"].replace('""', "")} if "token" in node else {}
             ),  # 7.2 writes "" for none
             "flags": sorted(node.get("flags", [])),
-            "arguments": syntax_tree(node.get("arguments", []), known),
+            "arguments": syntax_tree(node.get("arguments", []), known, fields),
         }
         for node in arguments
         if not tokens(node) or tokens(node) & known
     ]
 
 
-# What 7.2 tells of how clients of a cluster treat a command; the real server here may be a 7.0.
+# How clients of a cluster treat a command since Redis 7.2.
 NEWER_TIPS = {
     "acl|deluser": ["request_policy:all_nodes", "response_policy:all_succeeded"],
     "acl|save": ["request_policy:all_nodes", "response_policy:all_succeeded"],
@@ -74,12 +66,8 @@ def test_a_row_equals_the_real_servers(theirs: Wire, name: str) -> None:
     theirs.call(b"HELLO", b"3")
     row = decoded(theirs.call(b"COMMAND", b"INFO", name.encode()))[0]  # type: ignore[index]
     assert row is not None, f"a real server has no {name}"
-    wanted = facts(row)
-    if name in LONGER:
-        wanted["arity"] = -wanted["arity"]
-    flags = {*wanted["flags"], *NEWER_FLAGS.get(name, "").split()}
-    wanted["flags"] = sorted(flags - {"noscript"} if name in IN_SCRIPTS else flags, key=repr)
-    if name in NEWER_TIPS:
+    wanted = as_we_describe(theirs.version, facts(row))
+    if name in NEWER_TIPS and not theirs.version.is_in(NEWER):
         wanted["tips"] = plain(SetReply([Status(tip.encode()) for tip in NEWER_TIPS[name]]))
     assert facts(describe(ALL[name])) == wanted
 
@@ -90,10 +78,12 @@ def test_the_syntax_of_a_row_equals_the_real_servers(theirs: Wire, name: str) ->
     theirs.call(b"HELLO", b"3")
     its = plain(decoded(theirs.call(b"COMMAND", b"DOCS", name.encode())))[name]
     mine = plain(document(ALL[name]))
-    if name not in RESHAPED:
-        known = tokens(its)
-        assert syntax_tree(mine.get("arguments", []), known) == syntax_tree(its.get("arguments", []), known)
-    for fact in ("since", "group", "deprecated_since"):
+    differing = differing_docs(theirs.version, name)
+    if "arguments" not in differing:
+        fields = tuple(each for each in ("name", "type", "key_spec_index") if each not in differing)
+        own, other = (syntax_tree(side.get("arguments", []), tokens(its), fields) for side in (mine, its))
+        assert own == other
+    for fact in {"since", "group", "deprecated_since"} - differing:
         assert mine.get(fact) == its.get(fact), fact
     assert mine["summary"] != its["summary"]  # our own words
 

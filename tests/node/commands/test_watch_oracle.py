@@ -13,7 +13,7 @@ import pytest
 
 from node.engine.requests.reply import Status
 from node.engine.requests.session import Session
-from tests.node.commands.watch_cases import CASES, Side, blocks, lines_of
+from tests.node.commands.watch_cases import CASES, NEWER_CASES, Side, blocks, lines_of
 from tests.support.oracle import Ours, RedisServer, Wire, decoded
 from tests.support.protocol import Words
 
@@ -75,6 +75,12 @@ def _places(line: str) -> list[tuple[int, bytes]]:
     return [(database, name) for database in databases for name in names]
 
 
+def _writers(side: Side) -> set[bytes]:
+    rows = decoded(side.tell(side.writer, [[b"COMMAND"]])[0])
+    assert isinstance(rows, list)
+    return {row[0] for row in rows if Status(b"write") in row[2]}  # type: ignore[index, operator]
+
+
 def _outcome(
     side: Side, line: str, in_transaction: bool
 ) -> tuple[list[bytes], dict[tuple[int, bytes], bool]]:
@@ -90,8 +96,11 @@ def _outcome(
 @pytest.mark.parametrize("in_transaction", [False, True])
 @pytest.mark.extended
 def test_a_command_touches_what_it_touches_in_redis(sides: tuple[Side, Side], in_transaction: bool) -> None:
+    known = _writers(sides[1])
+    newer = [line for line in lines_of(NEWER_CASES) if line.split()[0].lower().encode() in known]
+
     different = []
-    for line in lines_of(CASES):
+    for line in (*lines_of(CASES), *newer):
         if blocks(line) and not in_transaction:
             continue  # for nothing
         (mine, survived), (its, expected) = (_outcome(side, line, in_transaction) for side in sides)
@@ -134,12 +143,6 @@ def test_several_clients(redis_server: RedisServer, story: str) -> None:
 
 def test_every_command_that_writes_has_a_case(sides: tuple[Side, Side]) -> None:
     """What a server's own table says of both is what must be asked."""
-
-    def writers(side: Side) -> set[bytes]:
-        rows = decoded(side.tell(side.writer, [[b"COMMAND"]])[0])
-        assert isinstance(rows, list)
-        return {row[0] for row in rows if Status(b"write") in row[2]}  # type: ignore[index, operator]
-
-    asked = {line.split()[0].lower().encode() for line in lines_of(CASES)}
-    common = writers(sides[0]) & writers(sides[1])
+    asked = {line.split()[0].lower().encode() for line in (*lines_of(CASES), *lines_of(NEWER_CASES))}
+    common = _writers(sides[0]) & _writers(sides[1])
     assert {b"set", b"bzmpop"} <= common <= asked

@@ -24,10 +24,10 @@ from node.config.redis_conf import (
     OUTDATED,
 )
 from tests.support.oracle import Ours
-from tests.support.peers import NEWEST, PROGRAMS, needs, peers, program
+from tests.support.peers import NEWEST, SYSTEM, USUAL, needs, peers, program
 from tests.support.waiting import wait_until
 
-EVERY_PEER = peers(*PROGRAMS, *NEWEST, "redis-6.2")
+EVERY_PEER = peers(*USUAL, *NEWEST, "redis-6.2")
 DEBIAN = Path("/etc/redis/redis.conf")
 
 
@@ -142,7 +142,7 @@ def test_saved_rules_may_name_any_command_of_a_peer(peer: str, tmp_path: Path) -
     assert "-flushall" in users.accounts["app"].describe()
 
 
-@pytest.mark.parametrize("peer", peers("redis-7.0"))
+@pytest.mark.parametrize("peer", peers(SYSTEM))
 def test_a_password_that_a_peer_has_rotated_stays_rotated(peer: str, tmp_path: Path) -> None:
     with peer_at(tmp_path, peer) as client:
         client.config_set("requirepass", "old")

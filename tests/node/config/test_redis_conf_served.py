@@ -1,11 +1,12 @@
 """A redis.conf under a real node: what it asks for is so."""
 
-import shutil
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+
+from tests.support.peers import needs
 
 # The other address is one more of the same machine, in a network of its own.
 SCRIPT = """
@@ -25,7 +26,7 @@ FILE = (
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(not shutil.which("redis-cli"), reason="redis-cli is not on PATH")
+@needs("redis-cli")
 @pytest.mark.extended
 def test_a_protected_daemon(tmp_path: Path) -> None:
     (tmp_path / "redis.conf").write_text(FILE.format(tmp_path))

@@ -11,7 +11,9 @@ from node.config.config import Config
 from node.config.redis_conf import EFFECTIVE_PARAMETERS
 from node.config.redis_defaults import DIFFERENCES, differing_defaults
 from tests.cluster.local import process
+from tests.support.newer_differences import other_defaults
 from tests.support.oracle import RedisServer
+from tests.support.peers import program, version
 from tests.support.waiting import wait_until
 
 HARMLESS = {"port", "dir", "maxmemory-samples", "repl-diskless-load", "shutdown-timeout"}
@@ -20,7 +22,7 @@ HARMLESS |= {each.name for each in COMPACTION_PARAMETERS}
 
 class Unconfigured(RedisServer):
     def command(self, directory: Path) -> list[str]:
-        return ["redis-server", "--port", str(self.port), "--dir", str(directory), "--bind", "127.0.0.1"]
+        return [program(), "--port", str(self.port), "--dir", str(directory), "--bind", "127.0.0.1"]
 
 
 @pytest.mark.oracle
@@ -29,7 +31,9 @@ def test_every_default_that_differs_is_listed() -> None:
     with Unconfigured() as server, redis.Redis(port=server.port) as client:
         theirs = client.config_get("*")
     ours = Config().shown()
-    names = ({each.name for each in EFFECTIVE_PARAMETERS} & theirs.keys()) - HARMLESS
+    names = (
+        ({each.name for each in EFFECTIVE_PARAMETERS} & theirs.keys()) - HARMLESS - other_defaults(version())
+    )
     assert {name: theirs[name] for name in names if theirs[name] != ours[name]} == {
         each.name: each.in_redis for each in DIFFERENCES if each.name != "bind"
     }

@@ -16,7 +16,6 @@ from node.engine.data.digest import digest
 from node.server import Node
 from tests.support.in_process import TIMEOUT_MS, call, start_node
 from tests.support.oracle import RedisServer
-from tests.support.peers import program
 from tests.support.waiting import until
 
 LIBRARY = """#!lua name=lib
@@ -25,11 +24,7 @@ redis.register_function{function_name='f', callback=function() return 7 end, fla
 
 class Peer(RedisServer):
     def __init__(self, name: str, *options: str) -> None:
-        super().__init__("--repl-diskless-sync-delay", "0", "--shutdown-timeout", "0", *options)
-        self._program = program(name)
-
-    def command(self, directory: Path) -> list[str]:
-        return [self._program, *super().command(directory)[1:]]
+        super().__init__("--repl-diskless-sync-delay", "0", "--shutdown-timeout", "0", *options, peer=name)
 
     @property
     def address(self) -> Address:

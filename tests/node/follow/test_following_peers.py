@@ -12,10 +12,10 @@ from tests.support.certificates import Authority
 from tests.support.foreign_module import foreign_module
 from tests.support.in_process import call, pipeline
 from tests.support.live_files import read_files
-from tests.support.peers import needs, peers
+from tests.support.peers import SYSTEM, needs, peers
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.slow, pytest.mark.oracle, needs("redis-7.0")]
+pytestmark = [pytest.mark.slow, pytest.mark.oracle, needs(SYSTEM)]
 
 
 @pytest.mark.extended
@@ -41,7 +41,7 @@ async def test_a_single_server_is_spread_over_shards(nursery, tmp_path, name: st
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("name", peers("redis-7.0", "redis-8", "valkey-9"))
+@pytest.mark.parametrize("name", peers(SYSTEM, "redis-8", "valkey-9"))
 async def test_keys_stay_while_a_cluster_moves_their_slot(nursery, tmp_path, name: str) -> None:
     with Peer(name, "--cluster-enabled", "yes") as one, Peer(name, "--cluster-enabled", "yes") as two:
         await run(one.address, "CLUSTER ADDSLOTSRANGE 0 9999", f"CLUSTER MEET 127.0.0.1 {two.port}")
@@ -65,7 +65,7 @@ async def test_keys_stay_while_a_cluster_moves_their_slot(nursery, tmp_path, nam
             await run(one.address, f"CLUSTER MIGRATESLOTS SLOTSRANGE {other} {other} NODE {second}")
         if name == "redis-8":
             await run(two.address, f"CLUSTER MIGRATION IMPORT {other} {other}")
-        if name != "redis-7.0":
+        if name != SYSTEM:
             await until_reply(one, "CLUSTER NODES", b" %d " % other)
         await run(one.address, "INCR b", "INCR c")
         await until(lambda: new.keys() < 3 or new.statuses()[0].in_sync)
@@ -77,7 +77,7 @@ async def test_keys_stay_while_a_cluster_moves_their_slot(nursery, tmp_path, nam
 async def test_a_command_of_the_source_can_halt(nursery, tmp_path) -> None:
     new = await start_ours(nursery, tmp_path, 1)
     engine = new.nodes[0].engine
-    with Peer("redis-7.0") as old:
+    with Peer(SYSTEM) as old:
         await run(new.address, f"FOLLOW START {old.address}")
         await new.caught_up()
         entries = []
@@ -113,7 +113,7 @@ async def test_a_full_sync_can_halt_while_it_lists_a_large_slot(nursery, tmp_pat
             set_debug_halts(0)
 
     monkeypatch.setattr(staged_copy, "_names", list_with_halts)
-    with Peer("redis-7.0") as old:
+    with Peer(SYSTEM) as old:
         await run(old.address, "SET a 1")
         await run(new.address, f"FOLLOW START {old.address} REPLACE")
         await new.caught_up()
@@ -123,7 +123,7 @@ async def test_a_full_sync_can_halt_while_it_lists_a_large_slot(nursery, tmp_pat
 
 @pytest.mark.extended
 async def test_a_failover_in_a_cluster_needs_no_full_sync(nursery, tmp_path) -> None:
-    options = "redis-7.0", "--cluster-enabled", "yes"
+    options = SYSTEM, "--cluster-enabled", "yes"
     with Peer(*options) as two:
         with Peer(*options) as one:
             await run(one.address, "CLUSTER ADDSLOTSRANGE 0 16383", f"CLUSTER MEET 127.0.0.1 {two.port}")
@@ -144,7 +144,7 @@ async def test_a_failover_in_a_cluster_needs_no_full_sync(nursery, tmp_path) -> 
 
 async def test_a_failover_is_followed_and_a_source_that_lost_its_data_is_not(nursery, tmp_path) -> None:
     new = await start_ours(nursery, tmp_path, 1)
-    with Peer("redis-7.0") as one, Peer("redis-7.0") as two:
+    with Peer(SYSTEM) as one, Peer(SYSTEM) as two:
         await run(one.address, "DEBUG POPULATE 100")
         await run(two.address, f"REPLICAOF 127.0.0.1 {one.port}")
         await until_reply(two, "INFO replication", b"link_status:up")
@@ -164,7 +164,7 @@ async def test_a_failover_is_followed_and_a_source_that_lost_its_data_is_not(nur
 
 async def test_repeated_full_syncs_and_a_lack_of_memory_are_explained(nursery, tmp_path) -> None:
     new = await start_ours(nursery, tmp_path, 1)
-    with Peer("redis-7.0", "--repl-backlog-size", "16kb") as old:
+    with Peer(SYSTEM, "--repl-backlog-size", "16kb") as old:
         await run(new.address, f"FOLLOW START {old.address}")
         for _ in range(3):
             await new.caught_up()
@@ -198,7 +198,7 @@ async def test_tls_and_a_login_work_and_the_password_is_not_stored(nursery, tmp_
     certificate, key = authority.vouch("old")
     new = await start_ours(nursery, tmp_path, 1)
     options = f"--tls-port {port} --tls-cert-file {certificate} --tls-key-file {key} --tls-auth-clients no"
-    with Peer("redis-7.0", *options.split()) as old:
+    with Peer(SYSTEM, *options.split()) as old:
         await run(old.address, "SET k v", "ACL SETUSER copy on >s3cret +info +ping +replconf +psync")
         await run(old.address, "ACL SETUSER default off")
         words = "FOLLOW", "START", f"127.0.0.1:{port}", "USER", "copy", "PASSWORD", "s3cret", "TLS"

@@ -11,10 +11,10 @@ from node.follow.wipe_guard import Origin, guarded_slots, looks_emptied, origins
 from tests.node.follow.clusters import Peer, ask, refusal, run, start_ours, until_reply
 from tests.support.certificates import Authority
 from tests.support.in_process import call, pipeline
-from tests.support.peers import needs, program
+from tests.support.peers import SYSTEM, needs, program
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.slow, pytest.mark.oracle, needs("redis-7.0")]
+pytestmark = [pytest.mark.slow, pytest.mark.oracle, needs(SYSTEM)]
 
 
 def test_only_a_first_copy_or_a_known_history_may_drop_keys() -> None:
@@ -33,7 +33,7 @@ def test_only_a_first_copy_or_a_known_history_may_drop_keys() -> None:
 @pytest.mark.extended
 async def test_the_copy_of_an_emptied_source_survives_lost_positions_and_scaling(nursery, tmp_path) -> None:
     new = await start_ours(nursery, tmp_path, 2)
-    with Peer("redis-7.0") as old:
+    with Peer(SYSTEM) as old:
         await run(old.address, "DEBUG POPULATE 3000")
         await run(new.address, f"FOLLOW START {old.address} REPLACE")
         await new.caught_up()
@@ -62,7 +62,7 @@ async def test_the_copy_of_an_emptied_source_survives_lost_positions_and_scaling
 
 @pytest.mark.extended
 async def test_a_flush_right_after_a_server_gained_slots_is_obeyed(nursery, tmp_path) -> None:
-    options = "redis-7.0", "--cluster-enabled", "yes"
+    options = SYSTEM, "--cluster-enabled", "yes"
     with Peer(*options) as one, Peer(*options) as two:
         await run(one.address, "CLUSTER ADDSLOTSRANGE 0 9999", f"CLUSTER MEET 127.0.0.1 {two.port}")
         await run(two.address, "CLUSTER ADDSLOTSRANGE 10000 16383")
@@ -161,7 +161,7 @@ async def test_a_valkey_cluster_with_replicas_a_password_and_tls_can_reshard(nur
 async def test_only_replace_forgets_the_types_that_were_left_behind(nursery, tmp_path) -> None:
     """The list keeps the way back closed, which would delete those keys at the source."""
     new = await start_ours(nursery, tmp_path, 1)
-    with Peer("redis-7.0") as old:
+    with Peer(SYSTEM) as old:
         for options, types in (
             ("SKIP-TYPES array", ["array"]),
             ("", ["array"]),

@@ -19,9 +19,9 @@ from node.follow.positions import Copied, LastCheckpoint, Positions
 from tests.node.follow.clusters import Peer, run, until_reply
 from tests.support.in_process import pipeline
 from tests.support.layouts import GROUP, LAYOUTS, UNSET, contents, start_layout, writes
-from tests.support.peers import needs
+from tests.support.peers import SYSTEM, needs
 
-pytestmark = [pytest.mark.slow, pytest.mark.oracle, needs("redis-7.0")]
+pytestmark = [pytest.mark.slow, pytest.mark.oracle, needs(SYSTEM)]
 
 ACROSS_DATABASES = (
     ("SELECT 1", "SET s1 1", "MOVE s1 2", "SET s2 2", "COPY s2 s3 DB 0 REPLACE"),
@@ -51,7 +51,7 @@ async def assert_copied(redis, *chain):
 async def test_following_into_a_cluster_and_on_into_a_group(nursery, tmp_path, layout):
     rng, cluster = Random(layout), await start_layout(nursery, tmp_path, layout)
     group, whole = await start_layout(nursery, tmp_path, GROUP), cluster.nodes[0].engine.database_layout.whole
-    with Peer("redis-7.0") as redis:
+    with Peer(SYSTEM) as redis:
         await pipeline(redis.address, *writes(rng, 40, whole))
         await run(cluster.address, f"FOLLOW START {redis.address}")
         await cluster.caught_up()
@@ -68,7 +68,7 @@ async def test_following_into_a_cluster_and_on_into_a_group(nursery, tmp_path, l
 async def test_commands_on_whole_databases_leave_the_others_alone(nursery, tmp_path, monkeypatch):
     monkeypatch.setattr("node.follow.source_link.RETRY_MS_MAX", 50)
     cluster = await start_layout(nursery, tmp_path, UNSET)
-    with Peer("redis-7.0") as redis:
+    with Peer(SYSTEM) as redis:
         await run(cluster.address, f"FOLLOW START {redis.address}")
         for lines in (writes(Random(1), 10, ()), *ACROSS_DATABASES):
             await pipeline(redis.address, *lines)
@@ -98,7 +98,7 @@ async def test_a_follower_gets_the_names_of_flushed_keys_or_a_full_sync(
 @pytest.mark.extended
 @pytest.mark.parametrize("pair", PAIRS, ids=str)
 async def test_a_dump_a_backup_and_an_export_lead_back_to_redis(nursery, tmp_path, pair):
-    with Peer("redis-7.0") as redis:
+    with Peer(SYSTEM) as redis:
         await pipeline(redis.address, *writes(Random(str(pair)), 60, ()))
         expected = await contents(redis)
         _, (_, directory) = await pipeline(redis.address, "SAVE", "CONFIG GET dir")
@@ -115,7 +115,7 @@ async def test_a_dump_a_backup_and_an_export_lead_back_to_redis(nursery, tmp_pat
     for part, file in zip(source.parts, files, strict=True):
         file.write_bytes(b"".join(exported(part)))
         assert b"shopkeeper" not in file.read_bytes()
-        with Peer("redis-7.0", "--dir", str(tmp_path), "--dbfilename", file.name) as redis:
+        with Peer(SYSTEM, "--dir", str(tmp_path), "--dbfilename", file.name) as redis:
             await until_reply(redis, "INFO persistence", b"\nloading:0")
             found |= await contents(redis)
     assert found == expected
@@ -149,7 +149,7 @@ async def test_between_clusters_a_database_needs_the_same_kind(nursery, tmp_path
 
 async def test_migrate_sends_the_name_that_its_client_uses(nursery, tmp_path):
     ours = await start_layout(nursery, tmp_path, UNSET, shards=1)
-    with Peer("redis-7.0") as redis:
+    with Peer(SYSTEM) as redis:
         await pipeline(
             ours.address, "CLIENT PREFIX {db1}:", "SET cart 3", f"MIGRATE 127.0.0.1 {redis.port} cart 2 60000"
         )

@@ -12,6 +12,7 @@ from node.monitoring.info import MemoryAccount, render
 from node.recorders.meter import Meter, Rates
 from node.version import REDIS_VERSION
 from tests.support.engines import info
+from tests.support.newer_differences import is_only_in_their_info
 from tests.support.oracle import NodeServer, Ours, Wire
 
 SECTIONS = ["Server", "Clients", "Memory", "Tiering", "Persistence", "Stats", "Replication", "CPU"]
@@ -129,7 +130,8 @@ def test_monitoring_finds_what_redis_has(node_server: NodeServer, theirs: Wire) 
         found, its = (info(wire) for wire in (mine, theirs))
     statistics = ("cmdstat_", "errorstat_", "latency_percentiles_", "db")
     missing = {name for name in its.keys() - found.keys() if not name.startswith(statistics)}
-    assert missing == NOT_OURS & its.keys()
+    known = NOT_OURS | {name for name in missing if is_only_in_their_info(theirs.version, name)}
+    assert missing == known & its.keys()
     for name in its.keys() & found.keys():
         assert _is_number(found[name]) == _is_number(its[name]), name
 

@@ -11,11 +11,11 @@ from gossip.membership import Contact
 from gossip.topology import MemberView, ShardView, Topology
 from gossip.votes import VoterSet
 from node.network.endpoints import redirection
-from tests.support.oracle import Ours, RedisServer
+from tests.support.oracle import Ours, RedisServer, compare_exactly
+from tests.support.peers import SYSTEM, needs
 from tests.support.protocol import parse_reply
 from tests.support.waiting import wait_until
 
-needs_redis = pytest.mark.skipif(not RedisServer.is_installed(), reason="redis-server is not installed")
 PREFERRED = ["ip", "hostname", "unknown-endpoint"]
 
 
@@ -37,7 +37,7 @@ def lone(server: RedisServer, hostname: str) -> Topology:
 
 @pytest.mark.parametrize("hostname", ["", "one.example"])
 @pytest.mark.oracle
-@needs_redis
+@needs(SYSTEM)
 def test_slots_and_shards(hostname: str) -> None:
     options = ["--cluster-enabled", "yes", "--cluster-port", str(free_port())]
     with RedisServer(*options, "--cluster-announce-hostname", hostname) as server, server.connect() as theirs:
@@ -57,12 +57,11 @@ def test_slots_and_shards(hostname: str) -> None:
             for resp in (b"2", b"3"):
                 theirs.call(b"HELLO", resp)
                 ours.call(b"HELLO", resp)
-                for words in ((b"CLUSTER", b"SLOTS"), (b"CLUSTER", b"SHARDS")):
-                    assert ours.call(*words) == theirs.call(*words), (preferred, resp, words)
+                compare_exactly(ours, theirs, [b"CLUSTER", b"SLOTS"], [b"CLUSTER", b"SHARDS"])
 
 
 @pytest.mark.oracle
-@needs_redis
+@needs(SYSTEM)
 def test_links_have_the_same_fields() -> None:
     def server() -> RedisServer:
         return RedisServer("--cluster-enabled", "yes", "--cluster-port", str(free_port()))

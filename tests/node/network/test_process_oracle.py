@@ -16,7 +16,9 @@ from client.topology import parse_fields
 from node.engine.requests.reply import Failure
 from node.version import REDIS_VERSION
 from tests.support.hostile_requests import CONVERSATIONS, NOT_COMPARED
+from tests.support.newer_differences import parses_otherwise
 from tests.support.oracle import REPLY_DEADLINE_S, NodeServer, RedisServer, Wire, compare, decoded, fresh
+from tests.support.peers import version
 from tests.support.protocol import parse_reply, request
 from tests.support.strategies import key_commands, string_commands
 from tests.support.waiting import wait_until
@@ -51,7 +53,8 @@ def test_hostile_conversations(
         wire.call(b"FLUSHALL")
         theirs = wire.converse(CONVERSATIONS[name])
     with node_server.connect() as wire:
-        assert wire.converse(CONVERSATIONS[name]) == theirs
+        own = wire.converse(CONVERSATIONS[name])
+    assert own == theirs or parses_otherwise(version(), CONVERSATIONS[name], theirs)
     assert mine.call(b"PING") == b"+PONG\r\n"
 
 

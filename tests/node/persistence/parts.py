@@ -13,7 +13,8 @@ from typing import Self
 from client.ports import free_port
 from client.topology import parse_fields
 from tests.support.collections_oracle import Rolled, families
-from tests.support.oracle import RedisServer, Wire
+from tests.support.oracle import Wire
+from tests.support.peers import program
 from tests.support.processes import ServerProcess, has_loaded
 from tests.support.protocol import parse_reply
 
@@ -90,7 +91,7 @@ class LastingRedis(Lasting):
     """A real redis-server; its settings are written as ours."""
 
     def command(self) -> list[str]:
-        command = ["redis-server", "--port", str(self.port), "--dir", str(self.directory)]
+        command = [program(), "--port", str(self.port), "--dir", str(self.directory)]
         command += ["--enable-debug-command", "yes", "--save", ""]
         for setting in self.settings:
             name, _, value = setting.partition("=")
@@ -152,6 +153,3 @@ def _is_asked(words: list[bytes]) -> bool:
     if not words or words[0] in NOT_ASKED or b"BLOCK" in words:
         return False
     return not words[0].startswith((b"HEXP", b"HPEXP", b"HSETEX", b"HGETEX"))  # fields go, too
-
-
-installed = RedisServer.is_installed

@@ -13,8 +13,9 @@ import pytest
 
 from node.engine.requests.reply import Status
 from node.persistence.manifest import LogManifest
-from tests.node.persistence.parts import Lasting, LastingRedis, installed, write_everything
+from tests.node.persistence.parts import Lasting, LastingRedis, write_everything
 from tests.support.live_files import read_files
+from tests.support.peers import SYSTEM, needs
 from tests.support.protocol import request
 from tests.support.waiting import wait_until
 
@@ -68,7 +69,7 @@ def test_a_killed_process_loses_nothing(tmp_path: Path, policy: str) -> None:
 
 @pytest.mark.extended
 @pytest.mark.oracle
-@pytest.mark.skipif(not installed(), reason="redis-server is not installed")
+@needs(SYSTEM)
 @pytest.mark.parametrize("seed", [1, 2])
 def test_redis_and_we_load_each_others_directories(tmp_path: Path, seed: int) -> None:
     theirs, ours = LastingRedis(tmp_path / "redis", *LOG), Lasting(tmp_path / "ours", *LOG)

@@ -8,13 +8,14 @@ from pathlib import Path
 import pytest
 
 from node.engine.requests.reply import Status
-from tests.node.persistence.parts import Lasting, LastingRedis, installed, write_everything
+from tests.node.persistence.parts import Lasting, LastingRedis, write_everything
+from tests.support.peers import SYSTEM, needs
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 needs_redis = [
     pytest.mark.oracle,
-    pytest.mark.skipif(not installed(), reason="redis-server is not installed"),
+    needs(SYSTEM),
 ]
 
 

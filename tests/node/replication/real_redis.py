@@ -13,14 +13,14 @@ import trio
 from client.ports import free_port
 from client.topology import parse_fields
 from tests.node.replication.parts import Client, clients
-from tests.support.peers import program
+from tests.support.peers import SYSTEM, program
 from tests.support.waiting import until
 
 DISKLESS = ("--repl-diskless-sync", "yes", "--repl-diskless-sync-delay", "0")
 
 
 @asynccontextmanager
-async def redis_server(directory: Path, *options: str, peer: str = "redis-7.0") -> AsyncIterator[int]:
+async def redis_server(directory: Path, *options: str, peer: str = SYSTEM) -> AsyncIterator[int]:
     """A real redis-server; gives its port."""
     port = free_port()
     command = [program(peer), "--port", str(port), "--dir", str(directory), "--save", "", *options]

@@ -26,7 +26,7 @@ from tests.support.foreign_module import foreign_module
 from tests.support.in_process import call, pipeline, start_node
 from tests.support.live_files import copy_files
 from tests.support.oracle import Ours
-from tests.support.peers import needs, peers, program
+from tests.support.peers import SYSTEM, USUAL, needs, peers, program
 from tests.support.processes import ServerProcess, has_loaded
 from tests.support.waiting import until
 
@@ -70,6 +70,7 @@ VALKEY_9 = (
     "MSETEX 2 @m 1 @n 2 NX EX 9000", "SET @number 8 IFEQ 7", "DELIFEQ @m 1",
 )  # fmt: skip
 WRITES = {
+    SYSTEM: PLAIN,
     "redis-7.0": PLAIN,
     "redis-7.4": PLAIN + FIELDS,
     "redis-8": PLAIN + FIELDS + IDEMPOTENT + REDIS_8 + VECTORS,
@@ -274,7 +275,7 @@ async def test_they_start_from_our_files(node, peer, form, tmp_path):
     [
         pytest.param(peer, form, marks=needs(peer))
         # An AOF costs a process, which loads it as the tests above do.
-        for form, names in (("rdb", WRITES), ("aof", ("redis-8", "valkey-9")))
+        for form, names in (("rdb", USUAL), ("aof", ("redis-8", "valkey-9")))
         for peer in names
     ],
 )
@@ -289,8 +290,8 @@ async def test_grapevine_restore_takes_their_files(node, other, peer, form, tmp_
     [
         pytest.param(peer, lines, key, named, marks=needs(peer), id=f"{peer} {key}")
         for lines, key, named in ((FIELDS, "ttl", "field"), (IDEMPOTENT, "once", "idempotency data"))
-        for peer, known in WRITES.items()
-        if lines[0] not in known
+        for peer in ("redis-7.0", "redis-7.4", "valkey-8", "valkey-9")
+        if lines[0] not in WRITES[peer]
     ],
 )
 async def test_a_peer_that_is_too_old_gets_a_reason_and_no_data(node, other, lines, key, named, caplog):

@@ -7,7 +7,7 @@ from node.engine.scripts.functions import flush_libraries
 from node.engine.scripts.scripts import scripts_in
 from tests.node.replication.replica_engine import replica
 from tests.support.at_the_limit import is_move
-from tests.support.oracle import Ours
+from tests.support.oracle import Ours, compare_exactly
 from tests.support.protocol import request
 
 GET = b"return redis.call('GET', 'x')"
@@ -81,7 +81,7 @@ def test_a_write_pause_holds_only_scripts_that_may_write(ours, flag, runs):
 @pytest.mark.parametrize("call", [b"'PUBLISH','c','m'", b"'SPUBLISH','c','m'", b"'PFCOUNT','x'"])
 def test_a_read_only_script_sends_nothing_to_replicas(ours, theirs, call):
     words = b"EVAL_RO", b"return redis.call(%b)" % call, b"0"
-    assert ours.call(*words) == theirs.call(*words)
+    compare_exactly(ours, theirs, words)
 
 
 def test_over_maxmemory_a_transaction_refuses_only_what_needs_memory(ours):

@@ -12,13 +12,13 @@ from node.replication.actions import Cause
 from node.replication.source import SyncStage
 from tests.node.replication.parts import Client, Heard, PartsNode, clients, running
 from tests.node.replication.real_redis import DISKLESS, eventually, info, redis_server
-from tests.support.peers import needs, peers
+from tests.support.peers import SYSTEM, needs, peers
 from tests.support.waiting import until
 
 pytestmark = [
     pytest.mark.oracle,
     pytest.mark.slow,
-    needs("redis-7.0"),
+    needs(SYSTEM),
 ]
 
 LIBRARY = b"#!lua name=%b\nredis.register_function('of_%b', function() return 1 end)"
@@ -116,7 +116,7 @@ async def follow_and_compare(replica: PartsNode, port: int) -> None:
         assert await to_us(b"SET", b"ours", b"1") == b"OK"
 
 
-@pytest.mark.parametrize("peer", peers("redis-7.0", "redis-8", "valkey-9"))
+@pytest.mark.parametrize("peer", peers(SYSTEM, "redis-8", "valkey-9"))
 @pytest.mark.extended
 async def test_failover_to_a_real_server_and_back(tmp_path: Path, peer: str) -> None:
     async with running(1) as (node,), redis_server(tmp_path, peer=peer) as port:  # noqa: SIM117
@@ -169,10 +169,11 @@ async def test_what_we_cannot_load_is_named_and_our_data_stays(tmp_path: Path) -
             assert int((await info(to_redis, b"stats"))["sync_full"]) <= 3
 
 
+@needs("redis-7.0")
 async def test_a_server_that_does_not_know_fields_that_expire_is_refused_while_there_are_any(
     tmp_path: Path,
 ) -> None:
-    async with running(1) as (primary,), redis_server(tmp_path) as port:  # noqa: SIM117
+    async with running(1) as (primary,), redis_server(tmp_path, peer="redis-7.0") as port:  # noqa: SIM117
         async with clients(primary, port) as (to_us, to_redis):
             await to_us(b"HSET", b"h", b"f", b"1", b"g", b"2")
             await to_us(b"XADD", b"s", b"1-1", b"f", b"v")

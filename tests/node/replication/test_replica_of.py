@@ -8,6 +8,7 @@ import redis
 
 from node.config.config import Config, ConfigError
 from tests.support.oracle import NodeServer, RedisServer
+from tests.support.peers import program
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -101,7 +102,7 @@ def test_a_promotion_by_redis_sentinel_is_in_the_file(tmp_path: Path) -> None:
             own.write_text(
                 f"port {self.port}\nbind 127.0.0.1\nsentinel monitor m 127.0.0.1 {primary.port} 1\n"
             )
-            return ["redis-server", str(own), "--sentinel"]
+            return [program(), str(own), "--sentinel"]
 
     def fails_over() -> bool:
         return wire.call(b"SENTINEL", b"FAILOVER", b"m") == b"+OK\r\n"

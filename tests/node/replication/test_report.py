@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
@@ -12,6 +11,7 @@ import pytest
 from node.engine.sockets.pump import boottime_ms
 from tests.node.replication.parts import Client, clients, running
 from tests.node.replication.real_redis import DISKLESS, eventually, info, redis_server
+from tests.support.peers import SYSTEM, needs
 from tests.support.waiting import until
 
 Pair = tuple[int, int]
@@ -39,7 +39,7 @@ on_both = pytest.mark.parametrize(
             marks=[
                 pytest.mark.oracle,
                 pytest.mark.slow,
-                pytest.mark.skipif(shutil.which("redis-server") is None, reason="no redis-server here"),
+                needs(SYSTEM),
             ],
         ),
     ],

@@ -6,7 +6,7 @@ import pytest
 
 from tests.node.replication.parts import caught_up, clients, running
 from tests.node.replication.real_redis import eventually, redis_server
-from tests.support.peers import needs
+from tests.support.peers import SYSTEM, needs
 from tests.support.waiting import until
 
 FILL = b"for i = 1, 3000 do redis.call('set', i, i) end"
@@ -35,7 +35,7 @@ async def test_our_replicas_get_one_command_and_pass_it_on():
 
 @pytest.mark.oracle
 @pytest.mark.slow
-@needs("redis-7.0")
+@needs(SYSTEM)
 @pytest.mark.parametrize(
     ("case", "full_sync_count"),
     [("attached", 1), ("too many names", 2), ("behind our replica", 2), ("away", 2)],

@@ -26,7 +26,7 @@ from node.server import Node
 from tests.node.follow.clusters import Peer, ask, refusal, run, start_ours
 from tests.support.in_process import call, code_of, pipeline, start_node
 from tests.support.live_files import copy_files
-from tests.support.peers import needs
+from tests.support.peers import SYSTEM, needs
 from tests.support.waiting import until
 
 CREATE = "FT.CREATE i SCHEMA n NUMERIC"
@@ -87,11 +87,11 @@ async def test_files_bring_indexes_to_a_server_and_to_a_new_cluster(nursery, tmp
     assert (await pipeline(cluster.address, "MULTI", SEARCH, "EXEC"))[-1] == [ALL]
 
 
-@needs("redis-7.0")
+@needs(SYSTEM)
 async def test_redis_replicates_the_keys_of_a_server_with_indexes(nursery, tmp_path) -> None:
     node, primary = await start_node(nursery, tmp_path)
     await run(primary, CREATE, *WRITES)
-    with Peer("redis-7.0", "--replicaof", "127.0.0.1", str(primary.port)) as peer:
+    with Peer(SYSTEM, "--replicaof", "127.0.0.1", str(primary.port)) as peer:
         await until_reply(peer.address, "DBSIZE", 3)
         await run(primary, "FT.DROPINDEX i DD", CREATE, "SET k v")
         await until_reply(peer.address, "KEYS *", [b"k"])

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import gc
 import random
-import shutil
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -25,6 +24,7 @@ from node.engine.data.rdb import SLOTS_ARRIVING, Decoder, SnapshotError, Snapsho
 from node.engine.memory.crc64 import crc64
 from tests.support.halts import Intruders
 from tests.support.oracle import Ours
+from tests.support.peers import SYSTEM, needs, program
 from tests.support.processes import ServerProcess, has_loaded
 from tests.support.protocol import request
 from tests.support.seeds import seeds
@@ -483,13 +483,12 @@ def test_an_announced_length_allocates_nothing() -> None:
 
 
 # --- the real thing -----------------------------------------------------------------------------------------
-needs_redis = pytest.mark.skipif(shutil.which("redis-server") is None, reason="redis-server is not installed")
 
 
 @contextmanager
 def redis_server(directory: Path, *options: str) -> Iterator[redis.Redis]:
     port = free_port()
-    words = ["redis-server", "--port", str(port), "--dir", str(directory), "--save", "", *options]
+    words = [program(), "--port", str(port), "--dir", str(directory), "--save", "", *options]
     with ServerProcess("redis-server", words, directory / "log") as process:
         process.wait_ready(lambda: has_loaded(port))
         with redis.Redis(port=port, socket_timeout=30) as client:
@@ -498,7 +497,7 @@ def redis_server(directory: Path, *options: str) -> Iterator[redis.Redis]:
 
 @pytest.mark.oracle
 @pytest.mark.slow
-@needs_redis
+@needs(SYSTEM)
 def test_a_real_server_loads_what_we_write(tmp_path: Path) -> None:
     expire_ms = int(time.time() * 1000) + 3_600_000
     contents: Contents = {
@@ -522,7 +521,7 @@ def test_a_real_server_loads_what_we_write(tmp_path: Path) -> None:
 
 @pytest.mark.oracle
 @pytest.mark.slow
-@needs_redis
+@needs(SYSTEM)
 def test_we_load_what_a_real_server_writes(tmp_path: Path) -> None:
     with redis_server(tmp_path) as client:
         contents: Contents = {}

@@ -5,10 +5,10 @@ import pytest
 from node.engine.memory.crc64 import crc64
 from tests.support.engines import answers
 from tests.support.oracle import Ours, RedisServer, decoded
-from tests.support.peers import peers
+from tests.support.peers import SYSTEM, peers
 
 
-@pytest.mark.parametrize("peer", peers("redis-7.0", "redis-8.8", "valkey-9"))
+@pytest.mark.parametrize("peer", peers(SYSTEM, "redis-8.8", "valkey-9"))
 def test_elements_at_the_limits_of_a_back_length_are_read(peer: str) -> None:
     ours = Ours()
     with RedisServer(peer=peer) as server, server.connect() as theirs:
