@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from client.ports import free_port
 from tests.node.replication.parts import caught_up, clients, running
 from tests.node.replication.real_redis import eventually, redis_server
 from tests.support.peers import SYSTEM, needs
@@ -57,11 +58,10 @@ async def test_redis_gets_the_names_or_a_full_sync(tmp_path, monkeypatch, case, 
         await eventually(to_redis, "master_link_status", "up")
 
         if case == "away":
-            await to_redis(b"CONFIG", b"SET", b"masterauth", b"wrong")
-            feeder.drop_all("cut by the test")
+            await to_redis(b"REPLICAOF", b"127.0.0.1", b"%d" % free_port())  # it keeps its offset
             await until(lambda: not list(feeder.source.attached()))
         await fill_and_flush(to_us)
-        await to_redis(b"CONFIG", b"SET", b"masterauth", b"")
+        await to_redis(b"REPLICAOF", b"127.0.0.1", b"%d" % source.port)
 
         await eventually(to_redis, "slave_repl_offset", str(primary.replication.offset))
         assert sorted(await to_redis(b"KEYS", b"*")) == [b"spared", b"{db1}:later"]
