@@ -68,6 +68,8 @@ class Crowd:
             )
             return
         self._control = clients.enter_context(server.connect())
+        # Since Redis 7.4, the reply to FLUSHALL would wait for a thread, and come after `say` has looked.
+        self._control.call(b"CONFIG", b"SET", b"lazyfree-lazy-user-flush", b"yes")
         self.first_id = int(self._control.call(b"CLIENT", b"ID")[1:]) + 1
         for _ in range(CLIENTS):
             client = clients.enter_context(socket.create_connection(("127.0.0.1", server.port)))

@@ -1,5 +1,7 @@
-"""Replies of Redis 8 and Valkey 9 that differ from ours on purpose. docs/reference/compatibility.md lists
-them for users.
+"""Where a peer differs from us on purpose, by its version.
+
+We mostly answer as Redis 7.0 does, and go on accepting what later versions began to refuse.
+docs/reference/compatibility.md lists the differences for users.
 """
 
 from __future__ import annotations
@@ -145,7 +147,12 @@ REASONS = (
     ),
     Reason("LSET cuts its index to 32 bits", rb"lset .* -?\d{10}", b"index out of range"),
     Reason("the count -2**63 is refused", b" -9223372036854775808", theirs=b"value must between"),
-    Reason("a negative LIMIT offset finds members", b"z(rev)?range.* limit -", rb"^[*:]0\r", peer="valkey"),
+    Reason(
+        "a negative LIMIT offset finds members",
+        b"z(rev)?range.* limit -",
+        rb"^[*:]0\r",
+        peer="redis>=7.4<8.6 valkey",
+    ),
     Reason("DBSIZE omits a key that SET stored as expired", b"dbsize", b"^:", b"^:", peer="valkey"),
     Reason("BITCOUNT needs no end", b"^bitcount", b"syntax error", peer="valkey"),
     Reason("SCAN refuses an unknown TYPE", b"^scan", theirs=b"unknown type name", peer="valkey"),
@@ -188,14 +195,18 @@ def breaks(peer: Version, words: Command) -> bool:
     )
 
 
-def parses_otherwise(peer: Version, sent: bytes, its: bytes) -> bool:
-    """Whether Valkey reads these malformed bytes otherwise than Redis and we do.
+def is_same_conversation(peer: Version, sent: bytes, own: bytes, its: bytes) -> bool:
+    """Whether all replies to these raw, perhaps malformed bytes are equal, but for known differences."""
+    if own == its:
+        return True
+    if peer.is_in("redis>=8.2"):
+        gives_no_reason = not its and own.startswith(b"-ERR Protocol error: too big")
+        return gives_no_reason or own.replace(b", with args beginning with: \r\n", b"\r\n") == its
 
-    It checks the line end after a bulk string. In an inline command, it allows text after a closing quote,
-    lets an escaped quote close a line, and does not split at a vertical tab or a form feed.
-    """
-    odd_inline = re.search(rb"""(["']).*\1\S|[\v\f]|\\"\r?\n""", sent)
-    return peer.is_in("valkey") and (b"invalid CRLF" in its or bool(odd_inline))
+    # Valkey checks the line end after a bulk string. In an inline command, it allows text after a closing
+    # quote, lets an escaped quote close a line, and does not split at a vertical tab or a form feed.
+    is_odd_inline = re.search(rb"""(["']).*\1\S|[\v\f]|\\"\r?\n""", sent) is not None
+    return peer.is_in("valkey") and (b"invalid CRLF" in its or is_odd_inline)
 
 
 def other_defaults(peer: Version) -> set[str]:
@@ -203,8 +214,10 @@ def other_defaults(peer: Version) -> set[str]:
     return {"repl-backlog-size", "syslog-ident"} if peer.is_in("valkey") else set()
 
 
-# Fields of INFO that we lack, besides those of test_info.py about the insides of every redis-server.
+# Fields of INFO and CLUSTER INFO that we lack, besides NOT_OURS in test_info.py.
 _INFO_FIELDS = (
+    ("redis>=8.4", "cluster_slot_migration_*", "its insides"),
+    ("valkey>=9.0", "cluster_*nodes_*fail cluster_stats_*bytes_*", "statistics"),
     ("redis>=8.8", "active_clients avg_pipeline_length* slowlog_commands_*", "statistics"),
     ("redis>=8.8", "*_clients_processing total_client_processing_events mem_clients_normal_*", "its insides"),
     ("valkey", "server_mode server_name valkey_release_stage", "we answer as Redis"),

@@ -11,7 +11,7 @@ from client.ports import free_port
 from node.engine.requests.reply import Reply
 from tests.node.cluster.parts import fields, lines, members
 from tests.node.replication.parts import Client, clients, running
-from tests.support.newer_differences import SHARDS_HAVE_IDS, known_reason
+from tests.support.newer_differences import SHARDS_HAVE_IDS, is_only_in_their_info, known_reason
 from tests.support.oracle import RedisServer
 from tests.support.peers import SYSTEM, needs, version
 from tests.support.waiting import until
@@ -144,6 +144,7 @@ async def _compare_shapes(ours: Client, theirs: Client) -> None:
     assert (mine_line[2:6], mine_line[7:]) == (its_line[2:6], its_line[7:])
     mine_info = fields(await ours(b"CLUSTER", b"INFO"))
     its_info = fields(await theirs(b"CLUSTER", b"INFO"))
+    its_info = {name: its_info[name] for name in its_info if not is_only_in_their_info(version(), name)}
     always = [
         name for name in its_info if "_messages_" not in name or name.endswith(("s_sent", "s_received"))
     ]

@@ -149,13 +149,12 @@ def test_refusals(ours: Ours, theirs: Wire) -> None:
 def test_a_count_of_read_entries_that_cannot_be_is_unknown(ours: Ours, theirs: Wire, read: int) -> None:
     # Redis takes it over, and its own replicas refuse what XREADGROUP makes of it.
     fresh(ours, theirs, 2)
-    theirs.pipeline([[b"XADD", b"k", b"1-1", b"f", b"v"], [b"XADD", b"k", b"2-1", b"f", b"v"]])
-    theirs.pipeline([[b"XGROUP", b"CREATE", b"k", b"g", b"0", b"ENTRIESREAD", b"5"]])
-    (reply,) = theirs.pipeline([[b"DUMP", b"k"]])
-    body = decoded(reply)
+    ours.pipeline([[b"XADD", b"k", b"1-1", b"f", b"v"], [b"XADD", b"k", b"2-1", b"f", b"v"]])
+    ours.call(b"XGROUP", b"CREATE", b"k", b"g", b"0", b"ENTRIESREAD", b"2")
+    body = ours.value(b"DUMP", b"k")  # in the format of Redis 7.0, which every peer reads
     assert isinstance(body, bytes)
     body = body[:-8]
-    assert body[-10:-2] == b"\x01\x01g\0\0\x05\0\0"
+    assert body[-10:-2] == b"\x01\x01g\0\0\x02\0\0"
     body = body[:-5] + b"\x81" + struct.pack(">q", read) + body[-4:]
     payload = body + struct.pack("<Q", slow_crc64(body))
     for server in (ours, theirs):

@@ -38,10 +38,11 @@ delete a 5|delete a 0|delete a 0 noreply|delete a 0 noreply x|me missing|mg a v 
     .encode()
     .split(b"|")
 )
+# No version knows the flag y. Newer ones have x, which we lack (docs/reference/compatibility.md).
 META = {
-    b"mg": b"N30 Nx T30 T0 N0 v k f s t c q u Oabc R10 x".split(),
+    b"mg": b"N30 Nx T30 T0 N0 v k f s t c q u Oabc R10 y".split(),
     b"ms": b"c k q Oabc F5 T0 T50 MS ME MA MP MR MX I Fx M M12".split(),
-    b"md": [*b"k q Oabc I T30 x".split(), b"O" * 40],
+    b"md": [*b"k q Oabc I T30 y".split(), b"O" * 40],
     b"ma": b"N60 T30 N0 J5 k q Oabc v c t D3 MI M+ M- MD MX Dx Jx".split(),
 }
 

@@ -16,7 +16,7 @@ from client.topology import parse_fields
 from node.engine.requests.reply import Failure
 from node.version import REDIS_VERSION
 from tests.support.hostile_requests import CONVERSATIONS, NOT_COMPARED
-from tests.support.newer_differences import parses_otherwise
+from tests.support.newer_differences import is_same_conversation
 from tests.support.oracle import REPLY_DEADLINE_S, NodeServer, RedisServer, Wire, compare, decoded, fresh
 from tests.support.peers import version
 from tests.support.protocol import parse_reply, request
@@ -54,7 +54,7 @@ def test_hostile_conversations(
         theirs = wire.converse(CONVERSATIONS[name])
     with node_server.connect() as wire:
         own = wire.converse(CONVERSATIONS[name])
-    assert own == theirs or parses_otherwise(version(), CONVERSATIONS[name], theirs)
+    assert is_same_conversation(version(), CONVERSATIONS[name], own, theirs)
     assert mine.call(b"PING") == b"+PONG\r\n"
 
 

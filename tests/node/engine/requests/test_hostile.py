@@ -13,7 +13,7 @@ from hypothesis import HealthCheck, assume, example, given, settings
 from hypothesis import strategies as st
 
 from tests.support.hostile_requests import CONVERSATIONS, GET, NOT_COMPARED, SET
-from tests.support.newer_differences import parses_otherwise
+from tests.support.newer_differences import is_same_conversation
 from tests.support.oracle import NodeServer, Ours, RedisServer, Wire
 from tests.support.peers import version
 from tests.support.protocol import parse_reply, request
@@ -29,9 +29,7 @@ def test_answers_are_the_real_servers(ours: Ours, redis_server: RedisServer, nam
     with redis_server.connect() as wire:
         wire.call(b"FLUSHALL")
         theirs = wire.converse(CONVERSATIONS[name])
-    assert ours.converse(CONVERSATIONS[name]) == theirs or parses_otherwise(
-        version(), CONVERSATIONS[name], theirs
-    )
+    assert is_same_conversation(version(), CONVERSATIONS[name], ours.converse(CONVERSATIONS[name]), theirs)
 
 
 @pytest.mark.parametrize("name", sorted(CONVERSATIONS))
@@ -99,7 +97,7 @@ def test_soup_is_answered_as_by_the_real_server(ours: Ours, redis_server: RedisS
     with redis_server.connect() as wire:
         wire.call(b"FLUSHALL")
         theirs = wire.converse(data)
-    assert ours.converse(data) == theirs or parses_otherwise(version(), data, theirs)
+    assert is_same_conversation(version(), data, ours.converse(data), theirs)
 
 
 @pytest.mark.slow
@@ -150,7 +148,9 @@ def test_an_endless_header_is_refused(ours: Ours, redis_server: RedisServer) -> 
     for start in (b"*", b"*1\r\n$"):
         data = start + b"1" * (64 * 1024 + 100)
         with redis_server.connect() as wire:
-            assert wire.converse(data) == ours.converse(data)
+            own, its = ours.converse(data), wire.converse(data)
+        assert own.startswith(b"-ERR Protocol error: too big")
+        assert is_same_conversation(version(), data, own, its)
 
 
 def test_after_a_protocol_error_nothing_more_is_executed(ours: Ours) -> None:
@@ -181,7 +181,9 @@ def test_commands_in_any_number_of_pieces_over_a_socket(redis_server: RedisServe
     )
     with redis_server.connect() as wire:
         assert isinstance(wire, Wire)
-        assert wire.converse(data) == ours.converse(data)
+        own, its = ours.converse(data), wire.converse(data)
+        assert own.startswith(b"-ERR Protocol error: too big")
+        assert is_same_conversation(version(), data, own, its)
 
 
 LIMIT_BYTES = 1 << 20  # the smallest proto-max-bulk-len that Redis takes
