@@ -23,6 +23,7 @@ import trio
 
 from gossip import kernel
 from gossip.errors import PeerError
+from gossip.facilities import IfSupported
 from gossip.messages import Address
 
 LENGTH_BYTES: Final = 4
@@ -85,10 +86,11 @@ class Datagrams:
         self._socket = socket.socket(family, socket.SOCK_DGRAM)
         try:
             self._socket.setblocking(False)
-            if family == socket.AF_INET:
-                self._socket.setsockopt(socket.IPPROTO_IP, IP_RECVERR, 1)
-            else:
-                self._socket.setsockopt(socket.IPPROTO_IPV6, IPV6_RECVERR, 1)
+            with IfSupported():  # otherwise only a probe's timeout shows a closed port
+                if family == socket.AF_INET:
+                    self._socket.setsockopt(socket.IPPROTO_IP, IP_RECVERR, 1)
+                else:
+                    self._socket.setsockopt(socket.IPPROTO_IPV6, IPV6_RECVERR, 1)
             self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
             self._socket.bind((host, port))
             self.port: int = self._socket.getsockname()[1]

@@ -22,6 +22,7 @@ import trio
 from gossip import kernel
 from gossip.detector import Detector
 from gossip.errors import PeerError
+from gossip.facilities import IfSupported
 from gossip.fallback import BlockProof, Fallback, is_answer, is_request, takes_tunnels
 from gossip.messages import Address, Codec, Envelope, TunnelHello
 from gossip.transport import FrameReader, connect, framed, send_frame
@@ -143,7 +144,8 @@ class Tunnels:
                 stream = await connect(address)
             async with stream, trio.open_nursery() as nursery:
                 # After a cut, a new connection is quicker than the old one's next retransmission.
-                stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, self._config.lease_ms)
+                with IfSupported():
+                    stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, self._config.lease_ms)
                 self._outgoing[address].is_connected = True
                 nursery.start_soon(self._write, stream, queued)
                 nursery.start_soon(self._greet_until_idle, address, nursery.cancel_scope)

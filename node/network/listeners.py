@@ -10,6 +10,7 @@ from functools import partial
 from ipaddress import ip_address
 from typing import Any, Final
 
+from gossip.facilities import IfSupported
 from node.config.config import Config, StartError
 from node.config.service_parameters import OWN_PORT
 from node.network.kept_listeners import KEPT
@@ -51,7 +52,7 @@ def listening(
             listener = kept or _listen(address, port, backlog, parameter, shared=shared or with_siblings)
             opened.append(listener)
             if kept:
-                kept.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, int(shared or with_siblings))
+                _share_port(kept, shared=shared or with_siblings)
                 kept.listen(backlog)
             if with_siblings:
                 SHARED.add(listener)
@@ -99,6 +100,11 @@ def _has(address: str) -> bool:
     return True
 
 
+def _share_port(listener: socket.socket, *, shared: bool) -> None:
+    with IfSupported():  # otherwise a second process finds the port taken, and says so
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, int(shared))
+
+
 def _listen(address: str, port: int, backlog: int, parameter: str, *, shared: bool) -> socket.socket:
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     try:
@@ -107,7 +113,7 @@ def _listen(address: str, port: int, backlog: int, parameter: str, *, shared: bo
         raise StartError(f"cannot listen on {address}:{port}: {error.strerror}; check bind") from error
     try:
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, int(shared))
+        _share_port(listener, shared=shared)
         if family == socket.AF_INET6:
             listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
         listener.setblocking(False)

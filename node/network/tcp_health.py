@@ -8,19 +8,22 @@ packets.
 """
 
 import socket
+import struct
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
 
+from gossip.facilities import IfSupported
 from node.engine.requests.session import Session
 from node.engine.sockets.channels import is_channel_fd
 
 LOST_RETRANSMISSIONS: Final = 2  # in a row: the peer is out of reach. One is an ordinary loss
 # A short pause between retransmissions uses up the kernel's count in 15 s. This is its usual limit.
 USUAL_DEADLINE_MS: Final = 900_000
-_TCP_RTO_MAX_MS: Final = 44
+TCP_RTO_MAX_MS: Final = 44
 _RETRANSMISSION_PAUSE_MS: Final = 1_000  # the lowest limit that Linux takes
 _TCP_INFO_HEAD_BYTES: Final = 4  # of struct tcp_info: state, congestion state, retransmissions, probes
+_LAST_DATA_SENT: Final = struct.Struct("44xI")  # likewise
 
 
 def link_timeout_options(timeout_ms: int) -> list[tuple[int, int, int]]:
@@ -44,7 +47,7 @@ def retransmit_every_second(fd: int) -> None:
     if fd < 0 or is_channel_fd(fd):
         return
     with _borrowed(fd) as sock, suppress(OSError):
-        sock.setsockopt(socket.IPPROTO_TCP, _TCP_RTO_MAX_MS, _RETRANSMISSION_PAUSE_MS)
+        sock.setsockopt(socket.IPPROTO_TCP, TCP_RTO_MAX_MS, _RETRANSMISSION_PAUSE_MS)
         if not sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT):
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, USUAL_DEADLINE_MS)
 
@@ -58,14 +61,25 @@ def _borrowed(fd: int) -> Iterator[socket.socket]:
         sock.detach()
 
 
+def delivered_ago_ms(session: Session) -> int | None:
+    """The time since TCP last sent or resent data to this peer. None if it still tries, or does not tell."""
+    if session.closing or is_channel_fd(session.fd) or socket_retransmissions(session.fd):
+        return None
+    with _borrowed(session.fd) as borrowed, IfSupported():
+        info = borrowed.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _LAST_DATA_SENT.size)
+        return int(_LAST_DATA_SENT.unpack(info)[0]) or None  # a sandbox may leave it at 0
+    return None
+
+
 def tcp_retransmissions(session: Session) -> int:
-    """The kernel's count of consecutive unanswered retransmissions to this peer; 0 without TCP."""
+    """The kernel's count of consecutive unanswered retransmissions to this peer; 0 if unknown."""
     return 0 if is_channel_fd(session.fd) else socket_retransmissions(session.fd)
 
 
 def socket_retransmissions(fd: int) -> int:
     """The same for an open socket's descriptor."""
-    with _borrowed(fd) as borrowed:
+    retransmissions = probes = 0
+    with _borrowed(fd) as borrowed, IfSupported():
         if borrowed.family == socket.AF_UNIX:
             return 0
         _, _, retransmissions, probes = borrowed.getsockopt(

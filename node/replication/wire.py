@@ -13,6 +13,7 @@ from typing import Protocol
 import trio
 
 from client.host_names import resolving
+from gossip.facilities import IfSupported
 from node.engine.requests.session import Session
 from node.engine.sockets.pump import Pump
 from node.engine.sockets.tls import TlsContext, TlsStream
@@ -127,7 +128,8 @@ class Sockets:
 
 def _set_timeout(connection: trio.socket.SocketType, timeout_ms: int) -> None:
     for option in link_timeout_options(timeout_ms) if timeout_ms else ():
-        connection.setsockopt(*option)
+        with IfSupported():
+            connection.setsockopt(*option)
 
 
 async def _connect(host: str, port: int, connect_timeout_ms: int, timeout_ms: int) -> trio.socket.SocketType:
