@@ -60,7 +60,11 @@ class LocalPlatform:
         return os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
 
     def free_memory_bytes(self) -> int:
-        for line in Path("/proc/meminfo").read_text().splitlines():
+        try:
+            lines = Path("/proc/meminfo").read_text().splitlines()
+        except FileNotFoundError:  # as with systemd's ProcSubset=pid
+            lines = []
+        for line in lines:
             if line.startswith("MemAvailable:"):
                 return int(line.split()[1]) * 1024
         return self.memory_bytes()

@@ -19,10 +19,9 @@ from __future__ import annotations
 
 import math
 import os
-import re
+import select
 import socket
 from collections.abc import Callable
-from pathlib import Path
 from typing import Final
 
 import trio
@@ -115,10 +114,10 @@ async def _let_tasks_run(bystanders: RunnableTasks) -> None:
 async def epoll_of_trio() -> int:
     """The descriptor that trio's event loop waits on.
 
-    Trio does not expose it. So trio watches a new socket, and /proc shows which epoll descriptor has it.
+    Trio does not expose it. So trio watches a new socket, and we ask each epoll descriptor about it.
 
     Raises:
-        RuntimeError: the descriptor was not found (/proc is not mounted, or this is not Linux).
+        RuntimeError: the descriptor was not found.
     """
     watched, other = socket.socketpair()
     with watched, other:
@@ -132,17 +131,17 @@ async def epoll_of_trio() -> int:
                         return found
             finally:
                 nursery.cancel_scope.cancel()
-    raise RuntimeError("cannot find the descriptor of trio's event loop: is /proc mounted?")
+    raise RuntimeError("cannot find the descriptor of trio's event loop")
 
 
 def _epoll_that_watches(fd: int) -> int | None:
-    mark = re.compile(rf"^tfd:\s+{fd}\s", re.MULTILINE)
     for entry in sorted(os.listdir("/proc/self/fd"), key=int):
         try:
             if os.readlink(f"/proc/self/fd/{entry}") != "anon_inode:[eventpoll]":
                 continue
-            if mark.search(Path(f"/proc/self/fdinfo/{entry}").read_text()):
-                return int(entry)
-        except FileNotFoundError:  # the listing's own descriptor, or one that was just closed
+            with select.epoll.fromfd(os.dup(int(entry))) as epoll:
+                epoll.modify(fd, select.EPOLLIN | select.EPOLLONESHOT)  # what trio has asked for
+            return int(entry)
+        except FileNotFoundError:  # it does not watch `fd`, or was just closed, as that of the listing is
             continue
     return None

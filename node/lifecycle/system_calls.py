@@ -9,10 +9,13 @@ import os
 from collections.abc import Mapping
 from typing import Final
 
+from gossip.facilities import IfSupported
+
 # The same on every architecture that we run on. glibc has functions for them only since 2.36.
 _PIDFD_SEND_SIGNAL: Final = 424
 _PIDFD_OPEN: Final = 434
 _MFD_CLOEXEC: Final = 1
+_SHARED_MEMORY: Final = "/dev/shm"
 _PR_SET_MM: Final = 35
 _PR_SET_MM_MAP: Final = 14  # unlike the other forms of PR_SET_MM, it needs no privilege
 _ADDRESSES: Final = [
@@ -64,8 +67,14 @@ def pidfd_send_signal(descriptor: int, number: int) -> None:
 
 
 def memfd_create(name: str) -> int:
-    """The descriptor of a new file in memory. Child processes do not inherit it."""
-    return _checked(_libc.memfd_create(name.encode(), _MFD_CLOEXEC))
+    """The descriptor of a new file without a path, in memory if possible. Children do not inherit it."""
+    with IfSupported():
+        return _checked(_libc.memfd_create(name.encode(), _MFD_CLOEXEC))
+
+    import tempfile  # noqa: PLC0415 (it would cost every server memory)
+
+    with tempfile.TemporaryFile(dir=_SHARED_MEMORY if os.access(_SHARED_MEMORY, os.W_OK) else None) as file:
+        return os.dup(file.fileno())
 
 
 def move_arguments(text: bytes, layout: Mapping[str, int]) -> None:

@@ -80,7 +80,12 @@ def open_tier_file(directory: Path) -> TierFile:
 def _is_in_memory(fd: int) -> bool:
     device = os.fstat(fd).st_dev
     numbers = f"{os.major(device)}:{os.minor(device)}"
-    for line in Path("/proc/self/mountinfo").read_text(errors="replace").splitlines():
+    try:
+        mounts = Path("/proc/self/mountinfo").read_text(errors="replace")
+    except FileNotFoundError:  # a sandbox may hide it
+        return False
+
+    for line in mounts.splitlines():
         mount, _, source = line.partition(" - ")
         if mount.split(" ")[2] == numbers:
             kind, name, *_ = source.split(" ")
