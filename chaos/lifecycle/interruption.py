@@ -120,5 +120,5 @@ def main(argv: Sequence[str]) -> int:
     steps.watch(record, "replace_file")
     steps.watch(FreshFile, "finish")
     if argv[0] not in ("step-fails", "refusal"):  # a signal to a process of our own cannot fail
-        steps.watch(processes, "pidfd_send_signal")
+        steps.watch(processes, "_deliver")
     return cli.main(argv[3:])

@@ -4,18 +4,18 @@ cluster.json identifies those of a dead launcher by pid and start time. A proces
 identified by the lock that it holds on its directory.
 """
 
-import os
 import signal
 from pathlib import Path
-from typing import Protocol
+from typing import Final, Protocol
 
 import trio
 
 from deploy.local.plan import ClusterPlan, ProcessPlan
-from deploy.local.processes import PROC, ProcessKey, identify, is_alive, send_signal
+from deploy.local.processes import PROC, ProcessKey, identify, is_alive, pidfd_of, send_signal
 from deploy.local.record import ClusterRecord
 from gossip.state import LOCK_FILE
-from node.lifecycle.system_calls import pidfd_open
+
+POLL_INTERVAL_S: Final = 0.05  # without pidfds, the kernel reports an exit only to the parent
 
 
 class Running(Protocol):
@@ -55,15 +55,12 @@ class Adopted:
 
     async def wait(self) -> None:
         """Returns when it has ended."""
-        try:
-            descriptor = pidfd_open(self.key.pid)
-        except ProcessLookupError:
-            return
-        try:
-            while is_alive(self.key):  # check after pidfd_open, so the descriptor cannot be for a reused pid
-                await trio.lowlevel.wait_readable(descriptor)
-        finally:
-            os.close(descriptor)
+        with pidfd_of(self.key.pid) as descriptor:
+            while is_alive(self.key):  # checked after it is opened, so it cannot be for a reused pid
+                if descriptor is None:
+                    await trio.sleep(POLL_INTERVAL_S)
+                else:
+                    await trio.lowlevel.wait_readable(descriptor)
 
 
 def find_running(plan: ClusterPlan, record: ClusterRecord) -> dict[str, ProcessKey]:
@@ -86,7 +83,7 @@ def holder(directory: Path, file: str = LOCK_FILE) -> ProcessKey | None:
     """
     lock = directory / file
     try:
-        suspects = _lock_holders(lock.stat().st_ino)
+        suspects = _lock_holders(lock)
     except OSError:  # no member has ever run there
         return None
     for pid in suspects:
@@ -96,9 +93,14 @@ def holder(directory: Path, file: str = LOCK_FILE) -> ProcessKey | None:
     return None
 
 
-def _lock_holders(inode: int) -> list[int]:
-    """The processes that lock this inode number. The device is ignored: the kernel names it unreliably."""
-    lines = [line.split() for line in (PROC / "locks").read_text().splitlines()]
+def _lock_holders(lock: Path) -> list[int]:
+    """The processes that may hold this lock. The device is ignored: the kernel names it unreliably."""
+    inode = lock.stat().st_ino
+    try:
+        lines = [line.split() for line in (PROC / "locks").read_text().splitlines()]
+    except (FileNotFoundError, PermissionError):  # as under gVisor. Only a holder keeps the file open
+        written = lock.read_bytes().strip()  # a member's pid. A launcher writes none
+        return [int(written)] if written.isdigit() else sorted(int(each.name) for each in PROC.glob("[0-9]*"))
     return [int(line[4]) for line in lines if line[1] == "FLOCK" and line[5].rpartition(":")[2] == str(inode)]
 
 

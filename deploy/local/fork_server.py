@@ -34,7 +34,6 @@ from deploy.local.loaded_files import LoadedFiles
 from deploy.local.processes import identify, send_signal, show_own_arguments
 from deploy.local.spawn import grapevine_argv
 from node.lifecycle.preload import AT_START_OR_NEVER, preload
-from node.lifecycle.system_calls import pidfd_open
 
 MESSAGE_BYTES_MAX: Final = 128 << 10
 LAUNCHERS: Final = (signal.SIGINT, signal.SIGTERM)  # meant for the launcher and the nodes, not this server
@@ -191,31 +190,38 @@ def _serve(launcher: socket.socket) -> None:
     with contextlib.suppress(OSError):  # and so should `killall grapevine`. The children inherit this name
         Path("/proc/self/comm").write_bytes(os.fsencode(Path(sys.executable).name))
 
-    children: dict[int, int] = {}  # pid by pidfd
-    with selectors.EpollSelector() as selector:
+    # Python writes a byte to this pipe for each signal that has a handler.
+    exits, wakeup = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+    signal.set_wakeup_fd(wakeup, warn_on_full_buffer=False)
+    signal.signal(signal.SIGCHLD, lambda *_: None)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGCHLD])
+
+    with selectors.PollSelector() as selector:
         selector.register(launcher, selectors.EVENT_READ)
+        selector.register(exits, selectors.EVENT_READ)
         while True:
             for key, _ in selector.select():
-                descriptor = key.fd
-                if descriptor == launcher.fileno():
-                    data = launcher.recv(MESSAGE_BYTES_MAX)
-                    if not data:
-                        os._exit(0)
-                    pid = _fork(json.loads(data), launcher, [selector.fileno(), *children])
-                    if pid:
-                        ended = pidfd_open(pid)
-                        children[ended] = pid
-                        selector.register(ended, selectors.EVENT_READ)
+                if key.fd == exits:
+                    os.read(exits, MESSAGE_BYTES_MAX)
+                    _report_exits(launcher)
+                elif data := launcher.recv(MESSAGE_BYTES_MAX):
+                    _fork(json.loads(data), launcher, [exits, wakeup])
                 else:
-                    selector.unregister(descriptor)
-                    os.close(descriptor)
-                    pid = children.pop(descriptor)
-                    status = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
-                    launcher.send(json.dumps({"ended": pid, "status": status}).encode())
+                    os._exit(0)
 
 
-def _fork(wanted: dict[str, Any], launcher: socket.socket, ours: Sequence[int]) -> int:
-    """Forks a child, and sends its pid to the launcher. Returns the pid, or 0 after a failure.
+def _report_exits(launcher: socket.socket) -> None:
+    """One SIGCHLD can stand for several children."""
+    with contextlib.suppress(ChildProcessError):  # none is left
+        while True:
+            pid, status = os.waitpid(-1, os.WNOHANG)
+            if not pid:
+                return
+            launcher.send(json.dumps({"ended": pid, "status": os.waitstatus_to_exitcode(status)}).encode())
+
+
+def _fork(wanted: dict[str, Any], launcher: socket.socket, ours: Sequence[int]) -> None:
+    """Forks a child, and sends its pid or the error to the launcher.
 
     `ours`: the descriptors that the child must close.
     """
@@ -224,9 +230,11 @@ def _fork(wanted: dict[str, Any], launcher: socket.socket, ours: Sequence[int]) 
         pid = os.fork()
     except OSError as error:
         launcher.send(json.dumps({"error": error.errno}).encode())
-        return 0
+        return
 
     if pid == 0:
+        signal.set_wakeup_fd(-1)
+        signal.signal(signal.SIGCHLD, signal.SIG_DFL)
         launcher.close()
         for descriptor in ours:
             os.close(descriptor)
@@ -234,7 +242,6 @@ def _fork(wanted: dict[str, Any], launcher: socket.socket, ours: Sequence[int]) 
 
     os.close(log)
     launcher.send(json.dumps({"pid": pid}).encode())
-    return pid
 
 
 def _become(words: list[str], log: int) -> None:

@@ -6,16 +6,18 @@ The start time is in clock ticks since boot. With the boot id, it is unique acro
 import ctypes
 import os
 import signal
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from gossip.facilities import IfSupported
 from node.lifecycle.system_calls import move_arguments, pidfd_open, pidfd_send_signal
 
 PROC: Final = Path("/proc")
 _ARG_START: Final = 48 - 3  # among `_stat_fields`; proc_pid_stat(5)
+_THREADS: Final = 20 - 3
 _LAYOUT_FIELDS: Final = {
     "start_code": 26, "end_code": 27, "start_stack": 28, "start_data": 45, "end_data": 46, "start_brk": 47,
     "env_start": 50, "env_end": 51,
@@ -45,7 +47,11 @@ def _stat_fields(pid: int) -> list[str] | None:
 
 
 def boot_id() -> str:
-    return (PROC / "sys/kernel/random/boot_id").read_text().strip()
+    """Differs after each boot. gVisor has no such id, but each of its sandboxes mounts /proc anew."""
+    try:
+        return (PROC / "sys/kernel/random/boot_id").read_text().strip()
+    except (FileNotFoundError, PermissionError):
+        return f"mounted at {PROC.stat().st_ctime_ns}"
 
 
 def identify(pid: int) -> ProcessKey | None:
@@ -57,10 +63,10 @@ def identify(pid: int) -> ProcessKey | None:
 def is_alive(key: ProcessKey) -> bool:
     """Whether exactly this process still runs.
 
-    A zombie does not count as running.
+    A zombie does not count as running, once its last thread has ended and so has closed its files.
     """
     fields = _stat_fields(key.pid)
-    if fields is None or fields[0] in "ZX":
+    if fields is None or (fields[0] in "ZX" and int(fields[_THREADS]) <= 1):
         return False
     return int(fields[19]) == key.start_ticks and boot_id() == key.boot_id
 
@@ -85,24 +91,38 @@ def bytes_read(pid: int) -> int:
         return 0
 
 
+@contextmanager
+def pidfd_of(pid: int) -> Iterator[int | None]:
+    """A descriptor for the process that has this pid now. None if none has, or the kernel has no pidfds."""
+    descriptor = None
+    with suppress(ProcessLookupError), IfSupported():
+        descriptor = pidfd_open(pid)
+    try:
+        yield descriptor
+    finally:
+        if descriptor is not None:
+            os.close(descriptor)
+
+
 def send_signal(key: ProcessKey, number: signal.Signals) -> bool:
     """Signals exactly this process. Returns False if it has exited.
 
-    The key is compared after the pidfd is opened, so the signal cannot reach a reused pid.
+    The key is compared after the pidfd is opened, so the signal cannot reach a reused pid. Without pidfds it
+    could, if the process ended and its pid came round again between the comparison and the signal.
     """
-    try:
-        descriptor = pidfd_open(key.pid)
-    except ProcessLookupError:
-        return False
-    try:
-        if not is_alive(key):
-            return False
-        pidfd_send_signal(descriptor, number)
-    except ProcessLookupError:
-        return False
-    finally:
-        os.close(descriptor)
-    return True
+    with pidfd_of(key.pid) as descriptor, suppress(ProcessLookupError):
+        if is_alive(key):
+            _deliver(key.pid, descriptor, number)
+            return True
+    return False
+
+
+def _deliver(pid: int, descriptor: int | None, number: signal.Signals) -> None:
+    if descriptor is not None:
+        with IfSupported():  # for another user's process, `kill` raises the error again
+            pidfd_send_signal(descriptor, number)
+            return
+    os.kill(pid, number)
 
 
 def open_files(key: ProcessKey, name: str) -> list[os.stat_result]:
@@ -118,7 +138,7 @@ def open_files(key: ProcessKey, name: str) -> list[os.stat_result]:
 
 def overwrite_own_arguments(change: Callable[[bytes], bytes]) -> None:
     """Changes the command line that others see of this process. `change` must keep each word's length."""
-    shown = (PROC / "self/cmdline").read_bytes()
+    shown = _arguments(os.getpid())
     changed = b"\0".join(map(change, shown.split(b"\0")))
     fields = _stat_fields(os.getpid())
     if changed != shown and fields and (address := int(fields[_ARG_START])):  # some sandboxes report 0
@@ -139,8 +159,11 @@ def show_own_arguments(words: Sequence[str]) -> None:
 
 def command_line(pid: int) -> list[str]:
     """A process's command line; empty if it has exited, belongs to another user, or has none."""
+    return _arguments(pid).decode("utf-8", "replace").split("\0")[:-1]
+
+
+def _arguments(pid: int) -> bytes:
     try:
-        data = (PROC / str(pid) / "cmdline").read_bytes()
+        return (PROC / str(pid) / "cmdline").read_bytes()
     except (FileNotFoundError, ProcessLookupError, PermissionError):
-        return []
-    return data.decode("utf-8", "replace").split("\0")[:-1]
+        return b""

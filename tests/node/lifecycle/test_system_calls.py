@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 import grapevine
+from deploy.local.processes import pidfd_of
 from node.lifecycle.system_calls import memfd_create, pidfd_open, pidfd_send_signal
 
 # Python leaves these out if the headers of its build machine lack them.
@@ -24,6 +25,12 @@ def test_no_source_uses_a_function_that_python_may_lack():
     assert [(path, found) for path in files if (found := OPTIONAL.findall(path.read_text()))] == []
 
 
+def has_pidfds():
+    with pidfd_of(os.getpid()) as descriptor:
+        return descriptor is not None
+
+
+@pytest.mark.skipif(not has_pidfds(), reason="needs Linux 5.3")
 def test_a_process_is_signalled_through_its_descriptor():
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as child:
         descriptor = pidfd_open(child.pid)
