@@ -6,7 +6,8 @@ import enum
 import fcntl
 import os
 import struct
-from contextlib import ExitStack
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -26,20 +27,43 @@ class Lock(enum.IntEnum):
     CANCELLING = 3
 
 
+class _OpenFile:
+    """This process's only descriptor of a LOCK_FILE, and its locks there.
+
+    POSIX locks belong to the process: the kernel hides its own from it, and frees them all when any of its
+    descriptors of the file closes. Locks of an open file would be simpler, but gVisor may lack them.
+    """
+
+    def __init__(self, descriptor: int) -> None:
+        self.descriptor = descriptor
+        self.held: set[Lock] = set()
+
+    def control(self, command: int, lock: Lock, kind: int = fcntl.F_WRLCK) -> int:
+        """Returns the kind of lock in the kernel's answer."""
+        reply = fcntl.fcntl(self.descriptor, command, _FLOCK.pack(kind, os.SEEK_SET, lock, 1, 0))
+        return int(_FLOCK.unpack(reply)[0])
+
+
+_open_files: Final[dict[Path, _OpenFile]] = {}
+
+
 class DumpLocks:
-    """The locks of the cluster in `directory`. All methods may raise OSError."""
+    """The locks of the cluster in `directory`. All methods may raise OSError. Use one thread."""
 
     def __init__(self, directory: Path) -> None:
-        self._path = directory / LOCK_FILE
+        self._path = directory.resolve() / LOCK_FILE
 
     def try_take(self, lock: Lock, stack: ExitStack) -> bool:
         """Takes the lock until `stack` closes. False if it is held, also by this process."""
-        with ExitStack() as attempt:
+        with self._opened() as file:
+            if lock in file.held:
+                return False
             try:
-                self._control(attempt, fcntl.F_OFD_SETLK, lock)
+                file.control(fcntl.F_SETLK, lock)
             except BlockingIOError:
                 return False
-            stack.push(attempt.pop_all())
+            file.held.add(lock)
+        stack.callback(self._release, lock)
         return True
 
     async def take(self, lock: Lock, stack: ExitStack) -> None:
@@ -48,15 +72,24 @@ class DumpLocks:
             await self.wait_free(lock)
 
     def is_held(self, lock: Lock) -> bool:
-        with ExitStack() as stack:
-            return self._control(stack, fcntl.F_OFD_GETLK, lock) != fcntl.F_UNLCK
+        with self._opened() as file:
+            return lock in file.held or file.control(fcntl.F_GETLK, lock) != fcntl.F_UNLCK
 
     async def wait_free(self, lock: Lock) -> None:
         while self.is_held(lock):  # noqa: ASYNC110 - the holder may be another process
             await trio.sleep(POLL_INTERVAL_S)
 
-    def _control(self, stack: ExitStack, command: int, lock: Lock) -> int:
-        descriptor = os.open(self._path, os.O_RDWR | os.O_CREAT, 0o600)
-        stack.callback(os.close, descriptor)
-        reply = fcntl.fcntl(descriptor, command, _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, lock, 1, 0))
-        return int(_FLOCK.unpack(reply)[0])
+    @contextmanager
+    def _opened(self) -> Iterator[_OpenFile]:
+        file = _open_files.get(self._path) or _OpenFile(os.open(self._path, os.O_RDWR | os.O_CREAT, 0o600))
+        _open_files[self._path] = file
+        try:
+            yield file
+        finally:
+            if not file.held:
+                os.close(_open_files.pop(self._path).descriptor)
+
+    def _release(self, lock: Lock) -> None:
+        with self._opened() as file:
+            file.held.remove(lock)
+            file.control(fcntl.F_SETLK, lock, fcntl.F_UNLCK)
