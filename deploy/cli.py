@@ -22,6 +22,12 @@ if TYPE_CHECKING:
 def main(argv: Sequence[str] | None = None) -> int:
     """Runs one command; returns its exit status."""
     words = list(sys.argv[1:] if argv is None else argv)
+    starts_servers = words[:1] in (["node"], ["router"], ["pod"], ["up"]) and {"-h", "--help"}.isdisjoint(
+        words
+    )
+    if starts_servers and not _check_kernel(words[0]):
+        return 1
+
     match words:
         case [("node" | "router" | "pod") as name, *rest]:
             return _process(name, rest)
@@ -44,6 +50,16 @@ def main(argv: Sequence[str] | None = None) -> int:
     from deploy.commands.main import main as command_main
 
     return command_main(words)
+
+
+def _check_kernel(command: str) -> bool:
+    """Prints what the kernel lacks. Returns whether servers can run on it."""
+    from node.lifecycle.kernel_check import lost_features, missing_facility
+
+    refusal = missing_facility()
+    for line in [refusal] if refusal else lost_features():
+        print(f"grapevine {command}: {line}", file=sys.stderr)
+    return not refusal
 
 
 def _manage(words: list[str]) -> int:
