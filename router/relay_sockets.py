@@ -15,9 +15,10 @@ from typing import Final, NoReturn
 import trio
 
 from client.host_names import resolving
+from gossip.facilities import IfSupported
 from node.network.boundary import boundary
 from node.network.tcp_health import LOST_RETRANSMISSIONS, retransmit_every_second
-from router.time_limits import NODE_DEADLINE_MS, NODE_KEEPALIVE_S, REDIAL_S
+from router.time_limits import NODE_DEADLINE_MS, NODE_KEEPALIVE_S, NODE_PROBES, REDIAL_S
 
 log = logging.getLogger("grapevine.router")
 
@@ -141,19 +142,20 @@ async def _dial_address(
     return server
 
 
-def keep_alive(sock: socket.socket, idle_s: int) -> None:
+def keep_alive(sock: socket.socket, idle_s: int, probes: int = KEEPALIVE_PROBES) -> None:
     """Makes the kernel probe the peer after `idle_s`, and give up after twice that time. 0: never."""
     if idle_s := min(idle_s, KEEPALIVE_S_MAX):
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, idle_s)
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, max(idle_s // KEEPALIVE_PROBES, 1))
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, KEEPALIVE_PROBES)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, max(idle_s // probes, 1))
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, probes)
 
 
 def _set_node_options(sock: socket.socket) -> None:
     _set_options(sock)
-    keep_alive(sock, NODE_KEEPALIVE_S)
-    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, NODE_DEADLINE_MS)
+    keep_alive(sock, NODE_KEEPALIVE_S, NODE_PROBES)
+    with IfSupported():
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, NODE_DEADLINE_MS)
     retransmit_every_second(sock.fileno())
 
 

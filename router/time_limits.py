@@ -11,7 +11,7 @@ from typing import Final
 
 from node.cluster.time_limits import DIAL_S
 
-# --- the proxy's clock (proxy/proxy.py, wait_clock.py, busy_nodes.py) -----------------------------------
+# --- the proxy's clock (proxy/proxy.py, wait_clock.py, busy_nodes.py, healed_cuts.py) -------------------
 
 TICK_MS_MAX: Final = 100
 REVIEW_MS: Final = 1_000  # between two looks at borrowed connections, WAITs and tokens
@@ -23,6 +23,11 @@ ASK_FOR_MS: Final = REVIEW_MS + ASK_AFTER_MS_MAX  # longer than the time between
 def ask_after_ms(timeout_ms: int) -> int:
     """After how long a silence a node is asked whether it runs a long request."""
     return min(timeout_ms // 4, ASK_AFTER_MS_MAX)
+
+
+def cut_check_ms(timeout_ms: int) -> int:
+    """The time between two connects to a silent node. Only a cut of half the timeout needs to be found."""
+    return timeout_ms // 5
 
 
 def tick_ms(timeout_ms: int) -> int:
@@ -47,6 +52,7 @@ IDLE_MS: Final = 30_000  # a node connection that no client uses or shares is cl
 REDIAL_S: Final = 0.2  # between two connects to a machine that does not answer
 # A subscriber or a waiting worker cannot notice that its node connection is dead, so the router checks often.
 NODE_KEEPALIVE_S: Final = 15
+NODE_PROBES: Final = NODE_KEEPALIVE_S  # one a second, so that the deadline cannot pass long after a heal
 NODE_DEADLINE_MS: Final = 2 * NODE_KEEPALIVE_S * 1000  # for the node's machine to acknowledge data or a probe
 
 # --- subscriptions (proxy/uplinks.py, state_changes.py) -------------------------------------------------

@@ -15,6 +15,8 @@ from router.time_limits import ASK_FOR_MS, ask_after_ms
 
 if TYPE_CHECKING:
     from gossip.membership import Membership
+    from node.engine.proxy.backends import Backend
+    from router.proxy.healed_cuts import HealedCuts
     from router.proxy.node_connections import NodeConnections
     from router.proxy.wait_clock import WaitClock
 
@@ -22,20 +24,27 @@ if TYPE_CHECKING:
 class BusyNodes:
     """Asks the silent primaries of one router."""
 
-    def __init__(self, service: Membership, clock: WaitClock) -> None:
+    def __init__(self, service: Membership, clock: WaitClock, cuts: HealedCuts) -> None:
+        self._cuts = cuts
         self._clock = clock
         self._service = service
         self._asked_until_ms: dict[str, int] = {}  # by address
 
-    def note_silence(self, address: str) -> None:
-        """This node has owed a reply for `ask_after_ms`."""
+    def note_silence(self, backend: Backend) -> None:
+        """This connection has owed a reply for `ask_after_ms`. Its node may be busy, or cut off."""
+        self._cuts.note_silence(backend)
+        self._ask(backend.address)
+
+    def _ask(self, address: str) -> None:
         self._asked_until_ms[address] = self._service.now_ms() + ASK_FOR_MS
 
     def tick(self, awake: Sequence[NodeConnections], timeout_ms: int) -> None:
         """Call it several times a second with the connections that await anything, before their timeouts."""
         for links in awake:
-            for silent in links.silent_nodes(ask_after_ms(timeout_ms)):
+            for silent in links.silent_connections(ask_after_ms(timeout_ms)):
                 self.note_silence(silent)
+            for dialed in links.unconnected_nodes(ask_after_ms(timeout_ms)):
+                self._ask(dialed)
         if not self._asked_until_ms:
             return
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 from node.engine.proxy.client_census import borrower_id
 from node.engine.proxy.forwarding import Client
+from node.network.tcp_health import delivered_ago_ms
 from router.proxy.busy_nodes import BusyNodes
 from router.proxy.dedicated_connections import blocks_ms
 from router.proxy.node_connections import TOO_LONG
@@ -75,12 +76,14 @@ class LateReplies:
         timeout_ms = self._timeout_ms()
         allowed_ms = self._allowed_ms(backend)
         late_ms = lender.silent_ms(backend) - allowed_ms
+        if late_ms > timeout_ms and (delivered_ms := delivered_ago_ms(backend)) is not None:
+            late_ms = min(late_ms, delivered_ms - allowed_ms)  # after a cut, it has begun to block late
         if late_ms > timeout_ms:
             lender.close_soon(backend, TOO_LONG)
             return inf
 
         if late_ms > ask_after_ms(timeout_ms):
-            self._busy.note_silence(backend.address)
+            self._busy.note_silence(backend)
         return now_ms - late_ms
 
     def _allowed_ms(self, backend: Backend) -> float:

@@ -820,7 +820,8 @@ class NodeConnections:
             if not client.waits_ms or self.clock.waited_ms(client.waits_ms) <= timeout_ms:
                 continue
             owner = self.owner(client.waits_slot)
-            if owner in self._throttling:
+            waited_ms = self.clock.waited_ms(client.waits_ms, str(owner), counts_busy=True)
+            if owner in self._throttling or waited_ms <= timeout_ms:
                 continue
 
             if self.clock.waited_ms(client.waits_ms, str(owner)) <= timeout_ms:
@@ -836,11 +837,16 @@ class NodeConnections:
             if refuses:
                 self.note_out_of_reach(address)
 
-    def silent_nodes(self, least_ms: int) -> list[str]:
-        """The addresses of the nodes that have owed a reply, or a shared connection, for longer than this."""
+    def silent_connections(self, least_ms: int) -> list[Backend]:
+        """The connections that have owed a reply for longer than this, except borrowed ones."""
         before_ms = self.pool.engine.monotonic_now_ms - least_ms
-        silent = [each.address for each in self._in_routes() if each.owed and each.heard_ms < before_ms]
-        return silent + [str(place[0]) for place, since_ms in self._dialing.items() if since_ms < before_ms]
+        backends = (*self._in_routes(), *self._passing.values(), *self._retired)
+        return [each for each in backends if each.owed and each.heard_ms < before_ms]
+
+    def unconnected_nodes(self, least_ms: int) -> list[str]:
+        """The addresses of the nodes that have owed a shared connection for longer than this."""
+        before_ms = self.pool.engine.monotonic_now_ms - least_ms
+        return [str(place[0]) for place, since_ms in self._dialing.items() if since_ms < before_ms]
 
     def _is_replica(self, backend: Backend) -> bool:
         address = parse_address(backend.address)

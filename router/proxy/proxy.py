@@ -147,6 +147,7 @@ from router.proxy.confirmations import Confirmations, Doubtful, check_transactio
 from router.proxy.connection_commands import TRACKING_INFO, ConnectionCommands
 from router.proxy.crossslot import CROSSSLOT, CrossSlotErrors
 from router.proxy.dedicated_connections import DedicatedConnections, WaitsOn, waits
+from router.proxy.healed_cuts import HealedCuts
 from router.proxy.identity import Identity
 from router.proxy.late_replies import LateReplies
 from router.proxy.memcached import WholeCluster
@@ -236,7 +237,8 @@ class Proxy:
         self.states = ClientStates(engine, pump, self._new_pool, self._begin_task, timeout_ms)
         member = process_with(engine).cluster
         assert member is not None
-        self._busy = BusyNodes(member.service, self.states.clock)
+        cuts = HealedCuts(self.states.clock, self._begin_task, timeout_ms)
+        self._busy = BusyNodes(member.service, self.states.clock, cuts)
         self._late_replies = LateReplies(pump, self._busy, timeout_ms)
         self._dedicated = DedicatedConnections(pump, self._retries)
         if siblings is not None:
