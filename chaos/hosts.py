@@ -3,7 +3,7 @@
     gv<pid>-0 (the hub, for clients: 10.77.0.254)
         br0 --- eth0 of gv<pid>-1 (10.77.0.1) -2 -3 ...
 
-No link leads out of them.
+No link leads out of them. Their processes get the TCP of a kernel before Linux 6.15 (kernels.py).
 """
 
 import ctypes
@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Final
 
+from chaos.kernels import use_common_kernel
 from chaos.lifecycle.machine import Unavailable
 
 HUB: Final = 0
@@ -82,7 +83,7 @@ def bridged(count: int) -> Iterator[None]:
                 ip(*there, "addr", "add", f"{host(number)}/24", "dev", "eth0")
                 ip(*there, "link", "set", "eth0", "up")
             with inside(HUB):
-                pass
+                use_common_kernel()
         except (OSError, subprocess.CalledProcessError) as error:
             detail = getattr(error, "stderr", "") or str(error)
             raise Unavailable(

@@ -16,6 +16,8 @@ from typing import Final
 
 import trio
 
+from chaos.kernels import use_common_kernel
+
 CLIENT_HOST: Final = "127.0.0.2"  # the model's clients connect from here, so that rules can spare them
 NAMESPACE_NAMES: Final = Path("/run/netns")
 TOOLS: Final = ("unshare", "setpriv", "ip", "tc", "iptables", "mount")
@@ -75,6 +77,7 @@ def prepare(disk: Path) -> None:
         Unavailable: the process does not run under `private`.
     """
     _check_private()
+    use_common_kernel()
     disk.mkdir()
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=256m", "disk", disk], check=True)
     _run("ip link set lo mtu 9000")

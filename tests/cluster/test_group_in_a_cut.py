@@ -1,7 +1,5 @@
 """A group's router is cut off from its nodes, while its clients still reach it."""
 
-import platform
-import re
 import socket
 import time
 from contextlib import ExitStack
@@ -9,6 +7,7 @@ from contextlib import ExitStack
 import pytest
 
 from chaos.hosts import HUB, host, inside, set_firewall
+from chaos.kernels import limits_retransmission_pauses
 from tests.cluster.line_client import Connection
 from tests.cluster.local import grapevine, process
 from tests.cluster.namespaces import PORT, connect, holds, machines
@@ -19,7 +18,6 @@ pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.alone, pytest.mark
 NODES, ROUTER = 1, 2
 ENDPOINT = 7100
 HALF_CUT_S = 3.6  # with doubling pauses, TCP would go on 6 s after such a cut
-LIMITS_PAUSES = tuple(map(int, re.findall(r"\d+", platform.release())[:2])) >= (6, 15)
 
 
 def start_group(stack, directory):
@@ -67,5 +65,5 @@ def test_the_tunnel_goes_on_after_the_cut_and_a_retry_runs_alone(tmp_path):
         assert retry.read() == 1
         assert time.monotonic() - healed_s < 1.5
         assert relayed.read() == 2
-        assert time.monotonic() - healed_s < 1.5 or not LIMITS_PAUSES
+        assert time.monotonic() - healed_s < 1.5 or not limits_retransmission_pauses()
         assert [retry("GET repeated"), retry("GET quiet")] == [b"1", b"1"]

@@ -39,11 +39,12 @@ ARG_START = 45  # in /proc/PID/stat, after the program's name
 
 
 def _inherited() -> tuple:
-    """What a child gets from the calling thread, besides its environment."""
+    """What a child gets from the calling thread, besides its environment.
+
+    The filter that a cut test leaves on the thread (chaos/kernels.py) matters only in its namespaces.
+    """
     task = Path("/proc/thread-self")
-    status = re.findall(
-        r"^(?:Umask|Uid|Gid|SigBlk|Seccomp|Cpus_allowed):.*", (task / "status").read_text(), re.M
-    )
+    status = re.findall(r"^(?:Umask|Uid|Gid|SigBlk|Cpus_allowed):.*", (task / "status").read_text(), re.M)
     namespaces = [(task / "ns" / kind).readlink() for kind in ("net", "mnt", "user", "uts")]
     limits = [line for line in (task / "limits").read_text().splitlines() if "open files" not in line]
     return status, namespaces, limits, (task / "cgroup").read_text()

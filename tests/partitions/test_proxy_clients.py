@@ -1,0 +1,193 @@
+"""The proxy's clients in a cut between the router and its node: after the heal, none gets an error.
+
+Most kinds have a node connection of their own. Sleeps here are the lengths of cuts, and the clients' pace.
+"""
+
+import itertools
+import shutil
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+
+import pytest
+import redis
+
+from chaos.hosts import HUB, host, inside
+from tests.cluster.local import grapevine, process
+from tests.cluster.namespaces import PORT, connect, holds, machines
+from tests.partitions.shard import cut
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.slow, pytest.mark.partitions, pytest.mark.failure_detection]
+
+NODES, ROUTER = 1, 2
+PROXY = 7100
+PACE_S = 0.05
+ROUTER_TIMEOUT_S = 10
+NOTICED_S = 1.0  # after a cut beyond that timeout, requests may fail until the router has noticed the heal
+
+ALL = "INPUT -s {peer} -j DROP"
+DATA = tuple(f"INPUT -s {{peer}} -p tcp --{end} {PORT}:{PORT + 1} -j DROP" for end in ("sport", "dport"))
+# The hosts that drop packets, and their rules.
+CUTS = {
+    "both-ways": ((NODES, ROUTER), (ALL,)),
+    "replies": ((ROUTER,), (ALL,)),
+    "spares-the-bus": ((NODES, ROUTER), DATA),
+}
+
+# What a kind of client sends first, and the steps that it repeats. The lines of a step go in one piece.
+KINDS = {
+    "plain": ("PING", ["RPUSH {key} {number}"]),
+    "transaction": ("PING", ["MULTI|RPUSH {key} {number}|EXEC"]),
+    "watching": ("PING", ["WATCH {key}", "LLEN {key}", "MULTI|RPUSH {key} {number}|EXEC"]),
+    "waiting": ("PING", ["RPUSH {key} {number}|WAIT 0 0"]),
+    "blocked": ("PING", ["BRPOP nothing 1"]),
+    "worker": ("PING", ["BRPOP jobs 1"]),
+    "patient-worker": ("PING", ["BRPOP jobs 0"]),
+    "stream-reader": ("PING", ["XREAD BLOCK 500 STREAMS stream $"]),
+    "tracking": ("CLIENT TRACKING ON", ["GET cached", "RPUSH {key} {number}"]),
+    "tracking-transaction": ("CLIENT TRACKING ON", ["MULTI|RPUSH {key} {number}|EXEC"]),
+    "broadcast": ("CLIENT TRACKING ON BCAST PREFIX cached", ["GET cached"]),
+    "subscribing": ("PING", ["SUBSCRIBE {key}", "UNSUBSCRIBE {key}"]),
+}
+
+
+def start(stack, directory):
+    """One shard, whose nodes keep their majority in the cut. Returns the port of its primary."""
+    members = [(NODES, PORT + at, ["node", "--cluster"]) for at in range(2)]
+    members.append((ROUTER, PORT + 2, ["router", "--set", f"router-proxy-port={PROXY}"]))
+    for number, port, words in members:
+        words += ["--bind", host(number), "--port", str(port), "--dir", str(directory / str(port))]
+        words += ["--join", f"{host(NODES)}:{PORT}", "--set", "protected-mode=no"]
+        (directory / str(port)).mkdir()
+        with inside(number):
+            member = stack.enter_context(process(*words, log=directory / f"{port}.log"))
+        stack.callback(member.kill)
+
+    first = connect(stack, host(NODES))
+    wait_until(lambda: holds(first, "CLUSTER", "INFO", wanted="cluster_voters:3"), "three voters")
+    done = grapevine("scale", "--shards", "1", "--replicas", "1", "-u", f"redis://{host(NODES)}:{PORT}")
+    assert done.returncode == 0, done.stderr
+    return PORT if holds(first, "ROLE", wanted="master") else PORT + 1
+
+
+class Connection(redis.Connection):
+    """Takes commands as lines. It skips invalidations, and raises error replies."""
+
+    def send(self, *lines):
+        self.send_packed_command(self.pack_commands([line.split() for line in lines]))
+
+    def __call__(self, *lines):
+        self.send(*lines)
+        return [self.read_response() for _ in lines][-1]
+
+
+def open_client(stack, number=ROUTER, port=PROXY, *, protocol=2):
+    connection = Connection(host=host(number), port=port, socket_timeout=40, protocol=protocol)
+    stack.callback(connection.disconnect)
+    return connection
+
+
+class Client:
+    """One of KINDS. It repeats no request, and connects again after a close."""
+
+    def __init__(self, kind):
+        self.kind = kind
+        self.served_s, self.failures, self.written, self.jobs = [], [], [], []
+
+    def run(self, stopped):
+        greeting, steps = KINDS[self.kind]
+        numbers = itertools.count()
+        while not stopped.is_set():
+            with ExitStack() as stack:
+                connection = open_client(stack, protocol=3 if "TRACKING" in greeting else 2)
+                try:
+                    self._ask(connection, greeting)
+                    while not stopped.wait(PACE_S):
+                        for step in steps:
+                            self._ask(connection, step, next(numbers))
+                        self.served_s.append(time.monotonic())
+                except redis.RedisError as error:
+                    self.failures.append((time.monotonic(), str(error)))
+            stopped.wait(PACE_S)
+
+    def _ask(self, connection, step, number=0):
+        reply = connection(*step.format(key=self.kind, number=number).split("|"))
+        if "RPUSH" in step and reply is not None:
+            self.written.append(number)
+        elif "BRPOP" in step and reply is not None:
+            self.jobs.append(int(reply[1]))
+
+
+def produce(primary, stopped):
+    """Jobs and messages, on the node's side of the cut. Returns their count."""
+    count = 0
+    while not stopped.wait(PACE_S):
+        primary(f"LPUSH jobs {count}", f"PUBLISH news {count}")
+        count += 1
+    return count
+
+
+def wait_served(clients, since_s):
+    def behind():
+        return {each.kind: each.failures for each in clients if max(each.served_s, default=0) < since_s}
+
+    wait_until(lambda: not behind(), "all clients are served", describe=behind)
+
+
+@pytest.mark.skipif(shutil.which("iptables-restore") is None, reason="iptables is needed")
+@pytest.mark.parametrize(
+    ("name", "lasts_s"), [*(("both-ways", each) for each in (2, 4, 9, 12)), *((each, 7.5) for each in CUTS)]
+)
+def test_no_client_fails_after_the_heal(tmp_path, record_property, name, lasts_s):
+    clients = [Client(kind) for kind in KINDS]
+    clients_stopped, producer_stopped = threading.Event(), threading.Event()
+    with machines(2), inside(HUB), ThreadPoolExecutor(len(KINDS) + 1) as threads, ExitStack() as stack:
+        primary = open_client(stack, NODES, start(stack, tmp_path))
+        subscriber, pipelining = open_client(stack), open_client(stack, protocol=3)
+        subscriber("SUBSCRIBE news")
+        pipelining("CLIENT TRACKING ON", "GET cached")
+        long_reader = open_client(stack, protocol=3)  # so no other client takes its idle node connection
+        long_reader("XREAD BLOCK 1 STREAMS stream 0")
+
+        stack.callback(clients_stopped.set)
+        stack.callback(producer_stopped.set)
+        producer = threads.submit(produce, primary, producer_stopped)
+        running = [threads.submit(each.run, clients_stopped) for each in clients]
+        wait_served(clients, time.monotonic())
+
+        with ExitStack() as cuts:
+            hosts, rules = CUTS[name]
+            for number in hosts:
+                cuts.enter_context(cut(number, {NODES, ROUTER} - {number}, rules))
+            long_reader.send(f"XREAD BLOCK {lasts_s * 1000:.0f} STREAMS stream 0")  # not late in the cut
+            for pause_s in (1.5, lasts_s - 1.5):  # the second request waits in the router
+                pipelining.send("INCR pipelined")
+                time.sleep(pause_s)
+        healed_s = time.monotonic()
+
+        wait_served(clients, healed_s)
+        clients_stopped.set()
+        for each in running:
+            each.result()
+        producer_stopped.set()
+        produced = list(range(producer.result()))
+
+        # No errors, and each acknowledged write has run once.
+        times_out = lasts_s > ROUTER_TIMEOUT_S
+        failures = [(each.kind, at_s - healed_s, text) for each in clients for at_s, text in each.failures]
+        assert not [each for each in failures if not times_out or each[1] > NOTICED_S], str(failures)
+        for each in clients:
+            stored = list(map(int, primary(f"LRANGE {each.kind} 0 -1")))
+            assert stored == sorted({*stored, *each.written}), each.kind
+            again_s = min(at_s for at_s in each.served_s if at_s > healed_s)
+            record_property(f"{name} for {lasts_s} s, clients served after the heal", again_s - healed_s)
+        assert times_out or [pipelining.read_response(), pipelining.read_response()] == [1, 2]
+        assert long_reader.read_response() is None
+
+        # Each message and job arrives once. Only a pop that was answered with an error may have taken a job.
+        assert [int(subscriber.read_response()[2]) for _ in produced] == produced
+        jobs = [*map(int, primary("LRANGE jobs 0 -1")), *(job for each in clients for job in each.jobs)]
+        assert len(jobs) == len(set(jobs))
+        assert len(produced) - len(jobs) <= sum("worker" in kind for kind, _, _ in failures)
