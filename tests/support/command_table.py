@@ -41,7 +41,7 @@ def facts(row: Any) -> dict[str, Any]:
         spec.pop("notes", None)
     return {
         "name": name, "arity": arity, "flags": flags, "positions": (first, last, step),
-        "categories": categories, "tips": tips, "keys": keys,
+        "categories": categories, "tips": tips, "keys": sorted(keys, key=repr),
     }  # fmt: skip
 
 

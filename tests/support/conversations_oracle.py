@@ -20,7 +20,9 @@ from pathlib import Path
 
 from node.engine.requests.session import Session
 from tests.support.collections_oracle import Record
+from tests.support.newer_differences import NESTED_MULTI_ABORTS, has_other_events
 from tests.support.oracle import Ours, RedisServer
+from tests.support.peers import Version
 from tests.support.protocol import Words, reply_end, request
 
 FAMILY = "messages"  # in the record
@@ -176,6 +178,13 @@ def any_command(rng: random.Random, ids: Sequence[int]) -> Words:
     )  # fmt: skip
 
 
+def _is_known_to_differ(peer: Version, words: Words, *, is_queued: bool) -> bool:
+    line = b" ".join(words)
+    if is_queued and (_NOT_QUEUED.match(line) or (line == b"MULTI" and peer.is_in(NESTED_MULTI_ABORTS))):
+        return True
+    return has_other_events(peer, line.decode())
+
+
 def converse(server: RedisServer, seed: int, length: int) -> None:
     """Raises AssertionError where somebody hears something else."""
     rng = random.Random(seed)
@@ -202,7 +211,7 @@ def converse(server: RedisServer, seed: int, length: int) -> None:
             words = any_command(rng, range(theirs.first_id, theirs.first_id + CLIENTS))
             if crowds[0].waits(who):
                 continue  # what it would say then is heard when several others have said more
-            if who in queues and _NOT_QUEUED.match(b" ".join(words)):
+            if _is_known_to_differ(server.version, words, is_queued=who in queues):
                 continue
             if b"NOLOOP" in words and b"PREFIX" in words and who in prefixes:
                 continue  # Redis tells such a client what its own scripts did

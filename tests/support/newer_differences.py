@@ -22,6 +22,7 @@ NEWER = "redis>=7.2 valkey"
 CACHES_THE_TIME = "valkey>=9.1"  # it reads the time of day once in a real millisecond
 VECTOR_SETS_LACK_ARITIES = "redis>=8.0<8.4"
 SCRIPTS_STAY_IN_ONE_SLOT = "valkey>=9.1"  # even those without a #! line
+NESTED_MULTI_ABORTS = "valkey"
 SHARDS_HAVE_IDS = "valkey>=9.0"  # in CLUSTER SHARDS
 
 
@@ -85,7 +86,12 @@ REASONS = (
     ),
     Reason("HELLO names the server and its modules", theirs=b"\r\nmodules\r\n", keeps_data=True),
     Reason("Valkey extrapolates TIME from the held clock", b"^time$", peer="valkey", keeps_data=True),
-    Reason("MULTI or WATCH aborts a transaction", b"^multi|^watch", theirs=b"inside a trans", peer="valkey"),
+    Reason(
+        "MULTI, WATCH or CLIENT REPLY aborts a transaction",
+        b"^multi|^watch|^client reply",
+        theirs=b"inside a trans",
+        peer="valkey",
+    ),
     Reason("an error has another text", mask=_without_error_texts, keeps_data=True),
     Reason("another of two errors comes first", ours=b"^-", theirs=b"^-", keeps_data=True),
     Reason("coordinates have fewer digits", b"geo", peer="redis>=8.0", mask=_rounded, keeps_data=True),
@@ -126,8 +132,8 @@ REASONS = (
     ),
     Reason(
         "a word too many is ignored",
-        b"^client (unblock|pause)",
-        b"wrong number",
+        b"^client (unblock|pause|list)",
+        b"wrong number|syntax error",
         peer="valkey",
         keeps_data=True,
     ),
@@ -140,7 +146,7 @@ REASONS = (
     ),
     Reason(
         "a Lua table has another order",
-        rb"^eval.*:rep.*cjson.encode",
+        rb"^eval.*for i.*'k'.*(cjson.encode|cmsgpack.pack)",
         peer="valkey>=8.1",
         mask=lambda raw: bytes(sorted(raw)),
         keeps_data=True,
@@ -195,6 +201,18 @@ def breaks(peer: Version, words: Command) -> bool:
     )
 
 
+# Commands whose keyspace events, invalidations or effect on WATCH differ.
+_OTHER_EVENTS = (
+    ("redis>=8.2 valkey", r"SET \w+ \w+ PXAT 1"),  # they do not store a key that has expired
+    ("valkey>=8.1", r"GETEX \w+ PXAT 1|P?EXPIRE \w+ (-1|0)|P?EXPIREAT \w+ 1|RESTORE .*ABSTTL.*"),  # not `del`
+    ("valkey>=9.0", r"LTRIM (l 0 -1|l 0 100|l1 0 0)"),  # it counts no change if nothing is removed
+)
+
+
+def has_other_events(peer: Version, line: str) -> bool:
+    return any(peer.is_in(versions) and re.fullmatch(pattern, line) for versions, pattern in _OTHER_EVENTS)
+
+
 def is_same_conversation(peer: Version, sent: bytes, own: bytes, its: bytes) -> bool:
     """Whether all replies to these raw, perhaps malformed bytes are equal, but for known differences."""
     if own == its:
@@ -204,8 +222,8 @@ def is_same_conversation(peer: Version, sent: bytes, own: bytes, its: bytes) -> 
         return gives_no_reason or own.replace(b", with args beginning with: \r\n", b"\r\n") == its
 
     # Valkey checks the line end after a bulk string. In an inline command, it allows text after a closing
-    # quote, lets an escaped quote close a line, and does not split at a vertical tab or a form feed.
-    is_odd_inline = re.search(rb"""(["']).*\1\S|[\v\f]|\\"\r?\n""", sent) is not None
+    # quote, lets an escaped quote close a line, drops the byte 255, and does not split at \v or \f.
+    is_odd_inline = re.search(rb"""(["']).*\1\S|[\v\f\xff]|\\"\r?\n""", sent) is not None
     return peer.is_in("valkey") and (b"invalid CRLF" in its or is_odd_inline)
 
 

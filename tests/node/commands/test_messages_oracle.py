@@ -11,7 +11,9 @@ import pytest
 from node.engine.requests.session import Session
 from tests.node.commands.watch_cases import CASES, Side, blocks, lines_of
 from tests.support.conversations_oracle import converse
+from tests.support.newer_differences import has_other_events
 from tests.support.oracle import Ours, RedisServer, Wire
+from tests.support.peers import version
 from tests.support.protocol import Words, request, split_replies
 from tests.support.seeds import seeds
 
@@ -56,7 +58,7 @@ def _told_of(sides: tuple[Side, Side], listen: list[Words], *, transaction: bool
             side.tell(side.writer, [[b"MULTI"], words, [b"EXEC"]] if transaction else [words])
             heard.append(reported(listener))
             side.tell(listener, [[b"RESET"]])
-        if heard[0] != heard[1]:
+        if heard[0] != heard[1] and not has_other_events(version(), line):
             mine, its = (b" ".join(each).replace(b"\r\n", b" ").decode("latin-1") for each in heard)
             different.append(f"{line}:\n   ours   {mine}\n   redis  {its}")
     return different

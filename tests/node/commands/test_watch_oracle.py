@@ -14,7 +14,9 @@ import pytest
 from node.engine.requests.reply import Status
 from node.engine.requests.session import Session
 from tests.node.commands.watch_cases import CASES, NEWER_CASES, Side, blocks, lines_of
+from tests.support.newer_differences import has_other_events
 from tests.support.oracle import Ours, RedisServer, Wire, decoded
+from tests.support.peers import version
 from tests.support.protocol import Words
 
 pytestmark = [pytest.mark.oracle, pytest.mark.slow]
@@ -107,7 +109,7 @@ def test_a_command_touches_what_it_touches_in_redis(sides: tuple[Side, Side], in
         if [reply[:1] for reply in mine] != [reply[:1] for reply in its]:
             different.append(f"{line}: replies {mine} {its}")
         for place in survived:
-            if survived[place] != expected[place]:
+            if survived[place] != expected[place] and not has_other_events(version(), line):
                 here = f"{place[1].decode()} in {place[0]}"
                 different.append(
                     f"{line}: {here} is touched {'by redis' if survived[place] else 'by us'} only"

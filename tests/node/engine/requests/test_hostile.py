@@ -181,9 +181,7 @@ def test_commands_in_any_number_of_pieces_over_a_socket(redis_server: RedisServe
     )
     with redis_server.connect() as wire:
         assert isinstance(wire, Wire)
-        own, its = ours.converse(data), wire.converse(data)
-        assert own.startswith(b"-ERR Protocol error: too big")
-        assert is_same_conversation(version(), data, own, its)
+        assert wire.converse(data) == ours.converse(data)
 
 
 LIMIT_BYTES = 1 << 20  # the smallest proto-max-bulk-len that Redis takes
