@@ -23,6 +23,7 @@ CACHES_THE_TIME = "valkey>=9.1"  # it reads the time of day once in a real milli
 VECTOR_SETS_LACK_ARITIES = "redis>=8.0<8.4"
 SCRIPTS_STAY_IN_ONE_SLOT = "valkey>=9.1"  # even those without a #! line
 NESTED_MULTI_ABORTS = "valkey"
+LEAVES_QUOTES_UNESCAPED = "valkey>=8.1<9.0"  # a fault of 8.1.1, in MONITOR and CONFIG REWRITE
 SHARDS_HAVE_IDS = "valkey>=9.0"  # in CLUSTER SHARDS
 
 
@@ -204,7 +205,7 @@ def breaks(peer: Version, words: Command) -> bool:
 # Commands whose keyspace events, invalidations or effect on WATCH differ.
 _OTHER_EVENTS = (
     ("redis>=8.2 valkey", r"SET \w+ \w+ PXAT 1"),  # they do not store a key that has expired
-    ("valkey>=8.1", r"GETEX \w+ PXAT 1|P?EXPIRE \w+ (-1|0)|P?EXPIREAT \w+ 1|RESTORE .*ABSTTL.*"),  # not `del`
+    ("valkey>=8.1", r"GETEX \w+ PXAT 1|P?EXPIRE \w+ (-1|0)|P?EXPIREAT \w+ 1"),  # not `del`
     ("valkey>=9.0", r"LTRIM (l 0 -1|l 0 100|l1 0 0)"),  # it counts no change if nothing is removed
 )
 

@@ -11,7 +11,7 @@ import pytest
 from node.engine.requests.session import Session
 from tests.node.commands.watch_cases import CASES, Side, blocks, lines_of
 from tests.support.conversations_oracle import converse
-from tests.support.newer_differences import has_other_events
+from tests.support.newer_differences import LEAVES_QUOTES_UNESCAPED, has_other_events
 from tests.support.oracle import Ours, RedisServer, Wire
 from tests.support.peers import version
 from tests.support.protocol import Words, request, split_replies
@@ -117,6 +117,8 @@ def test_monitor(sides: tuple[Side, Side]) -> None:
                 raw += listener.receive()
         else:
             raw = listener.take_output()
+        if version().is_in(LEAVES_QUOTES_UNESCAPED):
+            raw = raw.replace(b"\\", b"")
         heard.append(_as_shown(raw))
     assert heard[0] == heard[1]
 

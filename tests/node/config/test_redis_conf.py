@@ -23,8 +23,9 @@ from node.config.redis_conf import (
     NOT_THERE,
     OUTDATED,
 )
+from tests.support.newer_differences import LEAVES_QUOTES_UNESCAPED
 from tests.support.oracle import Ours
-from tests.support.peers import NEWEST, SYSTEM, USUAL, needs, peers, program
+from tests.support.peers import NEWEST, SYSTEM, USUAL, needs, peers, program, version
 from tests.support.waiting import wait_until
 
 EVERY_PEER = peers(*USUAL, *NEWEST, "redis-6.2")
@@ -98,7 +99,7 @@ def refused_words(client: redis.Redis, name: str) -> Iterator[str]:
 def test_what_a_peer_rewrites_and_saves_is_read(peer: str, in_aclfile: bool, tmp_path: Path) -> None:
     changes = {
         "maxmemory": "64mb",
-        "masterauth": 'a "b" #c',
+        "masterauth": "a b #c" if version(peer).is_in(LEAVES_QUOTES_UNESCAPED) else 'a "b" #c',
         "masteruser": "copy",
         "save": "60 1 300 5",
         "notify-keyspace-events": "Ex",
