@@ -152,6 +152,12 @@ REASONS = (
         mask=lambda raw: bytes(sorted(raw)),
         keeps_data=True,
     ),
+    Reason(
+        "a script is refused a key of its node",
+        b"^(eval|fcall)",
+        theirs=b"non local key",
+        peer=SCRIPTS_STAY_IN_ONE_SLOT,
+    ),
     Reason("LSET cuts its index to 32 bits", rb"lset .* -?\d{10}", b"index out of range"),
     Reason("the count -2**63 is refused", b" -9223372036854775808", theirs=b"value must between"),
     Reason(
@@ -160,7 +166,7 @@ REASONS = (
         rb"^[*:]0\r",
         peer="redis>=7.4<8.6 valkey",
     ),
-    Reason("DBSIZE omits a key that SET stored as expired", b"dbsize", b"^:", b"^:", peer="valkey"),
+    Reason("DBSIZE omits a key that SET stored as expired", b"dbsize", b"^:", b"^:", "redis>=8.2 valkey"),
     Reason("BITCOUNT needs no end", b"^bitcount", b"syntax error", peer="valkey"),
     Reason("SCAN refuses an unknown TYPE", b"^scan", theirs=b"unknown type name", peer="valkey"),
     Reason("GETEX checks the time first", b"getex", theirs=b"invalid expire|not an integer", peer="valkey"),
