@@ -19,7 +19,7 @@ from engine_build.cache import Cache
 from engine_build.progress import Progress
 from engine_build.sources import Sources, module_name
 from engine_build.translator import BuildError, Translator
-from engine_build.variants import Variant
+from engine_build.variants import CLANG_FLAGS, Variant
 
 # Raise it when a change in this folder alters the modules by anything but their flags and directives.
 RECIPE_VERSION: Final = 1
@@ -51,13 +51,17 @@ class Builder:
         headers = dict.fromkeys(f"-I{sysconfig.get_path(name)}" for name in ("include", "platinclude"))
         self._compiler = [*compiler, *variant.compile_flags, "-pipe"]
         self._linker = [*linker, *variant.link_flags]
+        compiler_version = _run([*compiler, "--version"])
+        if "clang" in compiler_version:
+            self._compiler += CLANG_FLAGS
+
         self._cache = cache
         self._sources = Sources()
         self._translator = Translator(variant, self._sources)
         self._recipe = repr(
             (
                 *(RECIPE_VERSION, variant.directives, version("Cython")),
-                *(self._compiler, self._linker, _run([*compiler, "--version"])),
+                *(self._compiler, self._linker, compiler_version),
                 *(sys.version, sysconfig.get_config_var("EXT_SUFFIX"), platform.libc_ver()),
                 *map(os.environ.get, _COMPILER_ENVIRONMENT),
             )

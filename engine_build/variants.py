@@ -10,6 +10,8 @@ _ERRORS: Final = (
     "incompatible-pointer-types",
     "int-conversion",
 )
+# Clang counts a lost `const` among those errors, and Cython's temporaries lose some. GCC refuses this flag.
+CLANG_FLAGS: Final = ("-Wno-error=incompatible-pointer-types-discards-qualifiers",)
 _EVERYWHERE: Final = (
     "-fno-strict-aliasing",
     "-fsigned-char",  # as on amd64, where the tests run; arm64 defaults to unsigned
