@@ -25,7 +25,6 @@ class Attempts:
         timeout_ms: the limit over all of them; may be infinite.
         why: the refusal of an attempt that was made already.
         since_ms: when the timeout began, if not now.
-        slot: that of the request. The timeout begins anew when a cut from its owner heals.
         pauses_ms: the shortest and the longest pause.
     Attributes:
         why: the last refusal, or the marker of a broken connection; empty before the first.
@@ -40,13 +39,11 @@ class Attempts:
         *,
         why: bytes = b"",
         since_ms: int = 0,
-        slot: int | None = None,
         pauses_ms: tuple[int, int] = PAUSES_MS,
     ) -> None:
         self._links = links
         self._engine = links.pool.engine
         self._timeout_ms = timeout_ms
-        self._slot = slot
         self._pauses_ms = pauses_ms
         self._since_ms = since_ms or self._engine.monotonic_now_ms
         self.has_failed = bool(why)
@@ -56,8 +53,7 @@ class Attempts:
     @property
     def passed_ms(self) -> int:
         """The part of the timeout that is used."""
-        owner = "" if self._slot is None else str(self._links.owner(self._slot))
-        return self._links.clock.waited_ms(self._since_ms, owner, counts_busy=True)
+        return self._links.clock.waited_ms(self._since_ms, limit_ms=self._timeout_ms)
 
     @property
     def left_s(self) -> float:

@@ -78,7 +78,7 @@ class ClientStates:
         self.redirects = client_tracking.Redirects(pump)
         self._timeout_ms = timeout_ms
         self.changes = StateChanges(CHANGES, start)
-        self.clock = WaitClock(engine)
+        self.clock = WaitClock(engine, timeout_ms)
         self.held_keys = HeldKeys(pump.census)
 
         self._of: dict[Pool, NodeConnections] = {}  # all that have not ended, or still have clients

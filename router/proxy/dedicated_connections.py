@@ -255,7 +255,7 @@ class DedicatedConnections:
             raise Broken
 
         begun_ms = engine.monotonic_now_ms if first is None else first.sent_ms
-        attempts = Attempts(links, self._retries.timeout_ms(), slot=slot)
+        attempts = Attempts(links, self._retries.timeout_ms())
         words = list(words)
         failed_at: set[str] = set()
         while True:
@@ -265,7 +265,7 @@ class DedicatedConnections:
                 links = client.pool.links
                 slot = slot_for(client, list(keys_of([words])), slot)
                 client.wrote_to(slot)
-                attempts = Attempts(links, self._retries.timeout_ms(), why=UNSENT, slot=slot)
+                attempts = Attempts(links, self._retries.timeout_ms(), why=UNSENT)
                 failed_at = set()
 
             if first is None:

@@ -2,7 +2,7 @@
 
 Before Linux 6.15, TCP doubles its pauses without a useful limit. A request or reply that a cut has caught may
 then arrive as long after the heal as it had waited before. Its connection cannot be replaced, because a reply
-may hold a popped job, and a WATCH or tracked keys belong to it. So the timeouts for that node begin anew at
+may hold a popped job, and a WATCH or tracked keys belong to it. So the timeouts begin anew at
 the heal (wait_clock.py). They had not run out, so the retransmission comes within the new ones.
 
 A connect tells a cut from other silence: the kernel of a paused or busy node still answers it. The bus could
@@ -70,7 +70,7 @@ class HealedCuts:
             if sock is not None:
                 sock.close()
                 if unanswered.is_set():
-                    self._clock.note_heal(address)
+                    self._clock.note_heal()
                 return
 
             unanswered.set()  # a cut may also show as a missing route, or as a firewall's refusal

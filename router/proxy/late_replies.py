@@ -75,7 +75,7 @@ class LateReplies:
 
         timeout_ms = self._timeout_ms()
         allowed_ms = self._allowed_ms(backend)
-        late_ms = lender.silent_ms(backend) - allowed_ms
+        late_ms = lender.silent_ms(backend, allowed_ms + timeout_ms) - allowed_ms
         if late_ms > timeout_ms and (delivered_ms := delivered_ago_ms(backend)) is not None:
             late_ms = min(late_ms, delivered_ms - allowed_ms)  # after a cut, it has begun to block late
         if late_ms > timeout_ms:

@@ -820,8 +820,7 @@ class NodeConnections:
             if not client.waits_ms or self.clock.waited_ms(client.waits_ms) <= timeout_ms:
                 continue
             owner = self.owner(client.waits_slot)
-            waited_ms = self.clock.waited_ms(client.waits_ms, str(owner), counts_busy=True)
-            if owner in self._throttling or waited_ms <= timeout_ms:
+            if owner in self._throttling:
                 continue
 
             if self.clock.waited_ms(client.waits_ms, str(owner)) <= timeout_ms:

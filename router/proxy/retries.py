@@ -126,7 +126,7 @@ class Retries:
             Broken: they must not run twice, and it is unknown whether they were executed. Or they write,
                 and their client has left.
         """
-        attempts = Attempts(links, self.timeout_ms(), why=after, since_ms=since_ms, slot=slot)
+        attempts = Attempts(links, self.timeout_ms(), why=after, since_ms=since_ms)
         lost_before = False  # a connection has broken with it in flight
         may_have_run = False
         given_slot = slot
@@ -269,7 +269,7 @@ class Retries:
 
         Returns None if none comes in time, or if slots move meanwhile.
         """
-        attempts = Attempts(links, self.timeout_ms(), since_ms=since_ms, slot=slot)
+        attempts = Attempts(links, self.timeout_ms(), since_ms=since_ms)
         ranges = links.routes.ranges
         while (backend := _backend_for(links, slot, requests)) is None and links.routes.ranges == ranges:
             if links.pool.unavailable_reason(slot) or not await attempts.again(UNSENT):
@@ -366,7 +366,6 @@ class Retries:
     ) -> bool:
         """Answers the requests that must not be resent or have timed out. Returns whether any remain."""
         timeout_ms = self.timeout_ms()
-        since_ms = client.retry_ms
         requests = _unanswered(client)
         errors = {
             each.number: error
@@ -386,11 +385,7 @@ class Retries:
             if why == SILENT:  # a replica has used half of the time, a primary all of it
                 may_be_replica = reads and (links.identity.reads or any(links.routes.helpers))
                 limit_ms = timeout_ms // 2 if may_be_replica else -1
-            has_timed_out = (
-                passed_ms > limit_ms  # the cheaper test, which overlooks a heal
-                and Attempts(links, limit_ms, since_ms=since_ms, slot=slot).passed_ms > limit_ms
-            )
-            is_late = has_timed_out or links.pool.unavailable_reason(slot)
+            is_late = passed_ms > limit_ms or links.pool.unavailable_reason(slot)
             keeps_outcome = number in final or (is_late and each.was_executed)
 
             if number in errors:

@@ -176,9 +176,9 @@ class SpareConnections:
         """Whether the router's timeout applies to this connection."""
         return backend in self._node_of and backend not in self._untimed
 
-    def silent_ms(self, backend: Backend) -> int:
-        """For how long its node has owed a reply, as far as that counts towards a timeout."""
-        return self._links.clock.waited_ms(backend.heard_ms, backend.address)
+    def silent_ms(self, backend: Backend, limit_ms: float) -> int:
+        """For how long its node has owed a reply, as far as that counts towards this limit."""
+        return self._links.clock.waited_ms(backend.heard_ms, backend.address, limit_ms=limit_ms)
 
     def close_soon(self, backend: Backend, reason: str) -> None:
         """Closes a connection, at a pace that lets other clients go on."""

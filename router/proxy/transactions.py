@@ -63,7 +63,7 @@ class Transactions:
             return await self._watch_more(request, client.node_watch, slot)
 
         first = client.take_attempt()
-        attempts = Attempts(links, self._retries.timeout_ms(), slot=slot)
+        attempts = Attempts(links, self._retries.timeout_ms())
         while True:
             backend = await borrow(links, slot, attempts) if first is None else first.backend
             if isinstance(backend, bytes):

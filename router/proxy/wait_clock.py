@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from router.time_limits import STOOD_STILL_MS
@@ -11,14 +12,19 @@ if TYPE_CHECKING:
 
 
 class WaitClock:
-    """Leaves out CLIENT PAUSE, a node's long request, a cut that has healed, and our own standstill."""
+    """Leaves out CLIENT PAUSE, a node's long request, a cut that has healed, and our own standstill.
 
-    def __init__(self, engine: Engine) -> None:
+    Args:
+        timeout_ms: returns the current limit for a request.
+    """
+
+    def __init__(self, engine: Engine, timeout_ms: Callable[[], int]) -> None:
         self._engine = engine
+        self._timeout_ms = timeout_ms
         self._read_ms = engine.monotonic_now_ms  # at the last tick
         self._resumed_ms = 0  # the end of the last pause or standstill. No earlier time counts
         self._busy_ms: dict[str, int] = {}  # by address: when the node last said that it is busy
-        self._healed_ms: dict[str, int] = {}  # by address: when the last cut from the node ended
+        self._healed_ms = 0  # the end of the last cut from any node, since a request may need several
 
     def tick(self) -> None:
         """Call it several times a second."""
@@ -31,16 +37,18 @@ class WaitClock:
         """At that time the node ran a long request, which all others wait for (busy_nodes.py)."""
         self._busy_ms[address] = max(at_ms, self._busy_ms.get(address, 0))
 
-    def note_heal(self, address: str) -> None:
-        """A cut from this node has ended, and TCP has yet to resend what it caught (healed_cuts.py)."""
-        self._healed_ms[address] = self._engine.monotonic_now_ms
+    def note_heal(self) -> None:
+        """A cut has ended, and TCP has yet to resend what it caught (healed_cuts.py)."""
+        self._healed_ms = self._engine.monotonic_now_ms
 
-    def waited_ms(self, since_ms: int, address: str = "", *, counts_busy: bool = False) -> int:
+    def waited_ms(self, since_ms: int, address: str = "", *, limit_ms: float | None = None) -> int:
         """How much of the time since then counts towards a timeout, if the wait is for this node.
 
         Args:
-            counts_busy: the node has not got the request, so its long request is no reason to wait on.
+            limit_ms: the wait's limit, if it is not that of a request. Heals can at most double it.
         """
         self.tick()
-        busy_ms = 0 if counts_busy else self._busy_ms.get(address, 0)
-        return self._read_ms - max(since_ms, self._resumed_ms, busy_ms, self._healed_ms.get(address, 0))
+        began_ms = max(since_ms, self._resumed_ms, self._busy_ms.get(address, 0))
+        if self._healed_ms > began_ms:
+            began_ms = int(min(self._healed_ms, began_ms + (limit_ms or self._timeout_ms())))
+        return self._read_ms - began_ms

@@ -42,6 +42,7 @@ KINDS = {
     "transaction": ("PING", ["MULTI|RPUSH {key} {number}|EXEC"]),
     "watching": ("PING", ["WATCH {key}", "LLEN {key}", "MULTI|RPUSH {key} {number}|EXEC"]),
     "waiting": ("PING", ["RPUSH {key} {number}|WAIT 0 0"]),
+    "waiting-briefly": ("PING", ["WAIT 1 100"]),
     "blocked": ("PING", ["BRPOP nothing 1"]),
     "worker": ("PING", ["BRPOP jobs 1"]),
     "patient-worker": ("PING", ["BRPOP jobs 0"]),

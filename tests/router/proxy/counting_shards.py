@@ -48,7 +48,7 @@ class HeldClock:
         monkeypatch.setattr(confirmations, "trio", SimpleNamespace(**held_trio))
         monkeypatch.setattr(confirmations, "Attempts", self._attempts)
 
-    def waited_ms(self, since_ms, address, *, counts_busy):
+    def waited_ms(self, since_ms, *, limit_ms):
         return self.monotonic_now_ms - since_ms
 
     def _attempts(self, links, timeout_ms):
