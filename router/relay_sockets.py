@@ -22,6 +22,9 @@ from router.time_limits import NODE_DEADLINE_MS, NODE_KEEPALIVE_S, NODE_PROBES, 
 
 log = logging.getLogger("grapevine.router")
 
+TCP_NOTSENT_LOWAT: Final = (
+    25  # a Python that was built on an old system, such as conda-forge's, lacks the name
+)
 NO_ROOM: Final = (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS)
 NO_ROOM_PAUSE_S: Final = 0.1
 UNSENT_BYTES_MAX: Final = 16 * 1024  # in the kernel; the rest waits in the router, where it is counted
@@ -162,4 +165,4 @@ def _set_node_options(sock: socket.socket) -> None:
 def _set_options(sock: socket.socket) -> None:
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     with suppress(OSError):  # sandboxes such as gVisor lack it
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX)
+        sock.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX)

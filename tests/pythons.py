@@ -16,6 +16,7 @@ import tomllib
 import traceback
 from pathlib import Path
 
+from redis import Redis
 from redis.cluster import RedisCluster
 
 from client.ports import free_ports
@@ -111,6 +112,19 @@ def main_job(program, directory):
         assert "Warning: " not in log.read_text(), log.read_text()
 
 
+def drop_in_job(program, directory):
+    """A plain client's requests pass the proxy, which a cluster client never uses."""
+    port = free_ports(5).start
+    options = ("--drop-in", "--detach", "--port", port, "--router-port", port + 4)
+    run(program, "up", "--dir", directory, *options, cwd=directory.parent)
+    try:
+        with Redis("127.0.0.1", port + 4) as cache:
+            cache.rpush("jobs", "first")
+            assert cache.blpop("jobs")[1] == b"first"
+    finally:
+        run(program, "down", "--dir", directory, cwd=directory.parent)
+
+
 def main(pythons):
     wheels, failed = {}, 0
     PLACE.mkdir(parents=True, exist_ok=True)
@@ -126,6 +140,7 @@ def main(pythons):
                 run(python, "-m", "venv", home)
                 run(home / "bin/pip", "install", "--only-binary=:all:", wheels[version])
                 main_job(home / "bin/grapevine", home / "cluster")
+                drop_in_job(home / "bin/grapevine", home / "drop-in")
             except AssertionError:
                 traceback.print_exc()
                 failed += 1

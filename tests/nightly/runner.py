@@ -11,6 +11,7 @@ from pathlib import Path
 
 import trio
 
+from node.lifecycle.system_calls import pidfd_open, pidfd_send_signal
 from tests.nightly.steps import ROOT, Lane, Stage, Step
 
 STOP_S = 30  # for a step to stop its servers after Ctrl-C
@@ -149,7 +150,7 @@ async def _stop(process: trio.Process) -> None:
 
         for handle in handles:
             with suppress(ProcessLookupError):  # Ctrl-C has ended it
-                signal.pidfd_send_signal(handle, signal.SIGKILL)
+                pidfd_send_signal(handle, signal.SIGKILL)
             os.close(handle)
 
 
@@ -167,5 +168,5 @@ def _open_process_tree(root_pid: int) -> list[int]:
         pid = pending.pop()
         pending += children.get(pid, ())
         with suppress(ProcessLookupError):
-            handles.append(os.pidfd_open(pid))
+            handles.append(pidfd_open(pid))
     return handles

@@ -10,6 +10,7 @@ import pytest
 import trio
 from _pytest.mark.expression import Expression
 
+from node.lifecycle.system_calls import pidfd_open
 from tests.nightly import runner
 from tests.nightly.runner import Runner
 from tests.nightly.steps import (
@@ -186,7 +187,7 @@ async def test_a_hung_step_ends_with_its_servers_and_the_run_goes_on(checkout, m
     async with trio.open_nursery() as nursery:
         nursery.start_soon(run_steps, checkout, hung, Command("next", "true"))
         await until((checkout / "pid").exists)
-        server = os.pidfd_open(int((checkout / "pid").read_text()))
+        server = pidfd_open(int((checkout / "pid").read_text()))
         mock_clock.jump(HUNG_S)
 
     with trio.fail_after(30):

@@ -9,7 +9,7 @@ import pytest
 import trio
 import trio.testing
 
-from router.relay_sockets import UNSENT_BYTES_MAX, accept_clients, dial
+from router.relay_sockets import TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX, accept_clients, dial
 from tests.support.waiting import until
 
 
@@ -22,7 +22,7 @@ def options_of(sock: socket.socket) -> tuple[bool, int, int, int]:
         sock.getblocking(),
         sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY),
         sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE),
-        sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT),
+        sock.getsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT),
     )
 
 

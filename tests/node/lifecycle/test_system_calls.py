@@ -1,5 +1,6 @@
 """Grapevine works on a Python that was built on an old system, as conda-forge's are."""
 
+import importlib
 import os
 import re
 import signal
@@ -15,14 +16,28 @@ from node.lifecycle.system_calls import memfd_create, pidfd_open, pidfd_send_sig
 # Python leaves these out if the headers of its build machine lack them.
 OPTIONAL = re.compile(
     r"\b(?:os\.(?:pidfd_open|memfd_create|getrandom|copy_file_range|P_PIDFD|MFD_\w+|RWF_\w+|GRND_\w+)"
+    r"|socket\.(?:TCP_NOTSENT_LOWAT|TCP_FASTOPEN\w+|TCP_INQ|SO_INCOMING_\w+|IP_BIND_ADDRESS_NO_PORT)"
     r"|signal\.pidfd_send_signal)\b"
 )
 
 
-def test_no_source_uses_a_function_that_python_may_lack():
-    root = Path(grapevine.HERE)
-    files = [path for package in grapevine.PACKAGES for path in (root / package).rglob("*.py")]
-    assert [(path, found) for path in files if (found := OPTIONAL.findall(path.read_text()))] == []
+def sources():
+    return [path for package in grapevine.PACKAGES for path in Path(grapevine.HERE, package).rglob("*.py")]
+
+
+def test_no_source_uses_a_name_that_python_may_lack():
+    assert [(path, found) for path in sources() if (found := OPTIONAL.findall(path.read_text()))] == []
+
+
+def test_this_python_has_each_constant_of_the_system_that_a_source_uses():
+    """On another Python, this finds the names that OPTIONAL lacks."""
+    constant = re.compile(
+        r"(?<![\w.])(errno|fcntl|mmap|os|resource|select|signal|socket|time)\.([A-Z][A-Z\d_]+)\b"
+    )
+    used = {each for path in sources() for each in constant.findall(path.read_text())}
+
+    assert ("socket", "TCP_NODELAY") in used
+    assert [name for module, name in used if not hasattr(importlib.import_module(module), name)] == []
 
 
 def has_pidfds():
