@@ -22,15 +22,11 @@ if TYPE_CHECKING:
 def main(argv: Sequence[str] | None = None) -> int:
     """Runs one command; returns its exit status."""
     words = list(sys.argv[1:] if argv is None else argv)
-    starts_servers = words[:1] in (["node"], ["router"], ["pod"], ["up"]) and {"-h", "--help"}.isdisjoint(
-        words
-    )
-    if starts_servers and not _check_kernel(words[0]):
-        return 1
-
     match words:
         case [("node" | "router" | "pod") as name, *rest]:
             return _process(name, rest)
+        case ["up", *rest] if not _check_kernel("up", rest):
+            return 1
         case ["manage", *rest]:
             return _manage(rest)
         case ["chaos", *rest]:
@@ -52,9 +48,12 @@ def main(argv: Sequence[str] | None = None) -> int:
     return command_main(words)
 
 
-def _check_kernel(command: str) -> bool:
+def _check_kernel(command: str, words: list[str]) -> bool:
     """Prints what the kernel lacks. Returns whether servers can run on it."""
     from node.lifecycle.kernel_check import lost_features, missing_facility
+
+    if "-h" in words or "--help" in words:
+        return True
 
     refusal = missing_facility()
     for line in [refusal] if refusal else lost_features():
@@ -84,6 +83,9 @@ def _process(name: str, words: list[str]) -> int:
 
     obey_while_starting()
     outlive_terminal()
+    if not _check_kernel(name, words):
+        return 1
+
     if name == "node":
         from node.server import main as node_main
 

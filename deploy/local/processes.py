@@ -47,11 +47,12 @@ def _stat_fields(pid: int) -> list[str] | None:
 
 
 def boot_id() -> str:
-    """Differs after each boot. gVisor has no such id, but each of its sandboxes mounts /proc anew."""
+    """Differs after each boot. Empty if /proc shows only processes, as with systemd's ProcSubset=pid."""
     try:
         return (PROC / "sys/kernel/random/boot_id").read_text().strip()
     except (FileNotFoundError, PermissionError):
-        return f"mounted at {PROC.stat().st_ctime_ns}"
+        # gVisor has no such id, but each of its sandboxes mounts /proc anew.
+        return f"mounted at {PROC.stat().st_ctime_ns}" if (PROC / "sys").exists() else ""
 
 
 def identify(pid: int) -> ProcessKey | None:
@@ -68,7 +69,9 @@ def is_alive(key: ProcessKey) -> bool:
     fields = _stat_fields(key.pid)
     if fields is None or (fields[0] in "ZX" and int(fields[_THREADS]) <= 1):
         return False
-    return int(fields[19]) == key.start_ticks and boot_id() == key.boot_id
+
+    known_boots = {boot_id(), key.boot_id} - {""}
+    return int(fields[19]) == key.start_ticks and len(known_boots) <= 1
 
 
 def is_runnable(pid: int) -> bool:

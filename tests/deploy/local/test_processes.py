@@ -6,6 +6,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
@@ -39,6 +40,21 @@ def test_a_process_is_signalled_and_then_gone(idler: subprocess.Popen[bytes]) ->
     assert not is_alive(key)
     assert identify(idler.pid) is None
     assert command_line(idler.pid) == []
+
+
+def test_a_process_is_alive_whichever_side_sees_only_processes_in_proc(
+    idler: subprocess.Popen[bytes], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with_boot_id = identify(idler.pid)
+    (tmp_path / str(idler.pid)).symlink_to(f"/proc/{idler.pid}")
+
+    with monkeypatch.context() as restricted:
+        restricted.setattr("deploy.local.processes.PROC", tmp_path)
+        without = identify(idler.pid)
+        assert is_alive(with_boot_id)
+
+    assert is_alive(without)
+    assert not is_alive(replace(without, start_ticks=1))
 
 
 @pytest.mark.parametrize("other", [{"start_ticks": 1}, {"boot_id": "another boot"}])
