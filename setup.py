@@ -12,6 +12,9 @@ from setuptools.command.build_ext import build_ext
 from setuptools.command.install_egg_info import install_egg_info
 from setuptools.command.install_lib import install_lib
 
+if sys.platform != "linux":
+    raise SystemExit("Grapevine runs on Linux only: run it in a container (README.md, 'In a container')")
+
 sys.path.insert(0, str(Path(__file__).resolve().parent))  # pip's builds leave this folder off the path
 
 from engine_build.builder import Builder, replace_file
@@ -20,9 +23,6 @@ from engine_build.jobs import job_count
 from engine_build.sources import module_name
 from engine_build.translator import BuildError
 from engine_build.variants import VARIANTS
-
-if sys.platform != "linux":
-    raise SystemExit("Grapevine runs on Linux only: run it in a container (README.md, 'In a container')")
 
 ENGINE = Path("node/engine")
 VARIANT = os.environ.get("GRAPEVINE_BUILD", "release")

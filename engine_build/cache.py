@@ -48,6 +48,9 @@ class Cache:
         path = self._path(key)
         try:
             with zipfile.ZipFile(path) as archive:
+                # Damage can name another method, and each has an error of its own.
+                if archive.getinfo(name).compress_type != zipfile.ZIP_DEFLATED:
+                    return None
                 content = archive.read(name)
             os.utime(path)
         except (OSError, EOFError, KeyError, RuntimeError, ValueError, zipfile.BadZipFile, zlib.error):
