@@ -71,7 +71,7 @@ arm64: ## cross-compile for arm64, and compare its replies under qemu with this 
 	$(PREPARE) test
 	@$(BIN)/python -m pytest -m systems -o faulthandler_timeout=3600 tests/systems/test_arm64.py $(ARGS)
 
-peerversions: ## run the tests that use redis-server with Redis 7.2, 8.0, 8.8, Valkey and none (needs micromamba)
+peerversions: ## run the tests that use redis-server with Redis 7.2, 8.8, Valkey and none (needs micromamba)
 	$(PREPARE) test
 	@$(BIN)/python -m tests.peer_versions $(ARGS)
 

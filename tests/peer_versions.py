@@ -1,6 +1,6 @@
 """Runs the tests that use redis-server without one, and then with several servers under that name.
 
-    python -m tests.peer_versions                                   # Redis 7.2, 8.0 and 8.8, and Valkey 9.1
+    python -m tests.peer_versions                                   # Redis 7.2 and 8.8, and Valkey 9.1
     python -m tests.peer_versions redis-8.6 /opt/valkey/bin -- -m extended
 
 A server is a version on conda-forge, which micromamba installs in build/peers, or a directory with a
@@ -20,7 +20,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
 PLACE = ROOT / "build" / "peers"
-SERVERS = ("redis-7.2", "redis-8.0", "redis-8.8", "valkey-9.1")
+SERVERS = ("redis-7.2", "redis-8.8", "valkey-9.1")  # `make systems` has Debian's 7.0 and 8.0
 AS_MAKE_TEST = (
     *("-n", "4", "--dist", "loadfile", "--hypothesis-profile=repeatable"),
     *("-m", "not (extended or long or alone or failure_detection)"),
@@ -108,7 +108,7 @@ def main(words: list[str]) -> int:
         print(f"{server}: " + ", ".join(f"{count} {outcome}" for outcome, count in counts.items()))
     for server in sorted(servers.keys() - runs.keys()):
         print(f"{server}: NOT RUN, because conda-forge does not offer it. Name a directory that has it.")
-    return 0 if all(is_green for is_green, _ in runs.values()) and runs.keys() >= set(named) else 1
+    return 0 if all(is_green for is_green, _ in runs.values()) and runs.keys() >= set(servers) else 1
 
 
 if __name__ == "__main__":

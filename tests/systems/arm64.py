@@ -50,7 +50,8 @@ class Arm64:
             *(f"--platform=manylinux{glibc}_aarch64" for glibc in ("2014", "_2_28")),
             *(f"--python-version={PYTHON}", f"--target={self._root}/usr/lib/python3/dist-packages"),
         ]
-        subprocess.run([sys.executable, "-m", "pip", "install", *options, *needed, "pytest"], check=True)
+        needed += ["hypothesis", "pytest"]  # transcript.py imports them
+        subprocess.run([sys.executable, "-m", "pip", "install", *options, *needed], check=True)
 
 
 def _cross_compile(cache):
