@@ -784,14 +784,12 @@ class NodeConnections:
 
         # Close what has not answered in time.
         for backend in [*self._in_routes(), *self._passing.values(), *self._retired]:
-            silent_ms = self.clock.waited_ms(backend.heard_ms, backend.address) if backend.owed else 0
-            is_late_replica = silent_ms > timeout_ms // 2 and self._is_replica(backend)
-            if silent_ms > timeout_ms or is_late_replica:
+            if backend.owed and self._is_overdue(backend, timeout_ms):
                 self._pump.close(backend, TOO_LONG)
         for backend, since_ms in list(self._retired.items()):
             if not backend.owed:
                 self._pump.close(backend, UNUSED)
-            elif self.clock.waited_ms(max(since_ms, backend.heard_ms)) > RETIRED_MS:
+            elif self.clock.waited_ms(max(since_ms, backend.heard_ms), limit_ms=RETIRED_MS) > RETIRED_MS:
                 will_answer = (*self._routes.owners, *self._routes.relieved)
                 if parse_address(backend.address) not in will_answer:
                     self._pump.close(backend, REPLACED)
@@ -846,6 +844,14 @@ class NodeConnections:
         """The addresses of the nodes that have owed a shared connection for longer than this."""
         before_ms = self.pool.engine.monotonic_now_ms - least_ms
         return [str(place[0]) for place, since_ms in self._dialing.items() if since_ms < before_ms]
+
+    def _is_overdue(self, backend: Backend, timeout_ms: int) -> bool:
+        """A replica gets half of the time, which leaves the rest for its primary."""
+
+        def has_passed(limit_ms: int) -> bool:
+            return self.clock.waited_ms(backend.heard_ms, backend.address, limit_ms=limit_ms) > limit_ms
+
+        return has_passed(timeout_ms // 2) and (self._is_replica(backend) or has_passed(timeout_ms))
 
     def _is_replica(self, backend: Backend) -> bool:
         address = parse_address(backend.address)
