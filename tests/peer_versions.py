@@ -85,7 +85,10 @@ def run_tests(server: Path | None, tests: list[str], options: list[str]) -> tupl
         words = [sys.executable, "-m", "pytest", "-q", "-p", "tests.peer_versions", *AS_MAKE_TEST, *options]
         environment = os.environ | {"PATH": str(programs), "GRAPEVINE_OUTCOMES": str(outcomes)}
         done = subprocess.run([*words, f"@{chosen}"], cwd=ROOT, env=environment, check=False)
-        return done.returncode == 0, json.loads(outcomes.read_text()) if outcomes.exists() else []
+        rows = json.loads(outcomes.read_text()) if outcomes.exists() else []
+
+    has_compared = server is None or any(outcome == "passed" for outcome, _, _ in rows)
+    return done.returncode == 0 and has_compared, rows
 
 
 def main(words: list[str]) -> int:

@@ -149,8 +149,9 @@ def local_cluster(directory: Path, workers: int = 3) -> Iterator[Path]:
             # A node keeps its taint a little longer, and all pods would go to the first one without.
             return not plane.kubectl("get", "nodes", "-o", "jsonpath={.items[*].spec.taints}").stdout.strip()
 
+        # Each node first unpacks the images.
         wait_until(
-            ready, "all nodes ready", within_s=90,
+            ready, "all nodes ready", within_s=300,
             describe=lambda: "\n".join([plane.programs.ends(), *(each.ends() for each in nodes)]),
         )  # fmt: skip
         door = Door(hub, (HUB, plane.port))

@@ -1,7 +1,7 @@
 """Runs the application in a pod beside a release, on top of enough data to fill the shards.
 
-    python -m tests.kubernetes.tenant fill SERVER KEYS
-    python -m tests.kubernetes.tenant work SERVER KEYS HARM
+    python tenant.zip fill SERVER KEYS
+    python tenant.zip work SERVER KEYS HARM
 
 SERVER is a `Server` as JSON, and HARM the value of a `Harm`. `work` says `working`,
 goes on until its input closes, and prints an `Experience` as JSON.

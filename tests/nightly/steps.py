@@ -138,7 +138,8 @@ def _other_systems(seed: int) -> Lane:
         ),
         "arm64": make("arm64", "-q", "--strict-skips", f"--seed={seed}"),
         "peer-versions": make("peerversions"),
-        "own-kernel": "GRAPEVINE_OWN_KERNEL=1 " + make("long", "-q", "tests/cluster/test_group_in_a_cut.py"),
+        "own-kernel": "GRAPEVINE_OWN_KERNEL=1 "
+        + make("long", "-q", "--strict-skips", "tests/cluster/test_group_in_a_cut.py"),
     }
     return [Command(name, line, hung_s=2 * HUNG_S) for name, line in lines.items()]
 

@@ -35,7 +35,8 @@ def require(*programs):
 def cache_directory(name):
     """A directory beside the build cache, for what a later run need not download or compile again."""
     directory = choose_directory(os.environ).absolute() / "systems" / name
-    directory.mkdir(parents=True, exist_ok=True)
+    directory.parent.mkdir(mode=0o700, exist_ok=True)  # a user of the host may have USER_ID too
+    directory.mkdir(exist_ok=True)
     return directory
 
 
@@ -43,7 +44,8 @@ def bootstrap(suite, root, *options):
     """Installs the smallest Debian. `options` are those of debootstrap."""
     packages = cache_directory(f"{suite}-packages")
     command = ["debootstrap", "--variant=minbase", f"--cache-dir={packages}", *options, suite, root]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    private = ["unshare", "--mount", "--pid", "--mount-proc", "--kill-child"]  # Ctrl-C then leaves no mount
+    done = subprocess.run([*private, *command], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout[-2000:] + done.stderr
 
     # As in Debian's images, nothing can be installed before `apt-get update`.

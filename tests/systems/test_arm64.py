@@ -1,15 +1,15 @@
 """A node on arm64 gives the replies of one on x86-64, and each can be the other's replica."""
 
 import pickle
-import subprocess
 import sys
 from contextlib import contextmanager
 from random import Random
+from subprocess import PIPE
 
 import pytest
 import redis
 
-from chaos.launching import ServerProcess
+from chaos.launching import AttachedProcess, ServerProcess
 from client.ports import free_port
 from tests.support.collections_oracle import Rolled, families
 from tests.support.pages import ROOT
@@ -37,10 +37,20 @@ def encoded(requests):
     return [[word if isinstance(word, bytes) else str(word).encode() for word in each] for each in requests]
 
 
-def check_same_replies(arm, steps):
-    """Returns them."""
+@pytest.fixture(scope="module")
+def emulated(arm):
+    """One process for all transcripts, because its imports take long under qemu."""
     command = arm.command("python3", "-m", "tests.systems.transcript")
-    there = pickle.loads(subprocess.check_output(command, input=pickle.dumps(steps), cwd=arm.checkout))
+    with AttachedProcess(command, stdin=PIPE, stdout=PIPE, text=False, cwd=arm.checkout) as process:
+        yield process
+        process.stdin.close()
+
+
+def check_same_replies(emulated, steps):
+    """Returns them."""
+    pickle.dump(steps, emulated.stdin)
+    emulated.stdin.flush()
+    there = pickle.load(emulated.stdout)
     here = transcript(steps)
 
     differing = [each for each in zip(steps, here, there, strict=True) if each[1] != each[2]]
@@ -65,17 +75,17 @@ def serving(command, checkout, directory):
 
 
 @pytest.mark.parametrize("name", families())
-def test_random_commands_get_the_same_replies(arm, name):
+def test_random_commands_get_the_same_replies(emulated, name):
     family, chooser = families()[name], Rolled(one_seed(1))
     steps = [family.command(chooser) for _ in range(STEPS)]
     steps = [each for each in steps if isinstance(each, int) or each[0].lower() not in LONG_DOUBLE_COMMANDS]
 
-    check_same_replies(arm, [*steps, *family.questions])
+    check_same_replies(emulated, [*steps, *family.questions])
 
 
 @pytest.mark.parametrize("requests", arithmetic.PORTABLE)
-def test_arithmetic_gives_the_same_digits(arm, requests):
-    replies = check_same_replies(arm, encoded(requests(Random(one_seed(1)))))
+def test_arithmetic_gives_the_same_digits(emulated, requests):
+    replies = check_same_replies(emulated, encoded(requests(Random(one_seed(1)))))
 
     assert [reply for reply in replies if reply[:1] in (b"-", b"")] == []
 
@@ -98,21 +108,22 @@ def test_a_replica_on_the_other_processor_has_the_same_data(arm, tmp_path, is_pr
     ):
         (primary, port), (replica, _) = (emulated, native) if is_primary_on_arm else (native, emulated)
 
-        def write():
+        def write(seed):
             primary.flushall()
             for requests in (*arithmetic.PORTABLE, arithmetic.as_in_redis):
-                for words in requests(Random(one_seed(1))):
+                for words in requests(Random(seed)):
                     primary.execute_command(*words)
 
         def digests(client):
             return {key: client.execute_command("DEBUG", "DIGEST-VALUE", key) for key in client.keys("*")}
 
-        write()
+        write(one_seed(1))
         replica.replicaof("127.0.0.1", port)
         wait_until(lambda: b"master_link_status:up" in replica.info("replication"), within_s=START_S)
-        assert digests(replica) == digests(primary) != {}
+        synced = digests(replica)
+        assert synced == digests(primary) != {}
 
         # This time the replica computes the values itself.
-        write()
+        write(one_seed(2))
         assert primary.wait(1, 0) == 1
-        assert digests(replica) == digests(primary)
+        assert digests(replica) == digests(primary) != synced

@@ -1,6 +1,6 @@
 """The replies of a node with a fixed clock and hash key, which only the processor can change.
 
-python -m tests.systems.transcript <STEPS >REPLIES     (both pickled)
+As a program, it answers each pickled list of steps on its input with a pickled list of replies.
 """
 
 import pickle
@@ -26,4 +26,6 @@ def transcript(steps):
 
 
 if __name__ == "__main__":
-    pickle.dump(transcript(pickle.load(sys.stdin.buffer)), sys.stdout.buffer)
+    while sys.stdin.buffer.peek():
+        pickle.dump(transcript(pickle.load(sys.stdin.buffer)), sys.stdout.buffer)
+        sys.stdout.flush()
