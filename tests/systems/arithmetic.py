@@ -30,13 +30,14 @@ def scores(chance):
 
 
 def hashed_bytes(chance):
+    yield "CONFIG", "SET", "bf.bloom-use-random-seed", "no"
     for length in range(200):
         yield "PFADD", "visitors", *(chance.randbytes(5) for _ in range(30))
         yield "PFCOUNT", "visitors"
         yield "BF.ADD", "filter", chance.randbytes(9)
         yield "SET", "bytes", chance.randbytes(length * 9) * 2
         yield from ((command, "bytes") for command in ("BITCOUNT", "DIGEST", "DUMP"))
-    yield "BF.INFO", "filter"
+    yield "DUMP", "filter"
 
 
 def _vector(chance, dimensions):

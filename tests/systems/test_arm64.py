@@ -23,8 +23,7 @@ from tests.systems.transcript import transcript
 pytestmark = pytest.mark.systems
 
 STEPS = 3_000
-LONG_DOUBLE_COMMANDS = (b"incrbyfloat", b"hincrbyfloat")  # see arithmetic.as_in_redis
-NODE = ("grapevine.py", "node", "--enable-debug-command", "yes")
+NODE = ("grapevine.py", "node")
 START_S = 180
 
 
@@ -74,11 +73,23 @@ def serving(command, checkout, directory):
             yield client, port
 
 
+def contents(client):
+    def value(key):
+        match client.type(key):
+            case b"hash":
+                return sorted(client.hgetall(key))
+            case b"vectorset":  # each node builds its own graph
+                return client.execute_command("VSIM", key, "ELE", 0, "WITHSCORES", "TRUTH", "COUNT", 99)[1::2]
+        return client.dump(key)
+
+    return {key: value(key) for key in client.keys("*")}
+
+
 @pytest.mark.parametrize("name", families())
 def test_random_commands_get_the_same_replies(emulated, name):
     family, chooser = families()[name], Rolled(one_seed(1))
     steps = [family.command(chooser) for _ in range(STEPS)]
-    steps = [each for each in steps if isinstance(each, int) or each[0].lower() not in LONG_DOUBLE_COMMANDS]
+    steps = [each for each in steps if "incrbyfloat" not in repr(each).lower()]  # see `as_in_redis`
 
     check_same_replies(emulated, [*steps, *family.questions])
 
@@ -114,16 +125,13 @@ def test_a_replica_on_the_other_processor_has_the_same_data(arm, tmp_path, is_pr
                 for words in requests(Random(seed)):
                     primary.execute_command(*words)
 
-        def digests(client):
-            return {key: client.execute_command("DEBUG", "DIGEST-VALUE", key) for key in client.keys("*")}
-
         write(one_seed(1))
         replica.replicaof("127.0.0.1", port)
         wait_until(lambda: b"master_link_status:up" in replica.info("replication"), within_s=START_S)
-        synced = digests(replica)
-        assert synced == digests(primary) != {}
+        synced = contents(replica)
+        assert synced == contents(primary) != {}
 
         # This time the replica computes the values itself.
         write(one_seed(2))
         assert primary.wait(1, 0) == 1
-        assert digests(replica) == digests(primary) != synced
+        assert contents(replica) == contents(primary) != synced

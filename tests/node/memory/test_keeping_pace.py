@@ -33,7 +33,8 @@ def ports():
 @pytest.fixture
 def admin(ports):
     """A client of a node that is full of tiny keys."""
-    with redis.Redis("127.0.0.1", ports[0]) as client:
+    # On a busy machine, the script outlasts the default timeout, and the retry gets BUSY.
+    with redis.Redis("127.0.0.1", ports[0], socket_timeout=60) as client:
         client.flushall()
         client.eval(TINY_KEYS, 0)
         wait_until(lambda: client.set("after", 1) and client.info("memory")["used_memory"] < 1.01 * LIMIT)
