@@ -176,7 +176,7 @@ _ROUNDS: Final = {
     "ft.alter": f"{_CREATE}; FT.ALTER y SCHEMA ADD y TAG; FT.DROPINDEX y",
     "ft.aliasadd ft.aliasdel": "FT.ALIASADD z x; FT.ALIASDEL z",
     "namespace|set namespace|del": "NAMESPACE SET x PREFIX unused:; NAMESPACE DEL x",
-    "hotkeys|start hotkeys|stop": "HOTKEYS START METRICS 1 CPU; HOTKEYS STOP",
+    "hotkeys|start hotkeys|stop hotkeys|get": "HOTKEYS START METRICS 1 CPU; HOTKEYS STOP; HOTKEYS GET",
 }
 ROUNDS: Final = {name: requests for names, requests in _ROUNDS.items() for name in names.split()}
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import traceback
 from collections import Counter
 from contextlib import AsyncExitStack
 
@@ -95,7 +96,9 @@ async def test_the_result_of_a_job_takes_few_python_calls(shard):
 
     def note_call(frame, event, _):
         if event == "call" and frame.f_globals["__name__"].startswith("router."):
-            calls.append(frame.f_code.co_qualname)
+            stack = [each.f_code.co_qualname for each, _ in traceback.walk_stack(frame)]
+            if "Proxy._tick" not in stack:  # a slower machine has more ticks
+                calls.append(stack[0])
 
     await deliver("first")
     sys.setprofile(note_call)
@@ -104,7 +107,7 @@ async def test_the_result_of_a_job_takes_few_python_calls(shard):
             await deliver(f"result:{number}")
     finally:
         sys.setprofile(None)
-    assert len(calls) < 100 * 20, Counter(calls)  # 10 for each, and the ticks
+    assert len(calls) < 100 * 20, Counter(calls)  # 10 for each, and the timers
 
 
 async def test_one_command_may_subscribe_to_more_names_than_a_node_gets_at_once(shard):
