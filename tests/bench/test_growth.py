@@ -3,6 +3,7 @@
 `grapevine bench growth` also sees compiled code, by its processor time.
 """
 
+import math
 from contextlib import ExitStack, suppress
 
 import pytest
@@ -14,9 +15,10 @@ from bench.harness.client import CommandRefused
 from bench.harness.python_calls import PythonCalls
 from bench.harness.sites import Site
 
-COUNT = 40  # of each thing
+COUNT = 80  # of each thing; far above the 33 calls of one more turn, which a slow command may cause
 NOISE_CALLS = COUNT * 3 // 4  # a walk makes at least one call for each
 NOISE_SHARE = 0.1
+TRIES = 20  # on a busy machine, periodic work falls into most of them
 ONLY_STAND_ALONE = {"move", "swapdb"}
 WALKS = ["client|list", "pubsub|channels"]  # as in Redis
 UNCOUNTED = (
@@ -41,8 +43,10 @@ def least_costs_of(case: Case, meter: Meter, site: Site) -> list[float]:
 
 def grows(case: Case, meter: Meter, site: Site, before: list[float]) -> bool:
     scale = growth.REST_S * 100 if case.name == REST else 1
-    for _ in range(growth.TRIES):
-        pairs = zip(before, costs_of(case, meter, site), strict=True)
+    least = [math.inf] * len(before)
+    for _ in range(TRIES):
+        least = list(map(min, least, costs_of(case, meter, site)))
+        pairs = zip(before, least, strict=True)
         if not any(Growth("", *each).exceeds(1 + NOISE_SHARE, NOISE_CALLS / scale) for each in pairs):
             return False
     return True

@@ -95,7 +95,8 @@ async def test_no_transaction_changes_the_connection_that_clients_share(nursery,
         if each.name not in ("quit", "reset")
         and (each.group in ("connection", "pubsub") or each.name in ("monitor", "replconf", "readonly"))
     ]
-    node, address = await start_node(nursery, tmp_path)
+    # After a slow command, the router names its client to the node, and EXEC is no longer the last one.
+    node, address = await start_node(nursery, tmp_path, "slowlog-log-slower-than=-1")
     node.users.set_user("app", ["on", "nopass", "~*", "+@all"])
 
     async def shared_state():
