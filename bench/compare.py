@@ -25,8 +25,8 @@ from bench.harness.result_files import write_figures
 from bench.harness.servers import Server, floor_kind, grapevine_kind, redis_kind, running, with_tls
 from chaos.launching import ServerFailed
 from client.ports import BUS_OFFSET
-from deploy.local.certificates import make_certificates
-from deploy.local.tls_files import ca_file
+from deploy.local.access.certificates import make_certificates
+from deploy.local.access.tls_files import ca_file
 
 COMMANDS: Final = ("set", "get")  # SET first: GET finds what it left
 CONNECTIONS: Final = (1, 50)

@@ -31,7 +31,7 @@ from bench.harness.probe import Latencies, Probe
 from bench.harness.servers import Kind, Server, grapevine_kind, redis_kind, running, with_tls
 from chaos.launching import ServerFailed
 from client.ports import BUS_OFFSET
-from deploy.local.certificates import make_certificates
+from deploy.local.access.certificates import make_certificates
 from deploy.local.spawn import grapevine_argv
 
 RATE_PER_S: Final = 5_000

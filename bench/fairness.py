@@ -29,7 +29,7 @@ from bench.proxies import carrying
 from chaos.launching import ServerFailed
 from client.ports import BUS_OFFSET, free_port
 from client.resp import encode_command
-from deploy.local.certificates import make_certificates
+from deploy.local.access.certificates import make_certificates
 from node.network.listeners import allow_clients
 
 Transport = Literal["plain", "tls", "memcached", "proxy"]

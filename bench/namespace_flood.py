@@ -31,9 +31,9 @@ from bench.harness.servers import grapevine_kind, running
 from bench.harness.traces import zipf_trace
 from chaos.launching import grapevine, launched
 from client.ports import free_ports
-from deploy.local.password import read_password
+from deploy.local.access.password import read_password
+from deploy.local.access.tls_files import ca_file
 from deploy.local.spawn import child_environment
-from deploy.local.tls_files import ca_file
 
 SHARDS: Final = 3
 MEMORY_BYTES: Final = 8 << 20

@@ -35,8 +35,8 @@ from bench.harness.turns import TakeTurn, Turn, access, probe_turns, redis_bench
 from bench.shape_rows import LOADS, PUBLISHED, SAME_OPENSSL, Cost, Row, kept_costs, select
 from chaos.launching import ServerFailed
 from client.resp import encode_command
-from deploy.local.certificates import make_certificates
-from deploy.local.tls_files import ca_file
+from deploy.local.access.certificates import make_certificates
+from deploy.local.access.tls_files import ca_file
 
 SECONDS: Final = 0.05
 ROUNDS: Final = 200

@@ -23,7 +23,7 @@ from bench.harness.servers import Server, newest_kinds, running, with_tls
 from chaos.launching import ServerFailed
 from client.ports import BUS_OFFSET
 from client.resp import encode_command
-from deploy.local.certificates import make_certificates
+from deploy.local.access.certificates import make_certificates
 
 GET: Final = "GET page"
 LOGIN: Final = "AUTH page secret"

@@ -139,8 +139,8 @@ def enter_directory(directory: Path, options: argparse.Namespace) -> Address:
         ValueError: no cluster runs there, or one of its files cannot be used; the text says which.
     """
     from client.login import log_in_as, present_login
+    from deploy.local.access.own_login import enter_own
     from deploy.local.member_to_ask import running_member
-    from deploy.local.own_login import enter_own
     from deploy.local.record import RecordError, existing_record
     from node.config.config import ConfigError
 

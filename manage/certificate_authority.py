@@ -5,8 +5,8 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
-from deploy.local.certificates import make_certificates
-from deploy.local.tls_files import tls_directory
+from deploy.local.access.certificates import make_certificates
+from deploy.local.access.tls_files import tls_directory
 from manage.settings import ManagerSettings
 
 

@@ -19,10 +19,10 @@ import trio
 
 from client.call import Refused, call_ok
 from client.tls import speak_tls_in_task
-from deploy.local.certificates import make_certificates
+from deploy.local.access.certificates import make_certificates
+from deploy.local.access.tls_files import ca_file, tls_directory
 from deploy.local.plan import ClusterPlan
 from deploy.local.processes import identify, send_signal
-from deploy.local.tls_files import ca_file, tls_directory
 from manage.observed_group import ObservedGroup
 from manage.platform import Observe
 from node.config.config_file import replace_file

@@ -19,9 +19,9 @@ from deploy.following.left_behind import list_left_behind
 from deploy.following.side import Layout, Side, survey
 from deploy.following.switch import switch
 from deploy.following.switch_core import SwitchOptions, Undecided
+from deploy.local.access.tls_files import ca_file
 from deploy.local.plan import ClusterPlan
 from deploy.local.reshaping import nodes_of
-from deploy.local.tls_files import ca_file
 from deploy.operations.rebalancing import see
 from manage.following import ACCEPT_TAG
 from manage.groups import login_of

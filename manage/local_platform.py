@@ -19,9 +19,9 @@ import trio
 
 from client.ports import is_free
 from client.topology import Address
+from deploy.local.access.password import own_config
 from deploy.local.adoption import Adopted, find_running, holder
 from deploy.local.encryption_key import make_encryption_key
-from deploy.local.password import own_config
 from deploy.local.plan import MEMCACHED, ClusterPlan, last_settings
 from deploy.local.processes import identify, send_signal
 from deploy.local.record import RecordError, read_record

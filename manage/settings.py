@@ -8,8 +8,8 @@ from ipaddress import IPv4Network
 from pathlib import Path
 from typing import Final, Protocol
 
+from deploy.local.access.tls_files import ca_file
 from deploy.local.encryption_key import encryption_key
-from deploy.local.tls_files import ca_file
 from manage.group_secrets import read_secret
 
 USER_ID_FIELDS: Final = ("runAsUser", "runAsGroup", "fsGroup")

@@ -13,8 +13,8 @@ from typing import Final
 
 from chaos.launching import PING, READY_S, ServerFailed, ServerProcess, answers
 from client.ports import BUS_OFFSET, free_port
+from deploy.local.access.tls_files import tls_directory
 from deploy.local.spawn import grapevine_argv
-from deploy.local.tls_files import tls_directory
 from node.version import GRAPEVINE_VERSION
 
 END_S: Final = 10.0
@@ -122,7 +122,7 @@ def with_tls(kind: Kind, directory: Path, tls_port: int = 0) -> Kind:
     """The same, with a tls-port beside its port: by default BUS_OFFSET above it.
 
     Args:
-        directory: of a cluster's certificates (deploy/local/certificates.py).
+        directory: of a cluster's certificates (deploy/local/access/certificates.py).
     """
     files = tls_directory(directory)
     settings = {

@@ -15,9 +15,9 @@ from chaos.lifecycle.kinds import DATABASES
 from chaos.lifecycle.model import Words
 from chaos.lifecycle.region import Region
 from client.login import Login
-from deploy.local.password import read_password
+from deploy.local.access.password import read_password
+from deploy.local.access.tls_files import ca_file
 from deploy.local.plan import proxy_port_in
-from deploy.local.tls_files import ca_file
 
 QUEUE_DATABASE: Final = DATABASES  # the first whole one
 QUEUE_TAG: Final = b"{db%d}:" % QUEUE_DATABASE

@@ -23,10 +23,10 @@ from client.login import Login, acting_as
 from client.resp import ErrorReply
 from client.tls import trusting, using_tls
 from client.topology import Address
+from deploy.local.access.password import read_password
+from deploy.local.access.tls_files import ca_file
 from deploy.local.adoption import find_running
-from deploy.local.password import read_password
 from deploy.local.record import ClusterRecord, read_record
-from deploy.local.tls_files import ca_file
 from gossip.slots import slot_of
 
 PATIENCE_S: Final = 120  # for anything that must happen; only a failing run waits that long

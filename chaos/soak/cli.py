@@ -30,7 +30,7 @@ from client.connection import NoAnswer
 from client.errors import Failed
 from client.ports import LOCAL_HOST, free_ports
 from client.topology import Address
-from deploy.local.own_login import enter_own
+from deploy.local.access.own_login import enter_own
 from deploy.local.record import read_record
 
 SHARDS: Final = 2

@@ -22,8 +22,8 @@ from deploy.commands.backup_options import add_skip_types
 from deploy.commands.target import named_member
 from deploy.following.bridge import bridge_in
 from deploy.following.side import Side
+from deploy.local.access.tls_files import ca_file
 from deploy.local.interrupts import until_interrupted
-from deploy.local.tls_files import ca_file
 from deploy.operations.following import ACTIONS, FollowAction, FollowOptions
 
 if TYPE_CHECKING:

@@ -30,7 +30,7 @@ from client.inspection.node_view import ShapeView
 from client.ports import BUS_OFFSET
 from client.topology import Address, EndpointPorts
 from deploy.commands.board import Board
-from deploy.local.client_options import ClientOptions
+from deploy.local.access.client_options import ClientOptions
 from deploy.local.plan import at_host
 
 # Without a terminal, progress is printed at most this often. An unchanged line is repeated less often.

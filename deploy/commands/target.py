@@ -14,8 +14,8 @@ from client.inspection.node_view import NodeView, observe_all
 from client.topology import Address
 from deploy.access_options import PASSWORD_WARNING, enter, enter_directory
 from deploy.commands.common_options import DIRECTORY, BadOptions
+from deploy.local.access.own_login import keep_login
 from deploy.local.member_to_ask import member_to_ask
-from deploy.local.own_login import keep_login
 from deploy.local.ports import cluster_directory, is_here
 
 

@@ -24,10 +24,10 @@ from deploy.following.side import Layout, Side
 from deploy.following.switch import run, switch
 from deploy.following.switch_core import Switched, SwitchOptions, Undecided
 from deploy.following.way_back import require_latest
+from deploy.local.access.password import read_password
+from deploy.local.access.tls_files import ca_file
 from deploy.local.member_to_ask import running_member
-from deploy.local.password import read_password
 from deploy.local.record import RecordError
-from deploy.local.tls_files import ca_file
 
 
 def bridge_in(directory: Path) -> Side:

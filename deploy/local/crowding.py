@@ -15,7 +15,7 @@ from typing import Final
 
 import trio
 
-from deploy.local.password import own_config
+from deploy.local.access.password import own_config
 from deploy.local.plan import MEMCACHED, ClusterPlan, last_settings
 from deploy.local.processes import is_runnable
 from gossip.config import GossipConfig

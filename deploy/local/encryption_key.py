@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from deploy.local.password import shared_config
+from deploy.local.access.password import shared_config
 from node.config.config_file import replace_file
 
 _KEY_BYTES: Final = 32

@@ -13,12 +13,12 @@ from client.errors import Failed
 from client.inspection.node_view import POLL_TIMEOUT_MS, NodeView, observe_all
 from client.resp import ErrorReply
 from client.topology import Address
+from deploy.local.access.password import password_file
 from deploy.local.child import now_ms
 from deploy.local.crowding import crowded_settings, usable_cores
 from deploy.local.formation import Command, Formation
 from deploy.local.launched import Launched
 from deploy.local.life import Stage
-from deploy.local.password import password_file
 from deploy.local.plan import ClusterPlan
 from deploy.local.processes import bytes_read
 from gossip.pacing import pause_ms

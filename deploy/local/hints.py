@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from client.ports import LOCAL_HOST
-from deploy.local.client_options import ClientOptions
+from deploy.local.access.client_options import ClientOptions
 from deploy.local.memcached import memcached_hints, pymemcache
 from deploy.local.plan import MEMCACHED, ClusterPlan, at_host, endpoint_hints
 

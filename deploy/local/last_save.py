@@ -14,7 +14,7 @@ from client.errors import Failed
 from client.inspection.node_view import NodeView, observe_all
 from client.save_request import save_now
 from client.settings import settings_at
-from deploy.local.password import shared_config
+from deploy.local.access.password import shared_config
 from deploy.local.plan import MEMCACHED, ClusterPlan, ProcessPlan
 from deploy.operations.rolling import parameters
 from deploy.operations.stopping import Unsaved, find_unsaved, finds_data_again, saves_at_stop

@@ -7,7 +7,7 @@ from dataclasses import replace
 from client.inspection.cluster_view import Row
 from client.ports import BUS_OFFSET
 from client.topology import Address, parse_address
-from deploy.local.client_options import ClientOptions
+from deploy.local.access.client_options import ClientOptions
 from deploy.local.plan import ClusterPlan, at_host
 
 

@@ -33,7 +33,7 @@ from typing import TYPE_CHECKING, Final, Literal
 
 from client.ports import BUS_OFFSET, LOCAL_HOST
 from client.topology import Address, EndpointPorts
-from deploy.local.client_options import ClientOptions
+from deploy.local.access.client_options import ClientOptions
 from gossip.slots import SLOT_COUNT
 from node.config.security_parameters import SENT_BY_PROXIES, Renames, rename_pairs
 from node.config.service_parameters import OWN_PORT, UNIX_SOCKETS

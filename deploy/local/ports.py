@@ -9,7 +9,7 @@ from typing import Final
 from client.inspection.node_view import NodeView, observe_all
 from client.ports import BUS_OFFSET, LOCAL_HOST, can_bind, is_free
 from client.topology import Address
-from deploy.local.password import shared_config
+from deploy.local.access.password import shared_config
 from deploy.local.plan import ENDPOINT_PARAMETERS, PROXY_PORT, ClusterPlan, is_beside_bus
 from deploy.local.processes import PROC, command_line
 from node.slots.shape_planner import some

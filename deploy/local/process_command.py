@@ -2,24 +2,24 @@
 
 from contextlib import suppress
 
-from deploy.local.bind import with_loopback
-from deploy.local.crowding import crowded_settings, usable_cores
-from deploy.local.encryption_key import encryption_key
-from deploy.local.password import (
+from deploy.local.access.bind import with_loopback
+from deploy.local.access.password import (
     own_config,
     password_settings,
     read_password,
     shared_config,
     write_process_config,
 )
+from deploy.local.access.secret_settings import move_secrets_to_file
+from deploy.local.access.tls_files import process_settings
+from deploy.local.crowding import crowded_settings, usable_cores
+from deploy.local.encryption_key import encryption_key
 from deploy.local.plan import (
     ClusterPlan,
     ProcessPlan,
     node_arguments,
 )
-from deploy.local.secret_settings import move_secrets_to_file
 from deploy.local.spawn import grapevine_argv
-from deploy.local.tls_files import process_settings
 from node.config.config import ConfigError
 
 

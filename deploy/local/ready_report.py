@@ -10,10 +10,10 @@ from client.inspection.node_view import NodeView
 from client.ports import LOCAL_HOST
 from client.settings import settings_at
 from client.topology import Address, parse_address
+from deploy.local.access.password import shared_config
 from deploy.local.hints import hints_of
 from deploy.local.launched import Launched
 from deploy.local.memcached import memcached_row
-from deploy.local.password import shared_config
 from deploy.local.plan import MEMCACHED, describe_data
 from node.cluster.announcement import announced, is_loopback
 from node.config.config import ConfigError, StartError

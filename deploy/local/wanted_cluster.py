@@ -9,8 +9,9 @@ from typing import Final
 
 from client.ports import BUS_OFFSET, LOCAL_HOST, is_free, reserve_ports
 from client.topology import EndpointPorts
+from deploy.local.access.password import own_config
+from deploy.local.access.tls_files import ca_file
 from deploy.local.endpoint_ports import NOWHERE, choose_endpoints
-from deploy.local.password import own_config
 from deploy.local.plan import (
     ENDPOINT_PARAMETERS,
     MEMCACHED,
@@ -27,7 +28,6 @@ from deploy.local.shared_settings import (
     with_member_login,
     without_member_login,
 )
-from deploy.local.tls_files import ca_file
 from node.config.s3_url import Location
 
 SHARDS: Final = 3

@@ -11,14 +11,14 @@ from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 
 from client.inspection.member_health import WARN_AHEAD_S
-from deploy.local.certificates import (
+from deploy.local.access.certificates import (
     is_foreign,
     is_generated,
     read_certificates,
     renew_authority,
     write_certificate,
 )
-from deploy.local.tls_files import ca_file
+from deploy.local.access.tls_files import ca_file
 from node.config.config_file import replace_file
 
 LAST_CA_FILE: Final = ".ca.crt"  # what the last run wrote as ca.crt, so that the next one notices a change

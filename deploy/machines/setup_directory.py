@@ -24,12 +24,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from client.login import MEMBER_PASSWORD_FILE
-from deploy.local.certificates import make_authority
+from deploy.local.access.certificates import make_authority
+from deploy.local.access.password import empty_password_notice, make_password, password_file, read_password
+from deploy.local.access.tls_files import ca_file, tls_directory
 from deploy.local.drop_in import is_drop_in, preset_beside, require_drop_in
-from deploy.local.password import empty_password_notice, make_password, password_file, read_password
 from deploy.local.plan import PROXY_PORT, PlanError
 from deploy.local.proxy_port import DATABASES, DATABASES_LIMIT, USUAL_PORT, refuse_other_layout
-from deploy.local.tls_files import ca_file, tls_directory
 from deploy.machines.certificates import certify_machine, update_authority
 from deploy.machines.compose import compose_file
 from deploy.machines.layout import (

@@ -26,13 +26,13 @@ from client.inspection.node_view import NodeView, observe_all
 from client.settings import settings_at
 from client.topology import Address
 from deploy.advice.parameter_checks import check_parameters
+from deploy.local.access.default_user import WantedPassword, require_password
+from deploy.local.access.own_login import enter_own
+from deploy.local.access.password import shared_config
 from deploy.local.adoption import Adopted
 from deploy.local.child import log_path
-from deploy.local.default_user import WantedPassword, require_password
 from deploy.local.interrupts import until_interrupted
-from deploy.local.own_login import enter_own
 from deploy.local.owner.rolling_edits import RollingEdits
-from deploy.local.password import shared_config
 from deploy.local.plan import MEMCACHED, OWN_TO_EACH, PlanError, ProcessPlan, last_settings
 from deploy.local.ports import SHARED_PARAMETERS, PortTaken, check_shared_ports
 from deploy.local.processes import ProcessKey, command_line, is_alive, send_signal

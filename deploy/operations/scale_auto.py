@@ -16,8 +16,8 @@ import trio
 
 from client.errors import Failed
 from client.inspection.node_view import NodeView, observe_all
+from deploy.local.access.own_login import enter_own
 from deploy.local.interrupts import until_interrupted
-from deploy.local.own_login import enter_own
 from deploy.local.record import RecordError
 from deploy.operations.autoscaling import Autoscaler, Bounds, Decision, ScalingPolicy
 from deploy.operations.scale_local import scalable, scale_until

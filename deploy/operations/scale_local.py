@@ -33,10 +33,11 @@ from client.topology import Address
 from deploy.advice.parameter_checks import check_parameters
 from deploy.backups.hand_over import hand_over_backups
 from deploy.following.way_back import check_outside_replicas
+from deploy.local.access.own_login import enter_own
+from deploy.local.access.password import shared_config
+from deploy.local.access.tls_files import ca_file
 from deploy.local.formation import Command
 from deploy.local.interrupts import until_interrupted
-from deploy.local.own_login import enter_own
-from deploy.local.password import shared_config
 from deploy.local.plan import MEMCACHED, PORT_MAX, ClusterPlan, ProcessPlan, last_settings
 from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import (
@@ -57,7 +58,6 @@ from deploy.local.reshaping import (
     shape_of,
 )
 from deploy.local.resizing import RESIZE, answering_port
-from deploy.local.tls_files import ca_file
 from deploy.operations.consent import is_accepted
 from deploy.operations.placement import repair_placement
 from deploy.operations.rebalancing import check_copies, room_warning, see, show_moves
@@ -491,7 +491,7 @@ async def resize(directory: Path, shape: Shape, ports: Sequence[int]) -> None:
     then = replace(plan, ports=wanted.ports)
     try:
         if ca_file(directory).exists() and len(then.certified_hosts) > len(plan.certified_hosts):
-            from deploy.local.certificates import certify_cluster  # noqa: PLC0415  slow, and only for TLS
+            from deploy.local.access.certificates import certify_cluster  # noqa: PLC0415  slow, and only for TLS
 
             certify_cluster(then, shared_config(directory, plan.settings))
         write_wanted(directory, wanted)

@@ -17,7 +17,7 @@ from client.call import call
 from client.connection import NoAnswer
 from client.errors import Failed
 from client.resp import ErrorReply
-from deploy.local.own_login import enter_own
+from deploy.local.access.own_login import enter_own
 from deploy.local.plan import (
     MEMCACHED,
     SHARDS_MAX,

@@ -20,8 +20,8 @@ from client.inspection.discovery import members_at
 from client.inspection.node_view import NodeView, observe_all
 from client.text import many
 from client.topology import Address, parse_address
+from deploy.local.access.own_login import enter_own
 from deploy.local.child import log_path
-from deploy.local.own_login import enter_own
 from deploy.local.own_ports import candidate_ports, own_ports_for, router_count
 from deploy.local.plan import ClusterPlan, PlanError, check_router_count
 from deploy.local.ports import PortTaken

@@ -18,13 +18,13 @@ import trio
 from client.call import call
 from client.connection import NoAnswer
 from deploy.backups.dump_at_stop import DumpAtStop, dump_trouble, is_writing_dump
+from deploy.local.access.own_login import enter_own
 from deploy.local.adoption import Adopted, find_running, holder
 from deploy.local.child import Spawner
 from deploy.local.last_save import LastSave
 from deploy.local.launched import Launched
 from deploy.local.launcher import Launcher
 from deploy.local.life import Stage
-from deploy.local.own_login import enter_own
 from deploy.local.plan import ProcessPlan
 from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import DirectoryLock, RecordError, existing_record, read_record

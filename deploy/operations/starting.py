@@ -30,11 +30,21 @@ from deploy.backups.dump_at_stop import DumpAtStop
 from deploy.backups.log_source import open_source
 from deploy.backups.restore import fill
 from deploy.container import find_container
+from deploy.local.access.bind import with_loopback
+from deploy.local.access.default_user import Unconfirmed, WantedPassword, password_hint, require_password
+from deploy.local.access.own_login import enter_own
+from deploy.local.access.password import (
+    empty_password_notice,
+    make_password,
+    password_file,
+    read_password,
+    shared_config,
+)
+from deploy.local.access.secret_settings import hide_typed_secrets
+from deploy.local.access.tls_files import ca_file, tls_directory
 from deploy.local.adoption import find_running
-from deploy.local.bind import with_loopback
 from deploy.local.child import Spawner
 from deploy.local.companion import Companion
-from deploy.local.default_user import Unconfirmed, WantedPassword, password_hint, require_password
 from deploy.local.detaching import run_detached
 from deploy.local.drop_in import data_of_redis, is_drop_in, port_of_redis, with_preset
 from deploy.local.encryption_key import key_file_in_use, make_encryption_key
@@ -45,17 +55,9 @@ from deploy.local.launcher import Launcher, StartFailed
 from deploy.local.life import Stage
 from deploy.local.logs import LOG_BYTES_MAX
 from deploy.local.node_directory import clear_directory, has_data, set_aside
-from deploy.local.own_login import enter_own
 from deploy.local.own_ports import with_free_own_ports, with_routers
 from deploy.local.owner.followed_conf import FollowedConf
 from deploy.local.owner.service_files import service_files
-from deploy.local.password import (
-    empty_password_notice,
-    make_password,
-    password_file,
-    read_password,
-    shared_config,
-)
 from deploy.local.plan import (
     ClusterPlan,
     PlanError,
@@ -74,12 +76,10 @@ from deploy.local.record import (
     write_record,
 )
 from deploy.local.report import Reporter
-from deploy.local.secret_settings import hide_typed_secrets
 from deploy.local.service_manager import ServiceManager
 from deploy.local.shared_settings import (
     for_existing_cluster,
 )
-from deploy.local.tls_files import ca_file, tls_directory
 from deploy.local.wanted_cluster import (
     ANY_PORT,
     NO_ROUTER,
@@ -544,7 +544,7 @@ def _describe_start(plan: ClusterPlan, known: ClusterRecord | None, running: Col
 def _make_secrets(options: UpOptions, config: Config, plan: ClusterPlan, reporter: Reporter) -> None:
     """Creates the certificates, password and key. Every later start uses them, so all checks come first."""
     if options.tls or ca_file(options.directory).exists():
-        from deploy.local.certificates import certify_cluster  # noqa: PLC0415  slow, and only for TLS
+        from deploy.local.access.certificates import certify_cluster  # noqa: PLC0415  slow, and only for TLS
         from deploy.machines.certificates import foreign_notes  # noqa: PLC0415
 
         certify_cluster(plan, config)

@@ -12,9 +12,9 @@ import trio
 from client.call import Refused
 from deploy.kubernetes.pod_size import bytes_of
 from deploy.kubernetes.retry import ApiError
-from deploy.local.certificates import make_certificates
+from deploy.local.access.certificates import make_certificates
+from deploy.local.access.tls_files import ca_file, tls_directory
 from deploy.local.encryption_key import make_encryption_key
-from deploy.local.tls_files import ca_file, tls_directory
 from manage.certificate_authority import share_ca
 from manage.groups import access_lines
 from manage.kubernetes.api import POLL_S, KubernetesApi

@@ -9,8 +9,8 @@ import redis
 
 from client.login import Login, acting_as
 from client.tls import trusting, using_tls
-from deploy.local.password import own_config
-from deploy.local.tls_files import ca_file
+from deploy.local.access.password import own_config
+from deploy.local.access.tls_files import ca_file
 
 HOST = "127.0.0.1"
 PASSWORD = "password-of-clients"

@@ -25,7 +25,7 @@ from pathlib import Path
 from bench.harness.measure import cpu_ns, resident_bytes
 from client.resp import encode_command
 from client.tls import trusting
-from deploy.local.tls_files import ca_file
+from deploy.local.access.tls_files import ca_file
 from tests.cluster.access import HOST, PASSWORD, open_socket
 from tests.cluster.local import LocalCluster, running_cluster
 from tests.support.waiting import wait_until

@@ -16,7 +16,7 @@ import trio
 from client.ports import free_ports
 from client.tls import trusting
 from client.topology import Address
-from deploy.local.tls_files import ca_file
+from deploy.local.access.tls_files import ca_file
 from deploy.operations import pattern_deletion
 from deploy.operations.pattern_deletion import PatternDeletion
 from gossip.slots import slot_of

@@ -14,8 +14,8 @@ from client.inspection import node_view
 from client.ports import free_port
 from client.tls import present_tls
 from client.topology import Address
+from deploy.local.access.tls_files import ca_file
 from deploy.local.plan import MEMCACHED, ClusterPlan
-from deploy.local.tls_files import ca_file
 from manage import steps
 from manage.encryption import offered
 from manage.observed_group import ObservedGroup, ObservedNode

@@ -10,8 +10,8 @@ from typing import Final
 import trio
 
 from client.tls import speak_tls, trusting
-from deploy.local.certificates import write_certificate
-from deploy.local.tls_files import tls_directory
+from deploy.local.access.certificates import write_certificate
+from deploy.local.access.tls_files import tls_directory
 
 MISHAP_S: Final = 11  # every member looks at its files in that time
 

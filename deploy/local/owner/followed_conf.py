@@ -10,8 +10,10 @@ from typing import TYPE_CHECKING, Final
 from client.call import call_ok
 from client.errors import Failed
 from client.settings import DECIDE_MS, settings_at
+from deploy.local.access.default_user import WantedPassword, has_other_password, require_password
+from deploy.local.access.tls_files import ca_file
+from deploy.local.access.users import config_of_members, default_in, users_at, users_in
 from deploy.local.companion import Companion
-from deploy.local.default_user import WantedPassword, has_other_password, require_password
 from deploy.local.drop_in import is_drop_in, port_of_redis
 from deploy.local.owner.edits import (
     DEFAULT_USER,
@@ -23,11 +25,9 @@ from deploy.local.owner.edits import (
     key_of,
     unexplained,
 )
-from deploy.local.owner.users import config_of_members, default_in, users_at, users_in
 from deploy.local.proxy_port import refuse_other_layout
 from deploy.local.resizing import answering_port
 from deploy.local.shared_settings import with_changes
-from deploy.local.tls_files import ca_file
 from deploy.local.wanted_cluster import ANY_PORT, UpOptions
 from node.config.config import Config, ConfigError
 from node.config.security_parameters import SENT_BY_PROXIES, rename_pairs

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING
 from client.errors import Failed
 from client.inspection.node_view import NodeView, observe_all
 from client.settings import settings_at, values_at
+from deploy.local.access.users import config_of_members, users_at, users_in
 from deploy.local.owner.edits import USER, by_key
-from deploy.local.owner.users import config_of_members, users_at, users_in
 from deploy.local.shared_settings import settings_of, with_changes
 from node.config.config import REWRITE_MARK, Config, ConfigError
 from node.config.config_file import ConfigFile, UnreadableFile

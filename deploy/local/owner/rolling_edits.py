@@ -6,8 +6,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 
+from deploy.local.access.users import default_in
 from deploy.local.owner.edits import by_key, follow_edits, key_of
-from deploy.local.owner.users import default_in
 from deploy.local.shared_settings import settings_of, with_changes
 from node.config.config import Config
 from router.conf_record import read_conf_record, write_conf_record

@@ -15,7 +15,7 @@ import redis
 
 from chaos.lifecycle.application.run import Application
 from chaos.lifecycle.application.terms import PREFIX, Harm, Server
-from deploy.local.password import read_password
+from deploy.local.access.password import read_password
 from tests.cluster.local import HERE, grapevine, kill_leftovers
 from tests.deploy.following.sides import Peer, ask, vacant_port
 from tests.support.peers import SYSTEM, needs

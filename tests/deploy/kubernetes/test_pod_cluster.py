@@ -8,7 +8,7 @@ import redis
 
 from chaos.launching import ServerProcess
 from client.ports import free_ports
-from deploy.local.certificates import make_certificates
+from deploy.local.access.certificates import make_certificates
 from tests.cluster.local import HERE
 from tests.deploy.kubernetes.loopback_pods import POD
 from tests.support.waiting import wait_until

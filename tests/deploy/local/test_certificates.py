@@ -6,8 +6,8 @@ import pytest
 import trio
 from trio.testing import memory_stream_pair
 
-from deploy.local.certificates import make_certificates
-from deploy.local.tls_files import tls_directory
+from deploy.local.access.certificates import make_certificates
+from deploy.local.access.tls_files import tls_directory
 from tests.support.certificates import Authority
 
 

@@ -4,8 +4,8 @@ import pytest
 
 from client.call import call
 from client.errors import Failed
-from deploy.local.default_user import Unconfirmed, WantedPassword, password_hint, require_password
-from deploy.local.password import make_password
+from deploy.local.access.default_user import Unconfirmed, WantedPassword, password_hint, require_password
+from deploy.local.access.password import make_password
 from tests.support.in_process import start_node
 
 

@@ -15,13 +15,13 @@ import trio
 from client.errors import Failed
 from client.inspection.cluster_view import Row
 from deploy.local import forming as module
+from deploy.local.access.password import own_config, password_file
 from deploy.local.child import Spawner
 from deploy.local.launched import Launched
 from deploy.local.launcher import Launcher, StartFailed
 from deploy.local.life import Stage
 from deploy.local.logs import LOG_BYTES_MAX
 from deploy.local.node_directory import set_aside
-from deploy.local.password import own_config, password_file
 from deploy.local.plan import ClusterPlan, ProcessPlan
 from deploy.local.process_command import process_words
 from deploy.local.processes import identify, is_alive, send_signal

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from deploy.cli import main
-from deploy.local import certificates
+from deploy.local.access import certificates
 from deploy.local.plan import ClusterPlan
 from deploy.machines.certificates import foreign_notes
 from node.config.config import Config

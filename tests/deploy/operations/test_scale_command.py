@@ -11,7 +11,7 @@ from client.errors import Failed
 from client.ports import free_ports
 from client.topology import Address
 from deploy.cli import main
-from deploy.local.certificates import make_certificates
+from deploy.local.access.certificates import make_certificates
 from deploy.local.plan import ClusterPlan
 from deploy.local.processes import identify
 from deploy.local.record import ClusterRecord, read_record, write_record

@@ -15,7 +15,7 @@ import redis
 from botocore.exceptions import ClientError
 
 from client.ports import BUS_OFFSET
-from deploy.local.password import own_config
+from deploy.local.access.password import own_config
 from manage.backup import restore
 from manage.groups import changes
 from manage.settings import ManagerSettings

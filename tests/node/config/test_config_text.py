@@ -9,8 +9,8 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from deploy.local.password import write_process_config
-from deploy.local.secret_settings import move_secrets_to_file
+from deploy.local.access.password import write_process_config
+from deploy.local.access.secret_settings import move_secrets_to_file
 from deploy.machines.layout import Layout
 from deploy.machines.member_config import member_config
 from manage.groups import configuration

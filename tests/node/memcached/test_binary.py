@@ -12,7 +12,7 @@ from pymemcache.client.base import Client
 from redis import Redis
 
 from client.ports import free_port
-from deploy.local.password import own_config
+from deploy.local.access.password import own_config
 from tests.cluster.local import running_cluster
 from tests.support import memcached_packets as m
 from tests.support.memcached import Cold, Ours, Routed, Wire, needs_memcached, node, real_memcached

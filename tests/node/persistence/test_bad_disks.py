@@ -103,7 +103,7 @@ def test_no_file_is_damaged_by_a_failing_disk(tmp_path, fault, encrypted):
 WRITE_SMALL_FILES = """
 import sys
 from pathlib import Path
-from deploy.local.password import write_process_config
+from deploy.local.access.password import write_process_config
 from gossip.state import replace_file
 directory, text = Path(sys.argv[1]), sys.argv[2]
 for write in (

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple, Self
 
-from deploy.local.password import password_file
-from deploy.local.tls_files import ca_file
+from deploy.local.access.password import password_file
+from deploy.local.access.tls_files import ca_file
 
 
 class ClientOptions(NamedTuple):

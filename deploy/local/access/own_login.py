@@ -4,8 +4,8 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from client.login import MEMBER_USER, Login, log_in_as
-from deploy.local.password import read_password, shared_config
-from deploy.local.tls_files import speak_as_in
+from deploy.local.access.password import read_password, shared_config
+from deploy.local.access.tls_files import speak_as_in
 from node.config.config import ConfigError
 
 _keeps_login = False  # the user has named this process's login

@@ -19,7 +19,7 @@ from client.errors import Failed
 from client.login import Login, acting_as
 from client.resp import ErrorReply
 from client.topology import Address
-from deploy.local.password import password_file, read_password
+from deploy.local.access.password import password_file, read_password
 
 VOTE_MS: Final = 15_000
 POLL_S: Final = 0.05

@@ -18,8 +18,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import NameOID
 
+from deploy.local.access.tls_files import tls_directory
 from deploy.local.plan import ClusterPlan
-from deploy.local.tls_files import tls_directory
 from node.cluster.announcement import announced
 from node.config.config import Config
 from node.network.listeners import addresses_to_bind

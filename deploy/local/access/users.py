@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from client.call import call_ok
 from client.errors import Failed
 from client.login import MEMBER_USER
-from deploy.local.password import read_password, shared_config
+from deploy.local.access.password import read_password, shared_config
 from node.config.config_file import ConfigFile, UnreadableFile
 
 if TYPE_CHECKING:
