@@ -21,6 +21,7 @@ from pathlib import Path
 from chaos.lifecycle import machine
 from chaos.lifecycle.events import EVENTS, WALKS, Upgrade
 from chaos.lifecycle.hosting import has_redis_py
+from chaos.lifecycle.operator.access_steps import ACCESS_STEPS
 from chaos.lifecycle.operator.owner import OWNER_HABITS, drawn_owner_events
 from chaos.lifecycle.operator.owner_steps import OWNER_STEPS
 from chaos.lifecycle.operator.run import HABITS, drawn_events
@@ -29,7 +30,11 @@ from chaos.lifecycle.run import Plan, Result
 from deploy.local.spawn import grapevine_argv
 
 QUICK_RESTARTS = 8
-EVENTS_OF = {"": {*EVENTS, *WALKS}, "operator": {*DRAWS, *HABITS}, "owner": {*OWNER_STEPS, *OWNER_HABITS}}
+EVENTS_OF = {
+    "": {*EVENTS, *WALKS},
+    "operator": {*DRAWS, *HABITS},
+    "owner": {*OWNER_STEPS, *ACCESS_STEPS, *OWNER_HABITS},
+}
 
 
 def _events(text: str) -> list[str]:

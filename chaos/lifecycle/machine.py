@@ -19,6 +19,8 @@ import trio
 from chaos.kernels import use_common_kernel
 
 CLIENT_HOST: Final = "127.0.0.2"  # the model's clients connect from here, so that rules can spare them
+OWN_HOST: Final = "192.0.2.1"  # after `add_network`
+OTHER_HOST: Final = "192.0.2.2"  # a server takes a client from here for another machine's
 NAMESPACE_NAMES: Final = Path("/run/netns")
 TOOLS: Final = ("unshare", "setpriv", "ip", "tc", "iptables", "mount")
 
@@ -81,6 +83,16 @@ def prepare(disk: Path) -> None:
     disk.mkdir()
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=256m", "disk", disk], check=True)
     _run("ip link set lo mtu 9000")
+
+
+def add_network() -> None:
+    """Adds an interface with the default route, which leads nowhere. Raises as `prepare`."""
+    _check_private()
+    _run("ip link add lan up type veth peer name lan-end")
+    _run("ip link set lan-end up")
+    for host in (OWN_HOST, OTHER_HOST):
+        _run(f"ip address add {host}/24 dev lan")
+    _run("ip route add default dev lan")
 
 
 async def connect_as_client(host: str, port: int) -> trio.SocketStream:

@@ -14,26 +14,43 @@ from typing import Final
 
 import trio
 
+from chaos.lifecycle.machine import add_network
 from chaos.lifecycle.model import Failure
+from chaos.lifecycle.operator.access_steps import (
+    ACCESS_STEPS,
+    Guarded,
+    look_at_access,
+    write_network,
+    write_users,
+)
 from chaos.lifecycle.operator.owned import Owned
+from chaos.lifecycle.operator.owner_certificates import write_certificates
 from chaos.lifecycle.operator.owner_steps import OWNER_STEPS, edit_lines, interrupt_start, look, write
+from client.tls import take_detour
 
 STEPS: Final = 10
+SHOWN_MAX: Final = 8  # differences
 OPTIONS: Final = {
     "kept-path": ("--keep-dump-path",),
     "shards": ("--shards", "2"),
     "no-replica": ("--replicas", "0"),
     "routers": ("--routers", "2"),
 }
-OWNER_HABITS: Final = (*OPTIONS, "log", "lines", "no-data", "short-move")
+OWNER_HABITS: Final = (*OPTIONS, "log", "lines", "no-data", "short-move", "users", "network")
 """They come before the steps, and say how the move goes."""
+ABOUT_ACCESS: Final = frozenset({"users", "network", *ACCESS_STEPS})
+BESIDE_ACCESS: Final = ("signals", "short_start")  # the other steps rely on a plain port and on `default`
 
 
 def drawn_owner_events(seed: int) -> list[str]:
-    """A few kinds of steps, each of them often, so that rare pairs meet."""
+    """A few kinds of steps, each of them often, so that rare pairs meet. Odd seeds are about access."""
     rng = Random(seed)
-    kinds = ["edit", *rng.sample(list(OWNER_STEPS), rng.randint(3, 6))]
-    habits = [each for each in OWNER_HABITS if rng.random() < 0.3]
+    if seed % 2:
+        kinds = rng.sample([*ACCESS_STEPS, *BESIDE_ACCESS], rng.randint(4, 7))
+        habits = ["users", "network", *(each for each in OPTIONS if rng.random() < 0.2)]
+    else:
+        kinds = ["edit", *rng.sample(list(OWNER_STEPS), rng.randint(3, 6))]
+        habits = [each for each in OWNER_HABITS if each not in ABOUT_ACCESS and rng.random() < 0.3]
     return [f"{name}:{number}" for number, name in enumerate([*habits, *rng.choices(kinds, k=STEPS)])]
 
 
@@ -48,11 +65,17 @@ class Owner:
     def __init__(self, program: Sequence[str], directory: Path, seed: int, events: Sequence[str]) -> None:
         self._program = program
         self._seed = seed
-        self._habits = {each.partition(":")[0] for each in events}.intersection(OWNER_HABITS)
-        self._redis = Owned("Redis", directory / "redis", 6479)
-        self._drop_in = Owned("the drop-in", directory / "drop-in", 6379)
+        names = {each.partition(":")[0] for each in events}
+        self._habits = names.intersection(OWNER_HABITS)
+        kind = Owned if ABOUT_ACCESS.isdisjoint(names) else Guarded
+        self._redis = kind("Redis", directory / "redis", 6479)
+        self._drop_in = kind("the drop-in", directory / "drop-in", 6379)
 
     async def start(self) -> None:
+        if isinstance(self._redis, Guarded):
+            add_network()
+            take_detour(trio.open_tcp_stream)  # for Redis 7.0, only 127.0.0.1 is local
+            write_certificates(self._redis.home.parent)
         for server in (self._redis, self._drop_in):
             await self._before_the_move(server, Random(self._seed))
 
@@ -76,6 +99,13 @@ class Owner:
             await server.cli(["shutdown", "save"])
             await server.ended()
 
+        if isinstance(server, Guarded):
+            server.edit("bind", "0.0.0.0")
+            if "users" in self._habits:
+                write_users(server, rng)
+            if "network" in self._habits:
+                write_network(server, rng)
+
     async def take(self, event: str) -> None:
         """Writes a little, and takes one step, such as `edit:3`. Raises Failure if the servers differ."""
         name, _, number = event.partition(":")
@@ -86,11 +116,13 @@ class Owner:
 
         async def take_at(server: Owned) -> None:
             rng = Random(f"{self._seed} {number}")
-            noticed = {
-                "the writes": await write(server, rng),
-                "the step": await OWNER_STEPS[name](server, rng),
-            }
-            seen[server] = noticed | await look(server)
+            seen[server] = {"the writes": await write(server, rng)}
+            if isinstance(server, Guarded):
+                seen[server]["the step"] = await (ACCESS_STEPS.get(name) or OWNER_STEPS[name])(server, rng)
+                seen[server] |= await look_at_access(server)
+            else:
+                seen[server]["the step"] = await OWNER_STEPS[name](server, rng)
+                seen[server] |= await look(server)
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(take_at, self._redis)
@@ -102,7 +134,9 @@ class Owner:
         found = seen[self._drop_in]
         if differing := [key for key in wanted | found if wanted.get(key) != found.get(key)]:
             raise Failure(
-                "; ".join(f"{key}: {found.get(key)}, Redis: {wanted.get(key)}" for key in differing)
+                "; ".join(
+                    f"{key}: {found.get(key)}, Redis: {wanted.get(key)}" for key in differing[:SHOWN_MAX]
+                )
             )
 
     async def finish(self) -> None:
