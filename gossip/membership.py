@@ -91,6 +91,7 @@ class Statistics:
     news_waiting: int
     sealed: bool
     without_udp: tuple[Address, ...] = ()
+    is_open: bool = False  # other machines reach the bus, and need neither a key nor an allowed address
 
 
 class Membership(ABC):

@@ -171,6 +171,11 @@ class Seal:
         self._closing = None if first is None else (key_id(first), ciphers[key_id(first)])
 
     @property
+    def accepts_plain(self) -> bool:
+        """Whether a sender needs no key."""
+        return self._plain_opens
+
+    @property
     def seals(self) -> bool:
         """Whether our outgoing messages are encrypted."""
         return self._closing is not None

@@ -30,6 +30,10 @@ if TYPE_CHECKING:
 START_PAUSES: Final = 3  # see pacing.py
 PAUSE_MS_MIN: Final = 125
 PAUSE_MS_MAX: Final = 2_000
+NEEDS_KEY: Final = (  # a member tells a sender without its key nothing
+    ". If that cluster has a gossip key, copy its file, and name the copy with --set gossip-key-file=FILE."
+    " grapevine up and setup keep it as tls/gossip.keys in their --dir"
+)
 
 _log = logging.getLogger("grapevine.gossip")
 
@@ -122,4 +126,5 @@ class SeedSearch:
         if self._pause_ms == PAUSE_MS_MAX and seed not in self._reported:
             self._reported.add(seed)
             level = logging.WARNING
-        _log.log(level, "cannot join through %s, bus port %d yet: %r", *seed, error)
+        advice = NEEDS_KEY if isinstance(error, PeerError) and error.reason != "cluster" else ""
+        _log.log(level, "cannot join through %s, bus port %d yet: %r%s", *seed, error, advice)

@@ -22,6 +22,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import closing
 from dataclasses import dataclass, field, replace
+from ipaddress import ip_address
 from pathlib import Path
 from random import Random
 from typing import Final
@@ -198,6 +199,7 @@ class Service(Membership):
             self._state_writer.close()
             raise self._state_writer.unusable(str(error)) from error
         self._datagrams: DatagramSockets | None = None
+        self._is_exposed = False  # the bus listens on an address that other machines reach
         self._conversations: TcpExchanges | None = None
         self._tunnels: Tunnels | None = None
         self._nap = trio.CancelScope()
@@ -272,6 +274,7 @@ class Service(Membership):
             news_waiting=len(self.core.detector.news),
             sealed=self._seal.seals,
             without_udp=() if self._tunnels is None else self._tunnels.without_udp(),
+            is_open=self._is_exposed and self._seal.accepts_plain and self.admits is None,
         )
 
     # -- commands ---------------------------------------------------------------------------------------
@@ -489,6 +492,8 @@ class Service(Membership):
             for address in addresses:
                 listeners += await trio.open_tcp_listeners(port, host=address)
             self._datagrams = DatagramSockets(addresses, port)
+            hosts = (each.socket.getsockname()[0] for each in listeners)
+            self._is_exposed = not all(ip_address(each).is_loopback for each in hosts)
         except OSError as error:
             for listener in listeners:
                 await listener.aclose()

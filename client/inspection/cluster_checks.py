@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from statistics import median_low
 from typing import Final
 from urllib.parse import unquote
@@ -58,6 +58,7 @@ def check_cluster(members: Views) -> list[Finding]:
     shards = ClusterView.of(members).shards()
     return [
         *_logins(clustered),
+        *open_bus(clustered),
         *crowded_shards(clustered),
         *_idle_nodes(clustered),
         *_unfinished_removal(clustered),
@@ -134,6 +135,17 @@ def _logins(views: Sequence[NodeView]) -> Iterator[Finding]:
             f"the next login of {_named(members)} at another member will fail: {reason}",
             "Replication then stops at its next reconnect. Correct masteruser and masterauth, or the user"
             " (docs/operate/security.md).",
+        )
+
+
+def open_bus(views: Iterable[NodeView]) -> Iterator[Finding]:
+    """A warning if any machine can become a member."""
+    if members := [each for each in views if each.info.get("grapevine_gossip_open")]:
+        yield Finding(
+            f"the cluster bus of {_named(members)} is open: any machine that reaches it can join and change"
+            " users, without a password",
+            "Give all members a gossip-key-file (docs/operate/security.md#gossip-keys). With a password and"
+            " no outside members, grapevine down and up do that.",
         )
 
 

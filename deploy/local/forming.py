@@ -10,6 +10,7 @@ import trio
 from client.call import call
 from client.connection import NoAnswer
 from client.errors import Failed
+from client.inspection.cluster_checks import open_bus
 from client.inspection.node_view import POLL_TIMEOUT_MS, NodeView, observe_all
 from client.resp import ErrorReply
 from client.topology import Address
@@ -122,6 +123,7 @@ class Forming:
     def warnings(self) -> list[str]:
         """What is unusual about a cluster that serves."""
         found = self._formation.odd_ones(self._views) if self.all_answer else []
+        found += map(str, open_bus(self._views.values()))
         if self.waiting_for:
             found.append(f"still waiting for {self._awaited()}; logs: {self._plan.directory}/*/node.log")
         return found

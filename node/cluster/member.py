@@ -85,6 +85,8 @@ class ClusterMember:
             ("grapevine_gossip_awareness", statistics.awareness),
             ("grapevine_gossip_bytes_sent", statistics.bytes_out),
         ]
+        if statistics.is_open:
+            fields.append(("grapevine_gossip_open", 1))
         if statistics.without_udp:
             hosts = sorted({host for host, _ in statistics.without_udp})
             fields.append(("grapevine_gossip_no_udp_from", ",".join(hosts)))
