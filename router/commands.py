@@ -23,6 +23,7 @@ from node.engine.proxy.forwarding import Client
 from node.engine.requests.dialled_host import DIALLED
 from node.engine.requests.reply import CommandError, Reply
 from node.network.endpoints import redirection
+from router.proxy.access_commands import acl_row
 from router.proxy.hidden_cluster import unless_hidden
 from router.proxy.slot_map import naming_the_proxy
 from router.redirected_clients import ASK_FOR_SLOTS
@@ -44,6 +45,8 @@ def router_commands(
             yield replace(spec, subcommands=tuple(map(unless_hidden, rows)))
         elif spec.name in ("asking", "readonly", "readwrite"):
             yield unless_hidden(spec)
+        elif spec.name == "acl":
+            yield replace(spec, subcommands=tuple(map(acl_row, spec.subcommands)))
         elif spec.group == "search":
             yield _answered_by(redirect, spec)
         elif spec.name == "namespace":

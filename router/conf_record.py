@@ -16,6 +16,17 @@ from gossip.state import replace_file
 RECORD_FILE: Final = "redis-conf.json"
 FORMAT: Final = 1
 OF_THE_LAUNCHER: Final = ("pidfile", "logfile", "daemonize", "supervised")
+TLS_FILES: Final = (
+    "tls-cert-file",
+    "tls-key-file",
+    "tls-key-file-pass",
+    "tls-ca-cert-file",
+    "tls-ca-cert-dir",
+)
+KEPT_BY_LAUNCHER: Final = (
+    "requirepass",
+    *TLS_FILES,
+)  # after CONFIG SET, because the cluster cannot store them
 
 
 @dataclass(frozen=True, slots=True)

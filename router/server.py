@@ -89,7 +89,6 @@ from router.sentinel import Sentinel
 from router.siblings.clients import SiblingClients
 from router.siblings.limits import SiblingLimits
 from router.siblings.links import SiblingLinks
-from router.siblings.users import SiblingUsers
 from router.whole_server import WholeServer
 
 if TYPE_CHECKING:
@@ -353,7 +352,7 @@ class Router:
                     await nursery.start(sentinel.run)
                 await nursery.start(drive_pump, self.pump, None)
                 if self._siblings is not None:
-                    await self._meet_siblings(self._siblings, cluster_users, nursery, stack)
+                    await self._meet_siblings(self._siblings, nursery, stack)
 
                 # Let them in.
                 self.ports.open()
@@ -381,11 +380,8 @@ class Router:
                 self.pump.close_all()
                 nursery.cancel_scope.cancel("stopped")
 
-    async def _meet_siblings(
-        self, siblings: SiblingLinks, users: ClusterUsers, nursery: trio.Nursery, stack: ExitStack
-    ) -> None:
+    async def _meet_siblings(self, siblings: SiblingLinks, nursery: trio.Nursery, stack: ExitStack) -> None:
         """Opens the router's own port, and returns when the siblings know it. Raises StartError."""
-        users.after_change = SiblingUsers(siblings, users, self.service).await_siblings
         nursery.start_soon(SiblingLimits(self, siblings).run)
         for listener in stack.enter_context(listening(self.config, OWN_PORT)):
             self.ports.open_beside(self.pump, listener, secure=is_own_port_secure(self.config))

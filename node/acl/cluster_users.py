@@ -1,7 +1,7 @@
 """Cluster-wide ACL users. A change at any member is decided by vote and reaches all members, including later
 ones.
 
-    ACL SETUSER  ──>  register `user/NAME`  ──>  gossip  ──>  every member's Users
+    ACL SETUSER, DELUSER, LOAD  ──>  register `user/NAME`  ──>  gossip  ──>  every member's Users
 
 The register holds the rules as ACL LIST shows them, so passwords are hashed. A user from a member's
 configuration is valid until the cluster decides on a user of that name. After some thousand names, new users
@@ -19,7 +19,7 @@ from __future__ import annotations
 import logging
 import random
 import re
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -32,10 +32,12 @@ from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import USER_PREFIX
 from node.acl.member_login import ALL_RIGHTS, is_own, login_problem
 from node.acl.rules import Account, CommandCatalogue, RuleError, as_selector, has_blanks, joined_selectors
+from node.acl.user_lines import RULE_FOR_ABSENT
 from node.acl.user_lists import all_users, read_list, register_of, with_user
-from node.acl.users import DEFAULT, NO_DEFAULT, NO_SPACES, RULE_FOR_ABSENT
+from node.acl.users import DEFAULT, NO_DEFAULT, NO_SPACES, requirepass_rules
 from node.engine.memory.checkpoints import when_open
 from node.engine.requests.reply import OK, Reply
+from node.engine.sockets.connections import count_as_local
 from node.network.inquiry import SILENT, ask_members
 
 if TYPE_CHECKING:
@@ -48,7 +50,8 @@ CONFIRM_S: Final = 2.0  # then the ports open anyway: an operator must be able t
 RETRY_S: Final = 0.25
 CATCH_UP_S: Final = 3.0  # the first member to answer may have been away, too
 SHARE_S: Final = 0.5  # per member: the members' user is proposed within this, so that few propose at once
-CHECK_MS: Final = 2_000  # for a member's answer about its login
+CHECK_MS: Final = 2_000  # for a member's answer about its login or its users
+OWN_PREFIX: Final = "grapevine-"  # of the users that the members and our tools make for themselves
 _LIMITED: Final = "with-databases:"
 
 log = logging.getLogger("grapevine.acl")
@@ -59,8 +62,6 @@ class ClusterUsers:
 
     Args:
         searches: the process looks for its cluster by itself (a pod), and may meet other newcomers first.
-    Attributes:
-        after_change: awaited with the name of its register, before the reply to a change of a user.
     """
 
     def __init__(self, users: Users, service: Service, *, searches: bool = False) -> None:
@@ -74,7 +75,7 @@ class ClusterUsers:
         self._confirmed = trio.Event()
         self._caught_up_s = 0.0
         self._logged_problem = ""
-        self.after_change: Callable[[str], Awaitable[None]] | None = None
+        self._loading = trio.Lock()
         users.cluster = self
         users.set_unconfirmed(True)
         service.on_exchange = lambda: when_open(self._on_exchange)
@@ -149,6 +150,8 @@ class ClusterUsers:
                 version = self._service.topology.version
                 self.apply_register()
                 self._log_login_problem()
+                if self._users.siblings is not None:  # protected mode must not part the processes
+                    count_as_local(self._service.topology.members[self._service.id].host)
                 await self._service.wait_changed(version)
 
     def info_fields(self) -> list[tuple[str, object]]:
@@ -217,7 +220,7 @@ class ClusterUsers:
             with suppress(RuleError):  # we may lack the password to remove; the vote has the newest user
                 account = self._users.account_to_change(name)
                 await self._ask_members(
-                    _register_value(account.changed(joined_selectors(rules), self.catalogue))
+                    name, _register_value(account.changed(joined_selectors(rules), self.catalogue))
                 )
         await self._decide(name, partial(self._changed, name, rules))
         return OK
@@ -232,7 +235,7 @@ class ClusterUsers:
             raise ChangeRefused(NO_DEFAULT)
         if MEMBER_USER in names:
             self._check_member_user(None)
-            await self._ask_members("")
+            await self._ask_members(MEMBER_USER, "")
         for name in names:
             if name in self._users.accounts:
                 check_name(name)
@@ -242,6 +245,75 @@ class ClusterUsers:
             before = await self._decide(name, lambda _rules: "")
             count += is_here if before is None else bool(before)
         return count
+
+    async def check_password(self, password: str) -> None:
+        """Raises ChangeRefused if this `requirepass` would lock a member out."""
+        default = self._with_rules(self._users.accounts[DEFAULT], requirepass_rules(password))
+        await self._ask_members(DEFAULT, _register_value(default))
+
+    async def load(self) -> Reply:
+        """ACL LOAD for all members, from this one's file. Every check comes before the first vote.
+
+        Raises:
+            ChangeRefused: the text says whether anything has changed.
+        """
+        users = self._users
+        async with self._loading:
+            try:
+                lines, accounts = users.read_file()
+                changes = self._changes_to(users.with_default(accounts))
+                for name in changes.keys() & {DEFAULT, users.member_login.user}:
+                    await self._ask_members(name, changes[name])
+
+                await self._decide_all(changes)
+                await self.wait_known(changes)
+                users.record_file(lines)
+            except RuleError as reason:
+                raise ChangeRefused(str(reason)) from None
+            except OSError as error:
+                log.warning("the next start will take the loaded aclfile for an edit: %s", error)
+        return OK
+
+    def _changes_to(self, accounts: Mapping[str, Account]) -> dict[str, str]:
+        """The values of the registers that give all members these users. Deletions come first."""
+        users = self._users
+        present = {name: _register_value(each) for name, each in users.accounts.items()}
+        deleted = (name for name in present if name not in accounts and not name.startswith(OWN_PREFIX))
+        changes = dict.fromkeys(deleted, "")
+
+        has_one_file = users.loaded_by_all() is not None
+        for name, account in accounts.items():
+            is_common = has_one_file or name in users.decided
+            if name != MEMBER_USER and not (is_common and present.get(name) == _register_value(account)):
+                changes[name] = _checked_value(account)
+
+        for name in changes:
+            check_name(name)
+        return changes
+
+    async def _decide_all(self, changes: Mapping[str, str]) -> None:
+        for count, (name, value) in enumerate(changes.items()):
+            try:
+                await self._decide(name, partial(_instead, value))
+            except (ChangeRefused, NoMajority) as error:
+                raise ChangeRefused(
+                    f"ACL LOAD has stopped after {count} of {len(changes)} users, so send it again: {error}"
+                ) from None
+
+    async def wait_known(self, names: Iterable[str]) -> None:
+        """Returns when the other members know what we know of these users. A silent one learns it later."""
+        service = self._service
+        registers = {register_of(name, service.topology.users) for name in filter(_fits_register, names)}
+        versions = [f"{service.decided_version(USER_PREFIX + each)}:{each}" for each in registers]
+        if versions:
+            with acting_as(self._users.member_login):
+                await ask_members(service, ["USERS", *versions], len(versions), CHECK_MS)
+
+    def count_known(self, versions: Iterable[str]) -> int:
+        """How many `VERSION:REGISTER` of `wait_known` are in force here. Raises ValueError."""
+        self.apply_register()
+        parts = (each.partition(":") for each in versions)
+        return sum(self._service.decided_version(USER_PREFIX + name) >= int(text) for text, _, name in parts)
 
     async def _decide(self, name: str, change: Callable[[str | None], str]) -> str | None:
         """Changes a user's rules by vote. Returns the old ones: '' if deleted, None if never decided."""
@@ -265,8 +337,6 @@ class ClusterUsers:
 
         await self._service.propose(USER_PREFIX + register, change_register)
         self.apply_register()
-        if self.after_change is not None:
-            await self.after_change(USER_PREFIX + register)
         return before
 
     def _changed(self, name: str, rules: Sequence[str], present: str | None) -> str:
@@ -279,22 +349,20 @@ class ClusterUsers:
             )
         if name == MEMBER_USER:
             self._check_member_user(account)
-        if account.has_blank_argument:
-            raise ChangeRefused("in a cluster, the first argument in a rule cannot contain spaces")
-        value = _register_value(account)
-        if not _is_text(value):
-            raise ChangeRefused("in a cluster, the patterns of keys and channels must be UTF-8")
-        return value
+        return _checked_value(account)
 
-    def problem_with(self, rules: str) -> str:
-        """Why the members' own user must not get these rules, as far as this member goes; '' if it may.
+    def problem_with(self, rules: str, name: str = MEMBER_USER) -> str:
+        """Why this user must not get these rules, as far as this member goes; '' if it may.
 
         Args:
             rules: as in the register; '' for a deletion.
         Raises:
             RuleError: they are malformed.
         """
-        return self._member_user_problem(self._account(MEMBER_USER, rules) if rules else None)
+        changed = self._account(name, rules) if rules else None
+        if name == MEMBER_USER:
+            return self._member_user_problem(changed)
+        return self._users.member_login_problem_with(name, changed)
 
     def _member_user_problem(self, changed: Account | None) -> str:
         """Whether a change of the members' own user would lock this member out, or restrict it."""
@@ -309,19 +377,21 @@ class ClusterUsers:
 
     def _check_member_user(self, changed: Account | None) -> None:
         if problem := self._member_user_problem(changed):
-            raise _locked_out("this one", problem)
+            raise _locked_out(MEMBER_USER, "this one", problem)
 
-    async def _ask_members(self, rules: str) -> None:
+    async def _ask_members(self, name: str, rules: str) -> None:
         """Raises ChangeRefused if a member that answers has a `problem_with` these rules."""
-        if problem := self.problem_with(rules):
-            raise _locked_out("this one", problem)
+        if problem := self.problem_with(rules, name):
+            raise _locked_out(name, "this one", problem)
+
+        words = ["CHECK-LOGIN", rules] if name == MEMBER_USER else ["CHECK-LOGIN", rules, name]
         until_s = trio.current_time() + CHECK_MS / 1000
         while True:
             with acting_as(self._users.member_login):
-                answers = await ask_members(self._service, ["CHECK-LOGIN", rules], 0, CHECK_MS)
+                answers = await ask_members(self._service, words, 0, CHECK_MS)
             for member, answer in answers:
                 if not isinstance(answer, str) and answer:
-                    raise _locked_out(f"{member.host}:{member.port}", answer[MEMBER_USER])
+                    raise _locked_out(name, f"{member.host}:{member.port}", answer[name])
             # A member refuses our login until it has heard of the password that we have just changed to.
             is_missing = any(member.usable and answer == SILENT for member, answer in answers)
             if not is_missing or trio.current_time() >= until_s:
@@ -345,9 +415,9 @@ class ClusterUsers:
         return account
 
 
-def _locked_out(member: str, problem: str) -> ChangeRefused:
+def _locked_out(user: str, member: str, problem: str) -> ChangeRefused:
     return ChangeRefused(
-        f"the members log in to each other as {MEMBER_USER}, and {member} could not afterwards: {problem}."
+        f"the members log in to each other as {user}, and {member} could not afterwards: {problem}."
         " Change masteruser or masterauth on every member first"
     )
 
@@ -369,6 +439,20 @@ def check_name(name: str) -> None:
 def _is_text(text: str) -> bool:
     """Whether a client's bytes were UTF-8. The cluster bus carries nothing else."""
     return re.search("[\ud800-\udfff]", text) is None
+
+
+def _instead(value: str, _present: str | None) -> str:
+    return value
+
+
+def _checked_value(account: Account) -> str:
+    """Raises ChangeRefused if a register cannot hold the user."""
+    if account.has_blank_argument:
+        raise ChangeRefused("in a cluster, the first argument in a rule cannot contain spaces")
+    value = _register_value(account)
+    if not _is_text(value):
+        raise ChangeRefused("in a cluster, the patterns of keys and channels must be UTF-8")
+    return value
 
 
 def _register_value(account: Account) -> str:

@@ -12,12 +12,12 @@ import errno
 import hmac
 import logging
 import os
-import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from client.errors import Failed
 from client.login import MEMBER_USER, Login
 from client.resp import as_bytes
 from node.acl.log import AUTH, AclLog
@@ -31,9 +31,12 @@ from node.acl.member_login import (
 )
 from node.acl.rules import Account, CommandCatalogue, RuleError, has_blanks, joined_selectors, password_digest
 from node.acl.tokens import TOKEN_MARK, BadToken, check_token, read_keys
+from node.acl.user_lines import OF_SHARDS, lines_by_name, read_aclfile, read_users
+from node.acl.users_record import UsersRecord, read_users_record, write_users_record
 from node.config.config import ConfigError
 from node.config.config_file import ConfigFile, UnreadableFile
 from node.config.rate_limits import RATE_LIMITS, read_limits, unknown_user_warnings
+from node.config.siblings import Siblings
 from node.engine.requests.acl import User
 from node.engine.requests.metering import reset_counters
 from node.engine.requests.pubsub import BY_WORD
@@ -51,13 +54,6 @@ NO_DEFAULT: Final = "The 'default' user cannot be removed"
 NO_SPACES: Final = "Usernames can't contain spaces or null characters"
 logger = logging.getLogger("grapevine.acl")
 _PREFIX_DATABASES_MAX: Final = 16_384  # the largest value of the parameter `databases`
-# Redis's files may have rules for commands that we lack. Other unknown names may be typos, and are refused.
-RULE_FOR_ABSENT: Final = re.compile(
-    r"(?:(?<= )|(?<= \())[+-](?:@array|trimslots|module\|(?:load|loadex|unload)|ar(?:count|del|delrange|get"
-    r"|getrange|grep|info|insert|lastitems|len|mget|mset|next|op|ring|scan|seek|set))(?=[ )]|$)"
-)
-# Only a cluster's nodes have these commands, but routers and memcached nodes may get the same rules.
-_OF_SHARDS: Final = ("relay", "invalidated", "ft._shard")
 # Stands in for the password of an unknown user, so that the reply takes equally long.
 _NOBODY: Final = "0" * 64
 
@@ -75,8 +71,9 @@ class Users:
         self._pump = pump
         self.pumps = [pump]  # all pumps whose clients log in as these users
         self._config = config
+        self.siblings = Siblings.of(config) if config.is_member else None
         self.catalogue = CommandCatalogue(
-            [command.spec for command in engine.registry.commands()], self._number_of, _OF_SHARDS
+            [command.spec for command in engine.registry.commands()], self._number_of, OF_SHARDS
         )
         self.accounts: dict[str, Account] = {}
         self.decided: frozenset[str] = frozenset()  # the users whose rules the cluster has decided
@@ -198,6 +195,14 @@ class Users:
             self._checked_login = question
         return self._login_problem
 
+    def member_login_problem_with(self, name: str, changed: Account | None) -> str:
+        """Why `member_login` would fail after this change of a user; '' if it would not, or is another's."""
+        login = self.member_login
+        account = self._account_of(login)
+        if account is None or account.name != name or self._is_named_by_certificate(login):
+            return ""
+        return login_problem(login, changed)
+
     def member_may_run(self, commands: tuple[str, ...]) -> bool:
         """Whether `member_login` gets these commands through at a member with these users."""
         login = self.member_login
@@ -267,8 +272,12 @@ class Users:
 
     @property
     def _asks_for_masterauth(self) -> bool:
-        """A member with `masterauth` must assume that its cluster requires a password, until it knows."""
-        return self._unconfirmed and self.contains_password
+        """A member with `masterauth` must assume that its cluster requires a password, until it knows.
+
+        But `grapevine up` gives its members a login even if clients need none.
+        """
+        is_generated = self.siblings is not None and is_own(self.member_login)
+        return self._unconfirmed and self.contains_password and not is_generated
 
     def set_unconfirmed(self, unconfirmed: bool) -> None:
         """Records whether the cluster may have users that we do not know yet. That restricts `nopass`."""
@@ -366,8 +375,8 @@ class Users:
         self._guard()
         return len(removed)
 
-    def replace(self, accounts: Mapping[str, Account]) -> None:
-        """Replaces all users that the cluster has not decided, and closes the connections of removed ones.
+    def with_default(self, accounts: Mapping[str, Account]) -> dict[str, Account]:
+        """The users after loading these.
 
         If `default` is not given, it gets its initial permissions. It loses its passwords only by `nopass`,
         and only without `requirepass`.
@@ -377,7 +386,11 @@ class Users:
             default.nopass, default.passwords = present.nopass, list(present.passwords)
         if DEFAULT not in accounts:
             default.enabled = present.enabled
-        wanted = {**accounts, DEFAULT: default}
+        return {**accounts, DEFAULT: default}
+
+    def replace(self, accounts: Mapping[str, Account]) -> None:
+        """Replaces all users that the cluster has not decided, and closes the connections of removed ones."""
+        wanted = self.with_default(accounts)
         self.configured = frozenset(accounts)
         kept = self.decided | ({MEMBER_USER} if self.defines_member_user else set())
         self.remove(self.accounts.keys() - wanted.keys() - kept)
@@ -466,7 +479,9 @@ class Users:
         file, lines = self._file, self._config.user_lines
         if file is not None and lines:
             raise RuleError("users are defined in the configuration and in aclfile: keep them in one of them")
-        if file is not None:
+        if file is not None and (loaded := self.loaded_by_all()) is not None:
+            self.replace(self._read(loaded, str(file)))
+        elif file is not None:
             if not file.exists():
                 raise RuleError(
                     f"aclfile {file} does not exist, and without its users anybody could log in: restore it,"
@@ -482,19 +497,41 @@ class Users:
         Raises:
             RuleError: the file is unreadable or has errors. The text lists all of them.
         """
+        self.replace(self.read_file()[1])
+
+    def read_file(self) -> tuple[Sequence[str], dict[str, Account]]:
+        """The lines of the aclfile, and its users. Raises as `load`."""
         file = self._file
         assert file is not None
+        lines = read_aclfile(file)
+        return lines, self._read(lines, str(file))
+
+    def loaded_by_all(self) -> list[str] | None:
+        """The lines that a local cluster has loaded from the aclfile; None elsewhere. Raises RuleError."""
+        record = self._record()
+        return list(record.loaded.values()) if record.aclfile == self._config.text("aclfile") else None
+
+    def record_file(self, lines: Sequence[str]) -> None:
+        """Tells a local cluster that these lines of its aclfile are in force. Raises OSError or RuleError."""
+        name = self._config.text("aclfile")
+        if self.siblings is not None and Path(name).is_absolute():
+            named = lines_by_name(lines)
+            record = UsersRecord(named, self._record().passwords, name, named)
+            write_users_record(self.siblings.directory, record)
+
+    def _record(self) -> UsersRecord:
         try:
-            lines = ConfigFile.read(file).lines
-        except UnreadableFile as reason:
-            raise RuleError(f"Error loading ACLs, opening file {reason}") from None
-        self.replace(self._read(lines, str(file)))
+            record = None if self.siblings is None else read_users_record(self.siblings.directory)
+        except Failed as error:
+            raise RuleError(str(error)) from None
+        return record or UsersRecord()
 
     def save(self) -> None:
         """ACL SAVE: replaces the file atomically.
 
         Raises:
             OSError: it could not be written, or would not be read back as it is.
+            RuleError: the record of a local cluster is damaged.
         """
         file = self._file
         assert file is not None
@@ -502,7 +539,12 @@ class Users:
             # The reader drops byte-order marks.
             if not self._fits_a_line(name) or "\ufeff" in self._describe(name):
                 raise OSError(errno.EILSEQ, f"an aclfile cannot hold the user {name!r}", str(file))
-        ConfigFile(file, ()).write([self._for_file(line) for line in self.lines()])
+
+        lines = [self._for_file(line) for line in self.lines()]
+        if self.siblings is not None and self._own_login is not None:  # the file may go back to a Redis
+            lines = [line for line in lines if line.split()[1] != MEMBER_USER]
+        ConfigFile(file, ()).write(lines)
+        self.record_file(lines)
 
     def lines(self) -> list[str]:
         """One line `user NAME RULES...` for each user, sorted by name."""
@@ -523,42 +565,10 @@ class Users:
             return line
         return f"{start}resetpass {line.removeprefix(start)}" if line.startswith(start) else line
 
-    def _leaves_password_to_requirepass(self, default: Account, rules: Sequence[str]) -> bool:
-        """Whether `requirepass` decides in spite of this line for `default`."""
-        config = self._config
-        if not config.text("requirepass") or "resetpass" in map(str.lower, rules):
-            return False
-        # The command line overrides the configuration file, whose line may only repeat an earlier start's.
-        is_typed = "requirepass" in config.on_command_line and not config.like_redis and self._file is None
-        return is_typed or not default.passwords
-
     def _read(self, lines: Sequence[str], where: str) -> dict[str, Account]:
-        found: dict[str, Account] = {}
-        problems: list[str] = []
-        for number, line in enumerate(lines, start=1):
-            words = RULE_FOR_ABSENT.sub("", line).split()
-            if not words or words[0].startswith("#"):
-                continue
-            if len(words) < 2 or words[0] != "user":
-                problems.append(f"{where}:{number} should start with user keyword followed by the username.")
-            elif words[1] in found:
-                problems.append(f"WARNING: Duplicate user '{words[1]}' found on line {number}.")
-            else:
-                try:
-                    found[words[1]] = self.new_account(words[1]).changed(
-                        joined_selectors(words[2:]), self.catalogue
-                    )
-                except RuleError as reason:
-                    problems.append(f"{where}:{number}: {reason}.")
-                    continue
-                if words[1] == DEFAULT and self._leaves_password_to_requirepass(found[DEFAULT], words[2:]):
-                    found[DEFAULT] = found[DEFAULT].changed(["nopass"], self.catalogue)  # see `replace`
-        if problems:
-            raise RuleError(
-                f"{' '.join(problems)} WARNING: ACL errors detected, no change to the previously active ACL"
-                " rules was performed"
-            )
-        return found
+        config = self._config
+        is_typed = "requirepass" in config.on_command_line and not config.like_redis and self._file is None
+        return read_users(lines, where, config, self.catalogue, is_typed=is_typed)
 
     def _keep(self) -> None:
         """Stores the users for CONFIG REWRITE, unless an aclfile holds them."""
@@ -595,7 +605,9 @@ class Users:
         return bool(password) and password_digest(as_bytes(password)) not in self.accounts[DEFAULT].passwords
 
     def _check_requirepass(self) -> None:
-        if DEFAULT in self.decided:
+        default = self.accounts[DEFAULT]
+        wanted = default.changed(requirepass_rules(self._config.text("requirepass")), self.catalogue)
+        if DEFAULT in self.decided and wanted.login_rules != default.login_rules:
             raise ValueError(
                 "the cluster has set the user 'default': change it for all with ACL SETUSER default"
             )
@@ -606,8 +618,7 @@ class Users:
         self._require_password()
 
     def _require_password(self) -> None:
-        password = self._config.text("requirepass")
-        rules = ["resetpass", f">{password}" if password else "nopass"]
+        rules = requirepass_rules(self._config.text("requirepass"))
         self.put(self.accounts[DEFAULT].changed(rules, self.catalogue))
         self._keep()
 
@@ -624,7 +635,17 @@ class Users:
         wanted = [own if line.split()[:2] == ["user", DEFAULT] else line for line in saved.lines]
         if wanted != list(saved.lines):
             ConfigFile(file, ()).write(wanted)
+        try:
+            if (loaded := self.loaded_by_all()) is not None:
+                self.record_file([own if line.split()[1] == DEFAULT else line for line in loaded])
+        except RuleError as reason:
+            raise ConfigError(str(reason)) from None
         self._requirepass_changed = False
+
+
+def requirepass_rules(password: str) -> list[str]:
+    """What this value of `requirepass` does to the user `default`."""
+    return ["resetpass", f">{password}" if password else "nopass"]
 
 
 def new_password(bits: int) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -22,6 +23,7 @@ from node.engine.requests.reply import OK, CommandError, Reply, SetReply
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session
+    from node.network.background_jobs import Job
 
 _BITS_MAX: Final = 4096
 _USUAL_BITS: Final = 256
@@ -54,12 +56,11 @@ def cat(session: Session, args: list[bytes]) -> Reply:
 
 
 def set_user(session: Session, args: list[bytes]) -> Reply:
-    """ACL SETUSER name [rule ...]. In a cluster it applies to all members, and replies after the vote."""
+    """ACL SETUSER name [rule ...]. In a cluster it applies to all members."""
     node = process_of(session)
     name, rules = shown(args[2]), list(map(shown, args[3:]))
     if node.cluster is not None and node.users.cluster is not None:
-        redirect_if_removed(session)
-        return node.cluster.background_jobs.start(session, partial(node.users.cluster.set_user, name, rules))
+        return _for_all_members(session, partial(node.users.cluster.set_user, name, rules), [name])
     try:
         node.users.set_user(name, rules)
     except RuleError as reason:
@@ -71,12 +72,27 @@ def delete_users(session: Session, args: list[bytes]) -> Reply:
     node = process_of(session)
     names = list(map(shown, args[2:]))
     if node.cluster is not None and node.users.cluster is not None:
-        redirect_if_removed(session)
-        return node.cluster.background_jobs.start(session, partial(node.users.cluster.delete, names))
+        return _for_all_members(session, partial(node.users.cluster.delete, names), names)
     try:
         return node.users.delete(names)
     except RuleError as reason:
         raise CommandError(f"ERR {reason}") from None
+
+
+def _for_all_members(session: Session, change: Job, names: Sequence[str] = ()) -> Reply:
+    """Replies when the members know the change of these users, as the next login may reach any of them."""
+    node = process_of(session)
+    users = node.users.cluster
+    assert node.cluster is not None
+    assert users is not None
+
+    async def job() -> Reply:
+        reply = await change()
+        await users.wait_known(names)
+        return reply
+
+    redirect_if_removed(session)
+    return node.cluster.background_jobs.start(session, job)
 
 
 def get_user(session: Session, args: list[bytes]) -> Reply:
@@ -178,19 +194,33 @@ def show_log(session: Session, args: list[bytes]) -> Reply:
     ]
 
 
-def load(session: Session, _args: list[bytes]) -> Reply:
+def load(session: Session, args: list[bytes]) -> Reply:
+    """ACL LOAD. It reaches all members if they share the file. Otherwise each loads its own."""
     _need_file(session)
+    users = process_of(session).users
     try:
-        process_of(session).users.load()
+        if users.loaded_by_all() is not None:
+            return load_everywhere(session, args)
+        users.load()
     except RuleError as reason:
         raise CommandError(f"ERR {reason}") from None
     return OK
+
+
+def load_everywhere(session: Session, _args: list[bytes]) -> Reply:
+    """ACL LOAD for all members, from this one's file."""
+    _need_file(session)
+    if (users := process_of(session).users.cluster) is None:
+        raise CommandError("ERR this member has not joined its cluster yet: try again")
+    return _for_all_members(session, users.load)
 
 
 def save(session: Session, _args: list[bytes]) -> Reply:
     _need_file(session)
     try:
         process_of(session).users.save()
+    except RuleError as reason:
+        raise CommandError(f"ERR {reason}") from None
     except OSError as reason:
         log.error("ACL SAVE: %s", reason)
         raise CommandError(

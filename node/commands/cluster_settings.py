@@ -17,6 +17,7 @@ from node.config.cluster_parameters import shared_parameter
 from node.config.config import SetError
 from node.config.redis_conf import BY_ANY_NAME
 from node.context import node_of, process_of
+from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.requests.authorization import forbids_like
 from node.engine.requests.reply import CommandError, Reply
 from node.recorders.audit_log import MADE_ANYWAY
@@ -43,8 +44,10 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
         the values that this process would have after RESET.
     CHECK name=value|name ...
         like APPLIED, for these settings if they were decided; a bare name is a reset. It changes nothing.
-    CHECK-LOGIN rules
-        like APPLIED, for the members' user with these rules: whether this member could still log in.
+    CHECK-LOGIN rules [user]
+        like APPLIED: whether this member could still log in if that user, or the members' own, had the rules.
+    USERS version:register ...
+        for other members: how many of these changes of users are in force here.
     APPLIED
         for other members: the revision that this one has seen, then each refused name and its reason.
     PENDING
@@ -76,14 +79,10 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
         return _refusals(session, settings.applied.refused if word == b"applied" else settings.pending_here())
     if word == b"check" and rest:
         return _check(session, rest)
-    if word == b"check-login" and len(rest) == 1:
-        _admit(session, "acl|setuser", [])
-        users = process_of(session).users.cluster
-        try:
-            problem = "" if users is None else users.problem_with(shown(rest[0]))
-        except RuleError as reason:
-            raise CommandError(f"ERR {reason}") from None
-        return _refusals(session, {MEMBER_USER: problem} if problem else {})
+    if word == b"check-login" and len(rest) in (1, 2):
+        return _check_login(session, *map(shown, rest))
+    if word == b"users" and rest:
+        return _known_users(session, rest)
     if word == b"objection" and len(rest) <= 1:
         return _objection(session, shown(rest[0]) if rest else None)
     raise CommandError(f"ERR GRAPEVINE CONFIG takes {USAGE}")
@@ -92,6 +91,24 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
 def _refusals(session: Session, reasons: Mapping[str, str]) -> Reply:
     texts = (text.encode(errors="replace") for pair in reasons.items() for text in pair)
     return [_settings(session).applied.decided.revision, *texts]
+
+
+def _check_login(session: Session, rules: str, name: str = MEMBER_USER) -> Reply:
+    _admit(session, "acl|setuser", [])
+    users = process_of(session).users.cluster
+    try:
+        problem = "" if users is None else users.problem_with(rules, name)
+    except RuleError as reason:
+        raise CommandError(f"ERR {reason}") from None
+    return _refusals(session, {name: problem} if problem else {})
+
+
+def _known_users(session: Session, versions: list[bytes]) -> Reply:
+    users = process_of(session).users.cluster
+    try:
+        return [0 if users is None else users.count_known(map(shown, with_checkpoints(versions, 1_000)))]
+    except ValueError:
+        raise CommandError("ERR write each change as version:register") from None
 
 
 def _check(session: Session, words: list[bytes]) -> Reply:

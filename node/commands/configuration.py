@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
+from client.login import MEMBER_USER
 from client.resp import as_bytes
 from node.command_table import command
 from node.commands.arguments import SYNTAX_ERROR, shown
@@ -37,6 +38,9 @@ def get(session: Session, args: list[bytes]) -> Reply:
                     found[name.encode()] = as_bytes(value)
         elif (text := config.show(shown(pattern.lower()))) is not None and pattern.lower() not in found:
             found[pattern] = as_bytes(text)
+
+    if session.user.limited and config.text("masteruser") == MEMBER_USER:  # that password has all rights
+        found |= {name: b"" for name in found if name.lower() in (b"masterauth", b"primaryauth")}
     return found
 
 

@@ -1,5 +1,6 @@
 """Lets any Redis client use the whole cluster as one server. proxy.py says what it promises, and why.
 
+access_commands        ACL LOAD and CONFIG SET requirepass, for the whole cluster.
 all_primaries          The commands that go to every primary.
 attempts               The rule for pauses and timeouts when the proxy tries again.
 audit                  The audit lines of the commands that the proxy passes on.

@@ -22,7 +22,7 @@ from node.engine.requests.reply import CommandError
 from node.engine.scripts.shard_scripts import KEPT
 from node.engine.sockets.pump import Pump
 from node.engine.structures.whole_databases import home_of
-from router.proxy import config_set, fan_out, namespaces, search
+from router.proxy import access_commands, config_set, fan_out, namespaces, search
 from router.proxy.attempts import timed_out
 from router.proxy.batches import items_of
 from router.proxy.client_state import ClientStates
@@ -194,6 +194,16 @@ class AllPrimaries:
                 await self._dedicated.tell_all(self._states.links_for(pauser), [b"CLIENT", b"UNPAUSE"])
 
     async def _configure(
+        self, client: Client, links: NodeConnections, words: list[bytes], first: FirstReply | None
+    ) -> bytes:
+        router = process_of(client)
+        words, password = await access_commands.without_logins(client, words)
+        reply = await self._set_parameters(client, links, words, first) if words[2:] else b"+OK\r\n"
+        if password is not None and reply == b"+OK\r\n":
+            await access_commands.set_password(router, password, is_alone=not words[2:])
+        return reply
+
+    async def _set_parameters(
         self, client: Client, links: NodeConnections, words: list[bytes], first: FirstReply | None
     ) -> bytes:
         if config_set.sets_databases(words):

@@ -2,7 +2,7 @@
 
 All members are asked about the parameters that the cluster can share. Then the primaries get the command, as
 the client's own, so they check its login. Then the cluster decides those parameters. The others belong to one
-machine, and stay on the primaries.
+machine, and stay on the primaries. But under `grapevine up`, all processes share the files for TLS.
 """
 
 from __future__ import annotations
@@ -29,6 +29,8 @@ from node.databases import SETTING
 from node.engine.proxy.transactions import GUARDS
 from node.engine.requests.reply import CommandError
 from node.network.endpoints import member_address
+from router.conf_record import TLS_FILES
+from router.proxy.server_config import keep_for_restarts
 
 if TYPE_CHECKING:
     from gossip.topology import MemberView
@@ -47,6 +49,9 @@ async def objection(router: ProcessContext, words: Sequence[bytes]) -> bytes:
     assert router.settings is not None
     assert router.cluster is not None
     pairs = [] if len(words) % 2 else pairs_of(words[2:])
+    if router.users.siblings is not None and any(name.lower() == "tls-port" for name, _ in pairs):
+        raise set_error(SetError("tls-port", "grapevine up chooses the ports: edit that line, and restart"))
+
     shared = list(filter(_is_shared, pairs))
     if any(name.lower().startswith(("tls-", "gossip-")) for name, _ in set(pairs) - set(shared)):
         return b""  # the shared ones may depend on a file that comes with them
@@ -71,9 +76,14 @@ async def follow(router: ProcessContext, identity: Identity, words: Sequence[byt
         (BY_ANY_NAME[name.lower()].name, value) for name, value in pairs_of(words[2:]) if _is_known(name)
     ]
     assert router.settings is not None
+    login = Login(shown(identity.name), shown(identity.password or b""))
+    if identity.password is None:  # the router acts for this client
+        login = router.users.member_login
+    files = [pair for pair in pairs if pair[0] in TLS_FILES and router.users.siblings is not None]
     try:
-        if own := [pair for pair in pairs if _is_for_every_process(*pair)]:
-            await _set_everywhere(router, identity, own)
+        if own := [pair for pair in pairs if pair in files or _is_for_every_process(*pair)]:
+            await set_everywhere(router, login, own)
+        await keep_for_restarts(router.config, files)
         if shared := list(filter(_is_shared, pairs)):
             refusal = (await router.settings.set(shared)).refusal
             if refusal is not None:
@@ -147,10 +157,9 @@ def _is_shared(pair: tuple[str, str]) -> bool:
         return False
 
 
-async def _set_everywhere(router: ProcessContext, identity: Identity, pairs: list[tuple[str, str]]) -> None:
-    """Sets parameters on this router and on the other running members, until they restart."""
+async def set_everywhere(router: ProcessContext, login: Login, pairs: list[tuple[str, str]]) -> None:
+    """Sets parameters on all running members, until they restart. Raises SetError."""
     assert router.cluster is not None
-    login = Login(shown(identity.name), shown(identity.password or b""))
     router.config.set_many(pairs)
     failures: list[str] = []
 

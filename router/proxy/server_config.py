@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import logging
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
 from typing import TYPE_CHECKING, Final
 
 from client.errors import Failed
+from client.login import MEMBER_USER
 from client.resp import as_bytes, encode_bulk
 from node.config.service_parameters import UNIX_SOCKETS
 from node.config.siblings import Siblings
@@ -18,6 +20,8 @@ from router.conf_record import OF_THE_LAUNCHER, ConfRecord, read_conf_record
 
 if TYPE_CHECKING:
     from node.config.config import Config
+
+log = logging.getLogger("grapevine.router")
 
 _OF_THE_ROUTER: Final = ("port", "tls-port", "bind", *UNIX_SOCKETS)
 _BULK_HEAD: Final = re.compile(rb"\$(\d+)\r\n")
@@ -36,6 +40,8 @@ def stand_alone_config(reply: bytes, config: Config) -> bytes:
     values = {name: config.show(name) or "" for name in _OF_THE_ROUTER}
     if (record := followed_conf(config)) is not None:
         values |= {name: record.own[name] for name in OF_THE_LAUNCHER}
+    if config.text("masteruser") == MEMBER_USER:  # it would outlast every change of the clients' logins
+        values |= {"masterauth": "", "primaryauth": ""}
     return with_values(reply, values | {"cluster-enabled": "no"})
 
 
@@ -67,3 +73,17 @@ async def rewrite_conf(config: Config) -> bytes:
     if refusal:
         raise CommandError(refusal[0])
     return b"+OK\r\n"
+
+
+async def keep_for_restarts(config: Config, pairs: Sequence[tuple[str, str]]) -> None:
+    """Has the launcher, if there is one, start its processes with these values of KEPT_BY_LAUNCHER."""
+    if not pairs or (siblings := Siblings.of(config)) is None:
+        return
+    try:
+        with closing(LauncherLink.connect(siblings.directory)) as link:
+            refusal = await link.ask(member_login(config), "keep", *map("=".join, pairs))
+    except OSError:
+        refusal = ["no launcher answers"]
+
+    if refusal:
+        log.warning("a process that restarts will have the former %s: %s", pairs[0][0], refusal[0])

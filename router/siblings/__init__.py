@@ -5,7 +5,6 @@
     invalidations.py   CLIENT TRACKING ... REDIRECT to a sibling's client
     figures.py         the counters of INFO
     logs.py            ACL LOG, SLOWLOG, COMMANDLOG and AUDITLOG
-    users.py           ACL SETUSER and DELUSER wait for the siblings
     limits.py          each router's share of a user's rate limit
 
 A router without `router-own-port` has none of this.

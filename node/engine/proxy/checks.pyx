@@ -1,17 +1,12 @@
 """What the router finds out about the request in argv, whatever its way: its slot, and whether it may run."""
 
 from node.engine.memory.hashing cimport slot_of_span
-from node.engine.memory.span cimport Span, span_is
+from node.engine.memory.span cimport Span
 from node.engine.proxy.pipeline cimport Pipeline
 from node.engine.requests.authorization cimport forbids, permits
 from node.engine.requests.key_positions cimport KeyPositions, find_keys, listed_keys
 from node.engine.requests.registry cimport FLAG_MAY_REPLICATE, FLAG_MOVABLEKEYS, FLAG_PUBSUB, FLAG_WRITE, Command
 from node.engine.requests.transaction cimport NO_SLOT, SEVERAL_SLOTS
-
-cdef bytes NO_PASSWORD = (
-    b"ERR requirepass would reach the primaries only, and leave this router and the replicas open:"
-    b" use ACL SETUSER default >PASSWORD"
-)
 
 
 cdef int slot_of_keys(Pipeline client, Command command) except -3:
@@ -42,10 +37,6 @@ cdef bint may_write(Command command) except -1:
 
 # The error for a command that no node checks right away; None if it may run.
 cdef bytes refusal_of(Pipeline client, Command command, bint queued):
-    return _acl_refusal(client, command, queued) or (NO_PASSWORD if _sets_password(client, command) else None)
-
-
-cdef bytes _acl_refusal(Pipeline client, Command command, bint queued):
     cdef Span *words = client.argv
     if client.authenticated and not client.user.limited:
         return None
@@ -54,15 +45,6 @@ cdef bytes _acl_refusal(Pipeline client, Command command, bint queued):
     refusal = forbids(client, command, client.database, queued, client)
     client.argv = words
     return refusal
-
-
-cdef bint _sets_password(Pipeline client, Command command) except -1:
-    cdef int index
-    if command.name == "config|set":
-        for index in range(2, client.argc, 2):
-            if span_is(client.argv[index], "REQUIREPASS"):
-                return True
-    return False
 
 
 # No node checks a read that the router's cache answers. If this check fails, the node gets the request and decides.

@@ -26,7 +26,10 @@ from node.engine.requests.resp cimport resp_bulk, resp_prefixed
 from node.engine.requests.transaction cimport NO_SLOT, SEVERAL_SLOTS, Transaction
 
 # The router applies these parameters to itself too (router/proxy/config_set.py), which it cannot do in a transaction.
-GUARDS = frozenset(("client-allow", "http-allow", "cluster-allow", "protected-mode", "tls-auth-clients", "spread-databases"))
+GUARDS = frozenset((
+    "client-allow", "http-allow", "cluster-allow", "protected-mode", "requirepass", "spread-databases",
+    "tls-auth-clients", "tls-ca-cert-dir", "tls-ca-cert-file", "tls-cert-file", "tls-key-file", "tls-port",
+))
 
 cdef bytes MULTI = b"*1\r\n$5\r\nMULTI\r\n"
 cdef bytes EXEC = b"*1\r\n$4\r\nEXEC\r\n"

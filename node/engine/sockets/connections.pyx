@@ -79,6 +79,7 @@ cdef enum:
 
 
 LOCAL = ("127.", "[::1]", "unixsocket", "/")
+cdef tuple local_prefixes = LOCAL
 DENIED = (
     b"-DENIED This node asks for no password and serves clients of its own machine only: it runs in protected mode, or has not"
     b" reached its cluster yet to learn the users. To leave protected mode, set a password (requirepass) or protected-mode no.\r\n"
@@ -490,7 +491,7 @@ cdef class Connections:
 
 cdef bytes _refusal(Connections connections, str address):
     """The error for a new client that must not be served, or None."""
-    if connections.protected_mode and not address.startswith(LOCAL):
+    if connections.protected_mode and not address.startswith(local_prefixes):
         return DENIED
     if connections.admits is not None and not connections.admits(address):
         return NOT_ALLOWED
@@ -572,3 +573,9 @@ cdef str _host_and_port(sockaddr_storage *name):
         len_bytes += 1
     len_bytes += int64_to_bytes(ntohs((<sockaddr_in *> name).sin_port), <uint8_t *> text + len_bytes)
     return text[:len_bytes].decode("ascii")
+
+
+def count_as_local(str host not None):
+    """Lets this address of our machine pass protected mode. The members on one machine dial each other from it."""
+    global local_prefixes
+    local_prefixes = (*LOCAL, f"{host}:", f"[{host}]:")

@@ -1,0 +1,60 @@
+"""DIR/users.json: what the owner's configuration of a local cluster has last said about its users.
+
+The cluster's decisions override the configuration, but an edit must override an earlier decision. This record
+tells an edit from an old line. And a process that restarts alone takes the users of the aclfile from here,
+because the others know nothing of an edit before ACL LOAD.
+"""
+
+from __future__ import annotations
+
+import json
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+from typing import Final
+
+from client.errors import Failed
+from node.config.config_file import replace_file
+
+USERS_FILE: Final = "users.json"
+FORMAT: Final = 1
+
+
+@dataclass(frozen=True, slots=True)
+class UsersRecord:
+    """Lines are in the form of `lines_by_name`.
+
+    Attributes:
+        applied: the lines that the cluster has taken over.
+        passwords: the digests of such values of `requirepass`: the configured one, then that of CONFIG SET.
+        aclfile: the absolute path of the file that all processes share; '' without one.
+        loaded: its lines at the last start, ACL LOAD or ACL SAVE.
+    """
+
+    applied: dict[str, str] = field(default_factory=dict)
+    passwords: list[str] = field(default_factory=list)
+    aclfile: str = ""
+    loaded: dict[str, str] = field(default_factory=dict)
+
+
+def read_users_record(directory: Path) -> UsersRecord | None:
+    """None if there is none, as before 0.12. Raises Failed if it cannot be read."""
+    path = directory / USERS_FILE
+    try:
+        fields = json.loads(path.read_bytes())
+        if fields.pop("format") != FORMAT:
+            raise ValueError("another version of Grapevine wrote it")
+        return UsersRecord(**fields)
+    except FileNotFoundError:
+        return None
+    except OSError as error:
+        raise Failed(f"cannot read {path}: {error.strerror}") from None
+    except (ValueError, KeyError, TypeError, AttributeError) as error:
+        raise Failed(f"cannot use {path} ({error}): remove it, and check ACL LIST after the start") from None
+
+
+def write_users_record(directory: Path, record: UsersRecord) -> None:
+    """Writes nothing if it is unchanged, so that a full disk does no harm. Raises OSError."""
+    path = directory / USERS_FILE
+    content = json.dumps({"format": FORMAT, **asdict(record)}, indent=1, sort_keys=True).encode()
+    if not path.exists() or path.read_bytes() != content:
+        replace_file(path, content)
