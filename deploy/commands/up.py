@@ -14,6 +14,7 @@ from deploy.commands.common_options import DIRECTORY, BadOptions, whole_number
 
 if TYPE_CHECKING:
     from deploy.commands.screen import Screen
+    from node.config.config import Config
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -155,7 +156,7 @@ def _zones(text: str) -> tuple[str, ...]:
 def run(options: argparse.Namespace, screen: Screen) -> int:
     # The launcher takes much longer to import than all that --help needs.
     from client.topology import EndpointPorts
-    from deploy.local.owner.edits import by_key, key_of
+    from deploy.local.shared_settings import by_key, key_of
     from deploy.local.wanted_cluster import UpOptions
     from deploy.operations.starting import up
 
@@ -205,7 +206,8 @@ def _settings_in_file(options: argparse.Namespace) -> Sequence[str]:
     except ConfigError as error:
         raise BadOptions(str(error)) from None
 
-    for line in differing_defaults(config, PRESET if options.drop_in else ()):
+    preset = [*PRESET, *["protected-mode"] * _is_protected(options.directory, config)]
+    for line in differing_defaults(config, preset if options.drop_in else ()):
         print(f"grapevine up: {line}", file=sys.stderr)
     for line in config.ignored():
         print(f"grapevine up: warning: {line}", file=sys.stderr)
@@ -218,3 +220,17 @@ def _settings_in_file(options: argparse.Namespace) -> Sequence[str]:
             file=sys.stderr,
         )
     return said
+
+
+def _is_protected(directory: Path, config: Config) -> bool:
+    """Whether a drop-in has protected mode without a line. One that is older than 0.12 has not."""
+    from deploy.local.access.bind import protection_for
+    from deploy.local.plan import last_settings
+    from deploy.local.record import RecordError, read_record
+
+    try:
+        record = read_record(directory)
+    except RecordError:  # the start reports it
+        return False
+    settings = protection_for(config) if record is None else record.settings
+    return last_settings(settings).get("protected-mode") == "yes"

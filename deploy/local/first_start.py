@@ -11,10 +11,10 @@ from typing import Final
 
 from deploy.local.adoption import find_running
 from deploy.local.life import Stage, find_origin
+from deploy.local.member_states import state_shows
 from deploy.local.node_directory import has_data
 from deploy.local.plan import ClusterPlan, last_settings
 from deploy.local.record import ClusterRecord
-from deploy.local.seed import state_shows
 from gossip.state import STATE_FILE
 from node.config.config_file import replace_file
 

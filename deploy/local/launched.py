@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
@@ -74,6 +75,13 @@ class Launched:
             nursery.cancel_scope.cancel(self.stage.value)
 
     # ---- the record --------------------------------------------------------------------------------------
+
+    def set_settings(self, settings: tuple[str, ...]) -> None:
+        """They apply from each process's next start. A client is told so, and the record does not wait."""
+        self.plan = replace(self.plan, settings=settings)
+        self.set_record(replace(self.record, settings=settings))
+        with suppress(OSError):  # `keep_record` reports that, and tries again
+            write_record(self.plan.directory, self.record)
 
     def set_record(self, record: ClusterRecord) -> None:
         """`keep_record` writes it soon."""

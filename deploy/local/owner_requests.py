@@ -1,6 +1,7 @@
 """Serves the commands at a drop-in's port that concern the whole server. The router checks their permissions.
 
     router --- rewrite ----------------> launcher    CONFIG REWRITE
+           --- keep NAME=VALUE ... ---->             CONFIG SET of a password or a file for TLS
            <-- an error, or nothing ----
 
     router --- shutdown NAME OPTIONS --> launcher    the primaries save, while clients are still served
@@ -21,10 +22,12 @@ import trio
 
 from client.errors import Failed
 from client.login import Login, acting_as, log_in_as, present_login
+from deploy.local.access.user_edits import record_password
 from deploy.local.last_save import LastSave
 from deploy.local.launched import Launched
 from deploy.local.life import LifeEvent
 from deploy.local.owner.rewrite import rewrite_conf
+from deploy.local.shared_settings import by_key, key_of
 from deploy.operations.stopping import busy_error, refuses_login
 from node.acl.users import DEFAULT
 from node.lifecycle.launcher_link import LauncherLink, launcher_address
@@ -85,6 +88,8 @@ class OwnerRequests:
             case [user, password, "rewrite"]:
                 await self._renew_login(Login(user, password))
                 await self._rewrite(link)
+            case [_, _, "keep", *changes]:
+                await self._keep(link, changes)
             case _:
                 await link.send("ERR the launcher is older than the router: stop and start grapevine up")
 
@@ -108,11 +113,21 @@ class OwnerRequests:
 
     async def _rewrite(self, link: LauncherLink) -> None:
         try:
-            await rewrite_conf(self._cluster.plan)
+            self._cluster.set_settings(await rewrite_conf(self._cluster.plan))
         except Failed as error:
             await link.send(" ".join(["ERR", *str(error).split()]))
         else:
             await link.send()
+
+    async def _keep(self, link: LauncherLink, changes: Sequence[str]) -> None:
+        plan = self._cluster.plan
+        settings = (*(each for each in plan.settings if key_of(each) not in by_key(changes)), *changes)
+        self._cluster.set_settings(settings)
+        try:
+            record_password(plan, settings)
+        except (Failed, OSError) as error:
+            self._cluster.reporter.note(f"warning: the next start will take requirepass for an edit: {error}")
+        await link.send()
 
     async def _shut_down(self, link: LauncherLink, router: str, options: Sequence[str]) -> None:
         cluster = self._cluster

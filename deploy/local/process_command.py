@@ -3,6 +3,7 @@
 from contextlib import suppress
 
 from deploy.local.access.bind import with_loopback
+from deploy.local.access.bus_key import bus_key_file
 from deploy.local.access.password import (
     own_config,
     password_settings,
@@ -30,6 +31,8 @@ def process_words(plan: ClusterPlan, process: ProcessPlan) -> list[str]:
         words[1:1] = ["--set", setting]  # first, so that the user's --set wins
     for setting in crowded_settings(plan, usable_cores()):
         words[1:1] = ["--set", setting]
+    if (key := bus_key_file(plan.directory)).exists():
+        words[1:1] = ["--set", f"gossip-key-file={key.absolute()}"]
     if (key := encryption_key(plan.directory)).exists():
         words[1:1] = ["--set", f"encryption-key-file={key.absolute()}"]
 
@@ -41,7 +44,10 @@ def process_words(plan: ClusterPlan, process: ProcessPlan) -> list[str]:
         words += ["--config", str(write_process_config(plan.process_directory(process), password))]
 
     with suppress(ConfigError):  # the process reports it
-        bind = shared_config(plan.directory, plan.settings).text("bind")
+        config = shared_config(plan.directory, plan.settings)
+        if config.text("requirepass") and not config.text("masterauth"):  # they lack a login of their own
+            words += ["--set", f"masterauth={config.text('requirepass')}"]
+        bind = config.text("bind")
         if not plan.host and (completed := with_loopback(bind)) != bind:
             words += ["--set", f"bind={completed}"]
     return move_secrets_to_file(words, plan.process_directory(process))

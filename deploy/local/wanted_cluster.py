@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Sequence
+from collections.abc import Container
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
 from client.ports import BUS_OFFSET, LOCAL_HOST, is_free, reserve_ports
 from client.topology import EndpointPorts
-from deploy.local.access.password import own_config
 from deploy.local.access.tls_files import ca_file
 from deploy.local.endpoint_ports import NOWHERE, choose_endpoints
 from deploy.local.plan import (
@@ -23,11 +22,7 @@ from deploy.local.plan import (
 )
 from deploy.local.ports import ROUTER_PORT, PortTaken, choose_router_port, has_running_router
 from deploy.local.record import ClusterRecord
-from deploy.local.shared_settings import (
-    with_changes,
-    with_member_login,
-    without_member_login,
-)
+from deploy.local.shared_settings import with_changes
 from node.config.s3_url import Location
 
 SHARDS: Final = 3
@@ -107,17 +102,12 @@ def resolve(options: UpOptions, record: ClusterRecord | None, free_router_port: 
 def _new_cluster(options: UpOptions, free_router_port: int) -> ClusterRecord:
     _check_threads(options, options.engine, threaded=False)
     plain = options.cluster_mode is False
-    given = last_settings(options.settings)
-    has_users_of_redis = options.drop_in and bool(given.get("aclfile"))  # their passwords are unknown here
-    has_password = options.auth or bool(given.get("requirepass")) or has_users_of_redis
-    has_own_login = has_password and not own_config(options.directory).exists()
-
     wanted = ClusterRecord(
         shards=_given_or(options.shards, 1 if plain else SHARDS),
         replicas=_given_or(options.replicas, REPLICAS),
         port=_given_or(options.port, PORT),
         router_port=_given_or(options.router_port, free_router_port),
-        settings=with_member_login(options.settings, own=has_own_login),
+        settings=options.settings,
         zones=options.zones,
         host=options.host or "",
         memcached_port=options.memcached_port or 0,
@@ -142,7 +132,7 @@ def _new_memcached_nodes(options: UpOptions) -> ClusterRecord:
         replicas=0,
         port=_given_or(options.port, MEMCACHED_PORT),
         router_port=NO_ROUTER,
-        settings=with_member_login(options.settings, own=False),
+        settings=options.settings,
         zones=options.zones,
         host=options.host or "",
         engine=MEMCACHED,
@@ -156,7 +146,7 @@ def _existing_cluster(options: UpOptions, record: ClusterRecord, free_router_por
         record,
         router_port=_given_or(options.router_port, usual_router_port),
         own_ports=() if options.router_port == NO_ROUTER else record.own_ports,
-        settings=with_member_login(_kept_settings(record.settings, options.settings), own=False),
+        settings=with_changes(record.settings, options.settings),
         zones=options.zones or record.zones,
         memcached_port=_given_or(options.memcached_port, record.memcached_port),
     )
@@ -206,12 +196,6 @@ def _check_threads(options: UpOptions, engine: str | None, *, threaded: bool) ->
 
 def _given_or(option: int | None, default: int) -> int:
     return default if option is None else option
-
-
-def _kept_settings(before: Sequence[str], changes: Sequence[str]) -> tuple[str, ...]:
-    if "requirepass" in last_settings(changes):
-        before = without_member_login(before)
-    return with_changes(before, changes)
 
 
 def one_address(cache: ClusterRecord, threads: int) -> ClusterRecord:

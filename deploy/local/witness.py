@@ -16,10 +16,10 @@ from client.ports import reserve_ports
 from deploy.local.adoption import Adopted, running_as
 from deploy.local.child import Spawner, log_path
 from deploy.local.launched import Launched
+from deploy.local.member_states import state_shows
 from deploy.local.plan import ENDPOINT_PARAMETERS, PROXY_PORT, ClusterPlan, ProcessPlan, last_settings
 from deploy.local.processes import identify
 from deploy.local.record import Started
-from deploy.local.seed import state_shows
 from deploy.local.spawn import last_line
 from deploy.local.supervision import TERMINATE_MS
 from gossip.saved_state import SavedState

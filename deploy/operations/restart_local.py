@@ -26,9 +26,11 @@ from client.inspection.node_view import NodeView, observe_all
 from client.settings import settings_at
 from client.topology import Address
 from deploy.advice.parameter_checks import check_parameters
-from deploy.local.access.default_user import WantedPassword, require_password
+from deploy.local.access.default_user import takes_password
+from deploy.local.access.member_login import changes_beside_login, locks_members_out
 from deploy.local.access.own_login import enter_own
 from deploy.local.access.password import shared_config
+from deploy.local.access.user_edits import UserEdits
 from deploy.local.adoption import Adopted
 from deploy.local.child import log_path
 from deploy.local.interrupts import until_interrupted
@@ -44,8 +46,8 @@ from deploy.local.record import (
     existing_record,
     write_wanted,
 )
-from deploy.local.resizing import RESIZE
-from deploy.local.shared_settings import disables_for_members, for_existing_cluster, with_changes
+from deploy.local.resizing import RESIZE, answering_port
+from deploy.local.shared_settings import by_key, key_of, with_changes
 from deploy.local.spawn import last_line
 from deploy.local.supervision import BACKOFF_MOST_MS
 from deploy.operations.rolling import (
@@ -71,6 +73,10 @@ if TYPE_CHECKING:
     from deploy.local.report import Reporter
 
 REFUSAL_S: Final = 2.0  # between two checks whether a process has failed to save
+NEEDS_LOGIN: Final = (
+    "the members need a login of their own for that, which they get at a start: run grapevine down, and"
+    " grapevine up with this setting"
+)
 LAUNCHER_S: Final = 10.0
 PATIENCE_S: Final = 5.0  # for troubles to pass by themselves, before they are borne
 REVIVE_S: Final = 2.5 * BACKOFF_MOST_MS / 1000  # for the launcher to start a dead process again
@@ -98,8 +104,9 @@ def restart(
         with scaling_alone(directory):
             edits = RollingEdits(directory, file, settings)
             kept = edits.without_deleted(rolling.record.settings, reporter.note)
-            wanted = _merged(kept, (*edits.lines, *settings), reporter)
+            wanted = _merged(kept, edits.lines, settings, reporter)
             shared_config(directory, wanted)  # a wrong value is refused before all waiting
+            trio.run(rolling.find_user_edits, wanted, edits.lines, settings)
             trio.run(rolling.refuse_taken_ports, wanted)
             if not accepts(trio.run(rolling.check, wanted)):
                 return 1
@@ -113,8 +120,11 @@ def restart(
         return 1
 
 
-def _merged(before: Sequence[str], changes: Sequence[str], reporter: Reporter) -> tuple[str, ...]:
-    """The cluster's settings with these changes. Raises ConfigError."""
+def _merged(
+    before: Sequence[str], lines: Sequence[str], typed: Sequence[str], reporter: Reporter
+) -> tuple[str, ...]:
+    """The cluster's settings with the changes of --config and --set. Raises ConfigError."""
+    changes = (*lines, *typed)
     for setting in changes:
         if setting.partition("=")[0].strip().lower() in OWN_TO_EACH:
             raise ConfigError(f"{setting}: each process has its own, so it cannot be set for all")
@@ -122,17 +132,18 @@ def _merged(before: Sequence[str], changes: Sequence[str], reporter: Reporter) -
         refuse_other_layout(before, changes)
     except PlanError as error:
         raise ConfigError(str(error)) from None
-    changes, left_out = for_existing_cluster(changes, before)
+
+    of_file = [each for each in lines if key_of(each) not in by_key(typed)]
+    changes, left_out = changes_beside_login(changes, before, of_file)
     if left_out:
         reporter.note(left_out)
 
-    merged = with_changes(before, changes)
-    if disables_for_members(merged):
-        raise ConfigError(
-            "rename-command: the members need a login of their own for that, which they get at a start:"
-            " run grapevine down, and grapevine up with this setting"
-        )
-    return merged
+    keys = locks_members_out(before, with_changes(before, changes))
+    if "rename-command" in keys:
+        raise ConfigError(f"rename-command: {NEEDS_LOGIN}")
+    if keys:
+        reporter.note(f"the line for the user default is ignored: {NEEDS_LOGIN}")
+    return with_changes(before, [each for each in changes if key_of(each) not in keys])
 
 
 class RollingRestart:
@@ -165,6 +176,7 @@ class RollingRestart:
         self._processes = {self._plan.address_of(each.port): each for each in self._plan.processes()}
         self._names = {address: process.name for address, process in self._processes.items()}
         self._bears_troubles = False
+        self._edits: UserEdits | None = None
 
     @property
     def record(self) -> ClusterRecord:
@@ -179,6 +191,24 @@ class RollingRestart:
             for name, value in last_settings(settings).items()
             if before.get(name) != value or name in self._named
         ]
+
+    async def find_user_edits(
+        self, settings: tuple[str, ...], lines: Sequence[str], typed: Sequence[str]
+    ) -> None:
+        """They take effect at the end of `run`, everywhere at once. Raises Failed if they cannot."""
+        edits = UserEdits(replace(self._plan, settings=settings), self._plan.settings, lines, typed)
+        edits.has_new_password |= "requirepass" in self._named
+        self._edits = edits
+
+        config = shared_config(self._directory, settings)
+        password = config.text("requirepass")
+        if edits.has_new_password and password and self._shares_login(settings):
+            node = self._plan.address_of(await answering_port(self._plan))
+            if not await takes_password(node, password):
+                raise Failed(f"requirepass: {NEEDS_LOGIN}")
+
+    def _shares_login(self, settings: Sequence[str]) -> bool:
+        return shared_config(self._directory, settings).text("masteruser") in ("", "default")
 
     async def refuse_taken_ports(self, settings: tuple[str, ...]) -> None:
         """Raises PortTaken if these settings would make the routers share another program's port."""
@@ -228,6 +258,8 @@ class RollingRestart:
         try:
             views = await (self._prepare(settings, touched) if changes else self.wait_healthy())
             await self.refuse_data_loss(() if force else views.values(), views, settings)
+            if self._edits is not None and not self._shares_login(old_settings):
+                await self._edits.hold(min(views))
             await self._use(settings)
             if left := await self._roll(set(views), views, touched, stop, force=force):
                 self._reporter.note(f"interrupted: {left} processes have not restarted")
@@ -243,8 +275,9 @@ class RollingRestart:
         if others := {view.version for view in views.values()} - {GRAPEVINE_VERSION}:
             oldest = min(others, key=numbers_of)
             self._reporter.note(f"the launcher still starts version {oldest}, not {GRAPEVINE_VERSION}")
-        if password := last_settings(changes).get("requirepass"):
-            await require_password(list(views), WantedPassword(password, is_new=True, replaces=True))
+        if self._edits is not None:
+            await self._edits.apply(list(views), replaces=not self._shares_login(settings))
+            self._edits.finish()
         for text in await overridden(min(views), changes):
             self._reporter.note(f"warning: {text}")
         self._reporter.note(f"all {len(views)} processes have restarted, and the cluster is healthy")

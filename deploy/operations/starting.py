@@ -30,8 +30,15 @@ from deploy.backups.dump_at_stop import DumpAtStop
 from deploy.backups.log_source import open_source
 from deploy.backups.restore import fill
 from deploy.container import find_container
-from deploy.local.access.bind import with_loopback
+from deploy.local.access.bind import protection_for, with_loopback
+from deploy.local.access.bus_key import make_bus_key
 from deploy.local.access.default_user import Unconfirmed, WantedPassword, password_hint, require_password
+from deploy.local.access.member_login import (
+    changes_beside_login,
+    keeping_login,
+    locks_members_out,
+    with_member_login,
+)
 from deploy.local.access.own_login import enter_own
 from deploy.local.access.password import (
     empty_password_notice,
@@ -42,6 +49,7 @@ from deploy.local.access.password import (
 )
 from deploy.local.access.secret_settings import hide_typed_secrets
 from deploy.local.access.tls_files import ca_file, tls_directory
+from deploy.local.access.user_edits import EditsAtStart, UserEdits
 from deploy.local.adoption import find_running
 from deploy.local.child import Spawner
 from deploy.local.companion import Companion
@@ -59,6 +67,7 @@ from deploy.local.own_ports import with_free_own_ports, with_routers
 from deploy.local.owner.followed_conf import FollowedConf
 from deploy.local.owner.service_files import service_files
 from deploy.local.plan import (
+    MEMCACHED,
     ClusterPlan,
     PlanError,
     last_settings,
@@ -77,9 +86,7 @@ from deploy.local.record import (
 )
 from deploy.local.report import Reporter
 from deploy.local.service_manager import ServiceManager
-from deploy.local.shared_settings import (
-    for_existing_cluster,
-)
+from deploy.local.shared_settings import key_of, with_changes
 from deploy.local.wanted_cluster import (
     ANY_PORT,
     NO_ROUTER,
@@ -225,6 +232,7 @@ class _Start:
             return
 
         password = self._write_secrets(plan, config)
+        self._follow_users(plan)
         dump.prepare(self._reporter)
         self._write_record(record)
 
@@ -236,7 +244,7 @@ class _Start:
                 self._note_edits()
                 self._supervise(record, source, dump, password, fork_server)
         except StartFailed:
-            self._take_back()
+            self._take_back(record)
             raise
 
     def _note_edits(self) -> None:
@@ -268,7 +276,7 @@ class _Start:
         if not options.restore and (data := data_of_redis(config)):
             self._reporter.note(f"the cluster starts with a copy of {data}, and saves to {self._directory}")
             options = replace(options, restore=(data,))
-        self._options = options
+        self._options = replace(options, settings=(*protection_for(config), *options.settings))
 
     def _open_backup(self) -> BackupSource:
         """Also completes the options with the backup's shape."""
@@ -291,6 +299,8 @@ class _Start:
             self._options = with_free_ports(self._options)
 
         record = resolve(self._options, known, find_router_port(self._options, known, running))
+        if not running:
+            record = self._with_login(record)
         if known is None:
             record = with_room_to_spread(record)
         if not has_running_router(record.plan(self._directory), running):
@@ -302,6 +312,22 @@ class _Start:
 
         started = tuple(each for each in record.started if each.name in running)
         return replace(record, launcher=identify(os.getpid()), started=started)
+
+    def _with_login(self, record: ClusterRecord) -> ClusterRecord:
+        plan = record.plan(self._directory)
+        settings, note = with_member_login(plan, self._conf.lines_ever, is_new=self._known is None)
+        if note:
+            self._reporter.note(note)
+        return replace(record, settings=settings)
+
+    def _follow_users(self, plan: ClusterPlan) -> None:
+        if self._running or plan.engine == MEMCACHED:
+            return
+        options = self._options
+        typed = [each for each in options.settings if each not in options.file_settings]
+        before = None if self._known is None else self._known.settings
+        edits = UserEdits(plan, before, options.file_settings, typed)
+        self._companions.append(EditsAtStart(edits, plan, is_new=self._known is None))
 
     def _fitted(self, record: ClusterRecord, source: BackupSource | None) -> ClusterRecord:
         """Leaves out a new drop-in's replica if its container lacks the memory. Raises Failed."""
@@ -330,9 +356,15 @@ class _Start:
         """The options without those that apply only to a new cluster."""
         options = self._options
         refuse_other_layout(known.settings, options.settings)
-        changes, left_out = for_existing_cluster(options.settings, known.settings)
+        changes, left_out = changes_beside_login(options.settings, known.settings, options.file_settings)
         if left_out:
             self._reporter.note(left_out)
+        if self._running and (
+            keys := locks_members_out(known.settings, with_changes(known.settings, changes))
+        ):
+            self._reporter.note(f"warning: {' and '.join(keys)}: ignored until grapevine down and up")
+            changes = tuple(each for each in changes if key_of(each) not in keys)
+
         _check_router(options, known, self._running)
         return replace(options, settings=changes, port=None if options.port == ANY_PORT else options.port)
 
@@ -390,7 +422,7 @@ class _Start:
             self._reporter.note(f"plain clients get port {plan.proxy_port} instead of {usual}")
 
     def _write_secrets(self, plan: ClusterPlan, config: Config) -> WantedPassword | None:
-        """Logs in with them. Returns the password that the started cluster must require."""
+        """Logs in with them. Returns the password of --auth, which the started cluster must require."""
         options = self._options
         if notice := empty_password_notice(self._directory, replaced=options.auth):
             self._reporter.note(notice)
@@ -400,7 +432,13 @@ class _Start:
         enter_own(self._directory, plan.settings)
         if self._running:
             return None
-        return _wanted_password(options, self._known, is_made=self._has_made_password)
+
+        known = self._known
+        if note := make_bus_key(plan, config, None if known is None else known.plan(self._directory)):
+            self._reporter.note(note)
+        if not options.auth or last_settings(plan.settings).get("requirepass"):
+            return None
+        return WantedPassword(read_password(self._directory), self._has_made_password and known is not None)
 
     def _write_record(self, record: ClusterRecord) -> None:
         if self._failed_start is not None:
@@ -472,12 +510,13 @@ class _Start:
             self._has_made_password = False  # its file must stay
             raise
 
-    def _take_back(self) -> None:
+    def _take_back(self, failed: ClusterRecord) -> None:
         """Restores the old record, so that the next start does not inherit the fault."""
         if self._known is None:
             return
         with contextlib.suppress(OSError):
-            write_record(self._directory, replace(self._known, launcher=None, started=()))
+            settings = keeping_login(self._known.settings, failed.settings)
+            write_record(self._directory, replace(self._known, settings=settings, launcher=None, started=()))
             self._conf.take_back()
             if self._has_made_password:
                 password_file(self._directory).unlink()
@@ -499,20 +538,6 @@ class _Restore(Companion):
 
 def _name_of_backup(options: UpOptions) -> str:
     return " ".join(map(str, options.restore))
-
-
-def _wanted_password(
-    options: UpOptions, known: ClusterRecord | None, *, is_made: bool
-) -> WantedPassword | None:
-    """`is_made`: --auth has just generated the file. A new cluster gets its users from the configuration."""
-    if typed := last_settings(options.settings).get("requirepass"):
-        is_new = known is not None and typed != last_settings(known.settings).get("requirepass")
-        return WantedPassword(typed, is_new, replaces=True)
-    return (
-        WantedPassword(read_password(options.directory), is_made and known is not None)
-        if options.auth
-        else None
-    )
 
 
 async def _confirm(

@@ -54,7 +54,7 @@ async def require_password(members: Sequence[Address], wanted: WantedPassword) -
         present = await _passwords(members[0])
     except Failed:  # our user may not ask, and the cluster is not open: the configuration decides
         return
-    is_in_force = present is not None and digest in present
+    is_in_force = present == [digest] if wanted.replaces else digest in (present or ())
     may_be_revoked = present is not None and not wanted.is_new
     if is_in_force or may_be_revoked:
         return
@@ -86,6 +86,11 @@ async def has_other_password(member: Address, password: str) -> bool:
     """Whether `default` needs a password, and does not take this one. Raises Failed."""
     present = await _passwords(member)
     return present is not None and _digest(password) not in present
+
+
+async def takes_password(member: Address, password: str) -> bool:
+    """Whether this is one of the passwords of `default`. Raises Failed."""
+    return _digest(password) in (await _passwords(member) or ())
 
 
 async def password_hint(member: Address, directory: Path) -> list[str]:

@@ -37,5 +37,5 @@ def enter_own(directory: Path, settings: Sequence[str] = ()) -> None:
         return
     if (password := read_password(directory)) and config.text("masteruser") != MEMBER_USER:
         log_in_as(Login(password=password))
-    elif config.text("masterauth"):
-        log_in_as(Login(config.text("masteruser"), config.text("masterauth")))
+    elif password := config.text("masterauth") or config.text("requirepass"):
+        log_in_as(Login(config.text("masteruser"), password))

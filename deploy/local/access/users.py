@@ -1,7 +1,8 @@
-"""Compares the `user` lines of a redis.conf with the cluster's users, which ACL SETUSER may have changed."""
+"""The users of a local cluster: those that its configuration defines, and those that it has."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -9,6 +10,9 @@ from client.call import call_ok
 from client.errors import Failed
 from client.login import MEMBER_USER
 from deploy.local.access.password import read_password, shared_config
+from deploy.local.shared_settings import USER, by_key
+from node.acl.rules import Account, CommandCatalogue, RuleError
+from node.acl.user_lines import OF_SHARDS, lines_by_name, read_users
 from node.config.config_file import ConfigFile, UnreadableFile
 
 if TYPE_CHECKING:
@@ -42,25 +46,31 @@ def config_of_members(plan: ClusterPlan, *changes: str) -> Config:
     return shared_config(plan.directory, [password, *plan.settings, *changes])
 
 
-def users_in(config: Config) -> dict[str, str]:
-    """What `users_at` finds at a process that has only this configuration. Raises Failed for a wrong rule."""
-    # These load the whole engine, which most launchers never need.
-    from node.acl.rules import Account, CommandCatalogue, RuleError, joined_selectors  # noqa: PLC0415
-    from node.acl.users import RULE_FOR_ABSENT  # noqa: PLC0415
-    from node.commands import all_commands  # noqa: PLC0415
+def keeps_out(rules: str) -> bool:
+    """Whether a user with these rules is off, or needs a password. The last rule of each kind counts."""
+    words = rules.lower().split()
+    switches = [each for each in words if each in ("on", "off", "reset")]
+    passwords = [each for each in words if each in ("nopass", "resetpass", "reset") or each[0] in ">#"]
+    return bool(words) and (switches[-1:], passwords[-1:]) != (["on"], ["nopass"])
 
-    catalogue = CommandCatalogue(list(all_commands()), lambda _: 0)
-    all_channels = config.text("acl-pubsub-default") == "allchannels"
-    accounts = {"default": Account.default()}
-    for line in config.user_lines:
-        name, *rules = RULE_FOR_ABSENT.sub("", line).split()
-        try:
-            accounts[name] = Account(name, all_channels=all_channels).changed(
-                joined_selectors(rules), catalogue
-            )
-        except RuleError as error:
-            raise Failed(f"user {name}: {error}") from None
 
-    if (password := config.text("requirepass")) and not accounts["default"].passwords:
+def lines_in(settings: Sequence[str]) -> dict[str, str]:
+    """The `user` lines among these settings, as from `lines_by_name`."""
+    return lines_by_name(f"user {line}" for key, line in by_key(settings).items() if key.startswith(USER))
+
+
+def users_in(config: Config, lines: Sequence[str], where: str) -> dict[str, str]:
+    """What `users_at` finds at a process that has only these lines. Raises Failed for a wrong rule."""
+    catalogue = CommandCatalogue((), lambda _: 0)
+    if lines:
+        from node.commands import all_commands  # noqa: PLC0415  the whole engine, which few launchers need
+
+        catalogue = CommandCatalogue(list(all_commands()), lambda _: 0, OF_SHARDS)
+    try:
+        accounts = {"default": Account.default()} | read_users(lines, where, config, catalogue)
+    except RuleError as error:
+        raise Failed(str(error)) from None
+
+    if (password := config.text("requirepass")) and accounts["default"].nopass:
         accounts["default"] = accounts["default"].changed([f">{password}"], catalogue)
     return {name: f"{name} {each.describe()}" for name, each in accounts.items() if name != MEMBER_USER}

@@ -1,7 +1,4 @@
-"""Decides what the edits of a redis.conf mean for a drop-in's settings. No I/O.
-
-A setting is `name=value`, or `user=NAME RULES`. Its key is the parameter's main name, or `user NAME`.
-"""
+"""Decides what the edits of a redis.conf mean for a drop-in's settings. No I/O."""
 
 from __future__ import annotations
 
@@ -10,13 +7,13 @@ from dataclasses import dataclass
 from typing import Final
 
 from client.login import MEMBER_USER
+from deploy.local.access.bind import protected_mode_of_redis
+from deploy.local.access.users import keeps_out
 from deploy.local.drop_in import PRESET
 from deploy.local.proxy_port import DATABASES_LIMIT
-from deploy.local.shared_settings import without_member_login
+from deploy.local.shared_settings import DEFAULT_USER, USER, by_key, key_of
 from node.config.redis_conf import BY_ANY_NAME
 
-USER: Final = "user "
-DEFAULT_USER: Final = f"{USER}default"
 _GUARDS: Final = ("requirepass", DEFAULT_USER, "aclfile")
 _OF_MEMBERS: Final = frozenset({"masteruser", "masterauth", USER + MEMBER_USER, DATABASES_LIMIT})
 _FIND_THE_DATA: Final = frozenset(
@@ -40,19 +37,6 @@ class Edited:
 
     def warnings(self, path: str) -> list[str]:
         return [f"warning: {path}: {key} stays as it was, because {why}" for key, why in self.held.items()]
-
-
-def key_of(setting: str) -> str:
-    name, _, value = setting.partition("=")
-    name = name.strip().lower()
-    if name == "user":
-        return USER + value.strip().partition(" ")[0]
-    return BY_ANY_NAME[name].name if name in BY_ANY_NAME else name
-
-
-def by_key(settings: Iterable[str]) -> dict[str, str]:
-    """The last value of each key."""
-    return {key_of(each): each.partition("=")[2] for each in settings}
 
 
 def follow_edits(
@@ -91,28 +75,15 @@ def follow_edits(
                 held[key] = f"an edit never drops a password. To go without it, start once with --set {way}"
 
     edited = (deleted | changed) - held.keys()
-    if "aclfile" in edited and after.get("aclfile"):  # it bears no `user` line; masterauth defines that user
-        edited.add(USER + MEMBER_USER)
-    if "requirepass" in edited:
-        settings = without_member_login(settings)
-
     kept = [each for each in settings if key_of(each) not in edited]
-    defaults = [f"{key}={value}" for key, value in PRESET.items() if key in edited & deleted]
+    defaults = [f"{key}={value}" for key, value in _defaults().items() if key in edited & deleted]
     return Edited((*kept, *defaults, *(each for each in lines if key_of(each) in edited)), held)
 
 
 def _guards(values: Mapping[str, str], key: str) -> bool:
     """Whether this setting may keep out a client without a password."""
     value = values.get(key, "")
-    return _keeps_out(value) if key == DEFAULT_USER else bool(value)
-
-
-def _keeps_out(rules: str) -> bool:
-    """Whether a user with these rules is off, or needs a password. The last rule of each kind counts."""
-    words = rules.lower().split()
-    switches = [each for each in words if each in ("on", "off", "reset")]
-    passwords = [each for each in words if each in ("nopass", "resetpass", "reset") or each[0] in ">#"]
-    return bool(words) and (switches[-1:], passwords[-1:]) != (["on"], ["nopass"])
+    return keeps_out(value) if key == DEFAULT_USER else bool(value)
 
 
 def _drops_password(
@@ -122,18 +93,26 @@ def _drops_password(
     if replaces_aclfile:
         old = default_in(before[key])
         new = default_in(after[key])
-        return old is not None and new is not None and _keeps_out(old) and not _keeps_out(new)
+        return old is not None and new is not None and keeps_out(old) and not keeps_out(new)
+
+    if key == "aclfile" and before.get(key) and any(each.startswith(USER) for each in after):
+        old = default_in(before[key])  # its users have moved into redis.conf
+        return old is None or keeps_out(old)
 
     is_left_to_aclfile = key == DEFAULT_USER and after.get("aclfile")
-    if is_left_to_aclfile and _keeps_out(default_in(after["aclfile"]) or ""):
+    if is_left_to_aclfile and keeps_out(default_in(after["aclfile"]) or ""):
         return False
     return _guards(before, key) and not _guards(after, key)
+
+
+def _defaults() -> dict[str, str]:
+    return PRESET | {"protected-mode": protected_mode_of_redis()}
 
 
 def default_of(key: str) -> str:
     """A drop-in's value without a line."""
     parameter = BY_ANY_NAME.get(key)
-    return PRESET.get(key, "" if parameter is None else parameter.kind.show(parameter.default))
+    return _defaults().get(key, "" if parameter is None else parameter.kind.show(parameter.default))
 
 
 def describe_changes(before: Mapping[str, str], after: Mapping[str, str]) -> Iterator[str]:

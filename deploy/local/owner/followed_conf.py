@@ -10,24 +10,14 @@ from typing import TYPE_CHECKING, Final
 from client.call import call_ok
 from client.errors import Failed
 from client.settings import DECIDE_MS, settings_at
-from deploy.local.access.default_user import WantedPassword, has_other_password, require_password
 from deploy.local.access.tls_files import ca_file
-from deploy.local.access.users import config_of_members, default_in, users_at, users_in
+from deploy.local.access.users import default_in
 from deploy.local.companion import Companion
 from deploy.local.drop_in import is_drop_in, port_of_redis
-from deploy.local.owner.edits import (
-    DEFAULT_USER,
-    USER,
-    by_key,
-    default_of,
-    describe_changes,
-    follow_edits,
-    key_of,
-    unexplained,
-)
+from deploy.local.owner.edits import default_of, describe_changes, follow_edits, unexplained
 from deploy.local.proxy_port import refuse_other_layout
 from deploy.local.resizing import answering_port
-from deploy.local.shared_settings import with_changes
+from deploy.local.shared_settings import by_key, key_of
 from deploy.local.wanted_cluster import ANY_PORT, UpOptions
 from node.config.config import Config, ConfigError
 from node.config.security_parameters import SENT_BY_PROXIES, rename_pairs
@@ -83,6 +73,11 @@ class FollowedConf(Companion):
             self._follow_settings(known, now, last)
             self._follow_port(known, config, now, last)
 
+    @property
+    def lines_ever(self) -> list[str]:
+        """The settings that the file has given at the last start, and gives now."""
+        return [*(self._recorded.settings if self._recorded else ()), *self.options.file_settings]
+
     # ---- before the processes start ----------------------------------------------------------------------
 
     def _postpone(self, known: ClusterRecord, now: ConfRecord, last: ConfRecord | None) -> None:
@@ -111,8 +106,7 @@ class FollowedConf(Companion):
                 " Add a line to change one; deleting that line later removes it"
             )
 
-        default_user = [each for each in typed if key_of(each) == DEFAULT_USER]
-        self.known = replace(known, settings=with_changes(edited.settings, default_user))
+        self.known = replace(known, settings=edited.settings)
         self._leave_out([each for each in now.settings if key_of(each) in edited.held])
 
         lines = [each for each in now.settings if key_of(each) not in edited.held]
@@ -121,9 +115,7 @@ class FollowedConf(Companion):
         if last is not None:
             keys = {*last.edited, *(key for key, _ in by_key(earlier).items() ^ by_key(lines).items())}
             self.record = replace(self.record, rewritten=last.rewritten, edited=sorted(keys))
-            self.holds_clients = any(
-                key in (*last.rewritten, "requirepass") or key.startswith(USER) for key in keys
-            )
+            self.holds_clients = not keys.isdisjoint(last.rewritten)
 
     def _follow_port(
         self, known: ClusterRecord, config: Config, now: ConfRecord, last: ConfRecord | None
@@ -191,8 +183,6 @@ class FollowedConf(Companion):
         try:
             if read_conf_record(directory) == self.record:  # else a client has just sent CONFIG REWRITE
                 await _hand_back_settings(cluster, node, self.record)
-                await _correct_users(cluster, node, self.record)
-                await _correct_password(cluster, node, self.record)
 
             has_changes = self.record.rewritten or self.record.edited
             if has_changes and read_conf_record(directory) == self.record:
@@ -212,50 +202,6 @@ async def _hand_back_settings(cluster: Launched, node: Address, record: ConfReco
         cluster.reporter.note(
             f"warning: the cluster's setting of {name} outlasts its deleted line, until you run grapevine"
             f" config reset {name}"
-        )
-
-
-async def _correct_users(cluster: Launched, node: Address, record: ConfRecord) -> None:
-    """After ACL SETUSER the processes ignore a user's line, but a former colleague must lose the login."""
-    keys = sorted(key for key in {*record.edited, *by_key(record.settings)} if key.startswith(USER))
-    config = config_of_members(cluster.plan)
-    if not keys or config.text("aclfile"):
-        return
-
-    wanted = users_in(config)
-    present = await users_at(node)
-    for key in keys:
-        name = key.removeprefix(USER)
-        if wanted.get(name) == present.get(name):
-            continue
-
-        rules = wanted.get(name, "").split()[1:]
-        drops_password = key == DEFAULT_USER and "nopass" in rules
-        if key not in record.edited or drops_password:
-            cluster.reporter.note(
-                f"warning: an ACL command has changed the {key}, and overrides {record.path}. CONFIG REWRITE"
-                " updates the file"
-            )
-        elif rules:
-            await call_ok(node, "ACL", "SETUSER", name, "reset", *rules, timeout_ms=DECIDE_MS)
-        else:
-            await call_ok(node, "ACL", "DELUSER", name, timeout_ms=DECIDE_MS)
-
-
-async def _correct_password(cluster: Launched, node: Address, record: ConfRecord) -> None:
-    """As `_correct_users`, for `requirepass`. An edit still counts if the start that saw it was cut short."""
-    lines = by_key(record.settings)
-    password = lines.get("requirepass")
-    is_overridden = DEFAULT_USER in lines or lines.get("aclfile")
-    if not password or is_overridden:
-        return
-
-    if "requirepass" in record.edited:
-        await require_password([node], WantedPassword(password, is_new=True, replaces=True))
-    elif await has_other_password(node, password):
-        cluster.reporter.note(
-            f"warning: an ACL command has changed the password, and overrides requirepass in {record.path}."
-            " CONFIG REWRITE updates the file"
         )
 
 

@@ -13,31 +13,31 @@ from typing import TYPE_CHECKING
 from client.errors import Failed
 from client.inspection.node_view import NodeView, observe_all
 from client.settings import settings_at, values_at
+from deploy.local.access.user_edits import record_rewrite
 from deploy.local.access.users import config_of_members, users_at, users_in
-from deploy.local.owner.edits import USER, by_key
-from deploy.local.shared_settings import settings_of, with_changes
+from deploy.local.shared_settings import USER, by_key, key_of, settings_of, with_changes
 from node.config.config import REWRITE_MARK, Config, ConfigError
 from node.config.config_file import ConfigFile, UnreadableFile
 from node.config.redis_conf import BY_ANY_NAME
-from router.conf_record import ConfRecord, read_conf_record, write_conf_record
+from router.conf_record import KEPT_BY_LAUNCHER, ConfRecord, read_conf_record, write_conf_record
 
 if TYPE_CHECKING:
     from deploy.local.plan import ClusterPlan
 
 
-async def rewrite_conf(plan: ClusterPlan) -> None:
-    """Raises Failed, with the text for the client."""
+async def rewrite_conf(plan: ClusterPlan) -> tuple[str, ...]:
+    """Returns the settings with the users as written. Raises Failed, with the text for the client."""
     if (record := read_conf_record(plan.directory)) is None:
         raise Failed("The server is running without a config file")
     try:
-        await _rewrite(plan, record)
+        return await _rewrite(plan, record)
     except (ConfigError, UnreadableFile, Failed) as error:
         raise Failed(f"Rewriting config file: {error}") from None
     except OSError as error:
         raise Failed(f"Rewriting config file: {error.strerror}") from None
 
 
-async def _rewrite(plan: ClusterPlan, record: ConfRecord) -> None:
+async def _rewrite(plan: ClusterPlan, record: ConfRecord) -> tuple[str, ...]:
     views = (await observe_all(list(map(plan.address_of, plan.node_ports)))).values()
     primary = next((each for each in views if isinstance(each, NodeView) and each.owned), None)
     if primary is None:
@@ -51,21 +51,29 @@ async def _rewrite(plan: ClusterPlan, record: ConfRecord) -> None:
     }
     names = [*decided, *record.rewritten]
     values = await values_at(primary, *names) if names else {}
+    kept = by_key(plan.settings).items() - in_file.items()
+    values |= {name: value for name, value in kept if name in KEPT_BY_LAUNCHER}
     present = config_of_members(plan, *map("=".join, values.items()))
 
     users = {} if present.text("aclfile") else _user_lines(await users_at(primary.address), present, in_file)
     file = ConfigFile.read(Path(record.path))
     file.write(present.updated(file.lines, values, users, mark=REWRITE_MARK))
 
-    lines = [*map("=".join, values.items()), *(f"user={line}" for line in users.values() if line)]
-    added = settings_of(Config.load(None, lines))
-    settings = list(with_changes(record.settings, added))
-    write_conf_record(plan.directory, replace(record, settings=settings, rewritten=decided))
+    # The users are read back, because an included file may define them too.
+    keys = {USER + name for name in users}
+    written = [each for each in settings_of(Config.load(file.path)) if key_of(each) in keys] if users else []
+    added = [*settings_of(Config.load(None, list(map("=".join, values.items())))), *written]
+    lines = list(with_changes(record.settings, added))
+    write_conf_record(plan.directory, replace(record, settings=lines, rewritten=decided))
+
+    settings = (*(each for each in plan.settings if key_of(each) not in keys), *written)
+    record_rewrite(plan, settings, users)
+    return settings
 
 
 def _user_lines(users: Mapping[str, str], config: Config, in_file: Mapping[str, str]) -> dict[str, str]:
     """The line of each user that is in the file or was changed; '' for one that is deleted."""
-    configured = users_in(config)
+    configured = users_in(config, [f"user {line}" for line in config.user_lines], "the configuration")
     names = {key.removeprefix(USER) for key in in_file if key.startswith(USER)}
     names |= {name for name, line in users.items() if configured.get(name) != line}
     return {name: users.get(name, "") for name in sorted(names)}

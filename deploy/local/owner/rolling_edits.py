@@ -7,8 +7,8 @@ from dataclasses import replace
 from pathlib import Path
 
 from deploy.local.access.users import default_in
-from deploy.local.owner.edits import by_key, follow_edits, key_of
-from deploy.local.shared_settings import settings_of, with_changes
+from deploy.local.owner.edits import follow_edits
+from deploy.local.shared_settings import by_key, key_of, settings_of, with_changes
 from node.config.config import Config
 from router.conf_record import read_conf_record, write_conf_record
 

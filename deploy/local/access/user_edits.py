@@ -1,0 +1,224 @@
+"""Makes the owner's edits of `requirepass`, `user` lines and the aclfile count against the cluster's users.
+
+After an ACL command, the processes ignore what their configuration says about that user. That must stay so
+for an old line, or a restart would bring a revoked password back. But an edited line takes effect, by a vote.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, TypeAlias
+
+from client.call import call_ok
+from client.errors import Failed
+from client.resp import as_bytes
+from client.settings import DECIDE_MS
+from deploy.local.access.default_user import WantedPassword, has_other_password, require_password
+from deploy.local.access.users import config_of_members, keeps_out, lines_in, users_at, users_in
+from deploy.local.companion import Companion
+from deploy.local.member_states import any_state_shows, decided_users
+from deploy.local.resizing import answering_port
+from deploy.local.shared_settings import USER, by_key
+from node.acl.rules import RuleError, password_digest
+from node.acl.user_lines import lines_by_name, read_aclfile
+from node.acl.users import DEFAULT
+from node.acl.users_record import UsersRecord, read_users_record, write_users_record
+from router.conf_record import read_conf_record
+
+if TYPE_CHECKING:
+    from client.topology import Address
+    from deploy.local.launched import Launched
+    from deploy.local.plan import ClusterPlan
+    from gossip.saved_state import SavedState
+
+Note: TypeAlias = Callable[[str], None]
+
+
+class UserEdits:
+    """The edits that one start or rolling restart finds.
+
+    Args:
+        plan: with the new settings.
+        before: the settings until now; None for a new cluster.
+        of_file, typed: the settings that this command names, with --config and with --set.
+    Attributes:
+        names: the users that they concern.
+    Raises:
+        Failed, ConfigError, OSError: a rule is wrong, or a file cannot be used.
+    """
+
+    def __init__(
+        self, plan: ClusterPlan, before: Sequence[str] | None, of_file: Sequence[str], typed: Sequence[str]
+    ) -> None:
+        self._directory = plan.directory
+        config = config_of_members(plan)
+        self._password = config.text("requirepass")
+        self._is_typed = "requirepass" in by_key(typed)
+        self._is_named = self._is_typed or "requirepass" in by_key(of_file)
+
+        # What the configuration says now. With a relative path, each process has an aclfile of its own.
+        aclfile = config.text("aclfile") if Path(config.text("aclfile")).is_absolute() else ""
+        lines = _read(aclfile) if aclfile else list(lines_in(plan.settings).values())
+        self._where = aclfile or "the configuration"
+        self._wanted = users_in(config, lines, self._where)
+        named = lines_by_name(lines)
+        self._now = UsersRecord(named, [digest_in(plan.settings)], aclfile, named if aclfile else {})
+
+        self._last = self._now if before is None else _last_record(plan.directory, before, self._now)
+        self._edited = sorted({name for name, _ in named.items() ^ self._last.applied.items()})
+        self.has_new_password = self._now.passwords[0] not in self._last.passwords
+        if not (self.has_new_password or self._is_named):
+            self._now = replace(self._now, passwords=self._last.passwords)
+
+    @property
+    def names(self) -> set[str]:
+        return {*self._edited, *[DEFAULT] * self.has_new_password}
+
+    def begin(self) -> None:
+        """Before a start of all processes. If that is cut short, the next one still finds the edits."""
+        write_users_record(
+            self._directory, replace(self._now, applied=self._last.applied, passwords=self._last.passwords)
+        )
+
+    def finish(self) -> None:
+        """Records that the edits are in force. Raises OSError."""
+        write_users_record(self._directory, self._now)
+
+    def contradict(self, state: SavedState) -> bool:
+        """Whether a member with this state would ignore an edit, or the demand for a password."""
+        decided = decided_users(state)
+        is_open = "nopass" in decided.get(DEFAULT, "").split()
+        return not self.names.isdisjoint(decided) or (is_open and self._is_named and bool(self._password))
+
+    async def hold(self, node: Address) -> None:
+        """Keeps these users as they are while the processes restart one by one. Raises Failed."""
+        write_users_record(self._directory, self._last)
+        present = await users_at(node) if self.names else {}
+        for name in sorted(self.names):
+            await call_ok(
+                node, "ACL", "SETUSER" if name in present else "DELUSER", name, timeout_ms=DECIDE_MS
+            )
+
+    async def apply(self, members: Sequence[Address], *, replaces: bool = True) -> None:
+        """Puts the edits to the vote. `replaces`: a new password ends the others. Raises Failed."""
+        node = members[0]
+        present = await users_at(node) if self._edited else {}
+        for name in self._edited:
+            if self._wanted.get(name) != present.get(name):
+                await call_ok(node, "ACL", *self._change(name, present), timeout_ms=DECIDE_MS)
+
+        if self._sets_password() and (self.has_new_password or self._is_named):
+            await require_password(members, WantedPassword(self._password, self.has_new_password, replaces))
+        elif self.has_new_password and "nopass" in self._wanted[DEFAULT].split():
+            await call_ok(node, "ACL", "SETUSER", DEFAULT, "nopass", timeout_ms=DECIDE_MS)
+
+    def _sets_password(self) -> bool:
+        """A line for `default` may have passwords of its own."""
+        is_only = _passwords_in(self._wanted[DEFAULT]) == [f"#{password_digest(as_bytes(self._password))}"]
+        return bool(self._password) and (is_only or self._is_typed)
+
+    def _change(self, name: str, present: Mapping[str, str]) -> list[str]:
+        if name not in self._wanted:
+            return ["DELUSER", name]
+
+        rules = self._wanted[name].split()[1:]
+        lines = (each.applied.get(DEFAULT, "") for each in (self._last, self._now))
+        if name == DEFAULT and not any(map(keeps_out, lines)):  # the edit is not about who gets in
+            login = (each for each in present[name].split() if each in ("off", "nopass") or each[0] == "#")
+            rules += ["resetpass", *login]
+        return ["SETUSER", name, "reset", *rules]
+
+    async def name_overridden(self, node: Address, note: Note) -> None:
+        """Warns of each line that has no effect. Raises Failed."""
+        lines = self._now.applied
+        remedy = (
+            "ACL SAVE updates the file" if self._now.aclfile else "CONFIG REWRITE updates a drop-in's file"
+        )
+        present = await users_at(node) if lines else {}
+        for name in sorted(lines.keys() | (present.keys() - {DEFAULT} if self._now.aclfile else set())):
+            if self._wanted.get(name) != present.get(name):
+                note(
+                    f"warning: an ACL command has changed the user {name}, and overrides {self._where}."
+                    f" {remedy}"
+                )
+
+        if self._is_named and self._sets_password() and await has_other_password(node, self._password):
+            note(f"warning: a command has changed the password, and overrides requirepass. {remedy}")
+
+
+class EditsAtStart(Companion):
+    """Applies the edits before any client can log in at a router. Raises OSError."""
+
+    def __init__(self, edits: UserEdits, plan: ClusterPlan, *, is_new: bool) -> None:
+        self._edits = edits
+        self._is_new = is_new
+        self.holds_clients = not is_new and any_state_shows(plan, edits.contradict)
+        if self.holds_clients:
+            edits.begin()
+        else:
+            edits.finish()
+
+    async def before_clients(self, cluster: Launched) -> None:
+        await self._edits.apply([cluster.plan.address_of(await answering_port(cluster.plan))])
+        try:
+            self._edits.finish()
+        except OSError as error:
+            cluster.reporter.note(f"warning: the next start will apply the edits of users again: {error}")
+
+    async def before_ready(self, cluster: Launched) -> None:
+        if self._is_new:
+            return
+        try:
+            node = cluster.plan.address_of(await answering_port(cluster.plan))
+            await self._edits.name_overridden(node, cluster.reporter.note)
+        except Failed as error:
+            cluster.reporter.note(f"warning: cannot compare the users with the configuration: {error}")
+
+
+def digest_in(settings: Sequence[str]) -> str:
+    """The digest of their `requirepass`, which may be empty."""
+    return password_digest(as_bytes(by_key(settings).get("requirepass", "")))
+
+
+def record_password(plan: ClusterPlan, settings: Sequence[str]) -> None:
+    """CONFIG SET has led to these settings, so their password is no edit. Raises Failed or OSError."""
+    last = _last_record(plan.directory, plan.settings, UsersRecord())
+    write_users_record(plan.directory, replace(last, passwords=[last.passwords[0], digest_in(settings)]))
+
+
+def record_rewrite(plan: ClusterPlan, settings: Sequence[str], names: Collection[str]) -> None:
+    """As `record_password`, after CONFIG REWRITE has written the password and these users."""
+    last = _last_record(plan.directory, plan.settings, UsersRecord())
+    applied = {name: line for name, line in last.applied.items() if name not in names}
+    applied |= {name: line for name, line in lines_in(settings).items() if name in names}
+    write_users_record(plan.directory, replace(last, applied=applied, passwords=[digest_in(settings)]))
+
+
+def _last_record(directory: Path, before: Sequence[str], now: UsersRecord) -> UsersRecord:
+    """A launcher before 0.12 has left only its settings, and its record of redis.conf."""
+    record = read_users_record(directory)
+    if record is not None and record.passwords:
+        return record
+
+    conf = read_conf_record(directory)
+    settings = [*before, *(conf.settings if conf else ())]
+    pending = conf.edited if conf else []
+    applied = now.loaded if by_key(before).get("aclfile") else lines_in(settings)
+    applied = applied | {key.removeprefix(USER): "" for key in pending if key.startswith(USER)}
+    passwords = ["" if "requirepass" in pending else digest_in(settings)]
+    return replace(record or UsersRecord(applied), passwords=passwords)
+
+
+def _read(aclfile: str) -> Sequence[str]:
+    try:
+        return read_aclfile(Path(aclfile))
+    except RuleError as error:
+        raise Failed(
+            f"aclfile: {error}. Restore it, or create an empty file to start without users"
+        ) from None
+
+
+def _passwords_in(line: str) -> list[str]:
+    return [word for word in line.split() if word.startswith("#")]

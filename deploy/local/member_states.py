@@ -1,0 +1,46 @@
+"""What the state files of a local cluster's processes say, before those start."""
+
+from collections.abc import Callable, Mapping
+
+from deploy.local.encryption_key import key_file_in_use
+from deploy.local.plan import ClusterPlan, ProcessPlan
+from gossip.saved_state import SavedState
+from gossip.state import STATE_FILE, StateError, decode_state
+from gossip.topology import USER_PREFIX
+from gossip.votes import Plain, Value
+from node.acl.user_lists import all_users
+from node.config.config import ConfigError
+from node.config.key_file import load_keyring
+from node.persistence.file_keys import FileKeys
+
+
+def state_shows(plan: ClusterPlan, process: ProcessPlan, holds: Callable[[SavedState], bool]) -> bool:
+    """Whether something holds for a process's state file. False without one, True if it is unreadable."""
+    state_file = plan.process_directory(process) / STATE_FILE
+    if not state_file.exists():
+        return False
+    try:
+        content = state_file.read_bytes()
+        if key_file := key_file_in_use(plan.directory, plan.settings):
+            content = FileKeys(load_keyring("encryption-key-file", key_file)).open(content)
+        return holds(SavedState.from_plain(decode_state(content, str(state_file))))
+    except (OSError, ValueError, StateError, ConfigError):
+        return True  # the node reports a wrong key or a damaged file itself
+
+
+def any_state_shows(plan: ClusterPlan, holds: Callable[[SavedState], bool]) -> bool:
+    """`state_shows` for any process."""
+    return any(state_shows(plan, each, holds) for each in plan.processes())
+
+
+def decided_in(state: SavedState) -> dict[str, Plain]:
+    """The values of the registers, by name."""
+    decided = (state.registers or {}).get("decided")
+    items = decided.items() if isinstance(decided, Mapping) else ()
+    return {name: Value.from_wire(item).data for name, item in items}
+
+
+def decided_users(state: SavedState) -> dict[str, str]:
+    """The rules of the users that the cluster stores, by name; '' for a deleted one."""
+    registers = (each for each in decided_in(state).items() if each[0].startswith(USER_PREFIX))
+    return all_users({name.removeprefix(USER_PREFIX): str(rules or "") for name, rules in registers})
