@@ -9,7 +9,7 @@ import ssl
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 import trio
 
@@ -18,6 +18,8 @@ from client.host_names import resolving
 Stream: TypeAlias = "trio.SocketStream | trio.SSLStream[trio.SocketStream]"
 
 Detour: TypeAlias = Callable[[str, int], Awaitable[trio.SocketStream]]
+
+MEMBER_NAME: Final = "member.grapevine.invalid"  # the server name (SNI) of the members' own certificate
 
 _present: ssl.SSLContext | None = None
 _detour: Detour = trio.open_tcp_stream
@@ -74,6 +76,37 @@ def trusting(
     return context
 
 
+class _MemberContext(ssl.SSLContext):
+    """Its connections ask for MEMBER_NAME."""
+
+
+def as_member(file: str) -> ssl.SSLContext:
+    """A context that shows the certificate of a `tls-member-file`, and trusts no other.
+
+    Raises:
+        ValueError: the file cannot be used; the text names it.
+    """
+    context = _MemberContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.minimum_version = ssl.TLSVersion.TLSv1_3
+    context.check_hostname = False
+    try:
+        context.load_cert_chain(file, password="")
+        context.load_verify_locations(file)
+    except OSError as error:
+        raise ValueError(f"tls-member-file {file}: {failure_reason(error)}") from None
+    return context
+
+
+def is_for_members(context: ssl.SSLContext | None) -> bool:
+    """Whether it comes from `as_member`, and so reaches no server outside the cluster."""
+    return isinstance(context, _MemberContext)
+
+
+def server_name(context: ssl.SSLContext, host: str) -> str:
+    """The name that a connection to this host asks for."""
+    return MEMBER_NAME if is_for_members(context) else host
+
+
 def speak_tls_in_task(context: ssl.SSLContext | None) -> None:
     """From now on, for new connections of this task and of those that it starts."""
     _of_task.set((context,))
@@ -110,7 +143,7 @@ async def open_stream(host: str, port: int) -> Stream:
     context = present_tls()
     if context is None:
         return plain
-    secure = trio.SSLStream(plain, context, server_hostname=host, https_compatible=True)
+    secure = trio.SSLStream(plain, context, server_hostname=server_name(context, host), https_compatible=True)
     try:
         await secure.do_handshake()
     except trio.BrokenResourceError as error:

@@ -289,7 +289,9 @@ class Router:
         yield from self.endpoints.info_fields()
         yield "grapevine_proxy_port", self.config.integer(PROXY_PORT)
         if self._siblings is not None:
-            yield "grapevine_shared_port", self._siblings.shared_port
+            # A tool goes on to that port in the way in which it has reached the own one.
+            tls_port = self.config.integer("tls-port") if is_own_port_secure(self.config) else 0
+            yield "grapevine_shared_port", tls_port or self._siblings.shared_port
             yield "grapevine_own_port", self._siblings.own_port
             yield "grapevine_router_votes", self.config.flag("router-votes")
             yield "grapevine_sibling_ports", ",".join(map(str, self._siblings.ports))

@@ -16,6 +16,7 @@ import trio
 from client.tls import present_tls
 from client.topology import Address
 from node.config.config import Config
+from node.config.tls_parameters import member_file_of
 from node.persistence.file_keys import PARAMETER
 
 ENTRY: Final = Path(__file__).resolve().parents[2] / "grapevine.py"
@@ -35,7 +36,8 @@ class Job:
         cluster: its id; '' for a stand-alone node.
         heeds_cgroup: `memory-limit` is `auto`, so the process stays below the cgroup's limit.
         name: the backup that is due; '': only list the backups.
-        tls: the arguments of client.tls.trusting; None without TLS. verify: check the nodes' certificates.
+        tls: the arguments of client.tls.trusting, or the `file` of as_member; None without TLS.
+        verify: check the nodes' certificates.
     """
 
     target: str
@@ -78,6 +80,8 @@ def job_of(config: Config, cluster: str, name: str, primaries: Sequence[Address]
         "key_file": config.text(f"{shown}-key-file"),
         "key_password": config.text(f"{shown}-key-file-pass"),
     }
+    if file := member_file_of(config):
+        tls = {"file": file}
     return Job(
         config.text("snapshot-target"), config.integer("snapshot-retention-limit"), cluster, name,
         [(each.host, each.port) for each in primaries],

@@ -23,7 +23,7 @@ import trio
 
 from client.errors import Failed
 from client.login import Login, log_in_as
-from client.tls import speak_tls, trusting
+from client.tls import as_member, speak_tls, trusting
 from client.topology import Address
 from node.backups.local_backup import HOLD_MS
 from node.backups.manifest import Manifest
@@ -85,7 +85,7 @@ def _enter(job: Job) -> FileKeys:
     """Sets up the node's login and TLS, and returns its file keys. Raises ValueError for a bad file."""
     log_in_as(Login(job.user, job.password))
     if job.tls is not None:
-        context = trusting(**job.tls)
+        context = as_member(job.tls["file"]) if "file" in job.tls else trusting(**job.tls)
         if not job.verify:
             context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
         speak_tls(context)

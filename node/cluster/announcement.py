@@ -25,6 +25,7 @@ from gossip.messages import TEXT_BYTES_MAX
 from gossip.service import BUS_PORT_OFFSET, SelfMeta
 from node.config.config import Config, StartError
 from node.config.service_parameters import OWN_PORT
+from node.config.tls_parameters import asks_members_for_tls
 from node.network.listeners import addresses_to_bind
 from node.version import GRAPEVINE_VERSION
 
@@ -92,7 +93,8 @@ def announced(config: Config, kind: str, port: int = 0) -> SelfMeta:
 
 def is_own_port_secure(config: Config) -> bool:
     """Whether a router's own port uses TLS. It does if the members speak TLS to each other."""
-    return config.integer("tls-port") > 0 and (config.flag("tls-cluster") or not config.integer("port"))
+    is_asked = asks_members_for_tls(config, "tls-cluster")
+    return config.integer("tls-port") > 0 and (is_asked or not config.integer("port"))
 
 
 def parse_seeds(text: str) -> list[tuple[str, int]]:

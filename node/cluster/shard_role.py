@@ -58,6 +58,7 @@ from node.cluster.serving import Serving
 from node.cluster.silent_failovers import Maps, SilentFailovers
 from node.cluster.unused_epoch import UnusedEpoch
 from node.config.config import Config
+from node.config.tls_parameters import asks_members_for_tls
 from node.engine.memory.checkpoints import is_halted, when_open
 from node.engine.requests.engine import Engine
 from node.engine.requests.map_refresh import mark_stale, unmark
@@ -497,7 +498,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         )
 
     def _stream_port(self, primary: MemberView) -> int:
-        return client_port(primary, secure=self._config.flag("tls-replication"))
+        return client_port(primary, secure=asks_members_for_tls(self._config, "tls-replication"))
 
     def _apply_primary_address(self) -> None:
         """Reconnects if our primary's address has changed, or if gossip has only now provided it."""

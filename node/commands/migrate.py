@@ -19,6 +19,8 @@ from functools import partial
 from typing import Final
 
 from client.resp import encode_bulk, encode_command
+from client.tls import is_for_members, present_tls, using_tls
+from node.cluster.announcement import is_loopback
 from node.command_facts import NO_EVENT
 from node.command_table import KeySpec, command
 from node.commands.arguments import SYNTAX_ERROR, integer, shown
@@ -30,7 +32,8 @@ from node.engine.requests.acl import User
 from node.engine.requests.call import SessionKind
 from node.engine.requests.reply import OK, CommandError, Reply, Status
 from node.engine.requests.session import Session
-from node.network.background_jobs import BackgroundJobs, PeerConnection
+from node.network.background_jobs import BackgroundJobs, Job, PeerConnection
+from node.network.member_tls import outside_context
 
 _WAIT_MS: Final = 200  # timeout of a blocking resend; shorter than a lease
 _RESEND_GAP_MS: Final = 2  # between blocking resends, the node renews its lease and serves clients
@@ -86,7 +89,30 @@ def migrate(session: Session, args: list[bytes]) -> Reply:
     if not present:
         return Status(b"NOKEY")
     jobs = node_of(session).jobs
-    return jobs.start(session, partial(_Move(session, order, jobs).run, present))
+    move = partial(_Move(session, order, jobs).run, present)
+    if is_for_members(present_tls()) and not _goes_to_member(session, order):
+        return jobs.start(session, partial(_move_outside, session, move))
+    return jobs.start(session, move)
+
+
+def _goes_to_member(session: Session, order: _Order) -> bool:
+    cluster = node_of(session).cluster
+    assert cluster is not None
+    is_here = is_loopback(order.host)
+    return any(
+        order.port == each.tls_port and (is_here or order.host in (each.host, each.hostname))
+        for each in cluster.topology.members.values()
+    )
+
+
+async def _move_outside(session: Session, move: Job) -> Reply:
+    """Another server does not know the members' own certificate."""
+    try:
+        context = outside_context(node_of(session).config)
+    except ValueError as error:
+        raise CommandError(f"ERR cannot use TLS: {error}") from None
+    with using_tls(context):
+        return await move()
 
 
 def _read(args: list[bytes]) -> _Order:

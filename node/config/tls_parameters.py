@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from node.config.parameter_kinds import (
     INT64_MAX,
@@ -14,6 +14,11 @@ from node.config.parameter_kinds import (
     Parameter,
     YesNo,
 )
+
+if TYPE_CHECKING:
+    from node.config.config import Config
+
+MEMBER_FILE: Final = "tls-member-file"
 
 _TEXT: Final = Kind()
 _YES_NO: Final = YesNo()
@@ -32,6 +37,12 @@ TLS_PARAMETERS: Final = (
         "tls-cluster", _YES_NO, False,
         doc="Use TLS and `tls-port` for all requests between members: PUBLISH, MIGRATE, backups and routers."
         " Always on without a plain port. Requires `gossip-key-file`.",
+    ),
+    Parameter(
+        MEMBER_FILE, _TEXT, "", not_shared=LOCAL_FILE, runtime=False, grapevine_only=True,
+        doc="A self-signed certificate and its key, in one PEM file that all members share. Members with a"
+        " `tls-port` then always use TLS with each other, and trust only this certificate. The other"
+        " certificates and rules are left to clients. Empty: members use those too.",
     ),
     Parameter(
         "tls-client-cert-file", _TEXT, "", not_shared=LOCAL_FILE,
@@ -111,3 +122,26 @@ TLS_PARAMETERS: Final = (
         doc="Lifetime of a cached TLS session.",
     ),
 )  # fmt: skip
+
+
+def member_file_of(config: Config) -> str:
+    """The file by which this process and the other members know each other; '' if none is in use."""
+    return config.text(MEMBER_FILE) if config.is_member and config.integer("tls-port") else ""
+
+
+def asks_members_for_tls(config: Config, name: str) -> bool:
+    """What `tls-replication` or `tls-cluster` comes to. A drop-in has them from a Redis without members."""
+    is_drop_in = config.is_member and config.flag("router-hide-cluster")
+    if is_drop_in and not config.integer("tls-port"):
+        return False
+    return config.flag(name) or bool(member_file_of(config))
+
+
+def shown_as_client(config: Config) -> tuple[str, str, str]:
+    """The certificate, key and key password that a process shows when it connects to a server."""
+    kind = "tls-client" if config.text("tls-client-cert-file") else "tls"
+    return (
+        config.text(f"{kind}-cert-file"),
+        config.text(f"{kind}-key-file"),
+        config.text(f"{kind}-key-file-pass"),
+    )

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
 import trio
 
 from client.host_names import resolving
-from client.tls import Stream, close_at_once, open_stream, present_tls
+from client.tls import Stream, close_at_once, open_stream, present_tls, server_name
 from gossip.register import ChangeRefused, NoMajority
 from node.engine.requests.reply import BLOCKED, OUTCOME_NOTE, CommandError, Failure, Reply
 from node.network.boundary import boundary
@@ -114,7 +114,7 @@ def _connected(host: str, port: int, limit_s: float) -> socket.socket:
     if context is None:
         return plain
     try:
-        return context.wrap_socket(plain, server_hostname=host)
+        return context.wrap_socket(plain, server_hostname=server_name(context, host))
     except BaseException:
         plain.close()
         raise

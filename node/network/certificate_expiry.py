@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from client.inspection.member_health import CERTIFICATE_FIELDS, DAY_S, WARN_AHEAD_S
-from node.config.tls_parameters import TLS_PARAMETERS
+from node.config.tls_parameters import TLS_PARAMETERS, asks_members_for_tls, member_file_of
 
 if TYPE_CHECKING:
     from node.config.config import Config
@@ -74,6 +74,8 @@ class CertificateExpiry:
                 log.warning("%s", each)
 
     def _check(self) -> None:
+        if member_file_of(self._config):  # replication and a plain port must outlast the clients' certificate
+            return
         for each in self._read():
             if each.left_s <= 0:
                 raise ValueError(str(each))
@@ -86,7 +88,8 @@ class CertificateExpiry:
     def _read(self) -> Iterator[_Expiry]:
         config = self._config
         ports = config.integer("tls-port") or config.integer("memcached-tls-port")
-        if not (ports or config.flag("tls-replication") or config.flag("tls-cluster")):
+        dials = any(asks_members_for_tls(config, name) for name in ("tls-replication", "tls-cluster"))
+        if not (ports or dials):
             return
         from cryptography import x509  # noqa: PLC0415  several MB that a node without TLS does not need
 

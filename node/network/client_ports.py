@@ -16,6 +16,7 @@ from node.config.tls_parameters import TLS_PARAMETERS
 from node.engine.sockets.channels import is_channel_fd
 from node.engine.sockets.tls import TlsContext, TlsStream
 from node.network.listeners import listening
+from node.network.member_tls import member_contexts
 from node.network.tcp_health import retransmit_every_second
 from node.network.unix_socket import listening_at_path
 
@@ -57,6 +58,7 @@ class ClientPorts:
         self._secure_stack = ExitStack()
         self._others: list[tuple[Pump, socket.socket]] = []
         self._tls: TlsContext | None = None
+        self._members = member_contexts(config)
         self._bound = self._open = False
         self._reachable = False  # only a change may be refused for shutting clients out, never the start
         names = [each.name for each in TLS_PARAMETERS]
@@ -179,7 +181,10 @@ class ClientPorts:
             return None, ""
         if not config.text("tls-cert-file") or not config.text("tls-key-file"):
             raise ValueError(f"{secure[0]} needs tls-cert-file and tls-key-file")
-        context = self._context()
+
+        context = listener_context(config)
+        if self._members is not None:
+            self._members[0].admit_at(context)
         failure = self._handshake_failure(context) if config.is_member else ""
         if failure and self._reachable:
             raise ValueError(failure)
@@ -217,7 +222,8 @@ class ClientPorts:
         try:
             server, client = socket.socketpair(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
             with server, client:
-                if config.flag("tls-cluster") or not config.integer("port"):
+                has_tls_members = config.flag("tls-cluster") or not config.integer("port")
+                if has_tls_members and self._members is None:
                     client.sendall(_client_hello())
                 else:
                     TlsStream(context, client.fileno()).shake_hands()
@@ -231,26 +237,27 @@ class ClientPorts:
             raise ValueError(f"cannot try a TLS handshake: {reason}") from None
         return ""
 
-    def _context(self) -> TlsContext:
-        config = self._config
-        try:
-            return TlsContext(
-                cert_file=config.text("tls-cert-file"),
-                key_file=config.text("tls-key-file"),
-                key_password=config.text("tls-key-file-pass"),
-                ca_file=config.text("tls-ca-cert-file"),
-                ca_dir=config.text("tls-ca-cert-dir"),
-                auth_clients=config.text("tls-auth-clients"),
-                protocols=config.text("tls-protocols"),
-                ciphers=config.text("tls-ciphers"),
-                suites=config.text("tls-ciphersuites"),
-                prefer_server=config.flag("tls-prefer-server-ciphers"),
-                caching=config.flag("tls-session-caching"),
-                cache_size=min(config.integer("tls-session-cache-size"), INT32_MAX),
-                cache_timeout_s=min(config.integer("tls-session-cache-timeout"), INT32_MAX),
-            )
-        except OSError as reason:
-            raise ValueError(str(reason)) from None
+
+def listener_context(config: Config, *, verifies: bool = True) -> TlsContext:
+    """The context for clients. Unless it `verifies`, it asks for no certificate. Raises ValueError."""
+    try:
+        return TlsContext(
+            cert_file=config.text("tls-cert-file"),
+            key_file=config.text("tls-key-file"),
+            key_password=config.text("tls-key-file-pass"),
+            ca_file=config.text("tls-ca-cert-file"),
+            ca_dir=config.text("tls-ca-cert-dir"),
+            auth_clients=config.text("tls-auth-clients") if verifies else "no",
+            protocols=config.text("tls-protocols"),
+            ciphers=config.text("tls-ciphers"),
+            suites=config.text("tls-ciphersuites"),
+            prefer_server=config.flag("tls-prefer-server-ciphers"),
+            caching=config.flag("tls-session-caching"),
+            cache_size=min(config.integer("tls-session-cache-size"), INT32_MAX),
+            cache_timeout_s=min(config.integer("tls-session-cache-timeout"), INT32_MAX),
+        )
+    except OSError as reason:
+        raise ValueError(str(reason)) from None
 
 
 def _client_hello() -> bytes:

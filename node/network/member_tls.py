@@ -4,6 +4,7 @@
     tls-cluster       all other requests between members              client/tls.py
 
 A member without a plain port always uses TLS for both, because it assumes that the others have none either.
+So does one with a tls-member-file, whose connections then depend on no other TLS parameter.
 The cluster bus does not use TLS: its datagrams are encrypted with the keys in gossip-key-file.
 """
 
@@ -18,12 +19,18 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 import trio
 
-from client.tls import speak_tls, trusting
+from client.tls import MEMBER_NAME, as_member, speak_tls, trusting
 from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
-from node.config.config import SetError
-from node.config.tls_parameters import TLS_PARAMETERS
+from node.config.config import SetError, StartError
+from node.config.tls_parameters import (
+    MEMBER_FILE,
+    TLS_PARAMETERS,
+    asks_members_for_tls,
+    member_file_of,
+    shown_as_client,
+)
 from node.engine.sockets.pump import boottime_ms
-from node.engine.sockets.tls import WANTS_READ, TlsContext, TlsStream
+from node.engine.sockets.tls import WANTS_READ, MemberContext, TlsContext, TlsStream
 
 if TYPE_CHECKING:
     from node.config.config import Config
@@ -66,6 +73,26 @@ async def tls_ready(sock: trio.socket.SocketType | socket.socket, wants: int) ->
     await wait(sock.fileno())
 
 
+def member_contexts(config: Config) -> tuple[MemberContext, ssl.SSLContext] | None:
+    """The pump's context and Python's for a member's `tls-member-file`, if it has one. Raises StartError."""
+    if not (config.is_member and (file := config.text(MEMBER_FILE))):
+        return None
+    try:
+        spoken = as_member(file)  # first, because its error names the right parameter
+        return MemberContext(file, MEMBER_NAME), spoken
+    except (ValueError, OSError) as reason:
+        raise StartError(str(reason)) from None
+
+
+def outside_context(config: Config) -> ssl.SSLContext | None:
+    """For MIGRATE to a server that is no member, as in Redis. Raises ValueError for an unusable file."""
+    if not config.flag("tls-cluster"):
+        return None
+    certificate, key, password = shown_as_client(config)
+    authorities = config.text("tls-ca-cert-file"), config.text("tls-ca-cert-dir")
+    return trusting(*authorities, cert_file=certificate, key_file=key, key_password=password)
+
+
 class MemberTls:
     """Builds the TLS contexts for other nodes, and rebuilds them when the configuration changes.
 
@@ -82,6 +109,7 @@ class MemberTls:
         self.replication: TlsContext | None = None
         self.to_primary: ssl.SSLContext | None = None
         self._config = config
+        self._own = member_contexts(config)
         names = (*(each.name for each in TLS_PARAMETERS), "gossip-key-file")
         config.require(names, self._contexts, now=False)
         config.watch(names, self._renew)
@@ -102,13 +130,17 @@ class MemberTls:
         """For replication and for other requests: the pump's and Python's. Raises as `_renew`."""
         config = self._config
         only = config.integer("tls-port") > 0 and config.integer("port") == 0
-        replicates = config.flag("tls-replication") or (only and config.is_member)
-        speaks = only or (config.flag("tls-cluster") and config.is_member)
-        if config.flag("tls-cluster") and config.is_member and not config.text("gossip-key-file"):
+        replicates = asks_members_for_tls(config, "tls-replication") or (only and config.is_member)
+        is_asked = config.is_member and asks_members_for_tls(config, "tls-cluster")
+        speaks = only or is_asked
+        if is_asked and not config.text("gossip-key-file"):
             raise ValueError(
                 "tls-cluster does not encrypt the cluster bus, which has its own keys: set gossip-key-file,"
                 " too"
             )
+        if self._own is not None and member_file_of(config):
+            return *self._own, *self._own
+
         ca = config.text("tls-ca-cert-file") or config.text("tls-ca-cert-dir")
         if not ca and (replicates or (speaks and config.is_member)):
             raise ValueError(
@@ -120,18 +152,9 @@ class MemberTls:
         spoken = self._context(alone=not ca) if speaks else None
         return compiled if replicates else None, to_primary, compiled if speaks else None, spoken
 
-    def _shown(self) -> tuple[str, str, str]:
-        """The certificate, key and key password that this node uses as a client of other nodes."""
-        kind = "tls-client" if self._config.text("tls-client-cert-file") else "tls"
-        return (
-            self._config.text(f"{kind}-cert-file"),
-            self._config.text(f"{kind}-key-file"),
-            self._config.text(f"{kind}-key-file-pass"),
-        )
-
     def _compiled(self) -> TlsContext:
         config = self._config
-        certificate, key, password = self._shown()
+        certificate, key, password = shown_as_client(config)
         try:
             return TlsContext(
                 cert_file=certificate,
@@ -161,7 +184,7 @@ class MemberTls:
     def _context(self, *, alone: bool) -> ssl.SSLContext:
         """The context for client/tls.py. `alone`: the node only connects to itself, so nothing is
         verified."""
-        certificate, key, password = self._shown()
+        certificate, key, password = shown_as_client(self._config)
         made = trusting(
             self._config.text("tls-ca-cert-file"),
             self._config.text("tls-ca-cert-dir"),

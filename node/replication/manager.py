@@ -23,6 +23,7 @@ import trio
 
 from gossip.alarm import Alarm
 from node.config.config import Config
+from node.config.tls_parameters import asks_members_for_tls
 from node.engine.commands.slot_writer import SlotWriter
 from node.engine.requests.engine import Engine
 from node.engine.requests.session import Session
@@ -167,7 +168,7 @@ class ReplicationManager:
     def _myself(self) -> Myself:
         """Our identity for the handshake, with the port that a replica of this node would use."""
         tls_port = self._config.integer("tls-port")
-        secure = tls_port > 0 and self._config.flag("tls-replication")
+        secure = tls_port > 0 and asks_members_for_tls(self._config, "tls-replication")
         databases = self._engine.keyspace.shown_count if self._engine.cluster else 1
         port = self._config.integer("replica-announce-port") or (tls_port if secure else self.port)
         host = self._config.text("replica-announce-ip") or self._announced_host

@@ -22,6 +22,12 @@ class TlsContext:
         cache_timeout_s: int = 300,
     ) -> None: ...
 
+class MemberContext(TlsContext):
+    """The members' own certificate, for both ends of their connections. See tls.pyx."""
+
+    def __init__(self, file: str, name: str) -> None: ...
+    def admit_at(self, listener: TlsContext) -> None: ...
+
 WANTS_READ: int
 WANTS_WRITE: int
 

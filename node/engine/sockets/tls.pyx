@@ -1,6 +1,7 @@
 """TLS through direct calls to the OpenSSL that Python has loaded, or to the system's.
 
     TlsContext   certificates and settings; each change creates a new one, and connections keep theirs
+    MemberContext  the members' own certificate, which a listener shows to those who ask for it by name (SNI)
     tls_receive  recv and decrypt     tls_send  encrypt and send
     TlsStream    the same for Python, on an outgoing connection that the pump later takes over
 
@@ -19,7 +20,7 @@ import os
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
 from libc.errno cimport EAGAIN, ECONNRESET, errno
 from libc.stdint cimport uint8_t, uint64_t
-from libc.string cimport memcpy
+from libc.string cimport memcmp, memcpy
 
 from node.engine.files.openssl cimport openssl_function
 from node.engine.memory.span cimport Span
@@ -43,6 +44,7 @@ cdef enum:
     CTRL_MODE = 33
     CTRL_SESS_CACHE_SIZE = 42
     CTRL_SESS_CACHE_MODE = 44
+    CTRL_SERVER_NAME = 55
     CTRL_DH_AUTO = 118
     CTRL_MIN_PROTO = 123
     CTRL_MAX_PROTO = 124
@@ -52,6 +54,10 @@ cdef enum:
     FILE_PEM = 1
     VERIFY_PEER = 1
     VERIFY_MUST = 3
+    TLS_1_3 = 0x304
+    EXTENSION_SERVER_NAME = 0
+    ALERT_INTERNAL_ERROR = 80
+    NAME_OFFSET = 5  # in that extension, after the length of the list, and the type and length of its only name
 
 cdef uint64_t OP_IGNORE_UNEXPECTED_EOF = 1 << 7
 cdef uint64_t OP_SERVER_PREFERENCE = 1 << 22
@@ -81,6 +87,10 @@ ctypedef long (*_result_of)(const void *) noexcept nogil
 ctypedef const char *(*_words_of)(long) noexcept nogil
 ctypedef int (*_id)(void *, const void *, unsigned int) noexcept nogil
 ctypedef int (*_encoded)(const void *, uint8_t **) noexcept nogil
+ctypedef int (*_hello_callback)(void *, int *, void *) noexcept
+ctypedef void (*_on_hello)(void *, _hello_callback, void *) noexcept nogil
+ctypedef int (*_extension)(void *, unsigned int, const uint8_t **, size_t *) noexcept nogil
+ctypedef void *(*_switched)(void *, void *) noexcept nogil
 
 cdef struct Api:
     void *(*method)() noexcept nogil
@@ -116,6 +126,12 @@ cdef struct Api:
     _seconds set_timeout
     _count set_tickets
     _id set_id
+    _on_hello on_hello
+    _extension hello_extension
+    _switched switch_context
+    _control control_connection
+    _verify set_connection_verify
+    _count set_connection_tickets
     _number next_error
     _number peek_error
     _number clear_errors
@@ -125,6 +141,7 @@ cdef Api api
 cdef bint found = False
 cdef unsigned long problem = 0  # OpenSSL's error code of the last failure
 cdef uint8_t gathered[TLS_RECORD_BYTES]
+cdef set admitted = set()  # each MemberContext that OpenSSL points to; a handshake can outlive its listener's TlsContext
 
 
 cdef int _find() except -1:
@@ -162,6 +179,12 @@ cdef int _find() except -1:
     (<void **> &api.set_timeout)[0] = openssl_function(b"SSL_CTX_set_timeout")
     (<void **> &api.set_tickets)[0] = openssl_function(b"SSL_CTX_set_num_tickets")
     (<void **> &api.set_id)[0] = openssl_function(b"SSL_CTX_set_session_id_context")
+    (<void **> &api.on_hello)[0] = openssl_function(b"SSL_CTX_set_client_hello_cb")
+    (<void **> &api.hello_extension)[0] = openssl_function(b"SSL_client_hello_get0_ext")
+    (<void **> &api.switch_context)[0] = openssl_function(b"SSL_set_SSL_CTX")
+    (<void **> &api.control_connection)[0] = openssl_function(b"SSL_ctrl")
+    (<void **> &api.set_connection_verify)[0] = openssl_function(b"SSL_set_verify")
+    (<void **> &api.set_connection_tickets)[0] = openssl_function(b"SSL_set_num_tickets")
     (<void **> &api.next_error)[0] = openssl_function(b"ERR_get_error")
     (<void **> &api.peek_error)[0] = openssl_function(b"ERR_peek_error")
     (<void **> &api.clear_errors)[0] = openssl_function(b"ERR_clear_error")
@@ -258,6 +281,48 @@ cdef class TlsContext:
         return tls
 
 
+cdef class MemberContext(TlsContext):
+    """For both ends of a connection between members. Each shows the certificate in one file, and trusts only that file."""
+
+    cdef bytes _name
+
+    def __init__(self, str file not None, str name not None):
+        """`name`: the server name by which members ask for this certificate. Raises as TlsContext."""
+        self._name = name.encode()
+        TlsContext.__init__(self, cert_file=file, key_file=file, ca_file=file, protocols="TLSv1.3", caching=False)
+        api.set_id(self._context, <const char *> b"member", 6)  # so that no client's session resumes as a member's
+
+    def admit_at(self, TlsContext listener not None):
+        """Takes over the handshakes of `listener` that ask for our name. This context is then never freed."""
+        if self._context == NULL or listener._context == NULL:
+            raise ValueError("the context is not initialized")
+        admitted.add(self)
+        api.on_hello(listener._context, _choose_context, <void *> self)
+
+
+cdef int _choose_context(void *tls, int *alert, void *argument) noexcept:
+    """Unlike OpenSSL's callback for server names, this one runs before the version and the session are chosen."""
+    cdef MemberContext members = <MemberContext> argument
+    cdef size_t name_bytes = <size_t> len(members._name)
+    cdef const uint8_t *names = NULL
+    cdef size_t len_bytes = 0
+    if not api.hello_extension(tls, EXTENSION_SERVER_NAME, &names, &len_bytes) or len_bytes != NAME_OFFSET + name_bytes:
+        return 1
+    if memcmp(names + NAME_OFFSET, PyBytes_AS_STRING(members._name), name_bytes) != 0:
+        return 1
+
+    if api.switch_context(tls, members._context) == NULL:
+        alert[0] = ALERT_INTERNAL_ERROR
+        return 0
+
+    # The connection has copied these from the listener's context, and the switch leaves them.
+    api.set_connection_verify(tls, VERIFY_MUST, NULL)
+    api.set_connection_tickets(tls, 0)
+    api.control_connection(tls, CTRL_MAX_PROTO, TLS_1_3, NULL)
+    api.control_connection(tls, CTRL_MIN_PROTO, TLS_1_3, NULL)
+    return 1
+
+
 WANTS_READ = -1
 WANTS_WRITE = -2
 
@@ -275,8 +340,13 @@ cdef class TlsStream:
         """
         self._context = context
         self._tls = context.begin(fd)
-        if not accepts:
-            api.set_connect(self._tls)
+        if accepts:
+            return
+
+        api.set_connect(self._tls)
+        if isinstance(context, MemberContext):
+            if not api.control_connection(self._tls, CTRL_SERVER_NAME, 0, PyBytes_AS_STRING((<MemberContext> context)._name)):
+                raise MemoryError("no memory for a TLS connection")
 
     def __dealloc__(self):
         if self._tls != NULL:  # send no close_notify, because the descriptor may have been reused
