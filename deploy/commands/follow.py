@@ -15,15 +15,18 @@ import trio
 
 from client.errors import Failed
 from client.login import Login, present_login
-from client.tls import present_tls, trusting
+from client.tls import is_for_members, present_tls, trusting
 from client.topology import Address, BadView, parse_address
 from deploy.access_options import Url, add_access, password_file, url
 from deploy.commands.backup_options import add_skip_types
 from deploy.commands.target import named_member
 from deploy.following.bridge import bridge_in
 from deploy.following.side import Side
-from deploy.local.access.tls_files import ca_file
+from deploy.local.access.password import shared_config
+from deploy.local.access.tls_files import ca_file, read_drop_in_tls
+from deploy.local.access.tls_lines import ca_of_server
 from deploy.local.interrupts import until_interrupted
+from deploy.local.record import existing_record
 from deploy.operations.following import ACTIONS, FollowAction, FollowOptions
 
 if TYPE_CHECKING:
@@ -169,7 +172,10 @@ def _other_side(options: argparse.Namespace, known: Sequence[str]) -> Side:
 
 
 def _ca_of(options: argparse.Namespace) -> str:
-    own = options.cluster_directory and ca_file(options.cluster_directory)
+    directory = options.cluster_directory
+    if directory and not options.cacert and read_drop_in_tls(directory):
+        return ca_of_server(shared_config(directory, existing_record(directory).settings))
+    own = directory and ca_file(directory)
     return options.cacert or (str(own) if own and own.exists() else "")
 
 
@@ -178,7 +184,8 @@ def _bridge(place: Url | Path | None, cluster: Side) -> Side | None:
     if not isinstance(place, Url):
         return None if place is None else bridge_in(place)
     login = Login(place.user, place.password) if place.password else cluster.login
-    tls = (cluster.tls or trusting()) if place.tls else None
+    shared = trusting(cluster.ca_file) if is_for_members(cluster.tls) else cluster.tls
+    tls = (shared or trusting()) if place.tls else None
     return Side((Address(place.host, place.port),), login, tls, cluster.ca_file)
 
 

@@ -118,7 +118,8 @@ class Screen:
         if entry.role == "node":  # a memcached node: the console needs its Redis port
             port = str(int(port) + BUS_OFFSET)
         where = at_host(host).replace("-h", "--host")
-        self._console.say(f"browser  grapevine console {where}--port {port}{needs.shell}", markup=False)
+        access = f"--dir {self.directory}" if needs.is_owners else f"{where}--port {port}{needs.shell}"
+        self._console.say(f"browser  grapevine console {access}", markup=False)
         self._console.say(self.farewell, markup=False)
 
     def failed(self, text: str) -> None:

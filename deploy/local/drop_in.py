@@ -96,14 +96,12 @@ def _refuse_contradictions(options: UpOptions) -> None:
             raise PlanError(f"--drop-in starts a Redis cluster behind a proxy: leave out {option}")
 
 
-def port_of_redis(config: Config, *, tls: bool) -> int:
-    """The port of a Redis with this configuration. `tls`: the cluster gets --tls.
+def port_of_redis(config: Config) -> int:
+    """The port of a Redis with this configuration; its tls-port if it has both.
 
     Raises:
-        PlanError: it has no TCP port, or its clients use TLS and the cluster would not.
+        PlanError: it has no TCP port.
     """
-    if config.integer("tls-port") and not tls:
-        raise PlanError(f"{config.file} has a tls-port: add --tls, or --router-port for a port without TLS")
     if not (port := config.integer("tls-port") or config.integer("port")):
         raise PlanError("port 0: the router needs a TCP port; choose one with --router-port")
     return port

@@ -6,6 +6,9 @@ from typing import TYPE_CHECKING
 
 from client.ports import LOCAL_HOST
 from deploy.local.access.client_options import ClientOptions
+from deploy.local.access.password import shared_config
+from deploy.local.access.tls_files import read_drop_in_tls
+from deploy.local.access.tls_lines import ca_of_server
 from deploy.local.memcached import memcached_hints, pymemcache
 from deploy.local.plan import MEMCACHED, ClusterPlan, at_host, endpoint_hints
 
@@ -22,7 +25,21 @@ def hints_of(plan: ClusterPlan) -> tuple[str, ...]:
         return endpoint_hints(
             plan.endpoints, plan.address_of(plan.node_ports[0]), needs, plan.host or LOCAL_HOST
         )
+    if (tls := read_drop_in_tls(plan.directory)) is not None:
+        return tuple(_with_owners_tls(plan, needs, tls.plain_port))
     return tuple(_of_cluster(plan, needs))
+
+
+def _with_owners_tls(plan: ClusterPlan, needs: ClientOptions, plain_port: int) -> Iterator[str]:
+    config = shared_config(plan.directory, plan.settings)
+    if ca := ca_of_server(config):
+        yield f"TLS      export SSL_CERT_FILE={ca}"
+    yield from _of_cluster(plan, needs._replace(certificate=config.text("tls-auth-clients") == "yes"))
+    yield f"         clients that check names need a host that {config.text('tls-cert-file')} names"
+
+    if plain_port:
+        entry = plan.router_address(plain_port)
+        yield f"no TLS   redis-cli {at_host(entry.host)}-p {entry.port}   (any client: redis://{entry})"
 
 
 def _of_cluster(plan: ClusterPlan, needs: ClientOptions) -> Iterator[str]:

@@ -33,6 +33,26 @@ def any_state_shows(plan: ClusterPlan, holds: Callable[[SavedState], bool]) -> b
     return any(state_shows(plan, each, holds) for each in plan.processes())
 
 
+def has_outside_members(plan: ClusterPlan) -> bool:
+    """Whether the state files list a member that the launcher does not start, or cannot be read.
+
+    One that is down counts, because it may return.
+    """
+    states: list[SavedState] = []
+
+    def collect(state: SavedState) -> bool:
+        states.append(state)
+        return False
+
+    if any_state_shows(plan, collect):
+        return True
+
+    # A process that has lost its directory leaves an old id at its address.
+    own = {each for state in states for each in (state.member_id, state.address)}
+    listed = (each for state in states for each in (*state.members, *state.former) if each.status != "left")
+    return any(own.isdisjoint((each.member, each.meta.bus_address)) for each in listed)
+
+
 def decided_in(state: SavedState) -> dict[str, Plain]:
     """The values of the registers, by name."""
     decided = (state.registers or {}).get("decided")

@@ -27,7 +27,8 @@ from node.config.config import ConfigError
 def process_words(plan: ClusterPlan, process: ProcessPlan) -> list[str]:
     """The arguments after `grapevine` for a process of the cluster."""
     words = node_arguments(plan, process)
-    for setting in process_settings(plan.directory, plan.listening_port(process)):
+    is_router = process.kind == "router"
+    for setting in process_settings(plan.directory, plan.listening_port(process), is_router=is_router):
         words[1:1] = ["--set", setting]  # first, so that the user's --set wins
     for setting in crowded_settings(plan, usable_cores()):
         words[1:1] = ["--set", setting]

@@ -225,6 +225,7 @@ class _Start:
         record = self._fitted(self._wanted_record(), source)
         plan = record.plan(self._directory)
         config = self._check(plan)
+        self._conf.tls.check(record, config)
         dump = self._examine_dump(plan, config, named_backup)
         if self._options.dry_run:
             self._note_edits()
@@ -271,7 +272,7 @@ class _Start:
         options = self._options
         config = Config.load(options.config_file, options.settings)
         if options.router_port is None and options.port != ANY_PORT:
-            options = replace(options, router_port=port_of_redis(config, tls=options.tls))
+            options = replace(options, router_port=port_of_redis(config))
 
         if not options.restore and (data := data_of_redis(config)):
             self._reporter.note(f"the cluster starts with a copy of {data}, and saves to {self._directory}")
@@ -309,6 +310,7 @@ class _Start:
         record = with_routers(record, self._options.routers, self._directory, running)
         if known is not None and running:  # running processes keep their TLS setting
             record = replace(record, memcached_tls=known.memcached_tls)
+        record = self._conf.tls.fitted(record)
 
         started = tuple(each for each in record.started if each.name in running)
         return replace(record, launcher=identify(os.getpid()), started=started)
@@ -428,6 +430,7 @@ class _Start:
             self._reporter.note(notice)
 
         self._has_made_password = options.auth and not read_password(self._directory)
+        self._conf.tls.save()
         _make_secrets(options, config, plan, self._reporter)
         enter_own(self._directory, plan.settings)
         if self._running:

@@ -9,7 +9,7 @@ from pathlib import Path
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.x509.oid import NameOID
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 NOW = datetime.datetime.now(datetime.UTC)
 
@@ -22,8 +22,24 @@ class Authority:
         self._key = ec.generate_private_key(ec.SECP256R1())
         self.file = self._write(f"{name}.crt", self._certificate(self._key, name, ca=True))
 
+    def vouch_publicly(self, name: str) -> tuple[str, str, str]:
+        """As a public CA: the files of a full chain for servers only, of its key, and of the intermediate."""
+        issuer = Authority(self._directory, f"{name}-issuer")
+        intermediate = self._certificate(issuer._key, issuer._name, ca=True)
+        Path(issuer.file).write_bytes(intermediate)
+
+        chain, key = issuer.vouch(name, for_servers=True)
+        Path(chain).write_bytes(Path(chain).read_bytes() + intermediate)
+        return chain, key, issuer.file
+
     def vouch(
-        self, name: str, *, days: int = 1, address: str = "127.0.0.1", uri: str = ""
+        self,
+        name: str,
+        *,
+        days: int = 1,
+        address: str = "127.0.0.1",
+        uri: str = "",
+        for_servers: bool = False,
     ) -> tuple[str, str]:
         """Files of a certificate for localhost and of its key; `days` below 0: it is no longer valid."""
         key = ec.generate_private_key(ec.SECP256R1())
@@ -31,7 +47,8 @@ class Authority:
             serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
         )
         return self._write(
-            f"{name}.crt", self._certificate(key, name, days=days, address=address, uri=uri)
+            f"{name}.crt",
+            self._certificate(key, name, days=days, address=address, uri=uri, for_servers=for_servers),
         ), self._write(f"{name}.key", text)
 
     def _certificate(
@@ -43,6 +60,7 @@ class Authority:
         days: int = 1,
         address: str = "127.0.0.1",
         uri: str = "",
+        for_servers: bool = False,
     ) -> bytes:
         subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
         issuer = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, self._name)])
@@ -60,6 +78,9 @@ class Authority:
                 x509.KeyUsage(True, False, False, False, False, ca, ca, False, False),  # signing only
             ):
                 made = made.add_extension(extension, critical=isinstance(extension, x509.KeyUsage))
+        if for_servers:
+            usage = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH])
+            made = made.add_extension(usage, critical=False)
         if not ca:
             names = [x509.DNSName("localhost"), x509.IPAddress(ip_address(address))]
             names += [x509.UniformResourceIdentifier(uri)] if uri else []

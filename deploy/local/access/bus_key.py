@@ -6,16 +6,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from client.login import MEMBER_USER
-from client.ports import BUS_OFFSET
 from deploy.local.access.bind import is_only_local
 from deploy.local.access.password import make_password, read_password, shared_config
 from deploy.local.access.tls_files import tls_directory
-from deploy.local.member_states import any_state_shows, decided_users
+from deploy.local.member_states import any_state_shows, decided_users, has_outside_members
 from deploy.local.plan import MEMCACHED, ClusterPlan
 from node.cluster.gossip_keys import CHOICE_FILE, PARAMETER
 
 if TYPE_CHECKING:
-    from gossip.saved_state import SavedState
     from node.config.config import Config
 
 _GUARDS: Final = ("requirepass", "aclfile", "client-allow")
@@ -39,7 +37,7 @@ def make_bus_key(plan: ClusterPlan, config: Config, before: ClusterPlan | None) 
         return ""
     if not _keeps_clients_out(plan, config):
         return ""
-    if before is not None and any_state_shows(before, lambda state: _has_outsiders(before, state)):
+    if before is not None and has_outside_members(before):
         return "the cluster bus gets no key, because the members outside this directory would lack it"
 
     make_password(file.parent, file.name)
@@ -59,13 +57,3 @@ def _keeps_clients_out(plan: ClusterPlan, config: Config) -> bool:
     return any_state_shows(
         plan, lambda state: any(rules for name, rules in decided_users(state).items() if name != MEMBER_USER)
     )
-
-
-def _has_outsiders(plan: ClusterPlan, state: SavedState) -> bool:
-    """A member that is down may return."""
-    addresses = [plan.address_of(port) for port in (*plan.node_ports, *plan.router_ports)]
-    own = {(each.host, each.port + BUS_OFFSET) for each in addresses}
-    if state.address is not None and not plan.host:  # with a wider `bind`, all announce another host
-        own |= {(state.address[0], port) for _, port in own}
-    members = (each for each in (*state.members, *state.former) if each.status != "left")
-    return any(each.meta.bus_address not in own for each in members)

@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import NameOID
 
-from deploy.local.access.tls_files import tls_directory
+from deploy.local.access.tls_files import member_file, tls_directory
 from deploy.local.plan import ClusterPlan
 from node.cluster.announcement import announced
 from node.config.config import Config
@@ -27,6 +27,7 @@ from node.network.listeners import addresses_to_bind
 Signer = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey  # Helm's templates make an RSA key
 
 VALID: Final = timedelta(days=3650)
+MEMBERS_VALID: Final = 10 * VALID  # it is a shared secret, like the gossip key, and nobody renews it
 EARLIER: Final = timedelta(days=1)  # backdates certificates, because clocks differ
 KEY_BYTES: Final = 32
 _OWN_SUBJECT: Final = re.compile(r"CN=Grapevine (node|[0-9a-f]{8})")
@@ -73,6 +74,16 @@ def make_authority(directory: Path) -> None:
         ca = _certificate(f"Grapevine {secrets.token_hex(4)}", key.public_key(), None, key)
         _write(files / "ca.key", _pem(key))
         _write(files / "ca.crt", _public(ca))  # last, so that ca.crt implies that ca.key exists
+
+
+def make_member_file(directory: Path) -> None:
+    """Creates the cluster's `tls-member-file` if it is missing. Raises OSError."""
+    if (file := member_file(directory)).exists():
+        return
+    file.parent.mkdir(parents=True, exist_ok=True)
+    key = ec.generate_private_key(ec.SECP256R1())
+    shown = _certificate("Grapevine member", key.public_key(), None, key, is_for_members=True)
+    _write(file, _public(shown) + _pem(key))
 
 
 def write_certificate(directory: Path, target: Path, names: Iterable[str]) -> None:
@@ -142,9 +153,12 @@ def _certificate(
     issuer: x509.Certificate | None,
     signer: Signer,
     names: Iterable[str] = (),
+    *,
+    is_for_members: bool = False,
 ) -> x509.Certificate:
-    """Signs a certificate. With `issuer` None, it is a self-signed CA."""
+    """Signs a certificate. With `issuer` None, it is a self-signed CA, which only members also show."""
     now = datetime.now(UTC)
+    end = now + (MEMBERS_VALID if is_for_members else VALID)
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
     made = (
         x509.CertificateBuilder()
@@ -153,13 +167,13 @@ def _certificate(
         .public_key(key)
         .serial_number(x509.random_serial_number())
         .not_valid_before(now - EARLIER)
-        .not_valid_after(now + VALID if issuer is None else issuer.not_valid_after_utc)
+        .not_valid_after(end if issuer is None else issuer.not_valid_after_utc)
         .add_extension(x509.BasicConstraints(ca=issuer is None, path_length=None), critical=True)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
         .add_extension(_authority_identifier(issuer, signer), critical=False)
         .add_extension(
             x509.KeyUsage(
-                digital_signature=issuer is not None,
+                digital_signature=issuer is not None or is_for_members,
                 key_cert_sign=issuer is None,
                 crl_sign=issuer is None,
                 content_commitment=False,

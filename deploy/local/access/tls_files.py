@@ -5,15 +5,25 @@
     DIR/tls/node.crt, .key   the certificate that all processes share
     DIR/tls/gossip.keys      encrypts the cluster bus
 
-If these files exist, every process accepts only TLS on its usual port.
+If these files exist, every process accepts only TLS on its usual port. A drop-in that follows the TLS lines
+of a redis.conf (owner_tls.py) shows its owner's certificate in place of node.crt, and has two more files:
+
+    DIR/tls/member.pem       the certificate and key by which members and commands know each other
+    DIR/tls/drop-in.json     see DropInTls; earlier versions would reject its fields in cluster.json
 """
 
 from __future__ import annotations
 
+import json
+from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from client.tls import speak_tls, trusting
+from client.ports import BUS_OFFSET
+from client.tls import as_member, speak_tls, trusting
+from node.config.config import ConfigError
+from node.config.config_file import replace_file
+from node.config.tls_parameters import MEMBER_FILE
 
 if TYPE_CHECKING:
     from node.config.config import Config
@@ -28,6 +38,55 @@ def ca_file(directory: Path) -> Path:
     return tls_directory(directory) / "ca.crt"
 
 
+def member_file(directory: Path) -> Path:
+    return tls_directory(directory).absolute() / "member.pem"
+
+
+@dataclass(frozen=True, slots=True)
+class DropInTls:
+    """What the last cold start has made of a redis.conf with a tls-port.
+
+    Attributes:
+        plain_port: the routers' port without TLS; 0 for none.
+        has_member_file: False while the members know each other by the owner's certificate.
+    """
+
+    plain_port: int
+    has_member_file: bool
+
+    def members_use(self, directory: Path, config: Config) -> str:
+        """The processes' `tls-member-file`, given the cluster's settings; '' for none."""
+        if MEMBER_FILE in config.given or not self.has_member_file:
+            return config.text(MEMBER_FILE)
+        return str(member_file(directory))
+
+
+def _drop_in_file(directory: Path) -> Path:
+    return tls_directory(directory) / "drop-in.json"
+
+
+def read_drop_in_tls(directory: Path) -> DropInTls | None:
+    """None unless the cluster follows a file with a tls-port. Raises ConfigError."""
+    file = _drop_in_file(directory)
+    try:
+        fields = json.loads(file.read_bytes())
+        return DropInTls(int(fields["plain_port"]), bool(fields["has_member_file"]))
+    except (FileNotFoundError, NotADirectoryError):
+        return None
+    except OSError as error:
+        raise ConfigError(f"cannot read {file}: {error.strerror}") from None
+    except (ValueError, KeyError, TypeError) as error:
+        raise ConfigError(f"{file} is damaged ({error}): remove it, and start again with --config") from None
+
+
+def write_drop_in_tls(directory: Path, tls: DropInTls | None) -> None:
+    """None removes the file. Raises OSError."""
+    if tls is None:
+        _drop_in_file(directory).unlink(missing_ok=True)
+    else:
+        replace_file(_drop_in_file(directory), json.dumps(asdict(tls)).encode())
+
+
 def speak_as_in(directory: Path, config: Config) -> None:
     """Makes this process use TLS for its connections if the cluster in this directory does.
 
@@ -37,9 +96,15 @@ def speak_as_in(directory: Path, config: Config) -> None:
     Args:
         config: the cluster's parameters, which may name other files than the generated ones.
     Raises:
-        ValueError: the file of the CA cannot be used.
+        ValueError, ConfigError: the file of the CA or of the members cannot be used.
     """
     if not ca_file(directory).exists():
+        return
+
+    drop_in = read_drop_in_tls(directory)
+    if file := drop_in.members_use(directory, config) if drop_in else config.text(MEMBER_FILE):
+        is_yet_to_be_made = Path(file) == member_file(directory) and not Path(file).exists()
+        speak_tls(trusting(str(ca_file(directory))) if is_yet_to_be_made else as_member(file))
         return
 
     files = tls_directory(directory)
@@ -57,11 +122,20 @@ def speak_as_in(directory: Path, config: Config) -> None:
     speak_tls(context)
 
 
-def process_settings(directory: Path, port: int) -> tuple[str, ...]:
+def process_settings(directory: Path, port: int, *, is_router: bool = False) -> tuple[str, ...]:
     """A process's TLS settings as `name=value`; empty if the cluster does not use TLS."""
     if not ca_file(directory).exists():
         return ()
     files = tls_directory(directory).absolute()
+    if (drop_in := read_drop_in_tls(directory)) is not None:
+        plain_port = drop_in.plain_port if is_router else 0
+        return (
+            f"port={plain_port}",
+            f"tls-port={port}",
+            *([f"cluster-port={port + BUS_OFFSET}"] if plain_port else []),  # else it would follow `port`
+            f"gossip-key-file={files / 'gossip.keys'}",
+            f"{MEMBER_FILE}={member_file(directory)}" if drop_in.has_member_file else "tls-replication=yes",
+        )
     return (
         "port=0",
         f"tls-port={port}",

@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, Final
 from client.call import call_ok
 from client.errors import Failed
 from client.settings import DECIDE_MS, settings_at
-from deploy.local.access.tls_files import ca_file
+from deploy.local.access.owner_tls import OwnerTls
+from deploy.local.access.tls_lines import with_absolute_paths
 from deploy.local.access.users import default_in
 from deploy.local.companion import Companion
 from deploy.local.drop_in import is_drop_in, port_of_redis
@@ -39,6 +40,7 @@ class FollowedConf(Companion):
         options: those of `up`, with the file's new port, and without the edits that take no effect.
         known: the existing cluster, with the edits in its settings.
         record: the file as it is now, or else as an earlier start has read it.
+        tls: what its TLS lines come to.
         notes: for the owner.
     """
 
@@ -50,6 +52,7 @@ class FollowedConf(Companion):
         self._recorded = None if known is None else read_conf_record(options.directory)
         self.record = self._recorded
         self.notes: list[str] = []
+        self.tls = OwnerTls(options, known, is_running=is_running)
         self._is_restart = False  # a stopped drop-in starts with the file
         # The old and the new path of each moved file, for `take_back`.
         self._moves: list[tuple[Path, Path]] = []
@@ -61,10 +64,17 @@ class FollowedConf(Companion):
         config = Config.load(options.config_file, options.settings)
         own = {name: config.show(name) or "" for name in (*_PORTS, *OF_THE_LAUNCHER)}
         own["dir"] = str(Path(config.text("dir")).absolute())
-        now = ConfRecord(str(options.config_file.absolute()), list(options.file_settings), own)
+        self.options = replace(
+            options,
+            settings=with_absolute_paths(options.settings, own["dir"]),
+            file_settings=with_absolute_paths(options.file_settings, own["dir"]),
+        )
+        now = ConfRecord(str(options.config_file.absolute()), list(self.options.file_settings), own)
         self.record = now
         last = self._recorded if self._recorded is not None and self._recorded.path == now.path else None
 
+        self.options = self.tls.follow(self.options, config, None if last is None else last.own)
+        self.notes += self.tls.notes
         self.notes += _renames_at_nodes(config)
         if known is not None and is_running:
             self._postpone(known, now, last)
@@ -129,8 +139,7 @@ class FollowedConf(Companion):
         is_edited = last is not None and any(last.own[name] != now.own[name] for name in _PORTS)
         options_choose_port = options.router_port is not None or options.port == ANY_PORT
         if is_edited and not options_choose_port:
-            has_tls = options.tls or ca_file(options.directory).exists()
-            self.options = replace(options, router_port=port_of_redis(config, tls=has_tls))
+            self.options = replace(options, router_port=port_of_redis(config))
             return
 
         port = options.router_port or known.router_port
@@ -163,6 +172,7 @@ class FollowedConf(Companion):
         """After a failed start. Raises OSError."""
         for old, new in self._moves:
             new.rename(old)
+        self.tls.take_back()
         write_conf_record(self.options.directory, self._recorded)
 
     # ---- against what the cluster has decided ------------------------------------------------------------

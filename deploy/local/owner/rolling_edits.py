@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 
+from deploy.local.access.tls_lines import with_absolute_paths
 from deploy.local.access.users import default_in
 from deploy.local.owner.edits import follow_edits
 from deploy.local.shared_settings import by_key, key_of, settings_of, with_changes
@@ -29,6 +30,8 @@ class RollingEdits:
         record = read_conf_record(directory)
         is_followed = record and file and record.path == str(file.absolute())
         self._record = record if is_followed else None  # None: the cluster does not follow this file
+        if self._record is not None:
+            self.lines = with_absolute_paths(self.lines, self._record.own["dir"])
 
     def without_deleted(self, settings: Sequence[str], note: Callable[[str], None]) -> Sequence[str]:
         """The cluster's settings without those of deleted lines. `lines` loses the edits that are held."""

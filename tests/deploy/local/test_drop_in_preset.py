@@ -45,12 +45,10 @@ def test_contradictions_are_refused(options, reason):
         wanted(**options)
 
 
-def test_a_tls_port_does_not_become_a_plain_one():
-    assert port_of_redis(Config(), tls=False) == 6379
+def test_the_router_is_known_by_its_tls_port():
+    assert port_of_redis(Config()) == 6379
     secure = Config.load(None, ["port=0", "tls-port=6390"])
-    assert port_of_redis(secure, tls=True) == 6390
-    with pytest.raises(PlanError, match="add --tls"):
-        port_of_redis(secure, tls=False)
+    assert port_of_redis(secure) == 6390
 
 
 def test_a_stale_snapshot_never_stands_in_for_a_log(tmp_path):

@@ -1,0 +1,226 @@
+"""Gives the TLS lines of a drop-in's redis.conf their meaning in Redis (docs/reference/drop-in-tls.md).
+
+The record's `router_port` is the TLS port, and the nodes have no other kind. So no port admits more than
+Redis did. Only a cold start changes anything, because running processes must keep knowing each other.
+"""
+
+from __future__ import annotations
+
+import socket
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from client.ports import LOCAL_HOST, can_bind
+from client.tls import speak_tls
+from deploy.local.access.tls_files import (
+    DropInTls,
+    ca_file,
+    member_file,
+    read_drop_in_tls,
+    write_drop_in_tls,
+)
+from deploy.local.access.tls_lines import check_lines, check_shared_certificate
+from deploy.local.drop_in import port_of_redis
+from deploy.local.member_states import has_outside_members
+from deploy.local.plan import PlanError
+from deploy.local.ports import PortTaken
+from deploy.local.proxy_port import collides
+from deploy.local.wanted_cluster import ANY_PORT, UpOptions
+from node.config.tls_parameters import MEMBER_FILE
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from deploy.local.record import ClusterRecord
+    from node.config.config import Config
+
+
+class OwnerTls:
+    """The TLS of one start. Unless it is told to `follow` a file, an existing cluster stays as it is.
+
+    Attributes:
+        notes: for the owner.
+    """
+
+    def __init__(self, options: UpOptions, known: ClusterRecord | None, *, is_running: bool) -> None:
+        """Raises ConfigError."""
+        self.notes: list[str] = []
+        self._directory = options.directory
+        self._known = known
+        self._is_running = is_running
+
+        self._before = read_drop_in_tls(self._directory)
+        self._wanted = None if known is None else self._before
+        self._had_tls = ca_file(self._directory).exists()
+        is_left_by_failed_start = known is None and self._before is not None
+        self._ends_tls = is_left_by_failed_start and not options.tls
+
+    # ---- deciding ----------------------------------------------------------------------------------------
+
+    def follow(self, options: UpOptions, config: Config, last: Mapping[str, str] | None) -> UpOptions:
+        """Completes the options of `up` from the file. Raises PlanError.
+
+        Args:
+            config: the file and the settings of --set.
+            last: the ports that the last start has read in this file; None if it has not read it.
+        """
+        if self._known is not None and self._is_running:
+            names_plain_port = self._before and options.router_port == self._before.plain_port
+            return replace(options, router_port=None) if names_plain_port and options.router_port else options
+
+        edited = {name for name in ("port", "tls-port") if last and last[name] != config.show(name)}
+        if not config.integer("tls-port"):
+            if "tls-port" in edited:
+                self._follow_removal(options, config)
+            return options
+
+        has_tls = options.tls or self._had_tls
+        if self._known is not None and not (has_tls or edited):
+            self.notes.append(
+                f"warning: the tls-port of {config.file} stays closed, because this drop-in was made without"
+                f" TLS. To open it, start once with --tls --router-port {config.integer('tls-port')}"
+            )
+            return options
+
+        shows_generated = options.tls or (self._had_tls and self._before is None)
+        if shows_generated and not config.text("tls-cert-file"):  # no Redis starts with such a file
+            self._wanted = None
+            return options
+
+        options, plain_port = self._choose_ports(options, config, edited, is_same_file=last is not None)
+        self._ends_tls = False
+        self._wanted = DropInTls(plain_port, has_member_file=not self._must_share_certificate(config))
+        self._note_changes(config, plain_port)
+        return replace(options, tls=True)
+
+    def _follow_removal(self, options: UpOptions, config: Config) -> None:
+        if not options.tls:
+            self._wanted = None
+            self._ends_tls = self._had_tls
+            return
+
+        self.notes.append(f"warning: {config.file} has no tls-port, but --tls keeps TLS on for all clients")
+        keeps_lines = config.text("tls-cert-file")
+        self._wanted = replace(self._before, plain_port=0) if self._before and keeps_lines else None
+
+    def _choose_ports(
+        self, options: UpOptions, config: Config, edited: set[str], *, is_same_file: bool
+    ) -> tuple[UpOptions, int]:
+        """The options with the TLS port, and the plain port or 0."""
+        known = self._known
+        port, tls_port = config.integer("port"), port_of_redis(config)
+        if not port or port == tls_port:
+            return options, 0
+
+        if known is None:
+            plain_before = port
+        elif self._had_tls:
+            plain_before = self._before.plain_port if self._before else 0
+        else:
+            plain_before = known.router_port
+
+        # --router-port goes on naming the port that plain clients use.
+        names_plain_port = plain_before not in (0, tls_port) and options.router_port == plain_before
+        if names_plain_port and not options.tls:
+            return replace(options, router_port=tls_port), plain_before
+
+        chosen = options.router_port
+        if chosen is None and known is not None and (not edited or options.port == ANY_PORT):
+            chosen = known.router_port
+        elif chosen is None and options.port != ANY_PORT:
+            chosen = tls_port
+
+        closed = f"the plain port {port} stays closed"
+        if chosen != tls_port:  # as in a trial beside the running Redis
+            self.notes.append(f"{closed}, because the drop-in is not at the tls-port of {config.file}")
+            return options, 0
+        if self._before is not None and plain_before and is_same_file and not edited:
+            return options, plain_before
+        if not plain_before and "port" not in {*config.given, *edited}:
+            self.notes.append(f"{closed}, as before. Write 'port {port}' or 'port 0' into {config.file}")
+            return options, 0
+        return options, port
+
+    def _must_share_certificate(self, config: Config) -> bool:
+        """Members that were joined by hand know the others by the owner's certificate."""
+        has_member_file = config.text(MEMBER_FILE) or (self._before and self._before.has_member_file)
+        if self._known is None or not self._had_tls or has_member_file:
+            return False
+        return has_outside_members(self._known.plan(self._directory))
+
+    def _note_changes(self, config: Config, plain_port: int) -> None:
+        assert self._wanted is not None
+        if self._known is None or not self._had_tls:
+            return
+
+        was_set = any(each.startswith("tls-auth-clients=") for each in self._known.settings)
+        if self._before is None and not was_set and "tls-auth-clients" not in config.given:
+            self.notes.append(
+                "warning: TLS clients now need a certificate, as in Redis. To admit them without one, write"
+                f" 'tls-auth-clients no' into {config.file}"
+            )
+
+        if not self._wanted.has_member_file:
+            self._wanted = replace(self._wanted, plain_port=0)
+            file = member_file(self._directory)
+            self.notes.append(
+                "warning: members were joined by hand, so all members go on trusting tls-ca-cert-file, and no"
+                f" plain port opens. To end that, give them a copy of {file} as {MEMBER_FILE}, and start with"
+                f" --set {MEMBER_FILE}={file}"
+            )
+        elif plain_port and not (self._before and self._before.plain_port):
+            self.notes.append(f"warning: port {plain_port} now serves without TLS; 'port 0' closes it")
+
+    def fitted(self, record: ClusterRecord) -> ClusterRecord:
+        """The record, without TLS for memcached clients if no certificate is left."""
+        return replace(record, memcached_tls=False) if self._ends_tls else record
+
+    def check(self, record: ClusterRecord, config: Config) -> None:
+        """Raises PlanError or PortTaken for what would fail the start. `config`: the cluster's settings."""
+        if self._wanted is None or self._is_running:
+            return
+
+        check_lines(config)
+        port = self._wanted.plain_port
+        if not self._wanted.members_use(self._directory, config):
+            check_shared_certificate(config, member_file(self._directory))
+            if port and not config.flag("tls-cluster"):
+                raise PlanError(f"without a {MEMBER_FILE}, write 'tls-cluster yes' or 'port 0'")
+
+        remedy = "write another port into redis.conf, or 'port 0' for TLS only"
+        node_ports = tuple(record.plan(self._directory).node_ports)  # else `collides` reserves one more
+        if port and collides(port, replace(record, ports=node_ports)):
+            raise PlanError(f"port {port}: the cluster needs it for something else; {remedy}")
+        if port and not can_bind(port, socket.SOCK_STREAM, record.host or LOCAL_HOST):
+            raise PortTaken(f"port {port}, for clients without TLS, is taken: free it, or {remedy}")
+
+    # ---- the files ---------------------------------------------------------------------------------------
+
+    def save(self) -> None:
+        """Call it before the other certificates are generated. Raises OSError."""
+        if self._is_running:
+            return
+
+        if self._wanted is not None:
+            from deploy.local.access.certificates import make_member_file  # noqa: PLC0415  slow
+
+            make_member_file(self._directory)
+        if self._ends_tls and self._had_tls:
+            ca_file(self._directory).replace(self._unused_ca)
+            speak_tls(None)
+        if self._wanted != self._before:
+            write_drop_in_tls(self._directory, self._wanted)
+
+    def take_back(self) -> None:
+        """After a failed start. Raises OSError."""
+        if self._wanted != self._before:
+            write_drop_in_tls(self._directory, self._before)
+        if self._ends_tls and self._had_tls:
+            self._unused_ca.replace(ca_file(self._directory))
+        elif self._wanted is not None and not self._had_tls:
+            ca_file(self._directory).unlink(missing_ok=True)
+
+    @property
+    def _unused_ca(self) -> Path:
+        return ca_file(self._directory).with_suffix(".unused")

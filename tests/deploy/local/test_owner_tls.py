@@ -1,0 +1,89 @@
+"""What a start makes of the ports and TLS lines of a redis.conf, without processes."""
+
+from dataclasses import replace
+
+import pytest
+
+from deploy.local.access.certificates import make_authority
+from deploy.local.access.owner_tls import OwnerTls
+from deploy.local.access.tls_files import DropInTls, ca_file, read_drop_in_tls, write_drop_in_tls
+from deploy.local.access.tls_lines import ca_of_server, check_lines, check_shared_certificate
+from deploy.local.plan import PlanError
+from deploy.local.record import ClusterRecord
+from deploy.local.wanted_cluster import UpOptions
+from node.config.config import Config
+from tests.support.certificates import Authority
+
+KNOWN = ClusterRecord(1, 1, 7000, 6380)
+LAST = {"port": "6379", "tls-port": "6380"}
+
+
+def start(directory, *lines, known=None, last=None, is_running=False, **options):
+    asked = UpOptions(directory, **options)
+    tls = OwnerTls(asked, known, is_running=is_running)
+    tls.follow(asked, Config.load(None, ["tls-port=6380", "tls-cert-file=a", *lines]), last)
+    tls.save()
+    return tls
+
+
+@pytest.mark.parametrize(
+    ("lines", "options", "plain_port"),
+    [
+        ([], {}, 6379),
+        (["port=0"], {}, 0),
+        (["port=6380"], {}, 0),
+        ([], {"router_port": 6379}, 6379),
+        ([], {"router_port": 6379, "tls": True}, 0),
+        ([], {"router_port": 6390}, 0),
+        ([], {"port": 0}, 0),
+    ],
+)
+def test_the_plain_port_of_a_new_drop_in(tmp_path, lines, options, plain_port):
+    start(tmp_path, *lines, **options)
+    assert read_drop_in_tls(tmp_path) == DropInTls(plain_port, has_member_file=True)
+
+
+def test_an_upgrade_opens_only_a_plain_port_that_the_file_names(tmp_path):
+    make_authority(tmp_path)
+    start(tmp_path, known=KNOWN, last=LAST, is_running=True)
+    assert read_drop_in_tls(tmp_path) is None
+
+    assert "now need a certificate" in str(start(tmp_path, known=KNOWN, last=LAST).notes)
+    assert "stays closed" in str(start(tmp_path, known=KNOWN, last=LAST).notes)
+    assert read_drop_in_tls(tmp_path).plain_port == 0
+
+    assert "now serves without TLS" in str(start(tmp_path, "port=6379", known=KNOWN, last=LAST).notes)
+    assert read_drop_in_tls(tmp_path).plain_port == 6379
+
+
+def test_a_drop_in_without_tls_keeps_its_clients(tmp_path):
+    assert "stays closed" in str(start(tmp_path, known=replace(KNOWN, router_port=6390), last=LAST).notes)
+    assert read_drop_in_tls(tmp_path) is None
+
+
+def test_a_failed_start_does_not_end_tls(tmp_path):
+    make_authority(tmp_path)
+    write_drop_in_tls(tmp_path, before := DropInTls(0, has_member_file=True))
+    tls = start(tmp_path, "tls-port=0", known=KNOWN, last=LAST)
+    assert not ca_file(tmp_path).exists()
+
+    tls.take_back()
+    assert ca_file(tmp_path).exists()
+    assert read_drop_in_tls(tmp_path) == before
+
+
+def test_certificates_are_tried_before_the_start(tmp_path):
+    authority = Authority(tmp_path, "ca")
+    chain, key, intermediate = authority.vouch_publicly("server")
+
+    def config(ca, *more):
+        files = [f"tls-cert-file={chain}", f"tls-key-file={key}", f"tls-ca-cert-file={ca}"]
+        return Config.load(None, [*files, *more])
+
+    assert [ca_of_server(config(ca)) for ca in ("", intermediate, authority.file)] == ["", "", authority.file]
+    with pytest.raises(PlanError, match="needs tls-ca-cert-file"):
+        check_lines(config(""))
+
+    check_shared_certificate(config(authority.file, "tls-auth-clients=no"), tmp_path)
+    with pytest.raises(PlanError, match="cannot verify each other"):
+        check_shared_certificate(config(authority.file), tmp_path)
