@@ -5,9 +5,7 @@ A setting is `name=value`, or `user=NAME RULES`. Its key is the parameter's main
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterable, Sequence
-from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from node.acl.rules import Account, CommandCatalogue, RuleError
@@ -41,16 +39,7 @@ def settings_of(config: Config) -> tuple[str, ...]:
     The processes check the rules when they start.
     """
     users = (line for line in config.user_lines if not _changes_nothing(line, config))
-    shared = (_with_whole_path(each, config) for each in config.shared())
-    return (*shared, *(f"user={with_hashes(line)}" for line in users))
-
-
-def _with_whole_path(setting: str, config: Config) -> str:
-    """Redis looks for its aclfile in `dir`, but each process has another."""
-    if key_of(setting) != "aclfile":
-        return setting
-    files = (Path(start, config.text("aclfile")).absolute() for start in (config.text("dir"), "."))
-    return next((f"aclfile={each}" for each in files if os.path.isfile(each)), setting)
+    return (*config.shared(), *(f"user={with_hashes(line)}" for line in users))
 
 
 def with_changes(before: Sequence[str], changes: Sequence[str]) -> tuple[str, ...]:

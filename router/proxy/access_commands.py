@@ -18,12 +18,14 @@ from node.commands import acl
 from node.commands.configuration import pairs_of, set_error
 from node.config.config import SetError
 from node.config.redis_conf import BY_ANY_NAME
+from node.config.redis_paths import absolute_path
 from node.context import process_of
 from node.engine.proxy.forwarding import Client
 from node.engine.requests.reply import CommandError, Reply
+from router.conf_record import TLS_FILES
 from router.proxy.config_set import set_everywhere
 from router.proxy.hidden_cluster import hides_cluster
-from router.proxy.server_config import keep_for_restarts
+from router.proxy.server_config import followed_conf, keep_for_restarts
 
 if TYPE_CHECKING:
     from node.command_table import CommandSpec
@@ -81,6 +83,8 @@ async def without_logins(client: Client, words: list[bytes]) -> tuple[list[bytes
 
     taken = {PASSWORD, "masteruser", "masterauth"} if _is_for_redis(client, values) else {PASSWORD}
     rest = [pair for name, pair in zip(names, pairs, strict=True) if name not in taken]
+    if not values.keys().isdisjoint(TLS_FILES) and (conf := followed_conf(process_of(client).config)):
+        rest = [(name, absolute_path(name, value, conf.own["dir"])) for name, value in rest]
     return [*words[:2], *(as_bytes(word) for pair in rest for word in pair)], values.get(PASSWORD)
 
 

@@ -3,61 +3,24 @@
 import re
 import signal
 from dataclasses import replace
-from functools import partial
 
 import pytest
 import trio
 
-from client.call import call
-from client.connection import ConnectionLost
-from client.login import Login, acting_as
-from client.ports import free_ports
 from client.topology import Address
-from deploy.local.adoption import find_running
 from deploy.local.first_start import OPENED_FILE
 from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import existing_record, write_record
 from deploy.operations import restart_remote
+from node.acl.users_record import USERS_FILE
 from router.conf_record import RECORD_FILE, read_conf_record, write_conf_record
 from tests.cluster.asking import last
 from tests.cluster.local import grapevine
+from tests.cluster.owned_drop_in import DropIn
 from tests.support.oracle import RedisServer
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended]
-
-
-class DropIn:
-    def __init__(self, folder):
-        self.ports = free_ports(4)
-        self.port = self.ports[2]
-        self.conf = folder / "redis.conf"
-        self.home = folder / "cluster"
-
-    def run(self, *words):
-        done = grapevine(*words, "--dir", str(self.home))
-        assert done.returncode == 0, done.stdout + done.stderr
-        return done.stdout + done.stderr
-
-    def up(self, *lines, options=()):
-        self.conf.write_text("\n".join([f"port {self.port}", f"dir {self.conf.parent}", *lines, ""]))
-        words = ("--detach", "--fork", "--config", str(self.conf), "--port", str(self.ports[0]))
-        return self.run("up", "--drop-in", *words, *options)
-
-    def restart(self, *lines, options=()):
-        self.run("down")
-        return self.up(*lines, options=options)
-
-    def ask(self, commands):
-        return str(last(self.port, commands))
-
-    def shut_down(self, port, password=""):
-        with acting_as(Login(password=password)), pytest.raises(ConnectionLost):
-            trio.run(partial(call, Address("127.0.0.1", port), "SHUTDOWN", "SAVE", timeout_ms=30_000))
-
-    def processes(self):
-        record = existing_record(self.home)
-        return {"launcher": record.launcher, **find_running(record.plan(self.home), record)}
 
 
 @pytest.fixture
@@ -242,6 +205,7 @@ def test_an_overridden_requirepass_is_named_and_an_edited_one_counts(server):
 
     as_after_a_short_start = replace(read_conf_record(server.home), edited=["requirepass"])
     write_conf_record(server.home, as_after_a_short_start)
+    (server.home / USERS_FILE).unlink()  # 0.11 has none
     assert "overrides" not in server.restart("requirepass a")
     assert server.ask("AUTH a") == "OK"
     assert "WRONGPASS" in server.ask("AUTH b")
@@ -259,7 +223,7 @@ def test_the_password_moves_into_an_aclfile_and_outlasts_another(server, tmp_pat
 
 
 def test_a_rolling_restart_takes_no_command_from_the_launcher(server):
-    server.up()
+    server.up(options=("--set", "masteruser="))
     done = grapevine("restart", "--set", 'rename-command=BGSAVE ""', "--dir", str(server.home))
     assert done.returncode == 1
     assert "run grapevine down" in done.stderr

@@ -133,7 +133,6 @@ def process_settings(directory: Path, port: int, *, is_router: bool = False) -> 
             f"port={plain_port}",
             f"tls-port={port}",
             *([f"cluster-port={port + BUS_OFFSET}"] if plain_port else []),  # else it would follow `port`
-            f"gossip-key-file={files / 'gossip.keys'}",
             f"{MEMBER_FILE}={member_file(directory)}" if drop_in.has_member_file else "tls-replication=yes",
         )
     return (
@@ -143,7 +142,6 @@ def process_settings(directory: Path, port: int, *, is_router: bool = False) -> 
         f"tls-key-file={files / 'node.key'}",
         f"tls-ca-cert-file={files / 'ca.crt'}",
         "tls-auth-clients=no",
-        f"gossip-key-file={files / 'gossip.keys'}",
         "tls-replication=yes",
         "tls-cluster=yes",
     )

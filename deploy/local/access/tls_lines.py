@@ -1,9 +1,8 @@
-"""Finds and tries the files that the TLS lines of a drop-in's redis.conf name."""
+"""Tries the files that the TLS lines of a drop-in's redis.conf name."""
 
 from __future__ import annotations
 
 import socket
-from collections.abc import Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -13,29 +12,7 @@ from node.config.tls_parameters import MEMBER_FILE, shown_as_client
 if TYPE_CHECKING:
     from node.config.config import Config
 
-_PATHS: Final = (
-    "tls-cert-file",
-    "tls-key-file",
-    "tls-ca-cert-file",
-    "tls-ca-cert-dir",
-    "tls-client-cert-file",
-    "tls-client-key-file",
-    MEMBER_FILE,
-)
 _HANDSHAKE_ROUNDS: Final = 4  # TLS 1.2 needs three
-
-
-def with_absolute_paths(settings: Iterable[str], redis_dir: str) -> tuple[str, ...]:
-    """Redis looks for these files in its `dir`. One that is only in the current directory counts too."""
-
-    def absolute(setting: str) -> str:
-        name, _, path = setting.partition("=")
-        if name not in _PATHS or not path or Path(path).is_absolute():
-            return setting
-        places = (Path(redis_dir, path), Path(path))
-        return f"{name}={next(filter(Path.exists, places), places[0]).absolute()}"
-
-    return tuple(map(absolute, settings))
 
 
 def check_lines(config: Config) -> None:

@@ -11,7 +11,6 @@ from client.call import call_ok
 from client.errors import Failed
 from client.settings import DECIDE_MS, settings_at
 from deploy.local.access.owner_tls import OwnerTls
-from deploy.local.access.tls_lines import with_absolute_paths
 from deploy.local.access.users import default_in
 from deploy.local.companion import Companion
 from deploy.local.drop_in import is_drop_in, port_of_redis
@@ -21,6 +20,7 @@ from deploy.local.resizing import answering_port
 from deploy.local.shared_settings import by_key, key_of
 from deploy.local.wanted_cluster import ANY_PORT, UpOptions
 from node.config.config import Config, ConfigError
+from node.config.redis_paths import with_absolute_paths
 from node.config.security_parameters import SENT_BY_PROXIES, rename_pairs
 from router.conf_record import OF_THE_LAUNCHER, ConfRecord, read_conf_record, write_conf_record
 

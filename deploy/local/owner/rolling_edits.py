@@ -6,11 +6,11 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from deploy.local.access.tls_lines import with_absolute_paths
 from deploy.local.access.users import default_in
 from deploy.local.owner.edits import follow_edits
 from deploy.local.shared_settings import by_key, key_of, settings_of, with_changes
 from node.config.config import Config
+from node.config.redis_paths import with_absolute_paths
 from router.conf_record import read_conf_record, write_conf_record
 
 

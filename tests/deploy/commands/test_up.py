@@ -23,26 +23,14 @@ HERE = Path("/somewhere")
         ((), {}),
         (("maxmemory=1mb",), {"maxmemory": "1mb"}),
         (("appendonly=no", "appendonly=yes", "appendonly=no"), {"appendonly": "no"}),
-        (("requirepass=new",), {"requirepass": "new", "masterauth": "new"}),
-        (("requirepass=",), {"requirepass": "", "masterauth": None}),
+        (("requirepass=new",), {"requirepass": "new"}),
+        (("requirepass=",), {"requirepass": ""}),
     ],
 )
 def test_a_later_start_changes_only_the_settings_that_it_names(changes, differences) -> None:
-    as_before_own_logins = ("appendonly=yes", "requirepass=old", "masterauth=old")
-    first = resolve(UpOptions(HERE, settings=as_before_own_logins), None, 6379)
-    kept = {"appendonly": "yes", "requirepass": "old", "masterauth": "old"} | differences
+    first = resolve(UpOptions(HERE, settings=("appendonly=yes", "requirepass=old")), None, 6379)
     later = resolve(UpOptions(HERE, settings=changes), first, 6379)
-    assert last_settings(later.settings) == {name: value for name, value in kept.items() if value is not None}
-
-
-@pytest.mark.parametrize("options", [{"auth": True}, {"settings": ("requirepass=old",)}])
-def test_a_new_cluster_with_a_password_keeps_its_members_own_login(options) -> None:
-    first = resolve(UpOptions(HERE, **options), None, 6379)
-    later = resolve(UpOptions(HERE, settings=("requirepass=new",)), first, 6379)
-    assert last_settings(later.settings) == last_settings(first.settings) | {"requirepass": "new"}
-    assert last_settings(first.settings)["masteruser"] == "grapevine-member"
-    existing = resolve(UpOptions(HERE), None, 6379)
-    assert "masteruser" not in last_settings(resolve(UpOptions(HERE, **options), existing, 6379).settings)
+    assert last_settings(later.settings) == {"appendonly": "yes", "requirepass": "old"} | differences
 
 
 def test_a_record_with_parameters_that_are_refused_now_can_be_read() -> None:

@@ -8,13 +8,7 @@ import redis
 from client.login import MEMBER_USER
 from client.ports import free_ports
 from deploy.cli import main
-from deploy.local.plan import last_settings
-from deploy.local.shared_settings import (
-    for_existing_cluster,
-    settings_of,
-    with_changes,
-    with_member_login,
-)
+from deploy.local.shared_settings import settings_of
 from node.acl.rules import password_digest
 from node.config.config import Config
 from tests.cluster.local import grapevine
@@ -54,23 +48,11 @@ def test_a_user_line_is_kept_unless_it_changes_nothing(text: str, kept: bool) ->
     users = settings_of(config)[len(config.shared()) :]
     assert len(Config.load(None, users).user_lines) == kept
     assert ">" not in "".join(users)
-    login = Config.load(None, with_member_login(users)).text("masteruser")
-    assert (login == MEMBER_USER) == (kept and "user default" in text)
 
 
-def test_the_members_keep_a_generated_login_beside_the_files_own() -> None:
-    file = settings_of(Config.load(None, piped="masteruser repl\nmasterauth p\nuser default off"))
-    first = with_member_login(file)
-    later = with_member_login(with_changes(first, for_existing_cluster(file, first)[0]))
-    assert last_settings(first)["masteruser"] == MEMBER_USER
-    assert sorted(later) == sorted(first)
-
-
-def test_the_last_definition_of_a_user_wins_and_a_cluster_keeps_its_default() -> None:
+def test_the_last_definition_of_a_user_wins() -> None:
     config = Config.load(None, ["user=a on", "user=a off"], piped="user a nopass\nuser b on")
     assert config.user_lines == ["b on", "a off"]
-    changes, message = for_existing_cluster(["user=default off", "user=a on"], [])
-    assert (changes, "ACL SETUSER" in message) == (("user=a on",), True)
 
 
 @pytest.mark.slow
@@ -98,10 +80,6 @@ def test_the_users_of_the_file_become_the_clusters(tmp_path: Path, default: str)
             break
 
 
-def test_a_given_masterauth_stays() -> None:
-    assert with_member_login(["requirepass=a", "primaryauth=b"]) == ("requirepass=a", "primaryauth=b")
-
-
 @pytest.mark.slow
 @pytest.mark.long
 def test_requirepass_alone_gives_a_working_cluster(tmp_path: Path) -> None:
@@ -115,17 +93,3 @@ def test_requirepass_alone_gives_a_working_cluster(tmp_path: Path) -> None:
             assert replica.info("replication")["master_link_status"] == "up"
     finally:
         grapevine("down", *directory)
-
-
-@pytest.mark.parametrize(
-    ("changes", "taken"),
-    [
-        (("masterauth=new",), False),
-        (("masteruser=mine",), False),
-        (("masteruser=mine", "masterauth=new"), True),
-        ((f"masteruser={MEMBER_USER}", "masterauth=new"), True),
-    ],
-)
-def test_another_login_for_members_with_their_own_is_taken_whole_or_reported(changes, taken):
-    kept, message = for_existing_cluster(changes, with_member_login(("requirepass=a",), own=True))
-    assert (kept, "are ignored" in message) == ((changes, False) if taken else ((), True))

@@ -1,0 +1,96 @@
+"""Which login and which bus key the members of a local cluster get."""
+
+import pytest
+
+from client.login import MEMBER_USER
+from deploy.local.access.bus_key import bus_key_file, make_bus_key
+from deploy.local.access.member_login import (
+    changes_beside_login,
+    keeping_login,
+    locks_members_out,
+    with_member_login,
+)
+from deploy.local.access.password import own_config, shared_config
+from deploy.local.plan import ClusterPlan
+from deploy.local.shared_settings import by_key
+
+OWN = (f"masteruser={MEMBER_USER}", "masterauth=own")
+OF_REDIS = ("masteruser=repl", "masterauth=x")
+
+
+def plan_of(directory, settings):
+    return ClusterPlan(1, 1, 7000, 6379, directory, settings)
+
+
+@pytest.mark.parametrize("is_new", [True, False])
+@pytest.mark.parametrize(
+    "lines",
+    [
+        (),
+        ("requirepass=x",),
+        ("requirepass=x", "masterauth=x"),
+        ("primaryauth=x",),
+        ("user=default off",),
+        OF_REDIS,
+    ],
+)
+def test_every_start_gives_a_login_and_the_next_keeps_it(tmp_path, lines, is_new):
+    settings, _ = with_member_login(plan_of(tmp_path, lines), lines, is_new=is_new)
+    config = shared_config(tmp_path, settings)
+    assert (config.text("masteruser"), len(config.text("masterauth"))) == (MEMBER_USER, 64)
+
+    assert with_member_login(plan_of(tmp_path, settings), lines, is_new=False) == (settings, "")
+    assert by_key(keeping_login(lines, settings)) == by_key(settings)
+
+
+@pytest.mark.parametrize("typed", [OF_REDIS, ("masteruser=",)])
+def test_a_typed_masteruser_wins(tmp_path, typed):
+    assert with_member_login(plan_of(tmp_path, typed), (), is_new=True) == (typed, "")
+
+
+def test_a_managing_program_keeps_its_login_and_its_bus(tmp_path):
+    own_config(tmp_path).write_text("masteruser mine\nmasterauth x\nrequirepass y\n")
+    plan = plan_of(tmp_path, ())
+    assert with_member_login(plan, (), is_new=True) == ((), "")
+
+    make_bus_key(plan, shared_config(tmp_path), None)
+    assert not bus_key_file(tmp_path).exists()
+
+
+@pytest.mark.parametrize(
+    ("changes", "is_in_file", "is_taken"),
+    [
+        (("masterauth=new",), False, False),
+        (("masteruser=mine",), False, False),
+        (OF_REDIS, False, True),
+        (OF_REDIS, True, False),
+        ((f"masteruser={MEMBER_USER}", "masterauth=new"), True, True),
+    ],
+)
+def test_another_login_is_taken_whole_or_reported(changes, is_in_file, is_taken):
+    kept, note = changes_beside_login(changes, OWN, changes * is_in_file)
+    assert (kept, "are ignored" in note) == ((changes, False) if is_taken else ((), True))
+
+
+def test_only_members_with_the_clients_login_depend_on_default():
+    assert locks_members_out((), ("user=default off", "user=a on")) == ["user default"]
+    assert locks_members_out(OWN, (*OWN, "user=default off")) == []
+
+
+@pytest.mark.parametrize(
+    ("settings", "has_key"),
+    [
+        ((), False),
+        (("protected-mode=yes",), False),
+        (("protected-mode=yes", "bind=0.0.0.0"), True),
+        (("requirepass=x",), True),
+        (("user=app on",), True),
+        (("aclfile=/users.acl",), True),
+        (("client-allow=10.0.0.0/8",), True),
+        (("requirepass=x", "gossip-key-file="), False),
+    ],
+)
+def test_a_cluster_that_keeps_clients_out_gets_a_bus_key(tmp_path, settings, has_key):
+    settings = (*settings, *OWN)
+    make_bus_key(plan_of(tmp_path, settings), shared_config(tmp_path, settings), None)
+    assert bus_key_file(tmp_path).exists() == has_key
