@@ -7,6 +7,7 @@ from random import Random
 import pytest
 
 from chaos.lifecycle import machine
+from chaos.lifecycle.operator.access_steps import ACCESS_STEPS
 from chaos.lifecycle.operator.look import Look
 from chaos.lifecycle.operator.owner_steps import OWNER_STEPS
 from chaos.lifecycle.operator.run import CHANGING
@@ -132,3 +133,11 @@ def test_an_owners_scripts_see_what_they_see_with_redis() -> None:
 def test_each_of_an_owners_steps() -> None:
     events = [f"{name}:{number}" for number, name in enumerate(["kept-path", "short-move", *OWNER_STEPS])]
     operate("--seed", 2, "--events", ",".join(events), person="owner")
+
+
+@pytest.mark.slow
+@pytest.mark.long
+@needs(SYSTEM)
+def test_each_of_an_owners_changes_of_access() -> None:
+    events = [f"{name}:{number}" for number, name in enumerate(["users", "network", *ACCESS_STEPS])]
+    operate("--seed", 1, "--events", ",".join(events), person="owner")

@@ -1,0 +1,135 @@
+"""Who gets into a drop-in, where `chaos lifecycle --owner` has no Redis to compare with."""
+
+import pytest
+import redis
+
+from client.login import MEMBER_USER
+from deploy.local.access.bus_key import bus_key_file
+from deploy.local.plan import last_settings
+from deploy.local.record import existing_record
+from deploy.local.spawn import grapevine_argv
+from tests.cluster.asking import last
+from tests.cluster.local import grapevine
+from tests.cluster.owned_drop_in import DropIn
+from tests.support.processes import ServerProcess
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.slow, pytest.mark.long]
+ADMIN = "user admin on >root ~* &* +@all\n"
+
+
+@pytest.fixture
+def server(tmp_path):
+    made = DropIn(tmp_path)
+    yield made
+    grapevine("down", "--force", "--dir", str(made.home))
+
+
+def admits(server, login):
+    """Whether the login works, which all processes must agree in."""
+    [works] = {last(port, f"AUTH {login}") == "OK" for port in server.ports[:3]}
+    return works
+
+
+def test_a_change_is_everywhere_when_its_reply_comes(server):
+    server.up()
+    for number in range(20):
+        assert server.ask(f"ACL SETUSER app reset on >{number}") == "OK"
+        assert admits(server, f"app {number}")
+    assert server.ask("ACL SETUSER app +@all|AUTH app 19|ACL DELUSER app") == "1"
+    assert not admits(server, "app 19")
+
+
+def test_what_a_command_has_revoked_stays_revoked_until_its_line_is_edited(server):
+    lines = ("requirepass a", "user bob on >b ~* +@all")
+    server.up(*lines)
+    assert server.ask("AUTH a|ACL DELUSER bob|CONFIG SET requirepass c") == "OK"
+
+    server.run("restart")
+    server.run("down")
+    server.run("up", "--detach")
+    output = server.restart(*lines)
+    assert "changed the user bob" in output
+    assert "overrides requirepass" in output
+    assert [admits(server, each) for each in ("a", "bob b", "c")] == [False, False, True]
+
+    server.restart("requirepass d", "user bob on >e ~* +@all")
+    assert [admits(server, each) for each in ("c", "bob e", "d")] == [False, True, True]
+
+
+def test_a_removed_password_returns_unless_the_file_is_rewritten(server):
+    server.up("requirepass a")
+    for rewrites in (False, True):
+        assert server.ask("AUTH a|CONFIG SET requirepass b") == "OK"
+        with redis.Redis(port=server.port, password="b") as client:
+            client.config_set("requirepass", "")
+            assert not rewrites or client.config_rewrite()
+
+        server.run("down")
+        server.run("up", "--detach", "--config", str(server.conf))
+        assert (server.ask("PING") == "PONG") == rewrites
+
+
+def test_a_refused_change_changes_nothing(server, tmp_path):
+    file = tmp_path / "users.acl"
+    file.write_text(ADMIN)
+    server.up(f"aclfile {file}")
+    before = server.ask("ACL LIST")
+
+    file.write_text(f"user first on >a\nuser {'x' * 200} on\n")
+    assert "at most 100 characters" in server.ask("ACL LOAD")
+    assert "maxmemory" in server.ask("CONFIG SET requirepass a maxmemory much")
+    assert "edit that line" in server.ask("CONFIG SET tls-port 1")
+    assert "EXECABORT" in server.ask("MULTI|CONFIG SET requirepass a|EXEC")
+    assert "nothing" in grapevine("restart", "--set", "aclfile=/nothing", "--dir", str(server.home)).stderr
+    assert server.ask("ACL LIST") == before
+
+
+def test_a_failed_rolling_restart_leaves_the_old_password(server):
+    server.up("requirepass a")
+    wrong = ("--set", "requirepass=b", "--set", "gossip-key-file=/nothing")
+    assert "old parameters" in grapevine("restart", "--yes", *wrong, "--dir", str(server.home)).stderr
+    assert [admits(server, each) for each in "ab"] == [True, False]
+
+
+def test_members_with_the_clients_login_are_not_locked_out(server):
+    server.up("requirepass a", options=("--set", "masteruser="))
+    assert "Change masteruser or masterauth" in server.ask("AUTH a|CONFIG SET requirepass b")
+    assert (
+        "run grapevine down"
+        in grapevine("restart", "--set", "requirepass=b", "--dir", str(server.home)).stderr
+    )
+    assert admits(server, "a")
+
+    assert server.ask("AUTH a|CONFIG SET masterauth b|CONFIG SET requirepass b") == "OK"
+    server.run("down")
+    server.up("requirepass b")
+    assert admits(server, "b")
+
+
+def test_no_client_learns_the_members_password(server, tmp_path):
+    file = tmp_path / "users.acl"
+    file.write_text("user exporter on >e +config|get\n")
+    server.up(f"aclfile {file}")
+    secret = last_settings(existing_record(server.home).settings)["masterauth"]
+
+    assert secret not in server.ask("CONFIG GET *")
+    for port in server.ports[:3]:
+        assert last(port, "AUTH exporter e|CONFIG GET MasterAuth") == ["MasterAuth", ""]
+    assert server.ask("ACL SAVE") == "OK"
+    assert MEMBER_USER not in file.read_text()
+
+
+def test_a_password_from_a_command_brings_the_key_which_a_new_member_is_told_of(server, tmp_path):
+    server.up()
+    assert server.ask("ACL SETUSER default >a") == "OK"
+    assert "the cluster bus gets a key" in server.restart()
+
+    words = ["node", "--cluster", "--port", str(server.ports[3]), "--join", f"127.0.0.1:{server.ports[0]}"]
+    log = tmp_path / "newcomer.log"
+    with ServerProcess("newcomer", grapevine_argv([*words, "--dir", str(tmp_path / "newcomer")]), log):
+        wait_until(lambda: "tls/gossip.keys" in log.read_text())
+        assert f":{server.ports[3]}@" not in server.ask("AUTH a|GRAPEVINE CLUSTER NODES")
+
+        assert last(server.ports[3], f"CONFIG SET gossip-key-file {bus_key_file(server.home)}") == "OK"
+        wait_until(lambda: f":{server.ports[3]}@" in server.ask("AUTH a|GRAPEVINE CLUSTER NODES"))
