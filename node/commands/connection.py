@@ -14,7 +14,7 @@ from node.commands import monitor, pubsub
 from node.commands.arguments import SYNTAX_ERROR, integer, shown
 from node.commands.client import check_name
 from node.commands.monitor import MODULE_LIST
-from node.commands.secret_arguments import after_keywords, all_from
+from node.commands.secret_arguments import all_from, hello_secrets
 from node.context import process_of
 from node.engine.data.database_layout import DatabaseLayout
 from node.engine.memory.resident import is_above_limit
@@ -304,7 +304,7 @@ COMMANDS = (
     _connection(
         "hello", -1, "noscript loading stale fast no_auth allow_busy",
         internal_flags="no_deadline while_halted changes_connection",
-        handler=hello, secrets=after_keywords(1, auth=2), since="6.0.0",
+        handler=hello, secrets=hello_secrets, since="6.0.0",
         arguments="[arguments=(protover:integer"
         " [AUTH username_password=(username:string password:string)] [SETNAME clientname:string])]",
         proxy="as_one_server", console="terminal",

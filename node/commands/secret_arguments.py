@@ -28,6 +28,13 @@ def after_keywords(first: int, **counts: int) -> GetSecrets:
     return positions
 
 
+def hello_secrets(words: Sequence[bytes]) -> Iterator[int]:
+    """HELLO's login, and the arguments of all that a router tells a node: some are tokens."""
+    yield from after_keywords(1, auth=2)(words)
+    if len(words) > 1 and words[1].lower() == b"router":
+        yield from range(3, len(words))
+
+
 def secret_parameters(words: Sequence[bytes]) -> Iterator[int]:
     """The values that CONFIG SET gives to secret parameters."""
     for at in range(2, len(words)):

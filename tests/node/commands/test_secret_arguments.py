@@ -17,7 +17,7 @@ LINES = (
     "AUTH s3cret", "AUTH me s3cret", "HELLO 2 AUTH me s3cret", "HELLO 2 SETNAME auth AUTH me s3cret",
     f"{MIGRATE} AUTH s3cret", f"{MIGRATE} COPY auth2 me s3cret", f"{MIGRATE} WRONG AUTH s3cret",
     f"{MIGRATE} AUTH {'s3cret' * 50}", "ACL SETUSER other on >s3cret", "ACL DRYRUN default AUTH s3cret",
-    "GRAPEVINE CLUSTER RECOVERY APPLY s3cret",
+    "GRAPEVINE CLUSTER RECOVERY APPLY s3cret", "HELLO ROUTER SHARED id s3cret", "HELLO ROUTER RECALL s3cret",
     f"COMMAND GETKEYS {MIGRATE} AUTH s3cret", f"COMMAND GETKEYSANDFLAGS {MIGRATE} AUTH s3cret",
     "FOLLOW START 127.0.0.1:0 USER me PASSWORD s3cret", "CLUSTER RECOVERY APPLY s3cret",
     "ACL GETUSER s3cret", "ACL DELUSER s3cret", "GRAPEVINE CONFIG SET masterauth s3cret",
