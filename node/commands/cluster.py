@@ -158,15 +158,22 @@ def _inner_audited(words: Sequence[bytes]) -> Sequence[bytes] | None:
 
 
 def _act_as(session: Session, args: list[bytes]) -> Reply:
-    """GRAPEVINE ACT-AS user: a router has checked this user's certificate, and acts for it."""
-    if len(args) != 3:
+    """GRAPEVINE ACT-AS user [KEPT]: a router has checked this user's login, and acts for it.
+
+    KEPT is for clients that logged in before the user was disabled. As in Redis, they go on.
+    """
+    is_kept = [word.lower() for word in args[3:]] == [b"kept"]
+    if len(args) != 3 and not is_kept:
         raise CommandError("ERR wrong number of arguments for 'grapevine' command")
     process = process_of(session)
     if not isinstance(process.cluster, ClusterNode) or not session.may_block:
         raise CommandError("ERR GRAPEVINE ACT-AS is for a router's connection to a node of its cluster")
     if session.user.limited and session.user.name != session.engine.members_user:
         raise CommandError("NOPERM only an unrestricted user or masteruser can act as another user")
-    if not process.users.certify(session, shown(args[2])):
+
+    if is_kept and (user := process.users.engine_user(shown(args[2]))) is not None:
+        session.user, session.authenticated = user, True
+    elif not process.users.certify(session, shown(args[2])):
         raise CommandError("WRONGPASS the user does not exist or is disabled")
     return OK
 

@@ -49,7 +49,15 @@ class Identity:
     imports: bool = False
     no_touch: bool = False
 
-    def greeting(self, *, reading: bool = False, connection: int = 0, shared: bool = False) -> list[bytes]:
+    def greeting(
+        self,
+        *,
+        reading: bool = False,
+        connection: int = 0,
+        shared: bool = False,
+        state_first: bool = False,
+        is_off: bool = False,
+    ) -> list[bytes]:
         """The commands that set up a connection. The first and the last three may fail.
 
         The first leaves the counting and limiting of requests to us. The last three set the connection's
@@ -59,34 +67,43 @@ class Identity:
         Args:
             connection: the node's client id of the connection that receives the invalidations.
             shared: it serves all clients, so a node admits it beyond its maxclients.
+            state_first: the router sets the state as itself, and then logs in as the user. If that login
+                fails, the connection has the router's rights, and must be closed.
+            is_off: the user has been disabled since its clients logged in.
         """
+        own = present_login()
         commands = [encode_command("HELLO", "ROUTER")]
-        if self.password is None:
-            own = present_login()
-            commands += [encode_command("AUTH", own.user or DEFAULT, own.password)] if own.password else []
-            commands.append(encode_command("GRAPEVINE", "ACT-AS", self.name))
-        elif self.name:
-            commands.append(encode_command("AUTH", self.name, self.password))
+        if own.password and (state_first or self.password is None):
+            commands.append(encode_command("AUTH", own.user or DEFAULT, own.password))
 
-        if self.resp != 2:
-            commands.append(encode_command("HELLO", self.resp))
+        login = []
+        if self.password is None:
+            login.append(encode_command("GRAPEVINE", "ACT-AS", self.name, *["KEPT"] * is_off))
+        elif self.name or state_first:
+            login.append(encode_command("AUTH", self.user, self.password))
+
+        state = [encode_command("HELLO", self.resp)] if self.resp != 2 else []
+        state += [encode_command(*words) for words in self.state(reading=reading, connection=connection)]
+        commands += state + login if state_first else login + state
+        return commands + self._introduction(shared=shared)
+
+    def state(self, *, reading: bool = False, connection: int = 0) -> list[list[bytes]]:
+        """The commands of the greeting that a user may lack."""
+        commands = []
         if reading:
-            commands.append(encode_command("READONLY"))
+            commands.append([b"READONLY"])
         elif self.imports:
-            commands.append(encode_command("CLIENT", "IMPORT-SOURCE", "ON"))
+            commands.append([b"CLIENT", b"IMPORT-SOURCE", b"ON"])
         if self.no_touch:
-            commands.append(encode_command("CLIENT", "NO-TOUCH", "ON"))
+            commands.append([b"CLIENT", b"NO-TOUCH", b"ON"])
 
         if self.whole or self.database:
-            commands.append(encode_command(*self.selection))
-        for words in self.tracking:
-            at = redirect_at(words)
-            commands.append(
-                encode_command(*words)
-                if at is None
-                else encode_command(*words[:at], connection, *words[at + 1 :])
-            )
-        return commands + self._introduction(shared=shared)
+            commands.append(self.selection)
+        for words in map(list, self.tracking):
+            if (at := redirect_at(words)) is not None:
+                words[at] = b"%d" % connection
+            commands.append(words)
+        return commands
 
     def _introduction(self, *, shared: bool) -> list[bytes]:
         claim = ("SETNAME", SHARED_NAME) if shared else ()

@@ -26,8 +26,6 @@ import trio
 
 from client.resp import encode_command
 from client.topology import Address, parse_address
-from node.acl.log import REASONS
-from node.acl.users import DEFAULT
 from node.cluster.time_limits import DIAL_S
 from node.context import process_with
 from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT, Backend, Pool
@@ -41,6 +39,7 @@ from router.proxy.attempts import Attempts
 from router.proxy.identity import Identity
 from router.proxy.pacer import Pacer
 from router.proxy.refusals import AT_ACCEPT, NO_DESCRIPTOR, NO_HANDSHAKE, Refusals
+from router.proxy.rights import database_refusal, greeting_for
 from router.proxy.slot_owners import SlotOwners
 from router.proxy.spare_connections import REPLACED, SpareConnections
 from router.proxy.tiering_connections import HELLO_FIELD, UNUSED, Lanes
@@ -67,6 +66,7 @@ FENCES_FIELD: Final = b"$6\r\nfences\r\n:1\r\n"  # in a node's reply to HELLO
 FENCES_MESSAGES_FIELD: Final = b"$15\r\nfences_messages\r\n:1\r\n"
 RECALLS_FIELD: Final = b"$7\r\nrecalls\r\n:1\r\n"
 TRACKS_NAMES_FIELD: Final = b"$12\r\ntracks_names\r\n:1\r\n"
+ID_FIELD: Final = re.compile(rb"\$2\r\nid\r\n:(\d+)\r\n")
 TOKEN_NOTE: Final = "token"  # in Session.notes: the secret with which a connection is recalled
 FENCES_MESSAGES_NOTE: Final = "fences messages"  # likewise: whether its node's HELLO has that field
 
@@ -351,34 +351,7 @@ class NodeConnections:
 
     def forbids(self, identity: Identity) -> bytes | None:
         """`forbidden`, for any identity."""
-        engine = self.pool.engine
-        needs_select = not identity.whole or engine.database_layout.isolated
-        if identity.database and needs_select:
-            name = "select"
-            words = [b"SELECT", b"%d" % identity.database]
-        elif identity.whole:
-            name = "client|prefix"
-            words = identity.selection
-        else:
-            return None
-
-        user = process_with(engine).users.engine_user(
-            identity.name.decode("utf-8", "surrogateescape") or DEFAULT
-        )
-        if user is None or not (identity.name or user.open):
-            return b"NOAUTH Authentication required."
-
-        command = engine.registry.get(name)
-        assert command is not None
-        match REASONS[user.check(command, words)[0]]:
-            case "database":
-                return b"NOPERM No permissions to access database"
-            case "command":
-                return b"NOPERM User %b has no permissions to run the '%b' command" % (
-                    user.name,
-                    name.encode(),
-                )
-        return None
+        return database_refusal(self.pool.engine, identity)
 
     async def _keep(self, place: Place) -> None:
         """Retries a shared connection until it is open or no longer needed."""
@@ -540,21 +513,22 @@ class NodeConnections:
     async def _open_as(
         self, identity: Identity, address: Address, *, reading: bool, shared: bool, listens: bool
     ) -> Backend | None:
+        greet = partial(greeting_for, self.pool.engine)
         if not identity.redirects:
-            greeting = identity.greeting(reading=reading, shared=(shared or listens) and not identity.owner)
+            greeting = greet(identity, reading=reading, shared=(shared or listens) and not identity.owner)
             return await self._reach(address, greeting, shared=shared, listens=listens, on_push=self._on_push)
 
         # With REDIRECT, a second connection receives the invalidations.
         receiver = Identity(identity.name, identity.password, resp=3)
-        connection = await self._reach(address, receiver.greeting(), listens=True, on_push=self._on_push)
+        connection = await self._reach(address, greet(receiver), listens=True, on_push=self._on_push)
         if connection is None:
             return None
 
-        number = (await send_and_wait(connection, encode_command("CLIENT", "ID")))[0]
+        [hello] = await send_and_wait(connection, encode_command("HELLO"))  # the user may lack CLIENT ID
         backend = None
         try:
-            if number.startswith(b":"):
-                greeting = identity.greeting(reading=reading, connection=int(number[1:]))
+            if number := ID_FIELD.search(hello):
+                greeting = greet(identity, reading=reading, connection=int(number[1]))
                 backend = await self._reach(address, greeting, shared=shared)
         finally:
             if backend is None:
@@ -612,7 +586,7 @@ class NodeConnections:
             self._pump.close(backend, "another server has the node's address")
             return None
 
-        # CLIENT NO-TOUCH may be from before a login as a user who lacks it.
+        # The client can do without NO-TOUCH, if both its user and the members' lack that.
         errors = (
             each for each in replies[1:-3] if each.startswith(b"-") and b"'client|no-touch'" not in each
         )

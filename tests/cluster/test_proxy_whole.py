@@ -743,10 +743,10 @@ def test_a_node_gets_its_parts_in_one_piece_also_on_a_new_connection(cluster, sa
     assert count_reads() - before < 55
 
 
-def test_a_client_that_may_no_longer_track_hears_so_at_once(cluster, say, connect):
+def test_a_client_that_may_no_longer_begin_to_track_goes_on(cluster, say, connect):
     def change(rules, sign):
         assert say(f"ACL SETUSER tracker {rules}") == OK
-        for each in map(connect, cluster.ports):
+        for each in map(connect, cluster.all_ports()):
             wait_until(lambda each=each: sign in each("ACL LIST"), "the user")
 
     change("on >x ~* +@all", b"tracker on")
@@ -755,7 +755,7 @@ def test_a_client_that_may_no_longer_track_hears_so_at_once(cluster, say, connec
 
     change("-client|tracking", b"-client|tracking")
     client.socket.settimeout(5)  # half of the router's timeout
-    assert [client("GET a")[:7], client("GET a")[:7], client.value("GET b")] == [b"-NOPERM", b"-NOPERM", b"1"]
+    assert [client.value("GET a"), client("CLIENT TRACKING ON")[:7]] == [b"1", b"-NOPERM"]
     assert [client("RESET"), client.value("GET a")] == [b"+RESET\r\n", b"1"]
 
 
