@@ -31,7 +31,7 @@ from router.proxy import client_tracking
 from router.proxy.held_keys import HeldKeys
 from router.proxy.identity import Identity
 from router.proxy.key_events import gets_events
-from router.proxy.monitor import Monitor
+from router.proxy.monitor import Monitor, show_command
 from router.proxy.node_connections import NodeConnections
 from router.proxy.pubsub import COMMANDS, KINDS, SharedSubscriptions
 from router.proxy.refusals import Refusals
@@ -215,7 +215,7 @@ class ClientStates:
 
     def remember_step(self, before: Pool, step: object, after: Pool) -> None:
         """Saves the next client that makes this change the search for its pool. See Pool.successors."""
-        if not before.tracks and not after.tracks:
+        if not (before.tracks or after.tracks or self._monitors):  # no monitor sees a compiled SELECT
             before.successors[step] = after
 
     def forget_steps(self) -> None:
@@ -436,11 +436,17 @@ class ClientStates:
         self._stop_monitor(client)
         self._monitors[client] = Monitor(client, self._links_to_listen(client), self._pump, self.silent)
         self.subscribers.note_listening(client)
+        self.forget_steps()
         try:
             return await self._monitors[client].begin(self._timeout_ms())
         except BaseException:
             self._stop_monitor(client)
             raise
+
+    def show(self, client: Client, name: str, words: list[bytes]) -> None:
+        """Tells the monitors of a command that the compiled path has passed up."""
+        if self._monitors:
+            show_command(client, name, words)
 
     def _stop_monitor(self, client: Client) -> None:
         if client in self._monitors:

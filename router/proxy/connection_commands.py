@@ -60,6 +60,7 @@ class ConnectionCommands:
         before = self._states.of(client)  # the login or the layout may have changed meanwhile
         await self._states.select(client, self._selected(before.identity, word))
         self._states.remember_step(before.pool, word, client.pool)
+        self._states.show(client, "select", request.words)
         return b"+OK\r\n"
 
     def _selected(self, before: Identity, word: bytes) -> Identity:

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 
 # The commands that apply to all keys of one database.
 WITHIN: Final = frozenset({"dbsize", "keys", "randomkey", "flushdb"})
+PROBE_PREFIX: Final = "grapevine-probe:"  # of a key that does not exist; MONITOR leaves it out
 
 
 def selected(word: bytes, count: int) -> int:
@@ -52,5 +53,5 @@ async def flush_whole(retries: Retries, links: NodeConnections, request: bytes) 
         return reply
 
     # While the slot moves key by key, its target has some of the keys. The owner names it for a missing key.
-    redirect = await retries.probe(links, home, encode_command("UNLINK", uuid4().hex))
+    redirect = await retries.probe(links, home, encode_command("UNLINK", PROBE_PREFIX + uuid4().hex))
     return await retries.ask(links, home, request, after=redirect) if redirect.startswith(b"-ASK ") else reply

@@ -476,6 +476,8 @@ class Proxy:
     def _handle_in_python(self, client: Client, name: str, words: list[bytes]) -> None:
         """Handles a command that the compiled path passes up. The client is blocked until its reply."""
         self.states.review_logins()
+        if name != "select":  # its line has the new database
+            self.states.show(client, name, words)
 
         if name in SUBSCRIPTION_COMMANDS:
             is_unnamed = self._first_database and client.proxy_layout and client.proxy_layout.zero_is_own

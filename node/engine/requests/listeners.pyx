@@ -135,6 +135,15 @@ cdef class Listeners(HotKeys):
         session.monitors = True
         self.review()
 
+    def relay(self, receiver not None):
+        """A proxy's MONITOR: calls `receiver` with the session and the line of each command that runs in this process."""
+        self.monitors[receiver] = None
+        self.review()
+
+    def stop_relaying(self, receiver not None):
+        self.monitors.pop(receiver, None)
+        self.review()
+
     def notify(self, str classes not None):
         """Sets notify-keyspace-events. Each class must be given by its own letter.
 
@@ -224,10 +233,12 @@ cdef class Listeners(HotKeys):
         return _free_in_steps(words)
 
     cdef int _show(self, Session session) except -1:
-        cdef Session monitor
-        cdef Command command = session.command
+        self.show(session, session.command.spec.redacted(_own_words(session)))
+        return 0
+
+    def show(self, Session session not None, list words not None):
+        """Sends a command to the monitors. The caller has redacted its words."""
         cdef bytearray line
-        words = command.spec.redacted(_own_words(session))
         context = self.engine.context
         now_us = self.engine.keyspace.now_ms * 1000 if context is None else context.clock_us()
         source = session.address.encode("utf-8", "surrogateescape") if session.id >= 0 else b"lua"
@@ -238,9 +249,10 @@ cdef class Listeners(HotKeys):
             _append_quoted(line, word)
         line += b"\r\n"
         for monitor in list(self.monitors):
-            if monitor.reply_mode == REPLIES_ON:  # monitor lines count as replies, because RESP2 has no pushes
-                monitor.push(span_of(<const char *> line, len(line)))
-        return 0
+            if not isinstance(monitor, Session):
+                monitor(session, bytes(line))
+            elif (<Session> monitor).reply_mode == REPLIES_ON:  # monitor lines count as replies, because RESP2 has no pushes
+                (<Session> monitor).push(span_of(<const char *> line, len(line)))
 
     # ----------------------------------------------------------------------------------------------- keys
 
