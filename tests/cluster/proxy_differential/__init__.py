@@ -13,6 +13,7 @@ audience  Who listens meanwhile: to events and channels, to invalidations, and w
 search    FT commands in whole databases with equal names, beside that node.
 caches    Tracking clients in several databases, whose caches must never stay stale.
 logins    One client changes its user, and the users their rules.
+narrow_users  What a connection has set up before a login, and users who lack most commands.
 setting   What a seed draws: endpoint, database, protocol, user, hot keys and faults.
 state     Tracking, subscriptions, watches and logins.
 faults    The cluster and the group, and what is done to them.
