@@ -11,7 +11,7 @@ from typing import Final
 import trio
 
 from chaos.lifecycle.clock import CLOCK
-from chaos.lifecycle.kinds import KINDS, NO_WHOLE_INDEXES, SEARCHED_DATABASE, SEARCHED_PREFIX
+from chaos.lifecycle.kinds import KINDS, SEARCHED_DATABASE, SEARCHED_PREFIX
 from chaos.lifecycle.model import Failure, Item, Model, Write
 from chaos.lifecycle.region import APP, PATIENCE_S, POLL_S, Region, until
 from client.connection import REFUSALS, Connection, ConnectionLost, NotConnected, WriteOutcome
@@ -25,7 +25,7 @@ WRITERS: Final = 4
 REST_S: Final = 0.01
 TEMPORARY: Final = REFUSALS - {"WRONGTYPE", "CROSSSLOT", "NOPERM", "NOAUTH"}
 ALREADY_DONE: Final = ("already exists", "not found", "no such index", "unknown index", "does not exist")
-TOO_RECENT: Final = ("unknown command", "unknown subcommand", "upgrade it first", NO_WHOLE_INDEXES)
+TOO_RECENT: Final = ("unknown command", "unknown subcommand", "upgrade it first")
 
 
 async def memcached(region: Region, request: bytes, end: bytes = b"\r\n") -> bytes:

@@ -25,7 +25,6 @@ SEARCHED_PREFIX: Final = f"{{db{SEARCHED_DATABASE}}}:"
 HOURS_MS: Final = 9_000_000  # outlives every run
 LARGE_COUNT: Final = 900  # elements; beyond every compact encoding
 TAGS: Final = 4
-NO_WHOLE_INDEXES: Final = "indexes need a spread database"  # the refusal of version 0.10
 
 Change = tuple[Words, Callable[[Any], Any]]
 """A command, and the content after it as a function of the content before (None: no key)."""
@@ -603,8 +602,6 @@ class WholeIndex(Index):
         return [("CLIENT", "PREFIX", SEARCHED_PREFIX), *super().reads(item), ("CLIENT", "PREFIX", "")]
 
     def parse(self, item: Item, replies: list[Any], model: Model) -> State:
-        if NO_WHOLE_INDEXES in repr(replies[1]):
-            return None
         return super().parse(item, replies[1:-1], model)
 
     def points(self, _model: Model) -> list[bytes]:

@@ -12,7 +12,8 @@ import errno
 import hmac
 import logging
 import os
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -81,6 +82,7 @@ class Users:
         self.cluster: ClusterUsers | None = None  # sets users for all members
         self._users: dict[str, User] = {DEFAULT: engine.default_user}
         self._unconfirmed = False
+        self._awaiting_reply: dict[Session, str] = {}  # why each must be closed after it; see `changed_by`
         self._checked_login: tuple[Login, Account | None, bool] | None = None
         self._login_problem = ""
         self._rate_limits: dict[str, int] = {}
@@ -461,6 +463,19 @@ class Users:
             if session.user.name in names and session.authenticated and session.local_address:
                 session.user = session.engine.default_user
                 session.authenticated = False
+                if session in self._awaiting_reply:
+                    self._awaiting_reply[session] = reason
+                else:
+                    session.close_after_reply(reason)
+
+    @contextmanager
+    def changed_by(self, session: Session) -> Iterator[None]:
+        """A client that deletes its own user still gets its reply, which must follow the block at once."""
+        self._awaiting_reply[session] = ""
+        try:
+            yield
+        finally:
+            if reason := self._awaiting_reply.pop(session):
                 session.close_after_reply(reason)
 
     # --- files ---------------------------------------------------------------------------------------

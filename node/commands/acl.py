@@ -87,8 +87,9 @@ def _for_all_members(session: Session, change: Job, names: Sequence[str] = ()) -
     assert users is not None
 
     async def job() -> Reply:
-        reply = await change()
-        await users.wait_known(names)
+        with node.users.changed_by(session):
+            reply = await change()
+            await users.wait_known(names)
         return reply
 
     redirect_if_removed(session)

@@ -17,7 +17,7 @@ from __future__ import annotations
 import json
 from dataclasses import asdict, dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from client.ports import BUS_OFFSET
 from client.tls import as_member, speak_tls, trusting
@@ -27,6 +27,8 @@ from node.config.tls_parameters import MEMBER_FILE
 
 if TYPE_CHECKING:
     from node.config.config import Config
+
+DROP_IN_FORMAT: Final = 1
 
 
 def tls_directory(directory: Path) -> Path:
@@ -70,6 +72,8 @@ def read_drop_in_tls(directory: Path) -> DropInTls | None:
     file = _drop_in_file(directory)
     try:
         fields = json.loads(file.read_bytes())
+        if fields["format"] != DROP_IN_FORMAT:
+            raise ValueError("another version of Grapevine wrote it")
         return DropInTls(int(fields["plain_port"]), bool(fields["has_member_file"]))
     except (FileNotFoundError, NotADirectoryError):
         return None
@@ -84,7 +88,7 @@ def write_drop_in_tls(directory: Path, tls: DropInTls | None) -> None:
     if tls is None:
         _drop_in_file(directory).unlink(missing_ok=True)
     else:
-        replace_file(_drop_in_file(directory), json.dumps(asdict(tls)).encode())
+        replace_file(_drop_in_file(directory), json.dumps({"format": DROP_IN_FORMAT, **asdict(tls)}).encode())
 
 
 def speak_as_in(directory: Path, config: Config) -> None:
