@@ -47,7 +47,8 @@ class RollingEdits:
             note(text)
 
         self.lines = tuple(each for each in lines if key_of(each) not in edited.held)
-        return follow_edits(settings, earlier=earlier, lines=(), typed=[*self.lines, *self._typed]).settings
+        kept = [*self.lines, *self._typed]
+        return follow_edits(settings, earlier=earlier, lines=(), typed=kept, default_in=default_in).settings
 
     def remember(self) -> None:
         """The old lines stay the newest, so the next `up` still sees the edits. Raises OSError or Failed."""
