@@ -200,7 +200,7 @@ class Sentinel:
             topology_for(None, shown),  # events go to all subscribers alike
             self.config.text("sentinel-master-name"),
             self._cluster.preferred_endpoint,
-            secure=self._ports.only_tls,
+            secure=self._ports.is_secure_beside,
             reaches_majority=self._cluster.health.reaches_majority,
             down_after_ms=self.config.integer("lease-ms"),
         )

@@ -232,10 +232,15 @@ class _Start:
             self._reporter.note(_describe_start(plan, self._known, self._running))
             return
 
-        password = self._write_secrets(plan, config)
-        self._follow_users(plan)
-        dump.prepare(self._reporter)
-        self._write_record(record)
+        try:
+            password = self._write_secrets(plan, config)
+            self._follow_users(plan)
+            dump.prepare(self._reporter)
+            self._write_record(record)
+        except BaseException:
+            if not self._running:
+                self._take_back(record)
+            raise
 
         try:
             with service_files(self._conf.record, plan, self._reporter) as log:
@@ -520,6 +525,7 @@ class _Start:
         with contextlib.suppress(OSError):
             settings = keeping_login(self._known.settings, failed.settings)
             write_record(self._directory, replace(self._known, settings=settings, launcher=None, started=()))
+        with contextlib.suppress(OSError):  # on a full disk, too
             self._conf.take_back()
             if self._has_made_password:
                 password_file(self._directory).unlink()

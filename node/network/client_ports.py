@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 from node.config.config import StartError
 from node.config.parameter_kinds import INT32_MAX
 from node.config.service_parameters import UNIX_SOCKETS
-from node.config.tls_parameters import TLS_PARAMETERS
+from node.config.tls_parameters import MEMBER_FILE, TLS_PARAMETERS
 from node.engine.sockets.channels import is_channel_fd
 from node.engine.sockets.tls import TlsContext, TlsStream
 from node.network.listeners import listening
@@ -100,9 +100,9 @@ class ClientPorts:
             self._pump.unlisten(listener.fileno())
 
     @property
-    def only_tls(self) -> bool:
-        """Whether the process has no plain port. Its additional listeners then use TLS."""
-        return not self._plain
+    def is_secure_beside(self) -> bool:
+        """Whether additional listeners use TLS: without a plain port, or if its members use nothing else."""
+        return not self._plain or bool(self._secure and self._config.text(MEMBER_FILE))
 
     def open_beside(
         self, pump: Pump, listener: socket.socket, protocol: Any = None, *, secure: bool | None = None
@@ -110,9 +110,9 @@ class ClientPorts:
         """Starts accepting clients on an additional listener of this process.
 
         Args:
-            secure: whether its clients use TLS; None: only if the process has no plain port.
+            secure: whether its clients use TLS; None: see `is_secure_beside`.
         """
-        if secure or (secure is None and self.only_tls):
+        if secure or (secure is None and self.is_secure_beside):
             pump.listen(listener.fileno(), self._tls, protocol)
             self._others.append((pump, listener))
         else:

@@ -50,7 +50,7 @@ async def objection(router: ProcessContext, words: Sequence[bytes]) -> bytes:
     assert router.cluster is not None
     pairs = [] if len(words) % 2 else pairs_of(words[2:])
     if router.users.siblings is not None and any(name.lower() == "tls-port" for name, _ in pairs):
-        raise set_error(SetError("tls-port", "grapevine up chooses the ports: edit that line, and restart"))
+        raise set_error(SetError("tls-port", "edit that line, and run grapevine down and up"))
 
     shared = list(filter(_is_shared, pairs))
     if any(name.lower().startswith(("tls-", "gossip-")) for name, _ in set(pairs) - set(shared)):

@@ -85,6 +85,12 @@ def test_a_refused_change_changes_nothing(server, tmp_path):
     assert server.ask("ACL LIST") == before
 
 
+def test_a_rolling_restart_says_that_it_moves_no_port(server):
+    server.up()
+    server.conf.write_text(server.conf.read_text() + f"port {server.ports[3]}\n")
+    assert f"port stays {server.port}" in server.run("restart", "--dry-run", "--config", str(server.conf))
+
+
 def test_a_failed_rolling_restart_leaves_the_old_password(server):
     server.up("requirepass a")
     wrong = ("--set", "requirepass=b", "--set", "gossip-key-file=/nothing")

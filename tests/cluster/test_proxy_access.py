@@ -94,7 +94,9 @@ def test_narrow_users_beside_redis(cluster, peer, seed, rounds):
 
 
 @pytest.mark.parametrize("number", [2, 3])
-@pytest.mark.parametrize("rules", ["db=0 ~* +get", "db=0 ~* +get (~* +set)", "~app:* +get", "~{db4}:* +get"])
+@pytest.mark.parametrize(
+    "rules", ["db=0 ~* +get", "db=0 ~* +@read", "db=0 ~* +get (~* +set)", "~app:* +get", "~{db4}:* +get"]
+)
 def test_a_database_from_before_the_login_gives_no_other_right(cluster, connect, number, rules):
     set_rules(cluster, "narrow", f"reset on >pw {rules}")
     client = connect()

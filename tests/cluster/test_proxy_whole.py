@@ -793,7 +793,7 @@ def test_no_push_reaches_a_client_that_has_gone_back_to_resp2(say):
     assert [say("HELLO 2")[:1], say("PING")] == [b"*", b"+PONG\r\n"]
 
 
-def test_only_the_clients_whose_login_cannot_be_restored_are_closed(cluster, say, connect):
+def test_the_clients_of_a_disabled_user_still_get_new_node_connections(cluster, say, connect):
     def change(rules, sign):
         assert say(f"ACL SETUSER ending {rules}") == OK
         for each in map(connect, cluster.ports):
@@ -803,9 +803,10 @@ def test_only_the_clients_whose_login_cannot_be_restored_are_closed(cluster, say
     clients = stays, speaks, blocks = connect(), connect(), connect()
     assert all([each("AUTH ending x"), each("EXISTS a b")] == [OK, b":2\r\n"] for each in clients)
     change("off", b"ending off")
-    speaks.send("HELLO 3")
-    blocks.send("BLPOP l 0")
-    assert not any(b"WRONGPASS" in each.rest() for each in (speaks, blocks))
+    assert speaks("HELLO 3").startswith(b"%")
+    assert speaks("EXISTS a b") == b":2\r\n"
+    assert blocks("BLPOP l 0.01") == b"*-1\r\n"
+    assert b"WRONGPASS" in connect()("AUTH ending x")
     assert stays.value("GET a") == b"1"
 
 

@@ -45,7 +45,8 @@ NETWORK_LINES: Final[Mapping[str, tuple[str | None, ...]]] = {
     "bind": ("127.0.0.1", "0.0.0.0", f"127.0.0.1 {OWN_HOST}"),
     "protected-mode": (None, "yes", "no"),
     "tls-auth-clients": (None, None, "no", "optional"),
-    "tls-replication": (None, None, "no"),
+    "tls-replication": (None, "yes", "no"),
+    "tls-cluster": (None, "yes", "no"),
     "tls-protocols": (None, "TLSv1.2", "TLSv1.3"),
 }
 
@@ -149,6 +150,9 @@ def write_network(server: Guarded, rng: Random) -> None:
     server.ca = rng.choice(list(CLIENT_OF))
     for parameter, path in _tls_files(server, rng.choice(SERVERS), server.ca).items():
         server.edit(parameter, path if has_tls else None)
+    if not has_tls:  # Redis would not start
+        server.edit("tls-replication", None)
+        server.edit("tls-cluster", None)
 
 
 # ---- steps -----------------------------------------------------------------------------------------------
@@ -165,7 +169,25 @@ async def edit_users(server: Guarded, rng: Random) -> None:
 async def edit_network(server: Guarded, rng: Random) -> None:
     await server.stop()
     write_network(server, rng)
+    if rng.random() < 0.2:
+        await interrupt_start(server, rng)
     await server.start()
+
+
+async def wrong_edit(server: Guarded, rng: Random) -> object:
+    """One wrong line among the edits fails the start, and the owner puts the old file back."""
+    await server.stop()
+    text = server.conf.read_text()
+    ca = server.ca
+    write_network(server, rng)
+    server.edit(*rng.choice((("aclfile", "missing.acl"), ("user typo", "on +nothing"))))
+    server.spawn()
+    status = await server.ended()
+
+    server.conf.write_text(text)
+    server.ca = ca
+    await server.start()
+    return status
 
 
 async def rolling_edit(server: Guarded, rng: Random) -> object:
@@ -301,6 +323,7 @@ ACCESS_STEPS: Final[Mapping[str, Callable[[Guarded, Random], Awaitable[object]]]
     for step in (
         edit_users,
         edit_network,
+        wrong_edit,
         rolling_edit,
         acl_commands,
         set_password,

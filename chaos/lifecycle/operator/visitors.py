@@ -18,7 +18,6 @@ PLAIN: Final = "no TLS"
 PASSWORDS: Final = ("first", "second", "third")
 LOGINS: Final = ("", *(f"{user} {each}" for user in ("default", "bob", "eve") for each in PASSWORDS))
 COMMANDS: Final = ("DEL app:none", "DEL none", "EXISTS none", "LASTSAVE", "PUBLISH news x")  # one line each
-REFUSALS: Final = (b"-NOAUTH", b"-NOPERM", b"-WRONGPASS", b"-DENIED")
 
 
 class Visitor(NamedTuple):
@@ -70,14 +69,14 @@ def _visit(visitor: Visitor, port: int, certificates: Path) -> Visit | None:
                 sock = secure = stack.enter_context(
                     showing(certificates, visitor.certificate).wrap_socket(sock)
                 )
-                seen = name_in(secure.getpeercert(binary_form=True) or b"")
+                seen = f"{name_in(secure.getpeercert(binary_form=True) or b'')} by {secure.version()}"
             replies = stack.enter_context(sock.makefile("rb"))
 
             def may(command: str) -> bool:
                 sock.sendall(f"{command}\r\n".encode())
                 if not (reply := replies.readline()).startswith((b"+", b"-", b":")):
                     raise ConnectionResetError(reply)
-                return not reply.startswith(REFUSALS)
+                return not reply.startswith(b"-") or reply.startswith(b"-MOVED")  # that follows the rules
 
             for login in LOGINS:
                 if not login or may(f"AUTH {login}"):

@@ -71,11 +71,14 @@ class OwnerTls:
 
         edited = {name for name in ("port", "tls-port") if last and last[name] != config.show(name)}
         if not config.integer("tls-port"):
-            if "tls-port" in edited:
+            is_left_over = self._before is not None and last is not None and not config.text("tls-cert-file")
+            if "tls-port" in edited or is_left_over:
                 self._follow_removal(options, config)
             return options
 
-        has_tls = options.tls or self._had_tls
+        # Whatever a killed start has left behind, the tls-port must not serve without TLS.
+        is_at_tls_port = self._known is not None and self._known.router_port == config.integer("tls-port")
+        has_tls = options.tls or self._had_tls or is_at_tls_port
         if self._known is not None and not (has_tls or edited):
             self.notes.append(
                 f"warning: the tls-port of {config.file} stays closed, because this drop-in was made without"
@@ -92,6 +95,10 @@ class OwnerTls:
         self._ends_tls = False
         self._wanted = DropInTls(plain_port, has_member_file=not self._must_share_certificate(config))
         self._note_changes(config, plain_port)
+
+        had_tls_cluster = self._known is not None and self._had_tls and self._before is None
+        if had_tls_cluster and "tls-cluster" not in config.given:  # MIGRATE must not lose its TLS
+            options = replace(options, settings=(*options.settings, "tls-cluster=yes"))
         return replace(options, tls=True)
 
     def _follow_removal(self, options: UpOptions, config: Config) -> None:

@@ -25,7 +25,8 @@ class RollingEdits:
         """`typed`: the settings of --set. Raises ConfigError or Failed."""
         self._directory = directory
         self._typed = typed
-        self.lines = settings_of(Config.load(file, typed)) if file else ()
+        self._config = Config.load(file, typed if file else ())
+        self.lines = settings_of(self._config)
 
         record = read_conf_record(directory)
         is_followed = record and file and record.path == str(file.absolute())
@@ -37,6 +38,10 @@ class RollingEdits:
         """The cluster's settings without those of deleted lines. `lines` loses the edits that are held."""
         if self._record is None:
             return settings
+
+        for name in ("port", "tls-port"):
+            if (before := self._record.own[name]) != self._config.show(name):
+                note(f"warning: {name} stays {before} until grapevine down, and grapevine up with this file")
 
         earlier = self._record.settings
         lines = [each for each in self.lines if key_of(each) not in by_key(self._typed)]

@@ -47,6 +47,7 @@ from tests.cluster.units import listens
 from tests.support import collections_oracle
 from tests.support.memcached import real_memcached
 from tests.support.oracle import NodeServer, RedisServer, Wire, decoded
+from tests.support.peers import SYSTEM, version
 from tests.support.waiting import wait_until
 
 FAMILIES = collections_oracle.families()
@@ -259,6 +260,7 @@ class Endpoints:
             stack.callback(self._clean_up, self._peers.redis)
             ours = stack.enter_context(self._wire(setting.port, setting.login))
             theirs = stack.enter_context(self._wire(self._peers.redis, []))
+            theirs.version = version(SYSTEM)
             self.counts["requests"] += families.play(FAMILIES[name], setting, ours, theirs, length=length)
 
     def play_table(self, seed: int, faults: tuple[str, ...] = ()) -> None:

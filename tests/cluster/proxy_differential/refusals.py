@@ -58,7 +58,6 @@ REFUSALS = (
         ANYWHERE,
         "does not work through a router|this is a router",
     ),
-    Refusal("`CONFIG SET requirepass`", "config|set", ANYWHERE, "use ACL SETUSER"),
     Refusal(
         "with several shards: `FLUSHALL` in a script",
         "flushall",
