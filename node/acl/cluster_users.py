@@ -27,9 +27,11 @@ from urllib.parse import quote, unquote
 
 import trio
 
-from client.login import MEMBER_USER, acting_as
+from client.call import Refused, call_ok
+from client.login import MEMBER_USER, Login, acting_as
+from client.settings import as_dict
 from gossip.register import ChangeRefused, NoMajority
-from gossip.topology import USER_PREFIX
+from gossip.topology import USER_PREFIX, MemberView
 from node.acl.member_login import ALL_RIGHTS, is_own, login_problem
 from node.acl.rules import Account, CommandCatalogue, RuleError, as_selector, has_blanks, joined_selectors
 from node.acl.user_lines import RULE_FOR_ABSENT
@@ -38,7 +40,8 @@ from node.acl.users import DEFAULT, NO_DEFAULT, NO_SPACES, requirepass_rules
 from node.engine.memory.checkpoints import when_open
 from node.engine.requests.reply import OK, Reply
 from node.engine.sockets.connections import count_as_local
-from node.network.inquiry import SILENT, ask_members
+from node.network.endpoints import member_address
+from node.network.inquiry import OLDER, SILENT, ask_members
 
 if TYPE_CHECKING:
     from gossip.service import Service
@@ -362,7 +365,7 @@ class ClusterUsers:
         changed = self._account(name, rules) if rules else None
         if name == MEMBER_USER:
             return self._member_user_problem(changed)
-        return self._users.member_login_problem_with(name, changed)
+        return self._users.login_problem_with(self._users.member_login, name, changed)
 
     def _member_user_problem(self, changed: Account | None) -> str:
         """Whether a change of the members' own user would lock this member out, or restrict it."""
@@ -392,11 +395,28 @@ class ClusterUsers:
             for member, answer in answers:
                 if not isinstance(answer, str) and answer:
                     raise _locked_out(name, f"{member.host}:{member.port}", answer[name])
+                if answer == OLDER and (problem := await self._problem_of_older(member, name, rules)):
+                    raise _locked_out(name, f"{member.host}:{member.port}", problem)
+
             # A member refuses our login until it has heard of the password that we have just changed to.
             is_missing = any(member.usable and answer == SILENT for member, answer in answers)
             if not is_missing or trio.current_time() >= until_s:
                 return
             await trio.sleep(RETRY_S)
+
+    async def _problem_of_older(self, member: MemberView, name: str, rules: str) -> str:
+        """A member before 0.12 judges only the members' own user, but it tells its login."""
+        words = ("GRAPEVINE", "CONFIG", "USED", "masteruser", "masterauth")
+        try:
+            with acting_as(self._users.member_login):
+                reply = await call_ok(member_address(member), *words, timeout_ms=CHECK_MS)
+        except Refused as error:  # it counts as silent
+            log.info("cannot read a member's login: %s", error)
+            return ""
+
+        values = as_dict(reply if isinstance(reply, list) else ())
+        login = Login(values.get("masteruser", ""), values.get("masterauth", ""))
+        return self._users.login_problem_with(login, name, self._account(name, rules) if rules else None)
 
     def _with_rules(self, account: Account, rules: Sequence[str]) -> Account:
         try:

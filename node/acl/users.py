@@ -197,9 +197,8 @@ class Users:
             self._checked_login = question
         return self._login_problem
 
-    def member_login_problem_with(self, name: str, changed: Account | None) -> str:
-        """Why `member_login` would fail after this change of a user; '' if it would not, or is another's."""
-        login = self.member_login
+    def login_problem_with(self, login: Login, name: str, changed: Account | None) -> str:
+        """Why a member's login would fail after this change of a user; '' if not, or if it is another's."""
         account = self._account_of(login)
         if account is None or account.name != name or self._is_named_by_certificate(login):
             return ""

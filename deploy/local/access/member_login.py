@@ -10,12 +10,13 @@ import secrets
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
-from client.login import MEMBER_USER
+from client.login import MEMBER_USER, Login
 from deploy.local.access.password import shared_config
 from deploy.local.member_states import any_state_shows, decided_in, decided_users
 from deploy.local.plan import MEMCACHED, ClusterPlan
 from deploy.local.shared_settings import DEFAULT_USER, USER, by_key, key_of
 from gossip.follow_setting import FOLLOW_REGISTER, FollowSetting
+from node.acl.member_login import password_rule
 from node.acl.user_lines import with_hashes
 
 if TYPE_CHECKING:
@@ -56,10 +57,12 @@ def with_member_login(
         return plan.settings, ""
     if plan.engine == MEMCACHED and DEFAULT_USER not in values:  # only the launcher logs in
         return unchanged, ""
-    if not is_new and (reason := _why_not(plan)):
+
+    password = "" if is_new else _earlier_password(plan)
+    if not is_new and (reason := _why_not(plan, knows_password=bool(password))):
         return unchanged, f"{_SHARED} {reason} (docs/operate/security.md#the-members-login)"
 
-    password = secrets.token_hex(32)
+    password = password or secrets.token_hex(32)
     login = [f"masteruser={MEMBER_USER}", f"masterauth={password}"]
     if plan.engine == MEMCACHED:  # only a cluster's members define that user themselves
         login.append(f"user={with_hashes(f'{MEMBER_USER} on >{password} ~* &* +@all')}")
@@ -94,8 +97,21 @@ def locks_members_out(before: Sequence[str], after: Sequence[str]) -> list[str]:
     return [key for key in keys if new.get(key) and new[key] != old.get(key)]
 
 
-def _why_not(plan: ClusterPlan) -> str:
-    if any_state_shows(plan, lambda state: MEMBER_USER in decided_users(state)):
+def _earlier_password(plan: ClusterPlan) -> str:
+    """One of the members' user that a later login hides among the settings; '' if there is none."""
+
+    def is_stored(password: str) -> bool:
+        rule = password_rule(Login(MEMBER_USER, password))
+        return any_state_shows(plan, lambda state: rule in decided_users(state).get(MEMBER_USER, ""))
+
+    if f"masteruser={MEMBER_USER}" not in plan.settings:
+        return ""
+    passwords = (each.partition("=")[2] for each in plan.settings if key_of(each) == "masterauth")
+    return next(filter(is_stored, passwords), "")
+
+
+def _why_not(plan: ClusterPlan, *, knows_password: bool) -> str:
+    if not knows_password and any_state_shows(plan, lambda state: MEMBER_USER in decided_users(state)):
         return f"the cluster has a user {MEMBER_USER} whose password is not among its settings"
     if not locks_members_out((), plan.settings) and any_state_shows(plan, _has_sealed_password):
         return "it guards the password of the source that they follow"

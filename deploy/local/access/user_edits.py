@@ -134,7 +134,7 @@ class UserEdits:
         """Warns of each line that has no effect. Raises Failed."""
         lines = self._now.applied
         remedy = (
-            "ACL SAVE updates the file" if self._now.aclfile else "CONFIG REWRITE updates a drop-in's file"
+            "Send ACL LOAD or ACL SAVE" if self._now.aclfile else "CONFIG REWRITE updates a drop-in's file"
         )
         present = await users_at(node) if lines else {}
         for name in sorted(lines.keys() | (present.keys() - {DEFAULT} if self._now.aclfile else set())):
