@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from client.errors import Failed
-from client.login import Login, present_login
+from client.login import MEMBER_USER, Login, present_login
 from client.tls import is_for_members, present_tls, trusting
 from client.topology import Address, BadView, parse_address
 from deploy.access_options import Url, add_access, password_file, url
@@ -25,6 +25,7 @@ from deploy.following.side import Side
 from deploy.local.access.password import shared_config
 from deploy.local.access.tls_files import ca_file, read_drop_in_tls
 from deploy.local.access.tls_lines import ca_of_server
+from deploy.local.access.users import config_of_members
 from deploy.local.interrupts import until_interrupted
 from deploy.local.record import existing_record
 from deploy.operations.following import ACTIONS, FollowAction, FollowOptions
@@ -141,7 +142,10 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
         return 2
     ours = Side((address,), present_login(), present_tls(), _ca_of(options))
     try:
-        other, bridge = partial(_other_side, options), _bridge(options.through, ours)
+        other, bridge = (
+            partial(_other_side, options),
+            _bridge(options.through, ours, options.cluster_directory),
+        )
         command = FollowAction(action, ours, other, bridge, _follow_options(options), screen)
         return trio.run(until_interrupted, command.run)
     except (Failed, BadView) as error:
@@ -179,11 +183,14 @@ def _ca_of(options: argparse.Namespace) -> str:
     return options.cacert or (str(own) if own and own.exists() else "")
 
 
-def _bridge(place: Url | Path | None, cluster: Side) -> Side | None:
+def _bridge(place: Url | Path | None, cluster: Side, directory: Path | None) -> Side | None:
     """The cluster's login and CA serve for what a URL leaves open. Raises Failed."""
     if not isinstance(place, Url):
         return None if place is None else bridge_in(place)
     login = Login(place.user, place.password) if place.password else cluster.login
+    if directory is not None and login.user == MEMBER_USER and not place.password:  # only its cluster has it
+        config = config_of_members(existing_record(directory).plan(directory))
+        login = Login(password=config.text("requirepass"))
     shared = trusting(cluster.ca_file) if is_for_members(cluster.tls) else cluster.tls
     tls = (shared or trusting()) if place.tls else None
     return Side((Address(place.host, place.port),), login, tls, cluster.ca_file)

@@ -13,6 +13,7 @@ from client.call import POLL_INTERVAL_S
 from client.errors import Failed
 from client.inspection.finding import Finding
 from client.inspection.node_view import NodeView, Views
+from client.login import MEMBER_USER, Login
 from client.resp import ErrorReply
 from client.topology import Address
 from deploy.following.actions import Core, Steps
@@ -119,6 +120,18 @@ async def open_way_back(old: Layout, new: Layout) -> list[str]:
     raise Failed(f"{server} has not connected within {CONNECT_S:.0f} s: see its log, and its tls-replication")
 
 
+async def _is_open(cluster: Layout) -> bool:
+    """Whether a replica needs no login. It must not get the members' password then."""
+    stranger = replace(cluster.side, login=Login())
+    try:
+        reply = await stranger.call(
+            cluster.primaries[0].address, "ACL", "DRYRUN", "default", "PSYNC", "?", -1
+        )
+    except Failed:
+        return False
+    return reply == b"OK"
+
+
 async def _log_in(old: Layout, new: Layout) -> list[str]:
     """Gives the server a login that `new` accepts. Its own password stays if possible."""
     server, login = old.primaries[0].address, new.side.login
@@ -127,7 +140,7 @@ async def _log_in(old: Layout, new: Layout) -> list[str]:
     is_guarded = user is not None and translates(new) and await _admits(new, *own)
     if is_guarded:
         wanted = own
-    elif login.password:
+    elif login.password and not (login.user == MEMBER_USER and await _is_open(new)):
         wanted = login.user, login.password
     elif password and user is not None:  # a user without a password accepts any, but only by name
         wanted = "default", password

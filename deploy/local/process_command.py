@@ -32,8 +32,6 @@ def process_words(plan: ClusterPlan, process: ProcessPlan) -> list[str]:
         words[1:1] = ["--set", setting]  # first, so that the user's --set wins
     for setting in crowded_settings(plan, usable_cores()):
         words[1:1] = ["--set", setting]
-    if (key := bus_key_file(plan.directory)).exists():
-        words[1:1] = ["--set", f"gossip-key-file={key.absolute()}"]
     if (key := encryption_key(plan.directory)).exists():
         words[1:1] = ["--set", f"encryption-key-file={key.absolute()}"]
 
@@ -46,6 +44,8 @@ def process_words(plan: ClusterPlan, process: ProcessPlan) -> list[str]:
 
     with suppress(ConfigError):  # the process reports it
         config = shared_config(plan.directory, plan.settings)
+        if (key := bus_key_file(plan.directory)).exists() and "gossip-key-file" not in config.given:
+            words += ["--set", f"gossip-key-file={key.absolute()}"]
         if config.text("requirepass") and not config.text("masterauth"):  # they lack a login of their own
             words += ["--set", f"masterauth={config.text('requirepass')}"]
         bind = config.text("bind")

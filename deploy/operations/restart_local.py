@@ -276,7 +276,9 @@ class RollingRestart:
             oldest = min(others, key=numbers_of)
             self._reporter.note(f"the launcher still starts version {oldest}, not {GRAPEVINE_VERSION}")
         if self._edits is not None:
-            await self._edits.apply(list(views), replaces=not self._shares_login(settings))
+            await self._edits.apply(
+                list(views), self._reporter.note, replaces=not self._shares_login(settings)
+            )
             self._edits.finish()
         for text in await overridden(min(views), changes):
             self._reporter.note(f"warning: {text}")

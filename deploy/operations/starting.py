@@ -50,6 +50,7 @@ from deploy.local.access.password import (
 from deploy.local.access.secret_settings import hide_typed_secrets
 from deploy.local.access.tls_files import ca_file, tls_directory
 from deploy.local.access.user_edits import EditsAtStart, UserEdits
+from deploy.local.access.users import with_one_aclfile
 from deploy.local.adoption import find_running
 from deploy.local.child import Spawner
 from deploy.local.companion import Companion
@@ -322,6 +323,7 @@ class _Start:
 
     def _with_login(self, record: ClusterRecord) -> ClusterRecord:
         plan = record.plan(self._directory)
+        plan = replace(plan, settings=with_one_aclfile(plan))
         settings, note = with_member_login(plan, self._conf.lines_ever, is_new=self._known is None)
         if note:
             self._reporter.note(note)

@@ -34,7 +34,7 @@ from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import USER_PREFIX, MemberView
 from node.acl.member_login import ALL_RIGHTS, is_own, login_problem
 from node.acl.rules import Account, CommandCatalogue, RuleError, as_selector, has_blanks, joined_selectors
-from node.acl.user_lines import RULE_FOR_ABSENT
+from node.acl.user_lines import RULE_FOR_ABSENT, lines_by_name
 from node.acl.user_lists import all_users, read_list, register_of, with_user
 from node.acl.users import DEFAULT, NO_DEFAULT, NO_SPACES, requirepass_rules
 from node.engine.memory.checkpoints import when_open
@@ -42,6 +42,7 @@ from node.engine.requests.reply import OK, Reply
 from node.engine.sockets.connections import count_as_local
 from node.network.endpoints import member_address
 from node.network.inquiry import OLDER, SILENT, ask_members
+from node.replication import way_back
 
 if TYPE_CHECKING:
     from gossip.service import Service
@@ -54,7 +55,6 @@ RETRY_S: Final = 0.25
 CATCH_UP_S: Final = 3.0  # the first member to answer may have been away, too
 SHARE_S: Final = 0.5  # per member: the members' user is proposed within this, so that few propose at once
 CHECK_MS: Final = 2_000  # for a member's answer about its login or its users
-OWN_PREFIX: Final = "grapevine-"  # of the users that the members and our tools make for themselves
 _LIMITED: Final = "with-databases:"
 
 log = logging.getLogger("grapevine.acl")
@@ -264,7 +264,7 @@ class ClusterUsers:
         async with self._loading:
             try:
                 lines, accounts = users.read_file()
-                changes = self._changes_to(users.with_default(accounts))
+                changes = self._changes_to(users.with_default(accounts), lines)
                 for name in changes.keys() & {DEFAULT, users.member_login.user}:
                     await self._ask_members(name, changes[name])
 
@@ -277,16 +277,19 @@ class ClusterUsers:
                 log.warning("the next start will take the loaded aclfile for an edit: %s", error)
         return OK
 
-    def _changes_to(self, accounts: Mapping[str, Account]) -> dict[str, str]:
+    def _changes_to(self, accounts: Mapping[str, Account], lines: Sequence[str]) -> dict[str, str]:
         """The values of the registers that give all members these users. Deletions come first."""
         users = self._users
         present = {name: _register_value(each) for name, each in users.accounts.items()}
-        deleted = (name for name in present if name not in accounts and not name.startswith(OWN_PREFIX))
-        changes = dict.fromkeys(deleted, "")
+        deleted = sorted(present.keys() - accounts.keys() - {MEMBER_USER})
+        changes = {name: "" for name in deleted if not name.startswith(way_back.USER_PREFIX)}
 
-        has_one_file = users.loaded_by_all() is not None
+        # Without a vote, a process that restarts must make the same user from its line.
+        loaded = users.loaded_by_all()
+        old = lines_by_name(loaded or ())
+        new = lines_by_name(lines)
         for name, account in accounts.items():
-            is_common = has_one_file or name in users.decided
+            is_common = name in users.decided or (loaded is not None and old.get(name) == new.get(name))
             if name != MEMBER_USER and not (is_common and present.get(name) == _register_value(account)):
                 changes[name] = _checked_value(account)
 

@@ -121,8 +121,8 @@ def test_the_proxy_refuses_what_a_node_refuses(group: Group, line: str) -> None:
     assert raw(group.router, "AUTH few few", line)[1].startswith("-NOPERM")
 
 
-def test_the_proxy_sets_no_password_that_it_would_not_ask_for(group: Group) -> None:
-    assert "this router" in raw(group.router, LOGIN, "CONFIG SET hz 10 RequirePass other")[1]
+def test_the_proxy_sets_no_password_that_would_lock_members_out(group: Group) -> None:
+    assert "Change masteruser" in raw(group.router, LOGIN, "CONFIG SET hz 10 RequirePass other")[1]
 
 
 def test_the_proxy_looks_like_a_primary(group: Group) -> None:

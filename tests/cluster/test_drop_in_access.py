@@ -139,3 +139,32 @@ def test_a_password_from_a_command_brings_the_key_which_a_new_member_is_told_of(
 
         assert last(server.ports[3], f"CONFIG SET gossip-key-file {bus_key_file(server.home)}") == "OK"
         wait_until(lambda: f":{server.ports[3]}@" in server.ask("AUTH a|GRAPEVINE CLUSTER NODES"))
+
+
+@pytest.mark.parametrize("first", [(), ("requirepass a",), ("user default on >a ~* +@all",)])
+@pytest.mark.parametrize("edit", ["requirepass=c", "user=default on >c ~* +@all"])
+def test_a_failed_start_is_no_edit_back_to_an_earlier_login(server, first, edit):
+    server.up(*first)
+    assert server.ask("AUTH a|ACL SETUSER default resetpass >b") == "OK"
+    server.run("down")
+    wrong = ("--set", edit, "--set", "unixsocket=/nothing/socket")
+    assert grapevine("up", "--detach", *wrong, "--dir", str(server.home)).returncode == 1
+
+    server.run("up", "--detach")
+    assert "NOAUTH" in server.ask("PING")
+    assert not admits(server, "a")
+
+
+def test_a_restarted_process_has_the_users_that_the_others_have_loaded(server, tmp_path):
+    file = tmp_path / "users.acl"
+    file.write_text(f"{ADMIN}user default on >a ~* &* +@all\nuser grapevine-app on >g\n")
+    server.up(f"aclfile {file}")
+    file.write_text(ADMIN)
+    assert server.ask("AUTH a|ACL LOAD") == "OK"
+
+    server.run("restart")
+    assert [admits(server, each) for each in ("a", "default other", "grapevine-app g")] == [
+        True,
+        False,
+        False,
+    ]

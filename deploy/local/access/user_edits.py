@@ -2,6 +2,8 @@
 
 After an ACL command, the processes ignore what their configuration says about that user. That must stay so
 for an old line, or a restart would bring a revoked password back. But an edited line takes effect, by a vote.
+
+Only what a command names can be an edit. After a failed start, the stored settings differ too.
 """
 
 from __future__ import annotations
@@ -20,7 +22,7 @@ from deploy.local.access.users import config_of_members, keeps_out, lines_in, us
 from deploy.local.companion import Companion
 from deploy.local.member_states import any_state_shows, decided_users
 from deploy.local.resizing import answering_port
-from deploy.local.shared_settings import USER, by_key
+from deploy.local.shared_settings import DEFAULT_USER, USER, by_key
 from node.acl.rules import RuleError, password_digest
 from node.acl.user_lines import lines_by_name, read_aclfile
 from node.acl.users import DEFAULT
@@ -66,25 +68,40 @@ class UserEdits:
         named = lines_by_name(lines)
         self._now = UsersRecord(named, [digest_in(plan.settings)], aclfile, named if aclfile else {})
 
-        self._last = self._now if before is None else _last_record(plan.directory, before, self._now)
-        self._edited = sorted({name for name, _ in named.items() ^ self._last.applied.items()})
-        self.has_new_password = self._now.passwords[0] not in self._last.passwords
-        if not (self.has_new_password or self._is_named):
-            self._now = replace(self._now, passwords=self._last.passwords)
+        self._last = last = self._now if before is None else _last_record(plan.directory, before, self._now)
+        old = by_key(before or ())
+        had_line = DEFAULT_USER in old or bool(old.get("aclfile"))
+        self._may_change_login = had_line or DEFAULT in named or self._is_named  # of `default`
+
+        # The edited lines.
+        given = named if aclfile else lines_in([*of_file, *typed])
+        differing = {name for name, _ in named.items() ^ last.applied.items()}
+        is_unknown = bool(config.text("aclfile")) and not aclfile
+        self._edited = [] if is_unknown else sorted(differing - (named.keys() - given.keys()))
+        self._applied = {name: line for name, line in last.applied.items() if name not in self._edited}
+        self._applied |= {name: named[name] for name in self._edited if name in named}
+
+        # The edited password. Only --set removes one.
+        if self._password:
+            self.has_new_password = self._is_named and self._now.passwords[0] not in last.passwords
+        else:
+            self.has_new_password = self._is_typed and bool(old.get("requirepass"))
+        if not self._is_named:
+            self._now = replace(self._now, passwords=last.passwords)
 
     @property
     def names(self) -> set[str]:
         return {*self._edited, *[DEFAULT] * self.has_new_password}
 
     def begin(self) -> None:
-        """Before a start of all processes. If that is cut short, the next one still finds the edits."""
+        """Gives the processes the new aclfile. A command that is cut short leaves its edits to the next."""
         write_users_record(
             self._directory, replace(self._now, applied=self._last.applied, passwords=self._last.passwords)
         )
 
     def finish(self) -> None:
         """Records that the edits are in force. Raises OSError."""
-        write_users_record(self._directory, self._now)
+        write_users_record(self._directory, replace(self._now, applied=self._applied))
 
     def contradict(self, state: SavedState) -> bool:
         """Whether a member with this state would ignore an edit, or the demand for a password."""
@@ -94,19 +111,25 @@ class UserEdits:
 
     async def hold(self, node: Address) -> None:
         """Keeps these users as they are while the processes restart one by one. Raises Failed."""
+        present = await _users_if_allowed(node) if self.names else {}
+        if present is None:
+            self.begin()
+            return
+
         write_users_record(self._directory, self._last)
-        present = await users_at(node) if self.names else {}
         for name in sorted(self.names):
             await call_ok(
                 node, "ACL", "SETUSER" if name in present else "DELUSER", name, timeout_ms=DECIDE_MS
             )
 
-    async def apply(self, members: Sequence[Address], *, replaces: bool = True) -> None:
+    async def apply(self, members: Sequence[Address], note: Note, *, replaces: bool = True) -> None:
         """Puts the edits to the vote. `replaces`: a new password ends the others. Raises Failed."""
         node = members[0]
-        present = await users_at(node) if self._edited else {}
+        present = await _users_if_allowed(node) if self._edited else {}
         for name in self._edited:
-            if self._wanted.get(name) != present.get(name):
+            if present is None:
+                note(f"warning: masteruser may not check whether an ACL command overrides the user {name}")
+            elif self._wanted.get(name) != present.get(name):
                 await call_ok(node, "ACL", *self._change(name, present), timeout_ms=DECIDE_MS)
 
         if self._sets_password() and (self.has_new_password or self._is_named):
@@ -125,7 +148,8 @@ class UserEdits:
 
         rules = self._wanted[name].split()[1:]
         lines = (each.applied.get(DEFAULT, "") for each in (self._last, self._now))
-        if name == DEFAULT and not any(map(keeps_out, lines)):  # the edit is not about who gets in
+        is_about_login = any(map(keeps_out, lines)) and self._may_change_login
+        if name == DEFAULT and not is_about_login:
             login = (each for each in present[name].split() if each in ("off", "nopass") or each[0] == "#")
             rules += ["resetpass", *login]
         return ["SETUSER", name, "reset", *rules]
@@ -161,7 +185,8 @@ class EditsAtStart(Companion):
             edits.finish()
 
     async def before_clients(self, cluster: Launched) -> None:
-        await self._edits.apply([cluster.plan.address_of(await answering_port(cluster.plan))])
+        node = cluster.plan.address_of(await answering_port(cluster.plan))
+        await self._edits.apply([node], cluster.reporter.note)
         try:
             self._edits.finish()
         except OSError as error:
@@ -207,8 +232,18 @@ def _last_record(directory: Path, before: Sequence[str], now: UsersRecord) -> Us
     pending = conf.edited if conf else []
     applied = now.loaded if by_key(before).get("aclfile") else lines_in(settings)
     applied = applied | {key.removeprefix(USER): "" for key in pending if key.startswith(USER)}
-    passwords = ["" if "requirepass" in pending else digest_in(settings)]
+    passwords = [""] if "requirepass" in pending else [digest_in(settings), digest_in(before)]
     return replace(record or UsersRecord(applied), passwords=passwords)
+
+
+async def _users_if_allowed(node: Address) -> dict[str, str] | None:
+    """None if the owner has chosen a `masteruser` without that right. Raises Failed."""
+    try:
+        return await users_at(node)
+    except Failed as error:
+        if "NOPERM" not in str(error):
+            raise
+        return None
 
 
 def _read(aclfile: str) -> Sequence[str]:

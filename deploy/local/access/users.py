@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 from client.call import call_ok
 from client.errors import Failed
 from client.login import MEMBER_USER
-from deploy.local.access.password import read_password, shared_config
-from deploy.local.shared_settings import USER, by_key
+from deploy.local.access.password import password_settings, shared_config
+from deploy.local.shared_settings import USER, by_key, with_changes
 from node.acl.rules import Account, CommandCatalogue, RuleError
 from node.acl.user_lines import OF_SHARDS, lines_by_name, read_users
 from node.config.config_file import ConfigFile, UnreadableFile
@@ -42,8 +42,7 @@ def default_in(aclfile: str) -> str | None:
 
 def config_of_members(plan: ClusterPlan, *changes: str) -> Config:
     """The shared configuration, with the password of --auth. Raises ConfigError or OSError."""
-    password = f"requirepass={read_password(plan.directory)}"
-    return shared_config(plan.directory, [password, *plan.settings, *changes])
+    return shared_config(plan.directory, [*password_settings(plan.directory), *plan.settings, *changes])
 
 
 def keeps_out(rules: str) -> bool:
@@ -52,6 +51,15 @@ def keeps_out(rules: str) -> bool:
     switches = [each for each in words if each in ("on", "off", "reset")]
     passwords = [each for each in words if each in ("nopass", "resetpass", "reset") or each[0] in ">#"]
     return bool(words) and (switches[-1:], passwords[-1:]) != (["on"], ["nopass"])
+
+
+def with_one_aclfile(plan: ClusterPlan) -> tuple[str, ...]:
+    """The settings, with an absolute path if all processes find the aclfile in the current directory."""
+    name = by_key(plan.settings).get("aclfile", "")
+    has_own = any((plan.process_directory(each) / name).is_file() for each in plan.processes())
+    if has_own or not Path(name).is_file():
+        return plan.settings
+    return with_changes(plan.settings, [f"aclfile={Path(name).absolute()}"])
 
 
 def lines_in(settings: Sequence[str]) -> dict[str, str]:
