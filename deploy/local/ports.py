@@ -7,9 +7,11 @@ from pathlib import Path
 from typing import Final
 
 from client.inspection.node_view import NodeView, observe_all
+from client.login import PASSWORD_VARIABLE, Login, acting_as
 from client.ports import BUS_OFFSET, LOCAL_HOST, can_bind, is_free
 from client.topology import Address
 from deploy.local.access.password import shared_config
+from deploy.local.access.users import config_of_members
 from deploy.local.plan import ENDPOINT_PARAMETERS, PROXY_PORT, ClusterPlan, is_beside_bus
 from deploy.local.processes import PROC, command_line
 from node.slots.shape_planner import some
@@ -75,6 +77,11 @@ async def check_ports(plan: ClusterPlan, running: Container[str] = ()) -> None:
     kind, address = taken[0]
     option = "--router-port" if kind == "router" else "--port"
     view = (await observe_all([address], PROBE_TIMEOUT_MS))[address]
+    if isinstance(view, str) and "WRONGPASS" in view:  # only a copy of our cluster knows the members' login
+        password = config_of_members(plan).text("requirepass") or os.environ.get(PASSWORD_VARIABLE, "")
+        with acting_as(Login(password=password)):
+            view = (await observe_all([address], PROBE_TIMEOUT_MS))[address]
+
     if isinstance(view, NodeView) and view.cluster:
         name = "Grapevine" if view.version else "Redis"
         directory = cluster_directory(view.pid)

@@ -75,7 +75,13 @@ def test_one_response_has_health_members_and_totals(cluster: LocalCluster, page:
     assert totals["keys"] == 1
     assert 0.4 < totals["hit_ratio"] < 0.6
     assert 0 < totals["p50_us"] <= totals["p99_us"]
-    assert any("<script>" in each["command"] for each in body["slow"])
+
+    def shows_slow_command() -> bool:
+        client.get("<script>alert(1)</script>")  # the polls push older ones out of the log
+        return any("<script>" in each["command"] for each in page.state()["slow"])
+
+    with cluster.client() as client:
+        wait_until(shows_slow_command)
 
 
 def test_reading_changes_nothing_and_changes_need_the_token(page: Page) -> None:

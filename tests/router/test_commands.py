@@ -31,7 +31,14 @@ def test_only_keyless_commands_on_data_are_refused() -> None:
         elif spec.name == "namespace":
             for each in answered[spec.name].subcommands:
                 assert each.handler is (refuse if each.word == "stats" else redirect)
-        elif spec.name not in {*REFUSED, "cluster", "asking", "readonly", "readwrite"}:  # these may hide
+        elif spec.name not in {
+            *REFUSED,
+            "acl",
+            "cluster",
+            "asking",
+            "readonly",
+            "readwrite",
+        }:  # these may hide
             assert answered[spec.name] is spec
 
 
@@ -75,4 +82,8 @@ def test_a_router_has_the_subcommands_that_rules_name() -> None:
     for ours, theirs in zip(router_commands(ROWS), ROWS, strict=True):
         for each, original in zip(ours.subcommands, theirs.subcommands, strict=True):
             assert (each.name, each.categories) == (original.name, original.categories)
-            assert each is original or each.handler is ours.handler or ours.name in ("namespace", "cluster")
+            assert (
+                each is original
+                or each.handler is ours.handler
+                or ours.name in ("acl", "namespace", "cluster")
+            )
