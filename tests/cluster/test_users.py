@@ -49,8 +49,7 @@ def test_users_are_the_same_at_all_members(tmp_path: Path) -> None:
         with redis.Redis(port=router, password=password) as admin:
             admin.acl_setuser("shop", enabled=True, passwords=["+old"], keys=["shop:*"], commands=["+@all"])
             assert admin.execute_command("ACL SETUSER", "shop", ">new")
-        for port in nodes:  # the reply comes with the vote, and gossip tells the others
-            wait_until(lambda port=port: shop_gets_in(port, "new"))
+        assert all(shop_gets_in(port, "new") for port in nodes)
         with RedisCluster(port=router, host="127.0.0.1", username="shop", password="new") as shop:
             assert shop.set("shop:1", "here")
             with pytest.raises(redis.exceptions.NoPermissionError):
@@ -62,6 +61,7 @@ def test_users_are_the_same_at_all_members(tmp_path: Path) -> None:
         home = tmp_path / "later"
         home.mkdir()
         argv = ["node", "--cluster", "--port", str(later), "--dir", str(home), "--join", f"127.0.0.1:{first}"]
+        argv += ["--set", f"gossip-key-file={tmp_path}/tls/gossip.keys"]
         with process(*argv, "--set", f"masterauth={password}", "--set", "requirepass=x", log=home / "log"):
             wait_until(lambda: shop_gets_in(later, "old"), "the new member knows the user", within_s=20)
 

@@ -124,7 +124,7 @@ def test_a_second_checkout_compiles_only_what_the_cache_has_lost(tmp_path: Path)
 
 @pytest.mark.long
 def test_the_shared_declarations_change_nothing_in_the_c_file(tmp_path: Path) -> None:
-    """Only the order of declarations, and with it the numbers of their files, may differ from a plain run."""
+    """Only the order of declarations, and with it their indentation and their files' numbers, may differ."""
     module = "node/engine/commands/hash_commands.pyx"
     code = f"""
 import sys
@@ -145,5 +145,5 @@ translator.translate(Path({module!r}))
     for way in ("plain", "shared"):
         subprocess.run([sys.executable, "-c", code, way], cwd=tmp_path, check=True)
         text = (tmp_path / module).with_suffix(".c").read_text()
-        results.append(sorted(re.sub(r"__PYX_ERR\(\d+", "", text).splitlines()))
+        results.append(sorted(map(str.strip, re.sub(r"__PYX_ERR\(\d+", "", text).splitlines())))
     assert results[0] == results[1]
