@@ -126,7 +126,7 @@ def test_a_new_cluster_outlives_the_rotation_of_the_manual(start, tmp_path: Path
 
 @pytest.mark.extended
 def test_an_existing_cluster_is_warned_and_can_get_its_own_login(start) -> None:
-    cluster = start("--set", "requirepass=OLD", "--set", "masterauth=OLD")
+    cluster = start("--set", "requirepass=OLD", "--set", "masteruser=", "--set", "masterauth=OLD")
     nodes = cluster.nodes("OLD")
     assert (problems(nodes), nodes[0].acl_users()) == ({""}, ["default"])
     for words in recipe("Rotating a password"):
