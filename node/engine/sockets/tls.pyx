@@ -17,7 +17,7 @@ Source: https://docs.openssl.org/3.0/man3/
 
 import os
 
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.errno cimport EAGAIN, ECONNRESET, errno
 from libc.stdint cimport uint8_t, uint64_t
 from libc.string cimport memcmp, memcpy
@@ -303,7 +303,7 @@ cdef class MemberContext(TlsContext):
 cdef int _choose_context(void *tls, int *alert, void *argument) noexcept:
     """Unlike OpenSSL's callback for server names, this one runs before the version and the session are chosen."""
     cdef MemberContext members = <MemberContext> argument
-    cdef size_t name_bytes = <size_t> len(members._name)
+    cdef size_t name_bytes = <size_t> PyBytes_GET_SIZE(members._name)
     cdef const uint8_t *names = NULL
     cdef size_t len_bytes = 0
     if not api.hello_extension(tls, EXTENSION_SERVER_NAME, &names, &len_bytes) or len_bytes != NAME_OFFSET + name_bytes:
