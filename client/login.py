@@ -15,6 +15,7 @@ from typing import Final
 PASSWORD_VARIABLE: Final = "REDISCLI_AUTH"  # as redis-cli has it
 MEMBER_USER: Final = "grapevine-member"  # see node/acl/member_login.py
 MEMBER_PASSWORD_FILE: Final = "member-password"  # beside the file `password`, for `setup` and in pods
+WAY_BACK_PREFIX: Final = "grapevine-way-back-"  # of the users of node/replication/way_back.py
 
 
 @dataclass(frozen=True, slots=True)

@@ -28,7 +28,7 @@ from urllib.parse import quote, unquote
 import trio
 
 from client.call import Refused, call_ok
-from client.login import MEMBER_USER, Login, acting_as
+from client.login import MEMBER_USER, WAY_BACK_PREFIX, Login, acting_as
 from client.settings import as_dict
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import USER_PREFIX, MemberView
@@ -42,7 +42,6 @@ from node.engine.requests.reply import OK, Reply
 from node.engine.sockets.connections import count_as_local
 from node.network.endpoints import member_address
 from node.network.inquiry import OLDER, SILENT, ask_members
-from node.replication import way_back
 
 if TYPE_CHECKING:
     from gossip.service import Service
@@ -282,7 +281,7 @@ class ClusterUsers:
         users = self._users
         present = {name: _register_value(each) for name, each in users.accounts.items()}
         deleted = sorted(present.keys() - accounts.keys() - {MEMBER_USER})
-        changes = {name: "" for name in deleted if not name.startswith(way_back.USER_PREFIX)}
+        changes = {name: "" for name in deleted if not name.startswith(WAY_BACK_PREFIX)}
 
         # Without a vote, a process that restarts must make the same user from its line.
         loaded = users.loaded_by_all()

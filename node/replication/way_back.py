@@ -9,9 +9,10 @@ from __future__ import annotations
 
 from typing import Final
 
+from client.login import WAY_BACK_PREFIX
 from node.replication.history import History, StreamPosition
 
-USER_PREFIX: Final = "grapevine-way-back-"
+USER_PREFIX: Final = WAY_BACK_PREFIX
 # After any code but NOMASTERLINK and LOADING, Redis forgets its position and tries SYNC.
 REFUSAL: Final = (
     "NOMASTERLINK this node has lost data that you copied, so a sync could erase the last"
