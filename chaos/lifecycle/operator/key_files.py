@@ -11,7 +11,7 @@ import trio
 
 from client.tls import speak_tls, trusting
 from deploy.local.access.certificates import write_certificate
-from deploy.local.access.tls_files import tls_directory
+from deploy.local.access.tls_files import ca_file, tls_directory
 
 MISHAP_S: Final = 11  # every member looks at its files in that time
 
@@ -32,7 +32,7 @@ class TlsFiles:
 
     def speak(self) -> None:
         """From now on this process uses TLS, if the cluster does."""
-        if self._files.exists():
+        if ca_file(self._cluster).exists():
             self._own.mkdir()
             write_certificate(self._cluster, self._own, ["operator"])
             ca, certificate, key = self.options()[1::2]
