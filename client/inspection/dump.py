@@ -25,8 +25,15 @@ def dump_warnings(views: Sequence[NodeView]) -> list[Finding]:
     for info in (view.info for view in views):
         if failure := info.get("grapevine_dump_failure"):
             findings.append(
-                Finding(f"the dump for Redis is outdated: {failure}", "Mend that, and send SAVE.")
+                Finding(f"the dump for Redis is outdated or missing: {failure}", "Mend that, and send SAVE.")
             )
         if redis_path := info.get("grapevine_abandoned_dump"):
             findings.append(abandoned_dump(redis_path, info["grapevine_dump_path"]))
+        if kept := info.get("grapevine_kept_copies"):
+            findings.append(
+                Finding(
+                    f"earlier copies of the data take disk space: {kept}",
+                    "Delete those that you do not need.",
+                )
+            )
     return list(dict.fromkeys(findings))

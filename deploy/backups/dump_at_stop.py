@@ -21,6 +21,7 @@ from router.dump.conversion import convert_node_files
 from router.dump.locks import LOCK_FILE, DumpLocks, Lock
 from router.dump.node_files import NodeFile, find_node_files, latest_of_shards, stamps_of
 from router.dump.record import DumpRecord, cannot_write_dump, read_dump_record, write_dump_record
+from router.dump.replacing import pass_other_file
 
 if TYPE_CHECKING:
     from deploy.local.last_save import LastSave
@@ -46,7 +47,9 @@ class DumpAtStop(Companion):
         except (Failed, OSError, ConfigError) as error:
             trouble = cannot_write_dump(record.path(directory), error)
             with suppress(OSError):  # then only the launcher reports it, and not `down`
-                write_dump_record(directory, replace(read_dump_record(directory) or record, trouble=trouble))
+                write_dump_record(
+                    directory, replace(read_dump_record(directory) or record, trouble=trouble, failures=1)
+                )
             raise Failed(f"{trouble}. {REMEDY}") from None
 
 
@@ -64,7 +67,11 @@ def dump_trouble(directory: Path) -> str:
         record = read_dump_record(directory)
     except Failed as error:
         return str(error)
-    return f"{record.trouble}. {REMEDY}" if record is not None and record.trouble else ""
+    return (
+        f"{record.trouble}. {REMEDY}"
+        if record is not None and record.trouble and (record.failures or record.own)
+        else ""
+    )
 
 
 def files_of(plan: ClusterPlan) -> SealedFiles:
@@ -83,25 +90,27 @@ async def _finish(cluster: Launched, record: DumpRecord, last_save: LastSave) ->
     are_new = [each.stamp != record.node_files.get(each.node) for each in latest_of_shards(found)]
     has_saved = any(are_new) and not _discards(last_save)
 
-    is_disputed = (record.is_disputed or has_saved) and record.has_foreign_file(directory)
-    record = replace(record, stopped_files=stamps_of(found), is_disputed=is_disputed, trouble="")
+    record = replace(record, stopped_files=stamps_of(found), trouble="")
     write_dump_record(directory, record)
+    if has_saved:
+        await pass_other_file(directory, record, files_of(cluster.plan))
 
-    if is_disputed:
-        cluster.reporter.note(f"warning: {path} was copied in, so it stays, and lacks the present data")
-    elif has_saved and all(are_new):
-        await convert(cluster, record, found)
-        cluster.reporter.note(f"the data is also in {path}, in Redis's form")
+    if has_saved and all(are_new):
+        await convert(cluster, record, found, do_nodes_run=False)
+        if path.exists():
+            cluster.reporter.note(f"the data is also in {path}, in Redis's form")
     elif last_save.saves and not _discards(last_save) and (has_saved or not cluster.failure):
         cluster.reporter.note(f"warning: a shard wrote no last snapshot, so {path} is outdated. {REMEDY}")
 
 
-async def convert(cluster: Launched, record: DumpRecord, found: list[NodeFile]) -> None:
+async def convert(
+    cluster: Launched, record: DumpRecord, found: list[NodeFile], *, do_nodes_run: bool = True
+) -> None:
     """Replaces the dump with the data in these files. Raises Failed or OSError, and the old dump stays."""
     directory = cluster.plan.directory
     path = record.path(directory)
     cluster.reporter.progress(f"writing {path}")
     for text in await convert_node_files(
-        directory, record, found, files_of(cluster.plan), cluster.plan.shards
+        directory, record, found, files_of(cluster.plan), cluster.plan.shards, do_nodes_run=do_nodes_run
     ):
         cluster.reporter.note(text)

@@ -33,6 +33,11 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         help="a drop-in saves its dump where Redis did, so that backup jobs go on working. Redis's file is"
         " kept as NAME.before-grapevine (default: as at the last start, at first no)",
     )  # fmt: skip
+    parser.add_argument(
+        "--dump", action=argparse.BooleanOptionalAction,
+        help="a drop-in writes a dump in Redis's form beside its nodes' files. --no-dump saves that space"
+        " (default: as at the last start, at first yes)",
+    )  # fmt: skip
     parser.add_argument("--dr", action="store_true", dest="dry_run", help=argparse.SUPPRESS)  # abbreviated
     parser.add_argument(
         "--engine", choices=("redis", "memcached"),
@@ -134,7 +139,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     )  # fmt: skip
     parser.add_argument(
         "--restore", type=location, nargs="+", default=(), metavar="DIR",
-        help="load a backup or snapshot files at startup, also from s3:// (see grapevine restore)",
+        help="load a backup or snapshot files once, also from s3:// (see grapevine restore). The same command"
+        " starts again with the cluster's own data",
     )  # fmt: skip
     parser.add_argument(
         "--fork", action="store_true",
@@ -186,6 +192,7 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
         fork=options.fork,
         drop_in=options.drop_in,
         keeps_dump_path=options.keep_dump_path,
+        has_dump=options.dump,
         config_file=options.config,
         file_settings=tuple(each for each in said if key_of(each) not in typed),
         dry_run=options.dry_run,

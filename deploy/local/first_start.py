@@ -11,7 +11,7 @@ from typing import Final
 
 from deploy.local.adoption import find_running
 from deploy.local.life import Stage, find_origin
-from deploy.local.member_states import state_shows
+from deploy.local.member_states import has_outside_members, state_shows
 from deploy.local.node_directory import has_data
 from deploy.local.plan import ClusterPlan, last_settings
 from deploy.local.record import ClusterRecord
@@ -48,10 +48,16 @@ def mark_opened(directory: Path, restored: str) -> None:
     replace_file(directory / OPENED_FILE, restored.encode(errors="replace"))
 
 
-def may_have_restored(directory: Path, backup: str) -> bool:
-    """False if the opened cluster is known to have begun without this backup. Raises OSError."""
+def first_backup(directory: Path) -> str | None:
+    """The `restored` of `mark_opened`; None without that mark. Raises OSError."""
     mark = directory / OPENED_FILE
-    return not mark.exists() or mark.read_bytes() == backup.encode(errors="replace")
+    return mark.read_bytes().decode(errors="replace") if mark.exists() else None
+
+
+def has_lost_all_nodes(plan: ClusterPlan) -> bool:
+    """Whether no node can return as the member that it was, so that the cluster must be formed anew."""
+    has_state = any((plan.process_directory(each) / STATE_FILE).exists() for each in plan.nodes())
+    return not has_state and not has_outside_members(plan)
 
 
 def forget_members(plan: ClusterPlan) -> None:

@@ -2,9 +2,12 @@
 
 from collections.abc import Callable, Mapping
 
+from client.errors import Failed
+from client.ports import BUS_OFFSET
 from deploy.local.encryption_key import key_file_in_use
 from deploy.local.plan import ClusterPlan, ProcessPlan
 from gossip.saved_state import SavedState
+from gossip.settings_register import SETTINGS_REGISTER, Settings
 from gossip.state import STATE_FILE, StateError, decode_state
 from gossip.topology import USER_PREFIX
 from gossip.votes import Plain, Value
@@ -14,17 +17,26 @@ from node.config.key_file import load_keyring
 from node.persistence.file_keys import FileKeys
 
 
-def state_shows(plan: ClusterPlan, process: ProcessPlan, holds: Callable[[SavedState], bool]) -> bool:
-    """Whether something holds for a process's state file. False without one, True if it is unreadable."""
+def read_state(plan: ClusterPlan, process: ProcessPlan) -> SavedState | None:
+    """None if the process has no state file. Raises Failed if that is unreadable."""
     state_file = plan.process_directory(process) / STATE_FILE
     if not state_file.exists():
-        return False
+        return None
     try:
         content = state_file.read_bytes()
         if key_file := key_file_in_use(plan.directory, plan.settings):
             content = FileKeys(load_keyring("encryption-key-file", key_file)).open(content)
-        return holds(SavedState.from_plain(decode_state(content, str(state_file))))
-    except (OSError, ValueError, StateError, ConfigError):
+        return SavedState.from_plain(decode_state(content, str(state_file)))
+    except (OSError, ValueError, StateError, ConfigError) as error:
+        raise Failed(f"cannot read {state_file}: {error}") from None
+
+
+def state_shows(plan: ClusterPlan, process: ProcessPlan, holds: Callable[[SavedState], bool]) -> bool:
+    """Whether something holds for a process's state file. False without one, True if it is unreadable."""
+    try:
+        state = read_state(plan, process)
+        return state is not None and holds(state)
+    except (Failed, ValueError):
         return True  # the node reports a wrong key or a damaged file itself
 
 
@@ -49,6 +61,8 @@ def has_outside_members(plan: ClusterPlan) -> bool:
 
     # A process that has lost its directory leaves an old id at its address.
     own = {each for state in states for each in (state.member_id, state.address)}
+    hosts = {state.address[0] for state in states if state.address}
+    own |= {(host, each.port + BUS_OFFSET) for host in hosts for each in plan.processes()}
     listed = (each for state in states for each in (*state.members, *state.former) if each.status != "left")
     return any(own.isdisjoint((each.member, each.meta.bus_address)) for each in listed)
 
@@ -58,6 +72,19 @@ def decided_in(state: SavedState) -> dict[str, Plain]:
     decided = (state.registers or {}).get("decided")
     items = decided.items() if isinstance(decided, Mapping) else ()
     return {name: Value.from_wire(item).data for name, item in items}
+
+
+def decided_settings(plan: ClusterPlan) -> dict[str, str]:
+    """The newest cluster-wide settings that a readable state file has."""
+    known = [Settings()]
+
+    def collect(state: SavedState) -> bool:
+        known.append(Settings.from_data(decided_in(state).get(SETTINGS_REGISTER)))
+        return False
+
+    for process in plan.processes():
+        state_shows(plan, process, collect)
+    return max(known, key=lambda each: each.revision).values()
 
 
 def decided_users(state: SavedState) -> dict[str, str]:

@@ -1,10 +1,11 @@
 """Empties the directory of a node that leaves a local cluster, or joins it."""
 
 import shutil
-import tempfile
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
+
+from router.dump.kept_copies import next_name
 
 KEPT_FOLDER: Final = "backups"  # survives the removal of a node, because its shard's backups need these files
 
@@ -33,6 +34,13 @@ def has_data(directory: Path, settings: Mapping[str, str]) -> bool:
     return snapshot.is_file() or log.is_dir()
 
 
+def new_former_directory(directory: Path) -> Path:
+    """Makes a place for the earlier files of the process with this directory. Raises OSError."""
+    former = next_name(directory.with_name(f"former-{directory.name}"))
+    former.mkdir(mode=0o700)
+    return former
+
+
 def set_aside(directory: Path) -> Path | None:
     """Empties the directory of a new node. No record says whose files it holds, so they are only moved.
 
@@ -44,7 +52,7 @@ def set_aside(directory: Path) -> Path | None:
     found = [path for path in directory.glob("*") if path.name != KEPT_FOLDER]
     if not found:
         return None
-    aside = Path(tempfile.mkdtemp(prefix=f"former-{directory.name}-", dir=directory.parent))
+    aside = new_former_directory(directory)
     for path in found:
         path.rename(aside / path.name)
     return aside

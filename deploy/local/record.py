@@ -136,12 +136,6 @@ def read_record(directory: Path) -> ClusterRecord | None:
     return record
 
 
-def stopped_at_ns(directory: Path) -> int | None:
-    """The Unix time at which the last launcher ended in order; None if it did not. Raises RecordError."""
-    record = read_record(directory)
-    return None if record is None or record.launcher is not None else _path(directory).stat().st_mtime_ns
-
-
 def existing_record(directory: Path) -> ClusterRecord:
     """Like `read_record`, but it also raises RecordError if there is none."""
     record = read_record(directory)

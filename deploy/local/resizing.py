@@ -16,6 +16,7 @@ from deploy.local.node_directory import clear_directory, set_aside
 from deploy.local.orderly_stop import end_children
 from deploy.local.plan import ClusterPlan, ProcessPlan, last_settings
 from deploy.local.record import RecordError, WantedNodes, take_wanted
+from router.dump.kept_copies import prune
 
 RESIZE: Final = signal.SIGUSR2  # from deploy/operations/scale_local.py
 
@@ -191,5 +192,7 @@ class Resizing:
         try:
             if aside := await trio.to_thread.run_sync(set_aside, directory):
                 cluster.reporter.note(f"{directory} was not empty: its files are in {aside}")
+                for note in await trio.to_thread.run_sync(prune, aside.parent, aside):
+                    cluster.reporter.note(note)
         except OSError as error:
             cluster.reporter.note(f"{directory} cannot be emptied: {error.strerror}")

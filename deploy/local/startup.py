@@ -36,7 +36,7 @@ class Startup:
     """One start.
 
     Args:
-        restored: names the backup that a companion loads into the new cluster; '' for none.
+        restored: the backup that --restore names for the new cluster; '' for none.
         confirm: gets the members' addresses before the cluster counts as ready. It returns more hints, or
             raises Failed.
     """

@@ -29,6 +29,7 @@ from deploy.backups.dump_at_start import DumpAtStart
 from deploy.backups.dump_at_stop import DumpAtStop
 from deploy.backups.log_source import open_source
 from deploy.backups.restore import fill
+from deploy.backups.start_data import StartData, for_new_drop_in
 from deploy.container import find_container
 from deploy.local.access.bind import protection_for, with_loopback
 from deploy.local.access.bus_key import make_bus_key
@@ -55,9 +56,9 @@ from deploy.local.adoption import find_running
 from deploy.local.child import Spawner
 from deploy.local.companion import Companion
 from deploy.local.detaching import run_detached
-from deploy.local.drop_in import data_of_redis, is_drop_in, port_of_redis, with_preset
+from deploy.local.drop_in import is_drop_in, port_of_redis, with_preset
 from deploy.local.encryption_key import key_file_in_use, make_encryption_key
-from deploy.local.first_start import forget_members, may_have_restored, origin_of, was_opened
+from deploy.local.first_start import forget_members, has_lost_all_nodes, origin_of, was_opened
 from deploy.local.fork_server import ForkServer
 from deploy.local.launched import Launched
 from deploy.local.launcher import Launcher, StartFailed
@@ -96,12 +97,13 @@ from deploy.local.wanted_cluster import (
     resolve,
     with_free_ports,
 )
+from deploy.operations.disk_space import start_warnings
 from deploy.operations.rolling import canonical, overridden
 from deploy.operations.start_memory import check_processes, why_no_replica
 from node.config.config import Config, ConfigError, StartError
-from node.config.s3_url import Location
 from node.network.listeners import addresses_to_bind
 from node.slots.shape_planner import some
+from router.dump.kept_copies import prune
 
 if TYPE_CHECKING:
     from deploy.local.report import InteractiveReporter
@@ -203,6 +205,7 @@ class _Start:
         self._reporter = reporter
         self._backup_files = backup_files
         self._has_made_password = False
+        self._first_data: StartData | None = None
 
         found = read_record(self._directory)
         self._running = {} if found is None else find_running(found.plan(self._directory), found)
@@ -216,9 +219,8 @@ class _Start:
     def run(self, fork_server: ForkServer | None, service_manager: ServiceManager) -> None:
         """Plans and checks the cluster, writes its files, and supervises it until it is stopped."""
         self._companions.append(service_manager)
-        named_backup = self._options.restore
         if self._known is not None and not self._known.formed:
-            self._resume_first_start(self._known)
+            self._check_first_start(self._known)
         elif self._known is None and self._options.drop_in:
             self._take_place_of_redis()
         source = self._open_backup() if self._options.restore and self._known is None else None
@@ -227,7 +229,7 @@ class _Start:
         plan = record.plan(self._directory)
         config = self._check(plan)
         self._conf.tls.check(record, config)
-        dump = self._examine_dump(plan, config, named_backup)
+        dump = self._examine_data(plan, config, source)
         if self._options.dry_run:
             self._note_edits()
             self._reporter.note(_describe_start(plan, self._known, self._running))
@@ -237,6 +239,7 @@ class _Start:
             password = self._write_secrets(plan, config)
             self._follow_users(plan)
             dump.prepare(self._reporter)
+            record = self._without_lost_members(record)
             self._write_record(record)
         except BaseException:
             if not self._running:
@@ -258,16 +261,10 @@ class _Start:
         for text in self._conf.notes:
             self._reporter.note(text)
 
-    def _resume_first_start(self, known: ClusterRecord) -> None:
+    def _check_first_start(self, known: ClusterRecord) -> None:
         """A drop-in's router starts once the data is loaded. Nodes without it would be served empty."""
-        options = self._options
-        if was_opened(known.plan(self._directory)):
-            if options.restore and may_have_restored(self._directory, _name_of_backup(options)):
-                self._reporter.note(
-                    f"--restore is not repeated: the cluster in {self._directory} has served clients since"
-                )
-                self._options = replace(options, restore=())
-        elif is_drop_in(known.settings) and f"router-{known.router_port}" not in self._running:
+        lacks_router = is_drop_in(known.settings) and f"router-{known.router_port}" not in self._running
+        if lacks_router and not was_opened(known.plan(self._directory)):
             raise UpError(
                 f"the first start in {self._directory} was interrupted, and its nodes may lack their data:"
                 f" run grapevine down --dir {self._directory}, and repeat that start"
@@ -280,9 +277,13 @@ class _Start:
         if options.router_port is None and options.port != ANY_PORT:
             options = replace(options, router_port=port_of_redis(config))
 
-        if not options.restore and (data := data_of_redis(config)):
-            self._reporter.note(f"the cluster starts with a copy of {data}, and saves to {self._directory}")
-            options = replace(options, restore=(data,))
+        self._first_data = for_new_drop_in(options, config, is_retry=self._failed_start is not None)
+        if data := self._first_data.choice.load:
+            self._reporter.note(
+                f"the cluster starts with a copy of {data.path}, last written {_last_written(data.path)}, and"
+                f" saves to {self._directory}"
+            )
+            options = replace(options, restore=(data.path,))
         self._options = replace(options, settings=(*protection_for(config), *options.settings))
 
     def _open_backup(self) -> BackupSource:
@@ -398,19 +399,45 @@ class _Start:
         trio.run(check_ports, plan, self._running)
         return config
 
-    def _examine_dump(
-        self, plan: ClusterPlan, config: Config, named_backup: Sequence[Location]
-    ) -> DumpAtStart:
-        """An existing cluster takes --restore only for a dump that was copied into it."""
+    def _examine_data(self, plan: ClusterPlan, config: Config, source: BackupSource | None) -> DumpAtStart:
+        """Chooses the data, and checks the room for it. `source`: that of a new cluster."""
         dump = DumpAtStart(self._options, plan, config, self._origin)
-        dump.examine(named_backup)
-        if self._known is not None and self._options.restore and not dump.takes_restore:
-            raise UpError(
-                f"there is a cluster in {self._directory} already, and its data stays: choose another"
-                " --dir for a new one, or empty this one (FLUSHALL at each primary) and use grapevine"
-                " restore"
-            )
+        dump.examine(self._known, self._first_data)
+
+        loaded_bytes = 0
+        if source is not None:
+            loaded_bytes = sum(each.size_bytes for each in source.parts)
+        elif dump.data.choice.load is not None:
+            loaded_bytes = dump.data.choice.load.path.stat().st_size
+        for text in (*dump.notes, *start_warnings(plan, config, dump.record, loaded_bytes)):
+            self._reporter.note(text)
         return dump
+
+    def _without_lost_members(self, record: ClusterRecord) -> ClusterRecord:
+        """Forms a drop-in anew if all its nodes have lost their state. Its routers would wait for them."""
+        plan = record.plan(self._directory)
+        if (
+            self._known is None
+            or self._running
+            or not is_drop_in(plan.settings)
+            or not has_lost_all_nodes(plan)
+        ):
+            return record
+
+        self._reporter.note(
+            "warning: the nodes have lost their state files, so the cluster is formed anew. Users, passwords"
+            " and settings are those of the configuration, without the changes that commands have made"
+        )
+        self._known = replace(self._known, formed=False)
+        before = self._known.plan(self._directory)
+        for router in before.router_processes():
+            self._set_aside(before.process_directory(router), f"the state of {router.name}")
+        return replace(record, formed=False)
+
+    def _set_aside(self, directory: Path, what: str) -> None:
+        if aside := set_aside(directory):
+            for text in (f"{what} is in {aside}", *prune(self._directory, aside)):
+                self._reporter.note(text)
 
     def _note_unusual_ports(self, plan: ClusterPlan) -> None:
         known = self._known
@@ -481,7 +508,7 @@ class _Start:
         forget_members(plan)
         for directory in map(plan.process_directory, plan.nodes()):
             if needs_empty_nodes and has_data(directory, last_settings(before.settings)):
-                self._reporter.note(f"the data of the unfinished start is in {set_aside(directory)}")
+                self._set_aside(directory, "the data of the unfinished start")
 
     def _supervise(
         self,
@@ -508,7 +535,7 @@ class _Start:
             Spawner(restarts=options.restart, fork_server=fork_server),
             log_bytes_max=LOG_BYTES_MAX if options.log_bytes_max is None else options.log_bytes_max,
             companions=companions,
-            restored=_name_of_backup(options),
+            restored=dump.data.found.restore if self._known is None else "",
             confirm=partial(self._confirm, password),
         )
         launcher.run_as_process()
@@ -547,8 +574,10 @@ class _Restore(Companion):
         self._files.close()
 
 
-def _name_of_backup(options: UpOptions) -> str:
-    return " ".join(map(str, options.restore))
+def _last_written(path: Path) -> str:
+    """For the owner, who alone can tell that a dump or a log is out of date."""
+    written_s = max(each.stat().st_mtime for each in (path, *path.glob("*")))
+    return time.strftime("%Y-%m-%d %H:%M", time.localtime(written_s))
 
 
 async def _confirm(

@@ -1,6 +1,7 @@
 """Merges the snapshots of any number of shards into one file in Redis's form.
 
-The file has the names and databases that clients use. It has no users, settings or replication position.
+The file has the names and databases that clients use. It has no users or settings, and no position from
+which a replica could resume.
 The shards take turns, because a primary buffers the keys that change until its snapshot has been read.
 """
 
@@ -14,6 +15,7 @@ import trio
 
 from client.errors import Failed, NotYet
 from client.text import many
+from node.backups.dump_label import DumpLabel, Point, Position
 from node.backups.manifest import slot_set
 from node.backups.primaries import Primary
 from node.backups.receiver import read_piece
@@ -50,15 +52,28 @@ class ShardReader:
         name: the node or the file, for errors.
         read: returns the next piece of the snapshot; empty at its end.
         slots: the slots whose keys are wanted.
+        position: that of the snapshot, unless it states its own.
     """
 
-    def __init__(self, name: str, read: Callable[[], Awaitable[bytes]], slots: Collection[int]) -> None:
+    def __init__(
+        self,
+        name: str,
+        read: Callable[[], Awaitable[bytes]],
+        slots: Collection[int],
+        position: Position | None = None,
+    ) -> None:
+        self._position = position
         self._name = name
         self._read = read
         self._unread = memoryview(b"")
         self.copier = EntryCopier(
             scratch_keyspace(), keep_expired=True, slots=slots, translate=self._translate
         )
+
+    @property
+    def position(self) -> Position:
+        """It is known after `read_head`."""
+        return self._position or DumpLabel.from_aux(self.copier.aux).position
 
     def _translate(self, aux: Aux) -> Translation | None:
         if SNAPSHOT_FIELD in aux:
@@ -110,13 +125,27 @@ def readers_of(primaries: Sequence[Primary]) -> list[ShardReader]:
             f"slot {min(divided)} is moving key by key: finish the move, or run redis-cli --cluster fix"
         )
     return [
-        ShardReader(str(each.address), partial(read_piece, each), slot_set(each.ranges)) for each in primaries
+        ShardReader(str(each.address), partial(read_piece, each), slot_set(each.ranges), _position_of(each))
+        for each in primaries
     ]
 
 
-async def merge(shards: Sequence[ShardReader], write: Write, *, with_keys: bool = True) -> None:
+def _position_of(primary: Primary) -> Position:
+    point = Point(primary.number("epoch"), primary.number("offset"), str(primary.facts["history"]))
+    return {str(primary.facts["shard"]): point} if primary.facts["shard"] else {}
+
+
+def merged_position(shards: Sequence[ShardReader]) -> Position:
+    return {shard: point for each in shards for shard, point in each.position.items()}
+
+
+async def merge(
+    shards: Sequence[ShardReader], write: Write, *, with_keys: bool = True, replaces: tuple[str, ...] = ()
+) -> None:
     """Passes the file to `write`, piece by piece. Without keys, it has only the functions.
 
+    Args:
+        replaces: see DumpLabel.
     Raises:
         NotYet: a primary has failed.
         Failed: a snapshot was aborted or is damaged.
@@ -131,7 +160,8 @@ async def merge(shards: Sequence[ShardReader], write: Write, *, with_keys: bool 
 
     for shard in shards:
         await shard.read_head()
-    await add(_head([each.copier for each in shards]))
+    label = DumpLabel(merged_position(shards), replaces) if with_keys else DumpLabel()
+    await add(_head([each.copier for each in shards], label))
 
     unfinished = shards if with_keys else ()
     while unfinished:
@@ -151,10 +181,11 @@ def describe_left_out(shards: Sequence[ShardReader]) -> str:
     )
 
 
-def _head(copiers: Sequence[EntryCopier]) -> bytes:
+def _head(copiers: Sequence[EntryCopier], label: DumpLabel) -> bytes:
     """Everything before the first key. All shards have the same functions, indexes and namespaces."""
     first = copiers[0]
-    fields = {name: first.aux[name] for name in KEPT_FIELDS if name in first.aux} | {NAMES_FIELD: OWN_NAMES}
+    fields: dict[bytes, bytes] = {name: first.aux[name] for name in KEPT_FIELDS if name in first.aux}
+    fields |= {NAMES_FIELD: OWN_NAMES, **label.to_aux()}
     return b"".join(
         (
             _magic({each.version for each in copiers}),

@@ -208,7 +208,7 @@ class LogLoader:
             path = self._directory / manifest.base.name
             stream_position = await self._loader.peek(path) if await self._is_snapshot(path) else None
         for at, found in enumerate(self._found):
-            stream_position = _position_after(found, stream_position, 0)
+            stream_position = position_after(found, stream_position, 0)
             if found.good_bytes < found.size_bytes:
                 self._check_hole(manifest.increments[at], found, self._lost_bytes(at))
                 break
@@ -376,7 +376,7 @@ class LogLoader:
                 f"cannot load {path}: {session.applied_failure}. Load the log with the server that wrote it"
                 " and SAVE a snapshot there; on a replica, move the log away"
             )
-        return _position_after(found, before, session.database)
+        return position_after(found, before, session.database)
 
     async def _cut(
         self, manifest: LogManifest, file: LogFile, count: int, found: ScannedFile
@@ -439,9 +439,7 @@ def _lacking(stream_position: StreamPosition | None) -> StreamPosition | None:
     return replace(stream_position, epoch=stream_position.epoch - 1)
 
 
-def _position_after(
-    found: ScannedFile, before: StreamPosition | None, database: int
-) -> StreamPosition | None:
+def position_after(found: ScannedFile, before: StreamPosition | None, database: int) -> StreamPosition | None:
     """The replication position after a file, given the position before it."""
     if found.damaged and found.stream_position is None:  # damaged from the start: nothing is loaded
         return _lacking(before)

@@ -2,9 +2,13 @@
 
 commands    SAVE, BGSAVE, LASTSAVE and the parts of INFO and CONFIG GET that speak of the dump.
 conversion  Makes the dump from the nodes' files.
+history     What tells the copies of the data apart at a start.
+kept_copies The copies that were set aside.
 locks       How the routers of one machine take turns.
 node_files  The snapshots in the nodes' directories.
 record      Where the dump is, and whether we wrote the file that is there.
+replacing   What a save does with the file in the dump's place.
+room        Whether the disk has space for the dump.
 saver       Writes the dump while the cluster runs.
 sync        SYNC and REPLCONF.
 

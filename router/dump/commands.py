@@ -17,6 +17,7 @@ from node.engine.requests.reply import CommandError
 from node.persistence.file_keys import watch_file_keys
 from node.persistence.manager import FLUSHALL_MS, IN_PROGRESS
 from node.persistence.sealed_files import SealedFiles
+from router.dump.kept_copies import describe_kept
 from router.dump.saver import Saver
 from router.proxy.server_config import with_values
 
@@ -118,7 +119,7 @@ class DumpCommands:
         }
         if not (is_saving or self.saver.may_ask_nodes):  # a BGSAVE then begins at the primaries alone
             del fields["rdb_bgsave_in_progress"]
-        if record.trouble:
+        if record.failures:
             fields |= {"rdb_last_bgsave_status": "err", "rdb_saves_consecutive_failures": record.failures}
         return fields
 
@@ -126,9 +127,14 @@ class DumpCommands:
         """What `grapevine status` warns of, for the section `cluster` of INFO."""
         try:
             record = self.saver.record()
-        except Failed as error:
+            directory = self.saver.directory
+            kept = describe_kept(directory, () if record is None else record.places(directory))
+        except (Failed, OSError) as error:
             yield "grapevine_dump_failure", str(error)
             return
+
+        if kept:
+            yield "grapevine_kept_copies", kept
         if record is None:
             return
 

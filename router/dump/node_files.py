@@ -14,6 +14,7 @@ import trio
 from client.errors import Failed
 from client.topology import parse_fields
 from gossip.slots import SLOT_COUNT
+from node.backups.dump_label import DumpLabel, Position
 from node.backups.primaries import Primary
 from node.backups.redis_file import ShardReader
 from node.backups.saved_layout import Aux
@@ -60,20 +61,29 @@ async def find_node_files(directory: Path, name: str, files: Files) -> list[Node
     """The snapshots that exist. Raises OSError."""
     found = []
     for path in snapshot_paths(directory, name):
-        if (stamp := await trio.to_thread.run_sync(stamp_of, path)) is None:
-            continue
-        aux = None
-        with suppress(Failed, OSError), reading(path, files) as reader:  # its node explains what is wrong
-            await reader.read_head()
-            aux = reader.copier.aux
-        found.append(NodeFile(path, stamp, aux))
+        if (stamp := await trio.to_thread.run_sync(stamp_of, path)) is not None:
+            found.append(NodeFile(path, stamp, await read_aux(path, files)))
     return found
+
+
+async def read_aux(path: Path, files: Files) -> Aux | None:
+    """The fields before a snapshot's first key; None if it is unreadable."""
+    with suppress(Failed, OSError), reading(path, files) as reader:  # whoever loads it explains what is wrong
+        await reader.read_head()
+        return reader.copier.aux
+    return None
 
 
 def latest_of_shards(found: list[NodeFile]) -> list[NodeFile]:
     """Of each shard, the file with its latest data."""
     in_order = sorted(found, key=lambda each: (each.position, each.stamp.mtime_ns))
     return list({each.shard: each for each in in_order if each.shard}.values())
+
+
+def latest_position(found: list[NodeFile]) -> Position:
+    """How far these files have come in each shard."""
+    labels = (DumpLabel.from_aux(each.aux or {}) for each in latest_of_shards(found))
+    return {shard: point for label in labels for shard, point in label.position.items()}
 
 
 def stamps_of(found: list[NodeFile]) -> dict[str, Stamp]:
@@ -110,11 +120,16 @@ async def wait_saved(node: Primary) -> None:
         raise Failed(f"{node.address} cannot write its own snapshot: see its log")
 
 
+async def read_info(node: Primary, *sections: str) -> dict[str, str]:
+    """Raises as `Primary.ask`."""
+    reply = await node.ask("INFO", *sections)
+    assert isinstance(reply, bytes)
+    return parse_fields(reply)
+
+
 async def _until_idle(node: Primary) -> dict[str, str]:
     while True:
-        reply = await node.ask("INFO", "persistence")
-        assert isinstance(reply, bytes)
-        fields = parse_fields(reply)
+        fields = await read_info(node, "persistence")
         if fields["rdb_bgsave_in_progress"] == "0":
             return fields
         await trio.sleep(POLL_INTERVAL_S)

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import errno
 import hashlib
-import itertools
 import json
 import os
 import stat
@@ -20,12 +19,11 @@ from typing import Final, NamedTuple
 from client.errors import Failed
 from gossip.state import replace_file
 from node.snapshots.disk import Files, FreshFile
+from router.dump.kept_copies import COPIED_SUFFIX, ORIGINAL_SUFFIX, next_name, prune
 
 RECORD_FILE: Final = "redis-dump.json"
 FORMAT: Final = 1
 OWN_FOLDER: Final = "for-redis"
-ORIGINAL_SUFFIX: Final = "before-grapevine"
-COPIED_SUFFIX: Final = "copied-in"
 SAMPLE_BYTES: Final = 4096
 
 
@@ -79,11 +77,12 @@ class DumpRecord:
         node_files: the nodes' snapshots when the dump was written, by the name of their directory.
         is_outdated: the dump must be written even if those have not changed.
         stopped_files: the nodes' snapshots after a stop; None while they run, and after a kill.
-        is_disputed: the nodes have saved when a foreign file was in the dump's place already.
+        is_disputed: a foreign file in the dump's place is older than the nodes' data. Only 0.11 stores that.
         loading: the file that a start has begun to load; '' afterwards.
         saved_s: LASTSAVE.
         saves, took_s: for INFO.
-        trouble: why the last save has failed. `failures` counts such saves in a row.
+        trouble: why the last save has failed. `failures` counts such saves in a row; it stays 0 if the nodes
+            have saved, and the dump has given way to them.
     """
 
     name: str
@@ -107,6 +106,11 @@ class DumpRecord:
     def path(self, directory: Path) -> Path:
         """The dump of the cluster in `directory`."""
         return Path(self.redis_path) if self.keeps_path else directory.absolute() / OWN_FOLDER / self.name
+
+    def places(self, directory: Path) -> tuple[Path, ...]:
+        """The paths that the dump may have had."""
+        own = directory.absolute() / OWN_FOLDER / self.name
+        return (own, Path(self.redis_path)) if self.redis_path else (own,)
 
     def is_own(self, found: Stamp) -> bool:
         """Whether this file has the content of our dump."""
@@ -170,11 +174,11 @@ def cannot_write_dump(path: Path, error: Exception) -> str:
     return f"cannot write {path}: {error.strerror if isinstance(error, OSError) else error}"
 
 
-def install(directory: Path, file: FreshFile, before: DumpRecord, after: DumpRecord) -> str:
+def install(directory: Path, file: FreshFile, before: DumpRecord, after: DumpRecord) -> list[str]:
     """Makes the complete `file` the dump. A kill at any step leaves a dump that the record knows.
 
     Returns:
-        A message if another's file was in its place, and is kept under a new name; else ''.
+        Notes for the owner, if another's file was in its place and is kept under a new name.
     Raises:
         OSError: the disk fails.
     """
@@ -189,16 +193,16 @@ def install(directory: Path, file: FreshFile, before: DumpRecord, after: DumpRec
     if (access := access_of(file.path) or before.access) is not None:
         _grant(file.beside, access)
 
-    message = ""
+    notes = []
     if found is None or before.is_own(found):
         file.finish()
     else:
-        message = _replace_foreign(file, is_original=before.is_original(found))
+        notes = _replace_foreign(directory, file, is_original=before.is_original(found))
 
     original = None if after.keeps_path else after.original
     after = replace(after, own=(new,), access=access, original=original)
     write_dump_record(directory, replace(after, is_disputed=False, trouble="", failures=0))
-    return message
+    return notes
 
 
 def _grant(path: Path, access: Access) -> None:
@@ -220,9 +224,9 @@ def _if_allowed(change: Callable[[], None]) -> bool:
     return True
 
 
-def _replace_foreign(file: FreshFile, *, is_original: bool) -> str:
+def _replace_foreign(directory: Path, file: FreshFile, *, is_original: bool) -> list[str]:
     path = file.path
-    kept = unused_name(path, ORIGINAL_SUFFIX if is_original else COPIED_SUFFIX)
+    kept = next_name(Path(f"{path}.{ORIGINAL_SUFFIX if is_original else COPIED_SUFFIX}"))
     Files().link(path, kept)
     try:
         file.finish()
@@ -232,14 +236,10 @@ def _replace_foreign(file: FreshFile, *, is_original: bool) -> str:
         raise
 
     if is_original:
-        return f"Redis's own {path.name} is kept as {kept}"
-    return (
-        f"{path} was copied in, and has not been loaded. It is kept as {kept}: to load it, run"
-        f" grapevine restore --replace --from {kept}"
-    )
-
-
-def unused_name(path: Path, suffix: str) -> Path:
-    """PATH.SUFFIX, with a number if that exists."""
-    names = (f"{path}.{suffix}{f'-{number}' * (number > 1)}" for number in itertools.count(1))
-    return Path(next(name for name in names if not os.path.lexists(name)))
+        note = f"Redis's own {path.name} is kept as {kept}"
+    else:
+        note = (
+            f"warning: {path} was copied in. A save has taken its place, and it is kept as {kept}: to"
+            f" load it, run grapevine restore --replace --from {kept}"
+        )
+    return [note, *prune(directory, kept, [path])]

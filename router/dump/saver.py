@@ -4,6 +4,7 @@ The nodes apply the `save` rules, and save after FLUSHALL or a restore. The dump
 rules exist once, and an idle router asks the nodes nothing.
 
 A restart loads the nodes' own files. So the primaries save with each dump, and LASTSAVE waits for both.
+On a tight disk they save first, and the dump is made from their files if it fits.
 """
 
 from __future__ import annotations
@@ -20,20 +21,33 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from client.errors import Failed
+from client.errors import Failed, NotYet
+from client.login import acting_as
 from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
 from node.backups.attempts import with_snapshots
-from node.backups.primaries import Primary, close_all
+from node.backups.primaries import Primary, close_all, open_all
 from node.backups.receiver import fresh_file
-from node.backups.redis_file import describe_left_out, merge, readers_of
+from node.backups.redis_file import describe_left_out, merge, merged_position, readers_of
 from node.engine.sockets.pump import boottime_ms
 from node.lifecycle.stop_mark import is_stopping
+from node.network.endpoints import member_address
 from node.snapshots.disk import Files
 from node.snapshots.saving import SaveCancelled
 from router.dump.conversion import convert_node_files
+from router.dump.history import read_history
 from router.dump.locks import DumpLocks, Lock
-from router.dump.node_files import begin_save, find_node_files, snapshot_paths, stamps_of, wait_saved
-from router.dump.record import DumpRecord, cannot_write_dump, install, read_dump_record, write_dump_record
+from router.dump.node_files import (
+    NodeFile,
+    begin_save,
+    find_node_files,
+    read_info,
+    snapshot_paths,
+    stamps_of,
+    wait_saved,
+)
+from router.dump.record import DumpRecord, cannot_write_dump, read_dump_record, write_dump_record
+from router.dump.replacing import give_way, pass_other_file, put_in_place, with_later_dump
+from router.dump.room import Crowding, check_crowding, measure_room
 from router.dump.sync import connect_primaries, primary_addresses
 
 if TYPE_CHECKING:
@@ -141,17 +155,55 @@ class Saver:
             now_ms = boottime_ms()
             await trio.sleep((next_beat_ms(now_ms, TICK_MS) - now_ms) / 1000)
             try:
+                await self._make_room()
                 if self._is_due() and not is_stopping(self.directory):  # then the launcher writes it
                     await self.catch_up()
             except (Failed, OSError) as error:
                 log.error("cannot tell whether the dump is current: %s", error)
                 await trio.sleep(RETRY_S_MAX)
 
+    async def _make_room(self) -> None:
+        """Deletes the dump if it keeps a node from saving."""
+        record, config = self.record(), self._router.config
+        if record is None or not (config.text("save") or config.flag("appendonly")):
+            return
+        if not record.path(self.directory).exists():
+            return
+
+        room = measure_room(self.directory, record, [])
+        has_failed = await self._has_node_failed(room.free_bytes)
+        with ExitStack() as stack:
+            if room.must_give_way(has_node_failed=has_failed) and self._locks.try_take(Lock.WRITING, stack):
+                record = self.record() or record
+                if trouble := await give_way(self.directory, record, self._files, has_node_failed=has_failed):
+                    log.warning("%s", trouble)
+
+    async def _has_node_failed(self, free_bytes: int) -> bool:
+        """Whether a node cannot write, and its data may have outgrown both its last file and the space."""
+        assert self._router.cluster is not None
+        members = self._router.cluster.topology.members.values()
+        doubtful = [member_address(each) for each in members if each.usable and each.last_choice]
+        if not (doubtful and self.may_ask_nodes):
+            return False
+
+        nodes: list[Primary] = []
+        try:
+            with acting_as(self._router.users.member_login):
+                nodes = await open_all(doubtful)
+            infos = [await read_info(each, "persistence", "memory") for each in nodes]
+        except NotYet:  # the next tick asks again
+            return False
+        finally:
+            close_all(nodes)
+        return any(
+            each.get("grapevine_disk_failure") and int(each["used_memory"]) > free_bytes for each in infos
+        )
+
     def _is_due(self) -> bool:
         record = self.record()
         if record is None or record.loading:
             return False
-        if record.trouble:
+        if record.failures:
             return time.monotonic() - self._failed_s >= min(RETRY_S * record.failures, RETRY_S_MAX)
         return record.is_outdated or bool(self._newer_files(record))
 
@@ -184,12 +236,9 @@ class Saver:
         """Returns why the save has failed, or ''."""
         path = record.path(self.directory)
         try:
-            await self._spare_foreign_file(save, record)
-            if self.may_ask_nodes:
-                connect = partial(self._connect, save, record)
-                await with_snapshots(connect, partial(self._write, save, record), lambda _: save.begun.set())
-            else:
-                await self._convert(record)
+            await pass_other_file(self.directory, record, self._files)
+            if not (self.may_ask_nodes and await self._write_beside_nodes(save, record)):
+                await self._write_after_nodes(save, record)
         except SaveCancelled:
             return f"{path} is not written: it was cancelled"
         except (Failed, OSError) as error:
@@ -198,22 +247,32 @@ class Saver:
             return trouble
         return ""
 
-    async def _convert(self, record: DumpRecord) -> None:
+    async def _write_beside_nodes(self, save: Save, record: DumpRecord) -> bool:
+        """Writes the dump from new snapshots. False if the disk is too small for that."""
+        found = await find_node_files(self.directory, record.name, self._files)
+        if not measure_room(self.directory, record, found).is_ample:
+            return False
+
+        connect = partial(self._connect, save, record)
+        try:
+            await with_snapshots(connect, partial(self._write, save, record), lambda _: save.begun.set())
+        except Crowding:
+            return False
+        return True
+
+    async def _write_after_nodes(self, save: Save, record: DumpRecord) -> None:
+        if self.may_ask_nodes:
+            primaries = await self._connect(save, record)
+            save.begun.set()
+            try:
+                await _wait_for_files(save, primaries)
+            finally:
+                close_all(primaries)
+
         found = await find_node_files(self.directory, record.name, self._files)
         shard_count = max(1, len(primary_addresses(self._router)))
         record = replace(record, saves=record.saves + 1)
-        for warning in await convert_node_files(self.directory, record, found, self._files, shard_count):
-            log.warning("%s", warning)
-
-    async def _spare_foreign_file(self, save: Save, record: DumpRecord) -> None:
-        """Only a client's save takes the place of a file that was copied in, perhaps for the next start."""
-        if not save.is_requested and await trio.to_thread.run_sync(record.has_foreign_file, self.directory):
-            await trio.to_thread.run_sync(
-                write_dump_record, self.directory, replace(record, is_disputed=True)
-            )
-            raise Failed(
-                "another file was copied there. Load it with grapevine restore --replace, or move it away"
-            )
+        _warn(await convert_node_files(self.directory, record, found, self._files, shard_count))
 
     def _check_wanted(self, save: Save) -> None:
         gives_way = not save.is_requested and self._locks.is_held(Lock.REQUESTED)
@@ -241,30 +300,33 @@ class Saver:
         shards = readers_of(primaries)
         path = record.path(self.directory)
 
+        def append(piece: bytes) -> None:
+            check_crowding(self.directory, record, file.written_bytes)
+            file.write([piece])
+
         async def write(piece: bytes) -> None:
             self._check_wanted(save)
-            await trio.to_thread.run_sync(file.write, [piece])
+            await trio.to_thread.run_sync(append, piece)
 
         async with fresh_file(self._files, path) as file:
-            await merge(shards, write)
-            for each in primaries:
-                if each.address in save.saving:
-                    await wait_saved(each)
+            await merge(shards, write, replaces=read_history(self.directory).replaces)
+            await _wait_for_files(save, primaries)
             close_all(primaries)
-            after = await self._after(save, record, primaries)
 
-            await self._spare_foreign_file(save, record)
+            found = await find_node_files(self.directory, record.name, self._files)
+            after = self._after(save, record, primaries, found)
+            before = await with_later_dump(self.directory, record, self._files, merged_position(shards))
             await self._locks.take(Lock.FINISHING, save.locks)
             self._check_wanted(save)
-            message = await trio.to_thread.run_sync(install, self.directory, file, record, after)
+            notes = await trio.to_thread.run_sync(put_in_place, self.directory, file, before, after, found)
 
         log.info("saved %d bytes in Redis's form to %s", file.written_bytes, path)
-        for warning in filter(None, (message, describe_left_out(shards))):
-            log.warning("%s", warning)
+        _warn([*notes, describe_left_out(shards)])
 
-    async def _after(self, save: Save, record: DumpRecord, primaries: Sequence[Primary]) -> DumpRecord:
+    def _after(
+        self, save: Save, record: DumpRecord, primaries: Sequence[Primary], found: list[NodeFile]
+    ) -> DumpRecord:
         """The record for the new dump."""
-        found = await find_node_files(self.directory, record.name, self._files)
         moments = {each.facts["shard"]: (each.number("epoch"), each.number("offset")) for each in primaries}
         # LASTSAVE must not move for a dump that only catches up: a job would take it for the end of its own.
         saved_s = (
@@ -292,6 +354,17 @@ class Saver:
         with suppress(OSError):  # then only this router reports it
             await trio.to_thread.run_sync(write_dump_record, self.directory, self._unwritten)
             self._unwritten = None
+
+
+async def _wait_for_files(save: Save, primaries: Sequence[Primary]) -> None:
+    for each in primaries:
+        if each.address in save.saving:
+            await wait_saved(each)
+
+
+def _warn(notes: Sequence[str]) -> None:
+    for note in filter(None, notes):
+        log.warning("%s", note.removeprefix("warning: "))
 
 
 def _directory_name(node: Address) -> str:

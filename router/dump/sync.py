@@ -19,9 +19,11 @@ from node.backups.attempts import with_snapshots
 from node.backups.primaries import Primary, open_all
 from node.backups.redis_file import merge, readers_of
 from node.commands.arguments import SYNTAX_ERROR, integer, shown
+from node.config.siblings import Siblings
 from node.context import ProcessContext, process_of
 from node.engine.requests.reply import CommandError
 from node.network.endpoints import member_address
+from router.dump.history import read_history
 
 if TYPE_CHECKING:
     from client.topology import Address
@@ -94,10 +96,14 @@ def _note_options(client: Session, words: list[bytes]) -> bytes:
 async def _send(client: Session, primaries: Sequence[Primary]) -> None:
     """Ends the connection. After a failure the end mark is missing, and redis-cli reports that."""
     shards = readers_of(primaries)
+    local = Siblings.of(process_of(client).config)
+    replaces = () if local is None else read_history(local.directory).replaces
+    with_keys = not (client.notes or {}).get(FILTER)
+
     mark = secrets.token_hex(20).encode()
     client.write(b"$EOF:%b\r\n" % mark)
     try:
-        await merge(shards, partial(_write, client), with_keys=not (client.notes or {}).get(FILTER))
+        await merge(shards, partial(_write, client), with_keys=with_keys, replaces=replaces)
     except Failed as error:
         log.warning("the snapshot for %s is incomplete: %s", client.address, error)
     else:

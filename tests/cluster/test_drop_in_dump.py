@@ -1,7 +1,6 @@
 """A drop-in's dump: a real Redis finds the present data in it, and one that is copied in is never lost."""
 
 import random
-import shlex
 import shutil
 import signal
 import subprocess
@@ -13,14 +12,13 @@ from pathlib import Path
 import pytest
 from redis import Redis
 
-from client.ports import free_ports
 from deploy.local.adoption import find_running
 from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import existing_record
 from router.dump.locks import DumpLocks, Lock
-from router.dump.record import RECORD_FILE
 from tests.cluster.asking import ask, last
-from tests.cluster.local import grapevine, kill_leftovers
+from tests.cluster.dumping import READ, DropIn, day_at, day_in, dump_of_redis, write_day
+from tests.cluster.local import kill_leftovers
 from tests.support.oracle import RedisServer
 from tests.support.peers import SYSTEM, needs
 from tests.support.redis_files import redis_on
@@ -28,84 +26,6 @@ from tests.support.seeds import seeds
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, needs(SYSTEM)]
-
-READ = "GET day|SELECT 5|GET day"
-
-
-def write_day(port, day):
-    assert ask(port, f"SET day {day}|SELECT 5|SET day {day}") == ["OK"] * 3
-
-
-def day_at(port):
-    first, _, second = ask(port, READ)
-    assert first == second
-    return first
-
-
-def day_in(path):
-    with redis_on(path) as port:
-        return day_at(port)
-
-
-def dump_of_redis(path, day):
-    with RedisServer() as server:
-        write_day(server.port, day)
-        shutil.copyfile(Path(last(server.port, "SAVE|CONFIG GET dir")[1], "dump.rdb"), path)
-    return path.read_bytes()
-
-
-class DropIn:
-    """It replaces a Redis that has saved the day `move`."""
-
-    def __init__(self, home):
-        self.port, self.node_port, *_ = free_ports(8)
-        self.home = home
-        self.directory = home / "cluster"
-        self.old_dump = home / "dump.rdb"
-        self.own_dump = self.directory / "for-redis/dump.rdb"
-        self.original = dump_of_redis(self.old_dump, "move")
-        self.configure()
-
-    def configure(self, *lines):
-        (self.home / "redis.conf").write_text(
-            "\n".join([f"port {self.port}", f"dir {self.home}", *lines, ""])
-        )
-
-    def run(self, *words):
-        return grapevine(*words, "--dir", str(self.directory))
-
-    def up(self, *options):
-        config = ("--config", str(self.home / "redis.conf"), "--port", str(self.node_port))
-        return self.run("up", "--detach", "--fork", "--drop-in", *config, *options)
-
-    def start(self, *options):
-        done = self.up(*options)
-        assert done.returncode == 0, done.stdout + done.stderr
-        return done.stdout
-
-    def stop(self):
-        done = self.run("down")
-        assert done.returncode == 0, done.stderr
-
-    def signal_all(self, number):
-        record = existing_record(self.directory)
-        keys = [record.launcher, *find_running(record.plan(self.directory), record).values()]
-        for key in keys:
-            send_signal(key, number)
-        wait_until(lambda: not any(map(is_alive, keys)))
-
-    def info(self):
-        with Redis(port=self.port) as client:
-            return client.info("persistence")
-
-    def obey_refusal(self, path):
-        """The start must leave this file alone, and name a command that works."""
-        content = path.read_bytes()
-        refused = self.up()
-        assert "run: grapevine" in refused.stderr, refused.stdout + refused.stderr
-        assert path.read_bytes() == content
-        done = grapevine(*shlex.split(refused.stderr.partition("run: grapevine")[2]), "--detach", "--fork")
-        assert done.returncode == 0, done.stderr
 
 
 @pytest.fixture
@@ -185,15 +105,17 @@ def test_without_the_option_the_old_dump_stays_and_failures_are_reported(drop_in
     copied = dump_of_redis(path, "copied")
     for node in (drop_in.node_port, drop_in.node_port + 1):  # as for a rule
         last(node, "BGSAVE")
-    wait_until(lambda: drop_in.info()["rdb_last_bgsave_status"] == "err")
-    assert path.read_bytes() == copied
+    wait_until(lambda: path.read_bytes() != copied and not drop_in.info()["rdb_bgsave_in_progress"])
+    assert Path(f"{path}.copied-in").read_bytes() == copied
+    assert f"{path}.copied-in" in "".join(drop_in.run("status").stdout.split())
 
+    copied = dump_of_redis(path, "again")
     launcher = existing_record(drop_in.directory).launcher
     send_signal(launcher, signal.SIGKILL)
     wait_until(lambda: not is_alive(launcher))
     assert f"restore --replace --from {path}" in drop_in.start()
     assert last(port, "SAVE") == "OK"
-    assert Path(f"{path}.copied-in").read_bytes() == copied
+    assert Path(f"{path}.copied-in-2").read_bytes() == copied
 
 
 @pytest.mark.long
@@ -265,35 +187,46 @@ def test_it_is_encrypted_and_works_with_a_password_and_tls(drop_in):
 
 @pytest.mark.long
 @pytest.mark.parametrize("replicas", ["0", "1"])
-def test_a_dump_in_any_other_place_stops_the_start_until_it_is_loaded(drop_in, replicas):
+def test_a_dump_in_any_other_place_is_named_and_loaded_only_on_request(drop_in, replicas):
     drop_in.start("--replicas", replicas)
     for path in (drop_in.old_dump, drop_in.directory / f"node-{drop_in.node_port}/dump.rdb"):
+        before = day_at(drop_in.port)
+        drop_in.stop()
+        content = dump_of_redis(path, "unasked")
+        assert f"warning: {path}" in drop_in.start().replace(f"warning: {path} no longer", "")
+        assert day_at(drop_in.port) == before
+        assert drop_in.has_file_with(content)
+
         drop_in.stop()
         dump_of_redis(path, path.parent.name)
-        drop_in.obey_refusal(path)
+        drop_in.start("--restore", str(path))
         assert day_at(drop_in.port) == day_in(drop_in.own_dump) == path.parent.name
 
-    dump_of_redis(drop_in.own_dump, "early")
+    content = dump_of_redis(drop_in.own_dump, "early")  # as in Redis, the stop saves over it
     drop_in.stop()
-    drop_in.obey_refusal(drop_in.own_dump)
-    assert day_at(drop_in.port) == "early"
+    drop_in.start()
+    assert day_at(drop_in.port) == path.parent.name
+    assert drop_in.has_file_with(content)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("has_record", [True, False], ids=["this version", "as 0.10 left it"])
-def test_an_earlier_file_of_a_node_does_not_lose_to_the_replica(drop_in, has_record):
-    path = drop_in.directory / f"node-{drop_in.node_port}/dump.rdb"
+def test_an_earlier_file_of_a_node_is_kept_if_it_loses_and_served_if_all_nodes_have_it(drop_in):
     drop_in.start()
-    earlier = path.read_bytes()
+    earlier = drop_in.snapshots[0].read_bytes()
     write_day(drop_in.port, "accident")
     drop_in.stop()
-    if not has_record:
-        (drop_in.directory / RECORD_FILE).unlink()
-        shutil.rmtree(drop_in.own_dump.parent)
 
-    path.write_bytes(earlier)
-    drop_in.obey_refusal(path)
+    drop_in.snapshots[0].write_bytes(earlier)
+    assert f"{drop_in.snapshots[0]} was copied in" in drop_in.start()
+    assert day_at(drop_in.port) == "accident"
+    drop_in.stop()
+    assert drop_in.has_file_with(earlier)
+
+    for path in drop_in.snapshots:
+        path.write_bytes(earlier)
+    assert "older files than at the last dump" in drop_in.start()
     assert day_at(drop_in.port) == "move"
+    assert day_in(Path(f"{drop_in.own_dump}.set-aside")) == "accident"
 
 
 @pytest.mark.long
@@ -320,7 +253,7 @@ def test_the_dump_follows_the_configuration_and_the_option(drop_in):
     path = drop_in.home / "monday.rdb"
     dump_of_redis(path, "monday")
     drop_in.configure("dbfilename monday.rdb")
-    drop_in.obey_refusal(path)
+    drop_in.start()
     assert day_at(drop_in.port) == "monday"
     write_day(drop_in.port, "tuesday")
     drop_in.stop()
@@ -381,7 +314,7 @@ def test_a_copy_of_the_directory_leaves_the_dump_to_the_original(drop_in):
 
 
 @pytest.mark.long
-def test_a_copied_dump_does_not_replace_a_later_save_that_nobody_saw(drop_in):
+def test_a_copied_dump_does_not_destroy_a_later_save_that_nobody_saw(drop_in):
     drop_in.start()
     record = existing_record(drop_in.directory)
     write_day(drop_in.port, "later")
@@ -390,7 +323,13 @@ def test_a_copied_dump_does_not_replace_a_later_save_that_nobody_saw(drop_in):
         send_signal(key, signal.SIGKILL)
     dump_of_redis(drop_in.own_dump, "copied")
     drop_in.signal_all(signal.SIGTERM)
-    drop_in.obey_refusal(drop_in.own_dump)
+    said = drop_in.start()
+    assert day_at(drop_in.port) == "copied"
+
+    (kept,) = drop_in.directory.glob("former-node-*/dump.rdb")
+    assert str(kept) in said
+    assert drop_in.run("restore", "--replace", "--yes", "--from", str(kept)).returncode == 0
+    assert day_at(drop_in.port) == "later"
 
 
 @pytest.mark.long

@@ -55,7 +55,7 @@ def test_a_stale_snapshot_never_stands_in_for_a_log(tmp_path):
     def data(appendonly):
         return data_of_redis(Config.load(None, [f"dir={tmp_path}", f"appendonly={appendonly}"]))
 
-    assert data("no") is None
+    assert data("no") == []
     (tmp_path / "dump.rdb").touch()
     (tmp_path / "appendonly.aof").touch()
     with pytest.raises(PlanError, match="before version 7"):
@@ -63,7 +63,7 @@ def test_a_stale_snapshot_never_stands_in_for_a_log(tmp_path):
 
     (tmp_path / "appendonlydir").mkdir()
     (tmp_path / "appendonlydir/appendonly.aof.manifest").touch()
-    assert (data("no"), data("yes")) == (tmp_path / "dump.rdb", tmp_path / "appendonlydir")
+    assert (data("no")[0], data("yes")[0]) == (tmp_path / "dump.rdb", tmp_path / "appendonlydir")
 
 
 def test_a_missing_directory_is_no_redis_without_data(tmp_path):

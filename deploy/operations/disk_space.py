@@ -1,0 +1,95 @@
+"""Holds the files of a local cluster against its disks, before a start or a restart changes anything."""
+
+from __future__ import annotations
+
+import os
+from collections import defaultdict
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from client.text import many
+from client.units import size
+from router.dump.kept_copies import bytes_in, describe_kept
+from router.dump.record import DumpRecord, stamp_of
+from router.dump.room import free_bytes_at
+
+if TYPE_CHECKING:
+    from deploy.local.plan import ClusterPlan
+    from node.config.config import Config
+
+
+@dataclass(slots=True)
+class DiskNeed:
+    """The free space that one disk needs, for the nodes' saves and for the dump's."""
+
+    path: Path = Path()
+    node_bytes: int = 0
+    node_count: int = 0
+    dump_bytes: int = 0
+
+    def shortage(self, free_bytes: int) -> str:
+        """The figures and what follows from them; '' if there is enough space."""
+        if free_bytes >= self.node_bytes + self.dump_bytes:
+            return ""
+
+        needs = [f"{size(self.node_bytes)} for the saves of {many(self.node_count, 'node')}"] * bool(
+            self.node_count
+        )
+        needs += [f"{size(self.dump_bytes)} for the dump"] * bool(self.dump_bytes)
+        if free_bytes < self.node_bytes:
+            outcome = "Writes are refused while a primary cannot save. Free some space, or use fewer replicas"
+        else:
+            outcome = "The dump is left out when it does not fit. Free some space, or start with --no-dump"
+        needed = " and ".join(needs)
+        return f"the disk of {self.path} has {size(free_bytes)} of space, and needs {needed}. {outcome}"
+
+
+def start_warnings(
+    plan: ClusterPlan, config: Config, dump: DumpRecord | None, loaded_bytes: int
+) -> list[str]:
+    """A warning for each disk that is too small. Each save writes its new file beside the old one.
+
+    Args:
+        loaded_bytes: the size of the backup that this start loads; 0 for none.
+    Raises:
+        OSError: a directory cannot be read.
+    """
+    if dump is None and not (config.text("save") or config.flag("appendonly")):
+        return []
+
+    directories = list(map(plan.process_directory, plan.nodes()))
+    sizes = [loaded_bytes // plan.shards or save_bytes(each, config) for each in directories]
+    needs: defaultdict[int, DiskNeed] = defaultdict(DiskNeed)
+
+    def need_at(path: Path) -> DiskNeed:
+        path = next(each for each in (path.absolute(), *path.absolute().parents) if each.exists())
+        need = needs[path.stat().st_dev]
+        need.path = plan.directory if path.parent == plan.directory.absolute() else path
+        return need
+
+    for directory, size_bytes in zip(directories, sizes, strict=True):
+        lacks_files = loaded_bytes > 0 or size_bytes == 0
+        copies = 1 + lacks_files * (1 + config.flag("appendonly"))
+        need_at(directory).node_bytes += copies * (size_bytes or max(sizes))
+        need_at(directory).node_count += 1
+
+    if dump is not None:
+        path = dump.path(plan.directory)
+        stamp = stamp_of(path)
+        copies = 1 if stamp is not None and not dump.is_original(stamp) else 2
+        need_at(path.parent).dump_bytes = copies * (
+            loaded_bytes or max(*sizes, sum(sizes) // (1 + plan.replicas))
+        )
+
+    kept = describe_kept(plan.directory, () if dump is None else dump.places(plan.directory))
+    shortages = (each.shortage(free_bytes_at(each.path)) for each in needs.values())
+    return [f"warning: {each}" + f". Earlier copies: {kept}" * bool(kept) for each in shortages if each]
+
+
+def save_bytes(directory: Path, config: Config) -> int:
+    """What the next save of the node in this directory takes, to judge by its last one. Raises OSError."""
+    bases = (directory / config.text("appenddirname")).glob("*.base.*") if config.flag("appendonly") else ()
+    return max(
+        map(bytes_in, filter(os.path.isfile, (directory / config.text("dbfilename"), *bases))), default=0
+    )

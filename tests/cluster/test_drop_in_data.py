@@ -1,0 +1,149 @@
+"""Which copy of the data a drop-in starts with, on real files. test_data_choice.py walks all combinations."""
+
+import os
+import shutil
+import signal
+
+import pytest
+
+from tests.cluster.asking import last
+from tests.cluster.dumping import DropIn, day_at, day_in, dump_of_redis, write_day
+from tests.cluster.local import kill_leftovers
+from tests.support.oracle import RedisServer
+from tests.support.peers import SYSTEM, needs
+
+pytestmark = [pytest.mark.slow, pytest.mark.long, needs(SYSTEM)]
+
+
+@pytest.fixture
+def drop_in(tmp_path):
+    made = DropIn(tmp_path)
+    yield made
+    kill_leftovers(made.directory)
+
+
+def flip_a_bit(path):
+    content = bytearray(path.read_bytes())
+    content[-12] ^= 1
+    path.write_bytes(content)
+
+
+def remove_directory(path):
+    shutil.rmtree(path.parent)
+
+
+@pytest.mark.parametrize(
+    "options", [(), ("--replicas", "0", "--at-rest-encryption")], ids=["replica", "encrypted"]
+)
+def test_the_dump_stands_in_for_the_nodes_files(drop_in, options):
+    drop_in.start("--keep-dump-path", *options)
+    for harm in (flip_a_bit, os.unlink, remove_directory):
+        write_day(drop_in.port, harm.__name__)
+        drop_in.stop()
+        for path in drop_in.snapshots:
+            harm(path)
+        assert "the nodes have no usable data" in drop_in.start()
+        assert day_at(drop_in.port) == harm.__name__
+
+    write_day(drop_in.port, "last")
+    drop_in.stop()
+    assert "warning" not in drop_in.start()
+    assert day_at(drop_in.port) == "last"
+
+
+def test_a_damaged_log_gives_way_only_to_data_that_is_as_new(drop_in):
+    drop_in.configure("appendonly yes", "appendfsync always")
+    drop_in.start()
+    logs = [each.with_name("appendonlydir") for each in drop_in.snapshots]
+    write_day(drop_in.port, "logged")
+    assert last(drop_in.port, "SET a 1|WAITAOF 1 1 0") == [1, 1]
+    drop_in.signal_all(signal.SIGKILL)
+
+    (logs[0] / "appendonly.aof.manifest").write_text("nonsense")
+    assert f"{logs[0]} is kept as" in drop_in.start()
+    assert day_at(drop_in.port) == "logged"
+    drop_in.stop()
+    assert "is kept as" not in drop_in.start()
+    drop_in.signal_all(signal.SIGKILL)
+
+    for log in logs:
+        flip_a_bit(max(log.glob("*.base.rdb")))
+    assert "To start with the last snapshot" in drop_in.up().stderr
+
+
+@pytest.mark.parametrize("shards", ["1", "2"])
+def test_a_fetched_dump_in_the_dumps_place_counts_as_a_save(drop_in, shards):
+    drop_in.old_dump.unlink()
+    drop_in.start("--keep-dump-path", "--replicas", "0", "--shards", shards)
+    write_day(drop_in.port, "first")
+    drop_in.fetch_dump(backup := drop_in.home / "backup")
+    write_day(drop_in.port, "fetched")
+    drop_in.fetch_dump(drop_in.old_dump)
+    write_day(drop_in.port, "stopped")
+    drop_in.stop()
+    assert "warning" not in drop_in.start()
+    assert day_at(drop_in.port) == "stopped"
+    assert list(drop_in.home.glob("dump.rdb.*")) == []
+
+    write_day(drop_in.port, "unsaved")
+    drop_in.fetch_dump(drop_in.old_dump)
+    drop_in.signal_all(signal.SIGKILL)
+    drop_in.start()
+    assert day_at(drop_in.port) == "unsaved"
+
+    drop_in.stop()
+    shutil.copy(backup, drop_in.old_dump)
+    drop_in.start()
+    assert day_at(drop_in.port) == "first"
+
+
+def test_a_new_directory_takes_the_dump_until_redis_writes_its_log_again(drop_in):
+    logging = ("--dir", str(drop_in.home), "--appendonly", "yes", "--appendfsync", "always")
+    with RedisServer(*logging) as redis:
+        write_day(redis.port, "move")
+    drop_in.configure("appendonly yes")
+    for before, day in (("move", "second"), ("second", "third")):
+        drop_in.start("--keep-dump-path", "--replicas", "0")
+        assert day_at(drop_in.port) == before
+        write_day(drop_in.port, day)
+        drop_in.stop()
+        drop_in.directory = drop_in.home / day
+
+    with RedisServer(*logging) as redis:
+        write_day(redis.port, "back")
+    refusal = drop_in.up().stderr
+    assert f"--restore {drop_in.old_dump}" in refusal
+    assert f"--restore {drop_in.home}/appendonlydir" in refusal
+
+
+def test_the_same_command_restores_once(drop_in):
+    export = drop_in.home / "export.rdb"
+    dump_of_redis(export, "export")
+    options = ("--restore", str(export), "--replicas", "0")
+    drop_in.start(*options)
+    for day, change in (("same", os.utime), ("rewritten", drop_in.fetch_dump), ("gone", os.unlink)):
+        change(export)
+        write_day(drop_in.port, day)
+        drop_in.stop()
+        assert "--restore is not repeated" in drop_in.start(*options)
+        assert day_at(drop_in.port) == day
+
+
+def test_the_dump_can_be_turned_off_and_on(drop_in):
+    drop_in.start("--replicas", "0")
+    drop_in.stop()
+    for day, options in (("off", ["--no-dump"]), ("still", [])):
+        assert "dump     none" in drop_in.start(*options)
+        write_day(drop_in.port, day)
+        assert last(drop_in.port, "SAVE") == "OK"
+        drop_in.stop()
+        assert not drop_in.own_dump.exists()
+
+    drop_in.start("--dump")
+    drop_in.stop()
+    assert day_in(drop_in.own_dump) == "still"
+
+
+def test_it_takes_over_beside_a_redis_with_another_dbfilename(drop_in):
+    with RedisServer("--dir", str(drop_in.home), "--dbfilename", "other.rdb"):
+        assert "warning" not in drop_in.start("--keep-dump-path", "--replicas", "0")
