@@ -8,14 +8,13 @@ from typing import Final
 import trio
 
 from client.inspection.finding import Finding
-from client.login import MEMBER_USER
+from client.login import MEMBER_USER, WAY_BACK_PREFIX
 from deploy.following.acceptance import named
 from deploy.following.side import Layout
 from deploy.following.switch_checks import config_of
 from node.acl.foreign_rules import Translation, parse_acl_list, translate
 from node.acl.rules import Account, CommandCatalogue
 from node.commands import all_commands
-from node.replication.way_back import USER_PREFIX
 
 COPY_S: Final = 3.0  # the nodes copy users once a second
 POLL_S: Final = 0.2
@@ -38,7 +37,7 @@ async def _listed(side: Layout) -> dict[str, str]:
         return {
             name: rules
             for name, rules in users.items()
-            if name not in ("default", MEMBER_USER) and not name.startswith(USER_PREFIX)
+            if name not in ("default", MEMBER_USER) and not name.startswith(WAY_BACK_PREFIX)
         }
     if "unknown command" in str(lines):  # Redis 5 has no users
         return {}

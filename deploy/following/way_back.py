@@ -13,7 +13,7 @@ from client.call import POLL_INTERVAL_S
 from client.errors import Failed
 from client.inspection.finding import Finding
 from client.inspection.node_view import NodeView, Views
-from client.login import MEMBER_USER, Login
+from client.login import MEMBER_USER, WAY_BACK_PREFIX, Login
 from client.resp import ErrorReply
 from client.topology import Address
 from deploy.following.actions import Core, Steps
@@ -25,7 +25,7 @@ from deploy.following.side import CHAIN_MAX, Layout, Side, pairs, primary_of, su
 from deploy.following.switch import run
 from deploy.following.switch_checks import config_of, is_fenced, obstacle
 from node.follow.wipe_guard import EMPTIED_FACTOR
-from node.replication.way_back import USER_PREFIX, user_for
+from node.replication.way_back import user_for
 
 CONNECT_S: Final = 20.0
 LOGIN: Final = ("masteruser", "masterauth")
@@ -55,7 +55,7 @@ def replicates(server: Layout, new: Layout) -> bool:
 async def is_cut_off(server: Layout) -> bool:
     """Whether it is a single server whose way back has no link. Raises Failed."""
     is_down = server.is_single and not server.primaries[0].link_up and not server.primaries[0].loading
-    return is_down and (await config_of(server, "masteruser") or "").startswith(USER_PREFIX)
+    return is_down and (await config_of(server, "masteruser") or "").startswith(WAY_BACK_PREFIX)
 
 
 async def require_latest(cluster: Layout, taker: Layout) -> None:
@@ -136,7 +136,10 @@ async def _log_in(old: Layout, new: Layout) -> list[str]:
     """Gives the server a login that `new` accepts. Its own password stays if possible."""
     server, login = old.primaries[0].address, new.side.login
     user, password = [await config_of(old, name) for name in LOGIN]
-    own = user_for(new.primaries[0].info["master_replid"]), password or USER_PREFIX + secrets.token_hex(32)
+    own = (
+        user_for(new.primaries[0].info["master_replid"]),
+        password or WAY_BACK_PREFIX + secrets.token_hex(32),
+    )
     is_guarded = user is not None and translates(new) and await _admits(new, *own)
     if is_guarded:
         wanted = own
@@ -156,7 +159,7 @@ async def _log_in(old: Layout, new: Layout) -> list[str]:
         warnings.append(
             f"{server} loses its data too if {new.side} restarts empty: run --release before that"
         )
-    had_user = user and user not in ("default", wanted[0]) and not user.startswith(USER_PREFIX)
+    had_user = user and user not in ("default", wanted[0]) and not user.startswith(WAY_BACK_PREFIX)
     if password and (password != wanted[1] or had_user):
         warnings.append(
             f"the way back has changed masteruser or masterauth of {server}; --back copies a replica's"
@@ -176,7 +179,7 @@ async def _delete_users(cluster: Layout) -> None:
     address = cluster.primaries[0].address
     (names,) = await cluster.side.pipeline(address, [("ACL", "USERS")])
     for name in names if isinstance(names, list) else ():
-        if isinstance(name, bytes) and name.startswith(USER_PREFIX.encode()):
+        if isinstance(name, bytes) and name.startswith(WAY_BACK_PREFIX.encode()):
             await cluster.side.call(address, "ACL", "DELUSER", name.decode())
 
 
@@ -188,7 +191,7 @@ async def restore_login(server: Layout, cluster: Layout) -> None:
         present = await config_of(server, name) or ""
         value = await config_of(server, name, at=1) if server.replicas else None
         if value is None:
-            value = "" if present.startswith(USER_PREFIX) else present
+            value = "" if present.startswith(WAY_BACK_PREFIX) else present
         if value != present:
             await server.side.call(server.primaries[0].address, "CONFIG", "SET", name, value)
     await run(Core(ServerFence(server, Random()).save()))

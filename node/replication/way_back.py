@@ -12,7 +12,6 @@ from typing import Final
 from client.login import WAY_BACK_PREFIX
 from node.replication.history import History, StreamPosition
 
-USER_PREFIX: Final = WAY_BACK_PREFIX
 # After any code but NOMASTERLINK and LOADING, Redis forgets its position and tries SYNC.
 REFUSAL: Final = (
     "NOMASTERLINK this node has lost data that you copied, so a sync could erase the last"
@@ -22,7 +21,7 @@ REFUSAL: Final = (
 
 def user_for(replication_id: str) -> str:
     """The user for a way back that begins with this history."""
-    return USER_PREFIX + replication_id[:12]
+    return WAY_BACK_PREFIX + replication_id[:12]
 
 
 def may_copy(
@@ -41,6 +40,6 @@ def may_copy(
             return asked.id == known_id and asked.offset <= end
         return bool(known_id) and (asked.id == known_id or user == user_for(known_id))
 
-    if not user.startswith(USER_PREFIX):
+    if not user.startswith(WAY_BACK_PREFIX):
         return True
     return continues(history.id, offset) or continues(history.second_id, history.second_end)
