@@ -13,11 +13,13 @@ from typing import Final
 
 import trio
 
-from client.call import call_ok
+from client.call import call, call_ok
+from client.connection import NoAnswer
 from client.errors import Failed
 from client.inspection.finding import Finding
 from client.inspection.node_view import NodeView, Views
-from client.login import present_login
+from client.login import Login, acting_as
+from client.resp import ErrorReply
 from client.settings import configured_at, values_at
 from client.tls import present_tls
 from client.topology import Address
@@ -117,6 +119,9 @@ async def check_parameters(
             after = _troubles(
                 view, then, view.replicas_online if replicas is None else replicas, host, len(views)
             )
+            turns_protected = now["protected-mode"] != then["protected-mode"] == "yes"
+            if host and turns_protected and await _needs_no_password(view.address):
+                after.append("will lock you out: protected-mode admits other machines only with a password")
             for text in after:
                 if text not in before:
                     found.setdefault(text, []).append(str(view.address))
@@ -188,13 +193,25 @@ def _troubles(
     networks = [read_network(each) for each in values["client-allow"].split()]
     if host and networks and not any(ip_address(host) in each for each in networks):
         found.append(f"will lock you out: client-allow lacks {host}")
-    if host and values["protected-mode"] == "yes" and not present_login().password:
-        found.append("will lock you out: protected-mode admits other machines only with a password")
     if present_tls() is not None and values["tls-auth-clients"] == "yes":
         found.append(
             "will lock out every client without a certificate, also commands without --cert or --dir"
         )
     return found
+
+
+async def _needs_no_password(address: Address) -> bool:
+    """Whether the user `default` is open there. Our own login may be that of another user. Raises Failed."""
+    try:
+        with acting_as(Login()):
+            reply = await call(address, "ACL", "WHOAMI")
+    except NoAnswer as error:
+        raise Failed(str(error)) from None
+    return (
+        reply.text.startswith("NOPERM User default ")
+        if isinstance(reply, ErrorReply)
+        else reply == b"default"
+    )
 
 
 async def _own_host(address: Address, member_hosts: Collection[str]) -> str:

@@ -2,6 +2,7 @@
 
 import sys
 from dataclasses import replace
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
@@ -9,6 +10,7 @@ import trio
 from client.call import call
 from client.inspection.finding import Finding
 from client.inspection.node_view import observe_all
+from client.login import MEMBER_USER, Login, acting_as
 from client.resp import ErrorReply
 from deploy.advice import parameter_checks
 from deploy.advice.parameter_checks import check_after_start, check_data_files, check_parameters
@@ -112,3 +114,15 @@ async def test_evictions_after_a_start_are_named(address):
     assert not await check_after_start(await observe_all([address]))
     await call(address, "CONFIG", "SET", "maxmemory", "4000000")
     assert "will evict" in (await check_after_start(await observe_all([address])))[0].text
+
+
+async def test_protected_mode_goes_by_the_default_user_whatever_our_login(nursery, tmp_path, monkeypatch):
+    monkeypatch.setattr(parameter_checks, "_own_host", AsyncMock(return_value="10.0.0.9"))
+    _, address = await start_node(nursery, tmp_path)
+    await call(address, "ACL", "SETUSER", MEMBER_USER, "on", ">m", "+@all")
+
+    with acting_as(Login(MEMBER_USER, "m")):
+        for rules, locks_out in (("on", True), ("-@all", True), ("off", False), ("on >a", False)):
+            await call(address, "ACL", "SETUSER", "default", *rules.split())
+            found = await check_parameters(await observe_all([address]), {"protected-mode": "yes"})
+            assert bool(found) == locks_out, rules
