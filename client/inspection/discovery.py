@@ -97,12 +97,28 @@ def _is_same(view: NodeView, other: NodeView | str) -> bool:
     return other.id == view.id != "" or other.info.get("run_id") == view.info.get("run_id", "")
 
 
+def explain_missing_tls(view: NodeView, members: Views) -> str:
+    """The error message if a router answers without TLS, but its living nodes do not; else ''."""
+    tls_port = view.info.get("listener2", "").partition(",port=")[2]
+    answers = [members.get(line.address) for line in view.lines if line.slots and not line.failed]
+    if not (tls_port and answers and all(isinstance(each, str) and _may_want_tls(each) for each in answers)):
+        return ""
+    return (
+        f"cannot check the cluster from {view.address}: its nodes close connections without TLS. Use --dir on"
+        f" its machine, or --port {tls_port} --cacert FILE, with --cert and --key if it requires them"
+    )
+
+
+def _may_want_tls(reason: str) -> bool:
+    return present_tls() is None and ("closed the connection" in reason or "reset" in reason)
+
+
 def explain_no_answer(address: Address, reason: str) -> str:
     """The error message for an unreachable cluster, with a hint about passwords or TLS."""
     text = f"no member of a cluster answers on {address} ({reason})"
     if "NOAUTH" in reason or "WRONGPASS" in reason:
         text += f". Set {PASSWORD_VARIABLE} to its password, as for redis-cli"
-    elif present_tls() is None and ("closed the connection" in reason or "reset" in reason):
+    elif _may_want_tls(reason):
         text += ". If it uses TLS, add --tls --cacert FILE"
     elif "certificate is not accepted" in reason and "expired" not in reason:
         text += ". Pass the CA that signed it: --cacert FILE"

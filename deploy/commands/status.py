@@ -12,7 +12,7 @@ import trio
 
 from client.errors import Failed
 from client.inspection.databases import Database
-from client.inspection.discovery import discover, explain_no_answer
+from client.inspection.discovery import discover, explain_missing_tls, explain_no_answer
 from client.inspection.failover_history import collect
 from client.inspection.namespace_usage import Usage
 from client.inspection.node_view import NodeView
@@ -75,6 +75,9 @@ def status(address: Address, screen: Screen, *, as_json: bool) -> int:
             f"{address} belongs to a replication group, and this login lacks the permission for GRAPEVINE"
             " CLUSTER. For a group of grapevine manage, use the user grapevine or describe-replication-groups"
         )
+        return 1
+    if text := explain_missing_tls(view, seen):
+        screen.failed(text)
         return 1
 
     report = ClusterStatus(address, view, seen)

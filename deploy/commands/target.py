@@ -15,6 +15,7 @@ from client.topology import Address
 from deploy.access_options import PASSWORD_WARNING, enter, enter_directory
 from deploy.commands.common_options import DIRECTORY, BadOptions
 from deploy.local.access.own_login import keep_login
+from deploy.local.access.plain_port import past_plain_port
 from deploy.local.member_to_ask import member_to_ask
 from deploy.local.ports import cluster_directory, is_here
 
@@ -29,12 +30,12 @@ def given_address(options: argparse.Namespace) -> Address:
 
 def named_member(options: argparse.Namespace) -> Address:
     """The given address, or a running member of the cluster in --dir."""
-    if options.cluster_directory is None:
-        return given_address(options)
+    directory = options.cluster_directory
     try:
-        return enter_directory(options.cluster_directory, options)
+        address = enter(options) if directory is None else enter_directory(directory, options)
     except ValueError as error:
         raise BadOptions(str(error)) from None
+    return past_plain_port(address, directory) if options.port or options.url else address
 
 
 def any_member(options: argparse.Namespace) -> Address:

@@ -196,3 +196,19 @@ def test_a_directory_of_authorities_verifies_clients(owner):
     lines = {"tls-ca-cert-file": None, "tls-ca-cert-dir": "authorities", "tls-auth-clients": "optional"}
     owner.start_like_redis(lines)
     assert [name for name, reply in owner.with_tls(owner.tls_port).items() if not reply] == ["stranger"]
+
+
+def test_status_at_the_plain_port_reaches_the_nodes_or_says_how(owner):
+    owner.edit({"requirepass": "a"})
+    owner.up()
+    url = f"redis://:a@127.0.0.1:{owner.port}"
+    healthy = "healthy: 1 shard, 2 nodes, 1 router"
+    assert grapevine("status", "-u", url).stdout.startswith(healthy)
+    assert owner.run("status", "-p", str(owner.port)).startswith(healthy)
+    assert "NOAUTH" in grapevine("status", "-p", str(owner.port)).stderr
+
+    (owner.home / "tls/drop-in.json").rename(hidden := owner.folder / "hidden")  # as from another machine
+    done = grapevine("status", "-u", url)
+    hidden.rename(owner.home / "tls/drop-in.json")
+    assert (done.returncode, done.stdout) == (1, "")
+    assert f"--port {owner.tls_port}" in " ".join(done.stderr.split())
