@@ -158,7 +158,15 @@ class OwnerTls:
 
     def _note_changes(self, config: Config, plain_port: int) -> None:
         assert self._wanted is not None
-        if self._known is None or not self._had_tls:
+        if self._known is None:
+            return
+        if not self._had_tls:
+            if (port := self._known.router_port) == config.integer("tls-port"):
+                others = f"use port {plain_port}" if plain_port else "need a 'port' line there"
+                self.notes.append(
+                    f"warning: port {port} now accepts only TLS, because it is the tls-port of {config.file}."
+                    f" Clients without TLS {others}"
+                )
             return
 
         was_set = any(each.startswith("tls-auth-clients=") for each in self._known.settings)
@@ -224,7 +232,8 @@ class OwnerTls:
         if self._wanted != self._before:
             write_drop_in_tls(self._directory, self._before)
         if self._ends_tls and self._had_tls:
-            self._unused_ca.replace(ca_file(self._directory))
+            if not ca_file(self._directory).exists():  # the start may have failed before `save`
+                self._unused_ca.replace(ca_file(self._directory))
         elif self._wanted is not None and not self._had_tls:
             ca_file(self._directory).unlink(missing_ok=True)
 

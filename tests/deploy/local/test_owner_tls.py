@@ -87,3 +87,20 @@ def test_certificates_are_tried_before_the_start(tmp_path):
     check_shared_certificate(config(authority.file, "tls-auth-clients=no"), tmp_path)
     with pytest.raises(PlanError, match="cannot verify each other"):
         check_shared_certificate(config(authority.file), tmp_path)
+
+
+def test_a_plain_drop_in_at_the_tls_port_is_told_that_its_clients_must_change(tmp_path):
+    [note] = start(tmp_path, known=KNOWN, last=LAST).notes
+    assert "6380 now accepts only TLS" in note
+    assert "use port 6379" in note
+
+
+def test_a_start_that_fails_before_it_has_saved_brings_no_former_ca_back(tmp_path):
+    make_authority(tmp_path)
+    present = ca_file(tmp_path).read_text()
+    ca_file(tmp_path).with_suffix(".unused").write_text("a former CA")
+
+    tls = OwnerTls(options := UpOptions(tmp_path), KNOWN, is_running=False)
+    tls.follow(options, Config(), LAST)
+    tls.take_back()
+    assert ca_file(tmp_path).read_text() == present
