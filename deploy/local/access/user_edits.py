@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, TypeAlias
 
 from client.call import call_ok
 from client.errors import Failed
+from client.login import WAY_BACK_PREFIX
 from client.resp import as_bytes
 from client.settings import DECIDE_MS
 from deploy.local.access.default_user import WantedPassword, has_other_password, require_password
@@ -86,7 +87,12 @@ class UserEdits:
             self.has_new_password = self._is_named and self._now.passwords[0] not in last.passwords
         else:
             self.has_new_password = self._is_typed and bool(old.get("requirepass"))
-        if not self._is_named:
+
+        # Without a decision, the settings are in force, whatever a failed start has recorded.
+        for name in differing & (named.keys() - given.keys()):
+            if not _is_decided(plan, name):
+                self._applied[name] = named[name]
+        if not self._is_named and (self._now.passwords[0] in last.passwords or _is_decided(plan, DEFAULT)):
             self._now = replace(self._now, passwords=last.passwords)
 
     @property
@@ -158,14 +164,16 @@ class UserEdits:
         """Warns of each line that has no effect. Raises Failed."""
         lines = self._now.applied
         remedy = (
-            "Send ACL LOAD or ACL SAVE" if self._now.aclfile else "CONFIG REWRITE updates a drop-in's file"
+            "ACL SAVE updates the file" if self._now.aclfile else "CONFIG REWRITE updates a drop-in's file"
         )
+        way_to_undo = ", and ACL LOAD undoes the change" if self._now.aclfile else ""
         present = await users_at(node) if lines else {}
-        for name in sorted(lines.keys() | (present.keys() - {DEFAULT} if self._now.aclfile else set())):
+        removable = {name for name in present if name != DEFAULT and not name.startswith(WAY_BACK_PREFIX)}
+        for name in sorted(lines.keys() | (removable if self._now.aclfile else set())):
             if self._wanted.get(name) != present.get(name):
                 note(
                     f"warning: an ACL command has changed the user {name}, and overrides {self._where}."
-                    f" {remedy}"
+                    f" {remedy}{way_to_undo}"
                 )
 
         if self._is_named and self._sets_password() and await has_other_password(node, self._password):
@@ -234,6 +242,10 @@ def _last_record(directory: Path, before: Sequence[str], now: UsersRecord) -> Us
     applied = applied | {key.removeprefix(USER): "" for key in pending if key.startswith(USER)}
     passwords = [""] if "requirepass" in pending else [digest_in(settings), digest_in(before)]
     return replace(record or UsersRecord(applied), passwords=passwords)
+
+
+def _is_decided(plan: ClusterPlan, name: str) -> bool:
+    return any_state_shows(plan, lambda state: name in decided_users(state))
 
 
 async def _users_if_allowed(node: Address) -> dict[str, str] | None:
