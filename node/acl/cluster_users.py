@@ -19,8 +19,8 @@ from __future__ import annotations
 import logging
 import random
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
 from urllib.parse import quote, unquote
@@ -30,10 +30,12 @@ import trio
 from client.call import Refused, call_ok
 from client.login import MEMBER_USER, WAY_BACK_PREFIX, Login, acting_as
 from client.settings import as_dict
+from gossip.proposal import VALUE_BYTES_MAX
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import USER_PREFIX, MemberView
 from node.acl.member_login import ALL_RIGHTS, is_own, login_problem
 from node.acl.rules import Account, CommandCatalogue, RuleError, as_selector, has_blanks, joined_selectors
+from node.acl.user_batch import WAITING, UserBatch
 from node.acl.user_lines import RULE_FOR_ABSENT, lines_by_name
 from node.acl.user_lists import all_users, read_list, register_of, with_user
 from node.acl.users import DEFAULT, NO_DEFAULT, NO_SPACES, requirepass_rules
@@ -49,6 +51,7 @@ if TYPE_CHECKING:
     from node.acl.users import Users
 
 _NAME_CHARACTERS_MAX: Final = 100
+_RULES_BYTES_MAX: Final = VALUE_BYTES_MAX - 512  # leaves room for the name
 CONFIRM_S: Final = 2.0  # then the ports open anyway: an operator must be able to reach a member that is alone
 RETRY_S: Final = 0.25
 CATCH_UP_S: Final = 3.0  # the first member to answer may have been away, too
@@ -78,6 +81,7 @@ class ClusterUsers:
         self._caught_up_s = 0.0
         self._logged_problem = ""
         self._loading = trio.Lock()
+        self._batches: set[UserBatch] = set()
         users.cluster = self
         users.set_unconfirmed(True)
         service.on_exchange = lambda: when_open(self._on_exchange)
@@ -85,6 +89,11 @@ class ClusterUsers:
     @property
     def catalogue(self) -> CommandCatalogue:
         return self._users.catalogue
+
+    @property
+    def is_half_changed(self) -> bool:
+        """Whether a change of several users has lost its majority, and is not complete yet."""
+        return any(each.has_waited for each in self._batches)
 
     async def wait_confirmed(self) -> None:
         """Returns when clients may connect: the users are known, or CONFIRM_S has passed."""
@@ -139,6 +148,8 @@ class ClusterUsers:
                     put(self._account(name, rules))
                 else:
                     self._users.remove([name])
+        if decided != self._known:
+            self._service.save_soon()  # a start after a kill must not admit by the older rules
         self._known = decided
         self._users.decided = frozenset(decided)
         self._users.return_to_member_user()
@@ -241,12 +252,12 @@ class ClusterUsers:
         for name in names:
             if name in self._users.accounts:
                 check_name(name)
-        count = 0
-        for name in filter(_fits_register, dict.fromkeys(names)):
-            is_here = name in self._users.accounts
-            before = await self._decide(name, lambda _rules: "")
-            count += is_here if before is None else bool(before)
-        return count
+
+        here = self._users.accounts.keys() & names
+        batch = UserBatch(dict.fromkeys(filter(_fits_register, names), ""), self._known)
+        await self._decide_all(batch)
+        batch.check_complete()
+        return sum(name in here if rules is None else bool(rules) for name, rules in batch.replaced.items())
 
     async def check_password(self, password: str) -> None:
         """Raises ChangeRefused if this `requirepass` would lock a member out."""
@@ -257,8 +268,11 @@ class ClusterUsers:
         """ACL LOAD for all members, from this one's file. Every check comes before the first vote.
 
         Raises:
-            ChangeRefused: the text says whether anything has changed.
+            ChangeRefused, NoMajority: the text says whether anything has changed.
         """
+        if self.is_half_changed:  # a client's retries would take all places for jobs
+            raise ChangeRefused(WAITING)
+
         users = self._users
         async with self._loading:
             try:
@@ -266,14 +280,25 @@ class ClusterUsers:
                 changes = self._changes_to(users.with_default(accounts), lines)
                 for name in changes.keys() & {DEFAULT, users.member_login.user}:
                     await self._ask_members(name, changes[name])
-
-                await self._decide_all(changes)
-                await self.wait_known(changes)
-                users.record_file(lines)
             except RuleError as reason:
                 raise ChangeRefused(str(reason)) from None
-            except OSError as error:
-                log.warning("the next start will take the loaded aclfile for an edit: %s", error)
+
+            batch = UserBatch(changes, self._known)
+            marked: list[str] = []
+            with _recording():
+                marked = users.record_unfinished(changes, lines)
+            try:
+                await self._decide_all(batch)
+            except (ChangeRefused, NoMajority):
+                if not batch.has_begun:
+                    with _recording():
+                        users.record_refused(marked, lines)
+                raise
+
+            with _recording():
+                users.record_file(lines)
+            await self.wait_known(changes)
+            batch.check_complete()
         return OK
 
     def _changes_to(self, accounts: Mapping[str, Account], lines: Sequence[str]) -> dict[str, str]:
@@ -292,18 +317,20 @@ class ClusterUsers:
             if name != MEMBER_USER and not (is_common and present.get(name) == _register_value(account)):
                 changes[name] = _checked_value(account)
 
-        for name in changes:
+        for name, value in changes.items():
             check_name(name)
+            if len(value.encode()) > _RULES_BYTES_MAX:
+                raise ChangeRefused(
+                    f"the rules of the user {name} exceed {_RULES_BYTES_MAX} bytes: shorten them"
+                )
         return changes
 
-    async def _decide_all(self, changes: Mapping[str, str]) -> None:
-        for count, (name, value) in enumerate(changes.items()):
-            try:
-                await self._decide(name, partial(_instead, value))
-            except (ChangeRefused, NoMajority) as error:
-                raise ChangeRefused(
-                    f"ACL LOAD has stopped after {count} of {len(changes)} users, so send it again: {error}"
-                ) from None
+    async def _decide_all(self, batch: UserBatch) -> None:
+        self._batches.add(batch)
+        try:
+            await batch.run(self._decide)
+        finally:
+            self._batches.remove(batch)
 
     async def wait_known(self, names: Iterable[str]) -> None:
         """Returns when the other members know what we know of these users. A silent one learns it later."""
@@ -313,6 +340,10 @@ class ClusterUsers:
         if versions:
             with acting_as(self._users.member_login):
                 await ask_members(service, ["USERS", *versions], len(versions), CHECK_MS)
+
+            # `grapevine up` learns from the state files which edits need a vote.
+            with trio.move_on_after(CHECK_MS / 1000):  # our disk may be full
+                await service.save()
 
     def count_known(self, versions: Iterable[str]) -> int:
         """How many `VERSION:REGISTER` of `wait_known` are in force here. Raises ValueError."""
@@ -463,8 +494,13 @@ def _is_text(text: str) -> bool:
     return re.search("[\ud800-\udfff]", text) is None
 
 
-def _instead(value: str, _present: str | None) -> str:
-    return value
+@contextmanager
+def _recording() -> Iterator[None]:
+    """A record that cannot be written must not hold up a revocation."""
+    try:
+        yield
+    except (OSError, RuleError) as error:
+        log.warning("cannot record ACL LOAD, so check ACL LIST after the next start: %s", error)
 
 
 def _checked_value(account: Account) -> str:

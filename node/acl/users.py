@@ -32,6 +32,7 @@ from node.acl.member_login import (
 )
 from node.acl.rules import Account, CommandCatalogue, RuleError, has_blanks, joined_selectors, password_digest
 from node.acl.tokens import TOKEN_MARK, BadToken, check_token, read_keys
+from node.acl.user_batch import WAITING
 from node.acl.user_lines import OF_SHARDS, lines_by_name, read_aclfile, read_users
 from node.acl.users_record import UsersRecord, read_users_record, write_users_record
 from node.config.config import ConfigError
@@ -533,6 +534,31 @@ class Users:
             record = UsersRecord(named, self._record().passwords, name, named)
             write_users_record(self.siblings.directory, record)
 
+    def record_unfinished(self, names: Iterable[str], lines: Sequence[str]) -> list[str]:
+        """Makes these users count as edited, so that the next start completes a load that was killed.
+
+        Returns those whose line was no edit before. Raises OSError or RuleError.
+        """
+        if self.siblings is None or self.loaded_by_all() is None:
+            return []
+
+        record, named = self._record(), lines_by_name(lines)
+        marked = [name for name in names if record.applied.get(name) == named.get(name)]
+        record.applied.update(dict.fromkeys(marked, ""))
+        write_users_record(self.siblings.directory, record)
+        return marked
+
+    def record_refused(self, marked: Sequence[str], lines: Sequence[str]) -> None:
+        """Takes `record_unfinished` back. Raises as that does."""
+        if self.siblings is None or not marked:
+            return
+
+        record, named = self._record(), lines_by_name(lines)
+        for name in marked:
+            record.applied.pop(name, None)
+        record.applied.update({name: named[name] for name in marked if name in named})
+        write_users_record(self.siblings.directory, record)
+
     def _record(self) -> UsersRecord:
         try:
             record = None if self.siblings is None else read_users_record(self.siblings.directory)
@@ -545,8 +571,11 @@ class Users:
 
         Raises:
             OSError: it could not be written, or would not be read back as it is.
-            RuleError: the record of a local cluster is damaged.
+            RuleError: the record of a local cluster is damaged, or the file would get half of a change.
         """
+        if self.cluster is not None and self.cluster.is_half_changed:
+            raise RuleError(WAITING)
+
         file = self._file
         assert file is not None
         for name in self.accounts:

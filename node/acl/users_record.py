@@ -24,7 +24,7 @@ class UsersRecord:
     """Lines are in the form of `lines_by_name`.
 
     Attributes:
-        applied: the lines that the cluster has taken over.
+        applied: the lines that the cluster has taken over; '' for a user whose change is unfinished.
         passwords: the digests of such values of `requirepass`: the configured one, then that of CONFIG SET.
         aclfile: the absolute path of the file that all processes share; '' without one.
         loaded: its lines at the last start, ACL LOAD or ACL SAVE.

@@ -296,8 +296,7 @@ def test_a_new_password_does_not_lock_out_an_old_member_that_was_joined_by_hand(
     cluster.cold_start(NEW)
     cluster.check_data(OLD, NEW)
 
-    if cluster.ask("CONFIG SET requirepass changed") == "OK":
-        cluster.access = {"password": "changed"}
+    assert f":{outsider[1]} could not afterwards" in str(cluster.ask("CONFIG SET requirepass changed"))
     cluster.check_data(OLD, NEW)
     assert not cluster.info(outsider)["grapevine_login_problem"]
 

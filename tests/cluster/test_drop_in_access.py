@@ -1,11 +1,15 @@
 """Who gets into a drop-in, where `chaos lifecycle --owner` has no Redis to compare with."""
 
+import signal
+import socket
+
 import pytest
 import redis
 
-from client.login import MEMBER_USER
+from client.login import MEMBER_USER, WAY_BACK_PREFIX
 from deploy.local.access.bus_key import bus_key_file
 from deploy.local.plan import last_settings
+from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import existing_record
 from deploy.local.spawn import grapevine_argv
 from tests.cluster.asking import last
@@ -168,3 +172,49 @@ def test_a_restarted_process_has_the_users_that_the_others_have_loaded(server, t
         False,
         False,
     ]
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_a_load_that_loses_its_majority_and_its_client_is_completed(server, tmp_path, is_killed):
+    file = tmp_path / "users.acl"
+    file.write_text(ADMIN)
+    server.up(f"aclfile {file}")
+    assert server.ask(f"ACL SETUSER {WAY_BACK_PREFIX}1|ACL SETUSER admin >leaked") == "OK"
+    processes = server.processes()
+    nodes = [each for name, each in processes.items() if name.startswith("node")]
+
+    file.write_text("".join(f"user app{number} on >a\n" for number in range(200)) + ADMIN)
+    with socket.create_connection(("127.0.0.1", server.port)) as client:
+        client.sendall(b"ACL LOAD\r\n")
+        wait_until(lambda: server.ask("AUTH app0 a") == "OK")
+        for node in nodes:
+            send_signal(node, signal.SIGSTOP)
+    try:
+        logs = list(server.home.rglob("*.log"))
+        wait_until(lambda: any("a change waits" in each.read_text() for each in logs), within_s=60)
+    finally:
+        for each in processes.values():
+            send_signal(each, signal.SIGKILL if is_killed else signal.SIGCONT)
+
+    if is_killed:
+        wait_until(lambda: not any(map(is_alive, processes.values())))
+        assert "overrides" not in server.up(f"aclfile {file}")
+    for port in server.ports[:3]:
+        wait_until(lambda port=port: "WRONGPASS" in last(port, "AUTH admin leaked"), within_s=60)
+        wait_until(lambda port=port: last(port, "AUTH app199 a") == "OK")
+
+
+def test_a_kill_right_after_a_command_neither_undoes_it_nor_hides_an_edit(server):
+    server.up("user bob on >a", "user eve on >a")
+    for command in ("ACL DELUSER eve", "ACL SETUSER bob >leaked"):
+        processes = server.processes().values()
+        assert server.ask(command) in ("1", "OK")
+        for each in processes:
+            send_signal(each, signal.SIGKILL)
+        wait_until(lambda processes=processes: not any(map(is_alive, processes)))
+
+        server.up("user bob on >b" if "bob" in command else "user bob on >a", "user eve on >a")
+        assert not admits(server, "eve a")
+
+    assert server.ask("ACL SETUSER bob") == "OK"  # a vote brings up whatever the voters have accepted
+    assert [admits(server, each) for each in ("bob leaked", "bob b")] == [False, True]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 from urllib.parse import urlencode
 
 import trio
@@ -71,6 +71,7 @@ class Member:
     def __init__(self, *settings, members="abc", seeds=(), searches=False, ranges=(), **view):
         self.topology, self.seeds = topology_of({}, ranges, free=members, **view), seeds
         self.node, self.exchange_soon = Ours(*settings), Mock()
+        self.save, self.save_soon = AsyncMock(), Mock()
         self.users = ClusterUsers(self.node.users, self, searches=searches)
 
     def decide(self, **users):
