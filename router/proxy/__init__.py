@@ -19,7 +19,7 @@ identity               What the clients of one node connection have in common.
 info                   INFO with the primaries' data added up.
 info_rules             Where each field of INFO and CLIENT LIST comes from.
 key_events             Which subscriptions get keyspace events, and under which names.
-loading                Whether the data is still being loaded, for PING and INFO.
+loading                Whether the data is still being loaded, or cannot be saved, for PING and INFO.
 memcached              The proxy's memcached port and its cluster-wide commands.
 message_order          Keeps a publisher's messages in order when another node takes over.
 monitoring             INFO and the other reports.

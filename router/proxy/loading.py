@@ -1,8 +1,11 @@
-"""Whether the data is still being loaded, for PING and INFO. Health checks take PONG for "it works".
+"""Whether the data is still being loaded, or cannot be saved. Health checks take PONG for "it works".
 
 The router asks each new process that leads a shard, until it has its data. So a stable cluster is asked
 nothing. A failover is no loading, because the proxy hides it. Nor is a shard that is down: the clients of the
 other shards must still pass their health checks.
+
+A drop-in's PING also gets the MISCONF of a primary, as with Redis. One shard is enough, because the others
+may be idle, and notice nothing of the same full disk. Only a primary that gossips a failed disk is asked.
 """
 
 from __future__ import annotations
@@ -16,6 +19,7 @@ import trio
 
 from client.call import call
 from client.connection import NoAnswer
+from client.inspection.member_health import disk_failure, write_refusal
 from client.login import acting_as
 from client.topology import parse_fields
 from node.engine.proxy.forwarding import pass_pings_to_python
@@ -49,6 +53,12 @@ def copy_of(info: Mapping[str, str]) -> Copy:
     return Copy.CURRENT if info.get("role") == "slave" else Copy.SERVED
 
 
+def disk_error_of(info: Mapping[str, str]) -> str:
+    """The error that writes get because of the disk, from a node's INFO; '' if there is none."""
+    refusal = write_refusal(info)
+    return refusal if refusal.startswith("MISCONF") and disk_failure(info) else ""
+
+
 def is_shard_loading(copies: Collection[Copy], *, was_loading: bool) -> bool:
     """Judges a shard by the answers of its nodes."""
     if Copy.SERVED in copies or Copy.CURRENT in copies:
@@ -65,6 +75,7 @@ class LoadingWatch:
         self._primaries: dict[str, MemberView] = {}  # of the shards with slots, by shard id
         self._served_by: dict[str, tuple[str, int]] = {}  # the process that has had a shard's data last
         self._loading: set[str] = set()  # the shards that were loading at their last answer
+        self._disk_error = ""  # of a primary, in the last round
         self._due = trio.Event()  # set to begin the next round at once
         self._next_round = trio.Event()  # set at the end of a round that has not begun yet
 
@@ -80,31 +91,53 @@ class LoadingWatch:
         self._served_by = {shard: run for shard, run in self._served_by.items() if shard in self._primaries}
         self._loading = set(self._doubted()) if is_first else self._loading & self._primaries.keys()
 
-        pass_pings_to_python(self._seems_loading())
-        if self._doubted():
+        pass_pings_to_python(bool(self._last_error()))
+        if self._has_questions():
             self._due.set()
 
     async def is_loading(self) -> bool:
         """Asks the nodes again before it says yes: the client may know that they are ready."""
         if self._seems_loading():
-            self._due.set()
-            with trio.move_on_after(WAIT_S):
-                await self._next_round.wait()
+            await self._ask_again()
         return self._seems_loading()
+
+    async def ping_error(self) -> str:
+        """The error for PING, or ''. Like `is_loading`, it asks again first."""
+        if self._last_error():
+            await self._ask_again()
+        return self._last_error()
 
     async def run(self) -> None:
         """Runs until it is cancelled."""
         while True:
-            with trio.move_on_after(POLL_S) if self._doubted() else trio.CancelScope():
+            with trio.move_on_after(POLL_S) if self._has_questions() else trio.CancelScope():
                 await self._due.wait()
             this_round = self._next_round
             self._due = trio.Event()
             self._next_round = trio.Event()
 
             await gather([partial(self._examine, shard) for shard in self._doubted()])
-            pass_pings_to_python(self._seems_loading())
+            errors = await gather([partial(self._ask_about_disk, each) for each in self._with_bad_disks()])
+            self._disk_error = next(filter(None, errors), "")
+            pass_pings_to_python(bool(self._last_error()))
             this_round.set()
             await trio.sleep(PAUSE_S)
+
+    async def _ask_again(self) -> None:
+        self._due.set()
+        with trio.move_on_after(WAIT_S):
+            await self._next_round.wait()
+
+    def _last_error(self) -> str:
+        return LOADING if self._seems_loading() else self._disk_error
+
+    def _has_questions(self) -> bool:
+        return bool(self._doubted() or self._disk_error or self._with_bad_disks())
+
+    def _with_bad_disks(self) -> list[MemberView]:
+        if not self._router.config.flag("router-hide-cluster"):
+            return []
+        return [each for each in self._primaries.values() if each.last_choice and _is_running(each)]
 
     def _seems_loading(self) -> bool:
         if not self._primaries:  # scripts wait for an ordinary router's PONG, and then assign the slots
@@ -141,13 +174,21 @@ class LoadingWatch:
             return Copy.SILENT
 
         try:
-            with acting_as(self._router.users.member_login):
-                reply = await call(
-                    member_address(node), "INFO", "persistence", "replication", timeout_ms=ANSWER_MS
-                )
+            return copy_of(await self._info(node, "persistence", "replication"))
         except NoAnswer as error:
             return Copy.SERVED if "WRONGPASS" in str(error) else Copy.SILENT
-        return copy_of(parse_fields(reply)) if isinstance(reply, bytes) else Copy.SERVED
+
+    async def _ask_about_disk(self, primary: MemberView) -> str:
+        try:
+            return disk_error_of(await self._info(primary, "persistence", "replication", "cluster"))
+        except NoAnswer:  # a failover follows, which the proxy hides
+            return ""
+
+    async def _info(self, node: MemberView, *sections: str) -> Mapping[str, str]:
+        """Empty if the node refuses INFO. Raises NoAnswer."""
+        with acting_as(self._router.users.member_login):
+            reply = await call(member_address(node), "INFO", *sections, timeout_ms=ANSWER_MS)
+        return parse_fields(reply) if isinstance(reply, bytes) else {}
 
 
 def _is_running(member: MemberView) -> bool:

@@ -23,7 +23,7 @@ from router.proxy import info, reports
 from router.proxy.attempts import timed_out
 from router.proxy.client_state import ClientStates
 from router.proxy.hidden_cluster import hides_cluster, stand_alone_info
-from router.proxy.loading import LOADING, LoadingWatch
+from router.proxy.loading import LoadingWatch
 from router.proxy.node_connections import (
     NodeConnections,
 )
@@ -89,8 +89,8 @@ class Monitoring:
 
     async def ping(self, request: Request) -> bytes:
         """The encoded reply to a PING that the compiled path has passed on. Raises CommandError."""
-        if await self.loading.is_loading():
-            raise CommandError(LOADING)
+        if error := await self.loading.ping_error():
+            raise CommandError(error)
 
         _, *message = request.words
         if len(message) > 1:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from router.proxy.loading import Copy, copy_of, is_shard_loading
+from router.proxy.loading import Copy, copy_of, disk_error_of, is_shard_loading
 
 LOADS = copy_of({"role": "master", "loading": "1"})
 LEADS = copy_of({"role": "master", "loading": "0"})
@@ -17,3 +17,12 @@ def test_a_shard_loads_until_a_node_has_its_data(was_loading):
     for copies in ([LEADS, LOADS], [LOADS, ORPHAN], [Copy.SILENT, ORPHAN]):
         assert not is_shard_loading(copies, was_loading=was_loading)
     assert is_shard_loading([Copy.SILENT], was_loading=was_loading) == was_loading
+
+
+def test_only_a_refusal_because_of_the_disk_fails_a_ping():
+    failing = {"role": "master", "grapevine_writes_refused": "MISCONF no", "grapevine_disk_failure": "full"}
+    assert disk_error_of(failing) == "MISCONF no"
+    assert not disk_error_of({})
+    assert not disk_error_of(failing | {"role": "slave"})
+    assert not disk_error_of(failing | {"grapevine_disk_failure": ""})
+    assert not disk_error_of(failing | {"grapevine_writes_refused": "NOREPLICAS too few"})
