@@ -72,7 +72,7 @@ def check_cluster(members: Views) -> list[Finding]:
         *_full_namespaces(shards),
         *_full_containers(shards),
         *(Finding(each.what, each.do) for each in crowded_databases(shards)),
-        *_hidden_keys(members),
+        *harmful_settings(members),
         *_exposed_databases(clustered),
         *_lost_hits(shards),
         *_divergences(views),
@@ -81,6 +81,48 @@ def check_cluster(members: Views) -> list[Finding]:
         *(each for view in views for each in (*_backups(view), *_certificates(view), *_crossslot(view))),
         *dump_warnings(views),
     ]
+
+
+def harmful_settings(members: Views) -> Iterator[Finding]:
+    """The settings that hide stored keys, or prevent every failover or write. A start names these too."""
+    yield from _hidden_keys(members)
+
+    views = {each.id: each for each in members.values() if isinstance(each, NodeView)}
+    barred = {each.id for each in views.values() if each.info.get("grapevine_promotable") == "0"}
+    irreplaceable = []
+    shortages: list[Finding] = []
+    for primary in (each for each in views.values() if each.owned):
+        replicas = {line.id for line in primary.lines if line.primary_id == primary.id}
+        if replicas and replicas <= barred:
+            irreplaceable.append(primary)
+        if primary.writes_refused:  # replicas outside the cluster count too
+            shortages += missing_copies(_compared_parameters(primary.info), len(replicas))
+
+    yield from dict.fromkeys(shortages)
+    if irreplaceable:
+        yield Finding(
+            f"no failover can replace {_named(irreplaceable)}: each replica has replica-priority 0"
+            " (slave-priority) or cluster-replica-no-failover yes",
+            "Give a replica replica-priority 100 and cluster-replica-no-failover no. Under grapevine up, a"
+            " line of redis.conf applies to all nodes.",
+        )
+
+
+def missing_copies(values: Mapping[str, str], replicas: int) -> Iterator[Finding]:
+    """The parameters that ask for more replicas than a shard has. `values` may lack the defaults."""
+    limits = {}
+    if values.get("min-replicas-max-lag") != "0":
+        limits["min-replicas-to-write"] = replicas
+    if values.get("write-durability", "async") != "async":
+        limits["write-quorum"] = 1 + replicas
+
+    for name, limit in limits.items():
+        if (wanted := int(values.get(name, 0))) > limit:
+            yield Finding(
+                f"{name} {wanted} prevents every write to a shard with {many(replicas, 'replica')}",
+                "Lower it, or give grapevine up or grapevine scale a higher --replicas.",
+                urgent=True,
+            )
 
 
 def _compared_parameters(info: Mapping[str, str]) -> dict[str, str]:
@@ -357,8 +399,17 @@ def _certificates(view: NodeView) -> Iterator[Finding]:
 
 def _hidden_keys(members: Views) -> Iterator[Finding]:
     for each in databases_of(members):
-        if each.kind == "hidden":
-            layout = layout_of(ClusterView.of(members).shards()[0])
+        if each.kind != "hidden":
+            continue
+        layout = layout_of(ClusterView.of(members).shards()[0])
+        if each.number == 0:  # a node counts the keys of the databases that it lacks here
+            yield Finding(
+                f"no client finds {many(each.keys, 'key')}: either databases {layout.count} is too low for"
+                " the stored data, or database 0 is whole and has keys that were stored as spread",
+                "If databases was higher before, run grapevine restart --set databases=N with that number."
+                f" Otherwise run: {layout.command_for(0, whole=False)}",
+            )
+        else:
             yield Finding(
                 f"database {each.number} is whole, but has {each.keys:,} keys that were stored as spread. No"
                 " client finds them",

@@ -1,10 +1,11 @@
-"""What a launcher prints when its cluster is ready."""
+"""What a launcher prints when its cluster is ready, or cannot become so."""
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
 from client.errors import Failed
+from client.inspection.cluster_checks import harmful_settings, missing_copies
 from client.inspection.cluster_view import build_rows
 from client.inspection.node_view import NodeView
 from client.ports import LOCAL_HOST
@@ -17,6 +18,14 @@ from deploy.local.memcached import memcached_row
 from deploy.local.plan import MEMCACHED, describe_data
 from node.cluster.announcement import announced, is_loopback
 from node.config.config import ConfigError, StartError
+
+
+def report_missing_copies(cluster: Launched) -> None:
+    """A first start waits until writes are taken, so it names at once a setting that prevents them."""
+    with suppress(ConfigError):  # the processes report that
+        config = shared_config(cluster.plan.directory, cluster.plan.settings)
+        for finding in missing_copies(dict(config.shown()), cluster.plan.replicas):
+            cluster.reporter.note(f"warning: {finding}")
 
 
 async def report_data(cluster: Launched, member: Address) -> None:
@@ -32,7 +41,10 @@ async def report_data(cluster: Launched, member: Address) -> None:
 def report_ready(
     cluster: Launched, seen: Mapping[Address, NodeView | str], first_hints: Sequence[str] = ()
 ) -> None:
-    """Prints the members, and how clients connect."""
+    """Prints the settings that do harm, the members, and how clients connect."""
+    for finding in harmful_settings(seen):
+        cluster.reporter.note(f"warning: {finding}")
+
     rows = build_rows(seen)
     independent = cluster.plan.engine == MEMCACHED
     if independent:

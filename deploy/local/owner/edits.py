@@ -10,6 +10,7 @@ from client.login import MEMBER_USER
 from deploy.local.access.bind import protected_mode_of_redis
 from deploy.local.access.users import keeps_out
 from deploy.local.drop_in import PRESET
+from deploy.local.owner.hiding import RUNNING, Stored, hiding_changes
 from deploy.local.proxy_port import DATABASES_LIMIT
 from deploy.local.shared_settings import DEFAULT_USER, USER, by_key, key_of
 from node.config.redis_conf import BY_ANY_NAME
@@ -46,6 +47,7 @@ def follow_edits(
     lines: Sequence[str],
     typed: Iterable[str],
     default_in: Callable[[str], str | None] = lambda _: None,
+    stored: Stored = RUNNING,
 ) -> Edited:
     """Applies a file to a cluster's settings.
 
@@ -54,6 +56,7 @@ def follow_edits(
         lines: what it says now.
         typed: the settings of --set. The file has no say about their keys, and the caller adds them.
         default_in: the rules of the user `default` in an aclfile; None if they are unknown.
+        stored: the nodes' files, if they will start from those.
     """
     before = by_key(settings)
     wanted = by_key(lines)
@@ -68,6 +71,10 @@ def follow_edits(
             held[key] = "the stored data depends on it"
 
     after = {key: value for key, value in before.items() if key not in deleted} | wanted | overriding
+    for key, harm in hiding_changes(before, after, stored).items():
+        if key not in overriding:
+            held.setdefault(key, f"{harm}. {_way_to_change(key, after.get(key, default_of(key)))}")
+
     if not (_guards(after, "requirepass") or _guards(after, DEFAULT_USER)):
         for key in (deleted | changed).intersection(_GUARDS):
             if _drops_password(key, before, after, default_in):
@@ -78,6 +85,12 @@ def follow_edits(
     kept = [each for each in settings if key_of(each) not in edited]
     defaults = [f"{key}={value}" for key, value in _defaults().items() if key in edited & deleted]
     return Edited((*kept, *defaults, *(each for each in lines if key_of(each) in edited)), held)
+
+
+def _way_to_change(key: str, value: str) -> str:
+    if key == "appendonly":
+        return f"To change it safely, send CONFIG SET appendonly {value}, SAVE and CONFIG REWRITE"
+    return f"To change it anyway, start once with --set {key}={value}"
 
 
 def _guards(values: Mapping[str, str], key: str) -> bool:

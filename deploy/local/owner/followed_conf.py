@@ -14,11 +14,15 @@ from deploy.local.access.owner_tls import OwnerTls
 from deploy.local.access.users import default_in
 from deploy.local.companion import Companion
 from deploy.local.drop_in import is_drop_in, port_of_redis
+from deploy.local.member_states import any_state_shows, decided_in
 from deploy.local.owner.edits import default_of, describe_changes, follow_edits, unexplained
+from deploy.local.owner.hiding import Stored, hiding_warnings
 from deploy.local.proxy_port import refuse_other_layout
 from deploy.local.resizing import answering_port
 from deploy.local.shared_settings import by_key, key_of
 from deploy.local.wanted_cluster import ANY_PORT, UpOptions
+from deploy.operations.stopping import saves_at_stop
+from gossip.settings_register import SETTINGS_REGISTER, Settings
 from node.config.config import Config, ConfigError
 from node.config.redis_paths import with_absolute_paths
 from node.config.security_parameters import SENT_BY_PROXIES, rename_pairs
@@ -29,12 +33,13 @@ if TYPE_CHECKING:
     from deploy.local.launched import Launched
     from deploy.local.plan import ClusterPlan
     from deploy.local.record import ClusterRecord
+    from gossip.saved_state import SavedState
 
 _PORTS: Final = ("port", "tls-port")
 
 
 class FollowedConf(Companion):
-    """Without --config, or for another cluster than a drop-in, it changes nothing.
+    """Without --config, or for another cluster than a drop-in, it changes nothing, and only warns.
 
     Attributes:
         options: those of `up`, with the file's new port, and without the edits that take no effect.
@@ -59,6 +64,8 @@ class FollowedConf(Companion):
 
         is_for_drop_in = options.drop_in if known is None else is_drop_in(known.settings)
         if options.config_file is None or not is_for_drop_in:
+            if known is not None and not is_running:
+                self._warn_of_hiding(known, known.settings)
             return
 
         config = Config.load(options.config_file, options.settings)
@@ -104,7 +111,12 @@ class FollowedConf(Companion):
         earlier = [] if last is None else last.settings
         typed = [each for each in self.options.settings if each not in now.settings]
         edited = follow_edits(
-            known.settings, earlier=earlier, lines=now.settings, typed=typed, default_in=default_in
+            known.settings,
+            earlier=earlier,
+            lines=now.settings,
+            typed=typed,
+            default_in=default_in,
+            stored=self._stored(known),
         )
 
         before = by_key(known.settings)
@@ -118,6 +130,7 @@ class FollowedConf(Companion):
 
         self.known = replace(known, settings=edited.settings)
         self._leave_out([each for each in now.settings if key_of(each) in edited.held])
+        self._warn_of_hiding(known, edited.settings)
 
         lines = [each for each in now.settings if key_of(each) not in edited.held]
         lines += [each for each in earlier if key_of(each) in edited.held]
@@ -126,6 +139,29 @@ class FollowedConf(Companion):
             keys = {*last.edited, *(key for key, _ in by_key(earlier).items() ^ by_key(lines).items())}
             self.record = replace(self.record, rewritten=last.rewritten, edited=sorted(keys))
             self.holds_clients = not keys.isdisjoint(last.rewritten)
+
+    def _warn_of_hiding(self, known: ClusterRecord, kept: Sequence[str]) -> None:
+        after = by_key([*kept, *self.options.settings])
+        self.notes += hiding_warnings(by_key(known.settings), after, self._stored(known))
+
+    def _stored(self, known: ClusterRecord) -> Stored:
+        plan = known.plan(self.options.directory)
+        values = by_key(known.settings)
+        snapshot, folder, log = (
+            values.get(key, default_of(key)) for key in ("dbfilename", "appenddirname", "appendfilename")
+        )
+        nodes = list(map(plan.process_directory, plan.nodes()))
+        has_snapshot = any((each / snapshot).is_file() for each in nodes)
+
+        # A drop-in's nodes write a last snapshot even without `save` rules, for its dump.
+        ends_with_snapshot = is_drop_in(known.settings) or saves_at_stop(values | {"appendonly": "no"})
+        return Stored(
+            has_snapshot=has_snapshot,
+            has_log=any((each / folder / f"{log}.manifest").is_file() for each in nodes),
+            is_snapshot_current=has_snapshot and ends_with_snapshot and not known.started,
+            follows_names=self._is_restart,
+            appendonly=_decided_settings(plan).get("appendonly", ""),
+        )
 
     def _follow_port(
         self, known: ClusterRecord, config: Config, now: ConfRecord, last: ConfRecord | None
@@ -213,6 +249,18 @@ async def _hand_back_settings(cluster: Launched, node: Address, record: ConfReco
             f"warning: the cluster's setting of {name} outlasts its deleted line, until you run grapevine"
             f" config reset {name}"
         )
+
+
+def _decided_settings(plan: ClusterPlan) -> dict[str, str]:
+    """The settings of a stopped cluster, as far as its state files can be read."""
+    found = [Settings.from_data(None)]
+
+    def collect(state: SavedState) -> bool:
+        found.append(Settings.from_data(decided_in(state).get(SETTINGS_REGISTER)))
+        return False
+
+    any_state_shows(plan, collect)
+    return max(found, key=lambda each: each.revision).values()
 
 
 def _renamed_files(before: ClusterPlan, plan: ClusterPlan) -> Iterator[tuple[Path, Path]]:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from deploy.local.access.users import default_in
 from deploy.local.owner.edits import follow_edits
+from deploy.local.owner.hiding import RUNNING, hiding_warnings
 from deploy.local.shared_settings import by_key, key_of, settings_of, with_changes
 from node.config.config import Config
 from node.config.redis_paths import with_absolute_paths
@@ -36,6 +37,12 @@ class RollingEdits:
 
     def without_deleted(self, settings: Sequence[str], note: Callable[[str], None]) -> Sequence[str]:
         """The cluster's settings without those of deleted lines. `lines` loses the edits that are held."""
+        kept = self._follow(settings, note)
+        for text in hiding_warnings(by_key(settings), by_key([*kept, *self.lines, *self._typed]), RUNNING):
+            note(text)
+        return kept
+
+    def _follow(self, settings: Sequence[str], note: Callable[[str], None]) -> Sequence[str]:
         if self._record is None:
             return settings
 
@@ -52,7 +59,7 @@ class RollingEdits:
             note(text)
 
         self.lines = tuple(each for each in lines if key_of(each) not in edited.held)
-        kept = [*self.lines, *self._typed]
+        kept = [*(each for each in settings if key_of(each) in edited.held), *self.lines, *self._typed]
         return follow_edits(settings, earlier=earlier, lines=(), typed=kept, default_in=default_in).settings
 
     def remember(self) -> None:

@@ -7,7 +7,7 @@ from importlib import import_module
 import pytest
 import trio
 
-from client.inspection.cluster_checks import check_cluster
+from client.inspection.cluster_checks import check_cluster, missing_copies
 from client.inspection.cluster_view import build_rows
 from client.inspection.node_view import ClockReading, observe
 from client.topology import Address
@@ -162,6 +162,9 @@ def on_hosts(hosts):
         ),
         (telling(A, **lately("unfollowed_moved")), "has answered MOVED 2 times"),
         (telling(A, spread_db1="keys=7,bytes=9"), ""),
+        (telling(A, hidden_db0="keys=7,bytes=9"), "databases 16 is too low"),
+        (telling(C, grapevine_promotable="0"), "no failover can replace 10.0.0.1:7000: .*replica-priority 0"),
+        (telling(A, grapevine_promotable="0"), ""),
         (with_queue(), ""),
         (with_queue(grapevine_databases_spread="0 1 2", grapevine_databases_setting="0 1 2"), ""),
         (with_queue(grapevine_databases_spread="0 1 2"), "stored as whole.*spread-databases .0 2"),
@@ -223,3 +226,17 @@ def test_the_names_of_older_versions_work(module):
     (risk,) = old.find_risks(telling(C, tiering_dir_in_memory="1"))
     assert risk == old.Risk(f"tiering-dir of {C} is in RAM", "It saves no memory. Choose an SSD.")
     assert str(risk) == f"{risk.what}. {risk.do}"
+
+
+@pytest.mark.parametrize(
+    ("values", "named"),
+    [
+        ({"min-replicas-to-write": "1", "write-quorum": "3"}, []),
+        ({"min-replicas-to-write": "2"}, ["min-replicas-to-write"]),
+        ({"min-replicas-to-write": "2", "min-replicas-max-lag": "0"}, []),
+        ({"write-durability": "quorum", "write-quorum": "2"}, []),
+        ({"write-durability": "quorum", "write-quorum": "3"}, ["write-quorum"]),
+    ],
+)
+def test_a_parameter_that_needs_a_second_replica_is_named(values, named):
+    assert [each.text.split()[0] for each in missing_copies(values, 1)] == named

@@ -6,6 +6,7 @@ import pytest
 
 from deploy.local.drop_in import PRESET, preset_beside
 from deploy.local.owner.edits import by_key, describe_changes, follow_edits, unexplained
+from deploy.local.owner.hiding import Stored, hiding_warnings
 from node.acl.rules import Account, CommandCatalogue
 from tests.support.seeds import seeds
 
@@ -44,7 +45,9 @@ def test_another_password_may_replace_it_and_is_not_shown(guard):
     assert "hush" not in str(list(describe_changes(by_key([guard]), by_key(edited.settings))))
 
 
-@pytest.mark.parametrize("line", ["appendfilename=a.aof", "encryption-key-file=/key", "spread-databases=1"])
+@pytest.mark.parametrize(
+    "line", ["databases=32", "appendfilename=a.aof", "encryption-key-file=/key", "spread-databases=1"]
+)
 def test_what_finds_the_data_stays(line):
     assert follow_edits([line], earlier=[line], lines=[], typed=()).settings == (line,)
 
@@ -65,3 +68,32 @@ def test_rules_are_held_exactly_if_they_would_let_anybody_in(seed):
         for old, new in ((f"user={files['old']}", f"user={files['new']}"), ("aclfile=old", "aclfile=new")):
             edited = follow_edits([old], earlier=[old], lines=[new], typed=(), default_in=files.get)
             assert bool(edited.held) == ({"on", "nopass"} <= set(described)), rules
+
+
+FILES = {"has_snapshot": True, "has_log": True}
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "stored", "hides"),
+    [
+        ("databases=32", "databases=16", {}, True),
+        ("databases=16", "databases=4", {}, True),
+        ("databases=4", "databases=16", {}, False),
+        ("dbfilename=a", "dbfilename=", FILES, True),
+        ("dbfilename=a", "dbfilename=", {}, False),
+        ("dbfilename=a", "dbfilename=b", FILES, False),
+        ("dbfilename=a", "dbfilename=b", FILES | {"follows_names": False}, True),
+        ("appenddirname=a", "appenddirname=b", FILES | {"follows_names": False, "appendonly": "yes"}, True),
+        ("appendonly=yes", "appendonly=no", FILES, False),
+        ("appendonly=yes", "appendonly=no", FILES | {"is_snapshot_current": False}, True),
+        ("appendonly=no", "appendonly=yes", {"has_snapshot": True}, False),
+        ("appendonly=no", "appendonly=yes", FILES, True),
+        ("appendonly=no", "appendonly=yes", FILES | {"appendonly": "yes"}, False),
+    ],
+)
+def test_an_edit_that_hides_keys_is_held_and_such_an_option_is_named(old, new, stored, hides):
+    stored = Stored(**stored)
+    edited = follow_edits([old], earlier=[old], lines=[new], typed=(), stored=stored)
+    assert edited.settings == (old if hides else new,)
+    assert not follow_edits([old], earlier=[old], lines=[], typed=[new], stored=stored).held
+    assert len(hiding_warnings(by_key([old]), by_key([new]), stored)) == hides
