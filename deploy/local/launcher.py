@@ -1,6 +1,6 @@
 """Runs a local cluster from its start to its end. life.py has the stages. The tasks:
 
-    run                   startup.py, and at the end orderly_stop.py
+    run                   startup.py, and at the end orderly_stop.py, until a stop is not called off
     +- signals            SIGINT, SIGTERM: stop; a second SIGINT: kill. SIGHUP: keep running
     +- requests           SHUTDOWN and CONFIG REWRITE at a drop-in's port (owner_requests.py)
     +- record             keeps DIR/cluster.json current (launched.py)
@@ -17,11 +17,13 @@ disk, and a new launcher adopts the processes of a dead one.
 import signal
 from collections.abc import Sequence
 from dataclasses import replace
+from itertools import count
 from typing import Final
 
 import trio
 
 from client.errors import Failed
+from deploy.local.adoption import running_as
 from deploy.local.child import Child, Spawner
 from deploy.local.companion import Companion
 from deploy.local.first_start import forget_members
@@ -31,6 +33,8 @@ from deploy.local.logs import LOG_BYTES_MAX
 from deploy.local.orderly_stop import OrderlyStop
 from deploy.local.owner_requests import OwnerRequests
 from deploy.local.processes import is_alive
+from deploy.local.ready_report import report_missing_copies
+from deploy.local.refused_stop import describe_refusal, mark_attempt, present_attempt
 from deploy.local.resizing import RESIZE, Resizing
 from deploy.local.seed import choose_seed
 from deploy.local.startup import Confirm, Startup
@@ -94,16 +98,19 @@ class Launcher:
             Failed: the stop has lost data, or the directory is gone. The latter acts like a cancellation.
         """
         cluster = self.cluster
+        if cluster.stage is Stage.CREATING:
+            report_missing_copies(cluster)
         try:
             async with trio.open_nursery() as nursery:
                 await self._start_tasks(nursery)
                 await cluster.run_until(lambda stage: stage.is_ending, self._startup.run)
-                await cluster.wait_for(lambda stage: stage.is_ending)
 
                 if cluster.stage is Stage.LEAVING:
                     cluster.reporter.note("interrupted: the processes keep running without supervision")
+                elif cluster.stage.is_ending:
+                    await self._stop(may_refuse=False)
                 else:
-                    await self._stop()
+                    await self._serve(nursery)
                 nursery.cancel_scope.cancel("the launcher ends")
         finally:
             if not cluster.stage.keeps_processes:
@@ -145,12 +152,54 @@ class Launcher:
         for child in cluster.children:
             nursery.start_soon(child.keep)
 
-    async def _stop(self) -> None:
+    async def _serve(self, nursery: trio.Nursery) -> None:
+        """Returns when a ready cluster has stopped."""
+        cluster = self.cluster
+        directory = cluster.plan.directory
+        unsupervised: list[Child] = []
+        for attempt in count(1):
+            with mark_attempt(directory, attempt):
+                for child in unsupervised:
+                    await self._supervise_again(child, nursery)
+                await cluster.wait_for(lambda stage: stage.is_ending)
+                # On a file system without these locks, `down --force` could not prevent a refusal.
+                stop = await self._stop(may_refuse=present_attempt(directory) == attempt)
+            if not stop.refused_by:
+                return
+
+            cluster.reporter.note(f"the stop is called off: {describe_refusal(directory, stop.refused_by)}")
+            cluster.handle(LifeEvent.REFUSED)
+            unsupervised = [
+                each
+                for each in cluster.children
+                if each in stop.released or running_as(cluster.plan, each.plan, cluster.record) is None
+            ]
+
+    async def _supervise_again(self, former: Child, nursery: trio.Nursery) -> None:
+        """Starts the process, or adopts it if it still runs."""
+        children = self.cluster.children
+        child = children[children.index(former)] = Child(self.cluster, former.plan, self._spawner)
+        former.ports.stop()
+        former.hints.cancel()
+        await former.release()
+
+        if child.plan.kind == "router":
+            await child.attend_router(nursery)
+        nursery.start_soon(child.keep)
+        child.start()
+
+    async def _stop(self, *, may_refuse: bool) -> OrderlyStop:
         cluster = self.cluster
         began_s = trio.current_time()
         companions = self._companions if self._startup.has_admitted_clients else ()
-        stop = OrderlyStop(cluster, companions, self._requests.shutdown)
+        stop = OrderlyStop(cluster, companions, self._requests.shutdown, may_refuse=may_refuse)
         await stop.run()
+        if not stop.refused_by:
+            self._conclude(stop, began_s)
+        return stop
+
+    def _conclude(self, stop: OrderlyStop, began_s: float) -> None:
+        cluster = self.cluster
         cluster.forget_processes()
 
         if self._startup.is_unused(stop.last_save):

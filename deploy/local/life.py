@@ -4,6 +4,7 @@
                  STARTING --> SYNCING --> SERVING
                  ADOPTING --> SERVING
                  ADOPTING --> LEAVING
+                              SERVING <-- STOPPING or INTERRUPTED, if a primary cannot save
 
 The stage alone says whether the processes hold clients' data, what the exit of one means, and whether unsaved
 data may be given up. `find_origin` says in which stage a launcher begins.
@@ -45,6 +46,7 @@ class LifeEvent(Enum):
     READY = "the start is complete"
     STOP = "SIGTERM, SHUTDOWN, or a failed start"
     INTERRUPT = "Ctrl-C"
+    REFUSED = "the stop of a ready cluster is called off"
 
 
 # Any other pair changes nothing. So SIGTERM may be repeated, as with Redis.
@@ -66,6 +68,8 @@ TABLE: Final = {
     (Stage.SERVING, LifeEvent.INTERRUPT): Stage.INTERRUPTED,
     (Stage.STOPPING, LifeEvent.INTERRUPT): Stage.INTERRUPTED,
     (Stage.INTERRUPTED, LifeEvent.INTERRUPT): Stage.KILLING,
+    (Stage.STOPPING, LifeEvent.REFUSED): Stage.SERVING,
+    (Stage.INTERRUPTED, LifeEvent.REFUSED): Stage.SERVING,  # the next Ctrl-C tries to save again
 }
 
 

@@ -5,6 +5,9 @@
     3. The replicas end, so that none is left to start an election. They receive writes until then.
     4. The primaries end. They save again, because clients at their own ports may have written.
 
+A primary that cannot save calls the stop off (refused_stop.py): before step 1 if that can be foreseen, so
+that the clients keep their connections, and otherwise when it shows.
+
 `end_process` is the only place that kills a process which may hold data.
 """
 
@@ -23,6 +26,8 @@ from client.errors import Failed
 from deploy.local.child import EXIT_S, Child
 from deploy.local.last_save import LastSave
 from deploy.local.life import Stage
+from deploy.local.plan import MEMCACHED
+from deploy.local.refused_stop import find_unable_primary, is_forced
 from deploy.local.supervision import TERMINATE_MS
 from deploy.operations.stopping import SaveProgress, Unsaved, stop_again
 from node.lifecycle.stop_mark import mark_stopping
@@ -42,22 +47,37 @@ class OrderlyStop:
 
     Args:
         shutdown: the client's request, if one has caused the stop.
+        may_refuse: the caller can serve on. Otherwise the stop waits for a primary that cannot save.
     Attributes:
         troubles: the failures of the companions.
+        refused_by: the name of the primary that has called the stop off; '' if none has.
+        released: the children that it has taken out of their supervision.
     """
 
     def __init__(
-        self, cluster: Launched, companions: Sequence[Companion] = (), shutdown: Shutdown | None = None
+        self,
+        cluster: Launched,
+        companions: Sequence[Companion] = (),
+        shutdown: Shutdown | None = None,
+        *,
+        may_refuse: bool = False,
     ) -> None:
         self.last_save = LastSave(cluster.plan)
         self.troubles: list[str] = []
+        self.refused_by = ""
+        self.released: list[Child] = []
         self._cluster = cluster
         self._companions = companions
         self._shutdown = shutdown
+        # The sender of an accepted SHUTDOWN would take the end of its router for a success.
+        self._may_refuse = may_refuse and shutdown is None and cluster.plan.engine != MEMCACHED
+        self._steps = trio.CancelScope()
 
     async def run(self) -> None:
         cluster = self._cluster
-        with mark_stopping(cluster.plan.directory):
+        with mark_stopping(cluster.plan.directory), self._steps:
+            await cluster.run_until(_is_killing, self._check_primaries)
+            await trio.lowlevel.checkpoint_if_cancelled()
             await self._end_clients()
 
             options = None if self._shutdown is None else self._shutdown.options
@@ -74,6 +94,15 @@ class OrderlyStop:
                 self._shutdown.finish()
                 await end_children(cluster, cluster.children_of("router"))
 
+    async def _check_primaries(self) -> None:
+        if self._may_refuse and (name := await find_unable_primary(self._cluster.plan)):
+            self._refuse(name)
+
+    def _refuse(self, name: str) -> None:
+        if self._may_refuse and not is_forced(self._cluster.plan.directory):
+            self.refused_by = name
+            self._steps.cancel(f"{name} cannot save")
+
     async def _end_clients(self) -> None:
         """The router that got SHUTDOWN stays, because the close of that connection says that all is saved."""
         routers = self._cluster.children_of("router")
@@ -87,8 +116,9 @@ class OrderlyStop:
             await self._end("router", routers)
 
     async def _save(self) -> None:
-        for trouble in await self.last_save.save_primaries(only_replicated=True):
-            self._cluster.reporter.note(f"{trouble}; it tries again when it ends")
+        if troubles := await self.last_save.save_primaries(only_replicated=True):
+            self._cluster.reporter.note(f"{'; '.join(troubles)}; it tries again")
+            await self._check_primaries()  # one by one, for which the disk may have room
 
     async def _take_steps(self, steps: Iterable[Callable[[Launched, LastSave], Awaitable[None]]]) -> None:
         async def take_all() -> None:
@@ -101,21 +131,33 @@ class OrderlyStop:
         await self._cluster.run_until(_is_killing, take_all)
 
     async def _end(self, name: str, children: Sequence[Child]) -> None:
+        await trio.lowlevel.checkpoint_if_cancelled()
+        self.released += children
         if children:
             self._cluster.reporter.progress(f"stopping: {name}")
-        await end_children(self._cluster, children, self.last_save)
+        await end_children(self._cluster, children, self.last_save, self._refuse)
 
 
 async def end_children(
-    cluster: Launched, children: Iterable[Child], last_save: LastSave | None = None
+    cluster: Launched,
+    children: Iterable[Child],
+    last_save: LastSave | None = None,
+    on_refusal: Callable[[str], None] = lambda _name: None,
 ) -> None:
-    """Stops these processes together. Without `last_save`, their data is no longer needed."""
+    """Stops these processes together.
+
+    Args:
+        last_save: without it, their data is no longer needed.
+        on_refusal: gets the name of a node that cannot save. Unless it cancels this call, the node tries on.
+    """
     async with trio.open_nursery() as nursery:
         for child in children:
-            nursery.start_soon(end_process, cluster, child, last_save)
+            nursery.start_soon(end_process, cluster, child, last_save, on_refusal)
 
 
-async def end_process(cluster: Launched, child: Child, last_save: LastSave | None) -> None:
+async def end_process(
+    cluster: Launched, child: Child, last_save: LastSave | None, on_refusal: Callable[[str], None]
+) -> None:
     """Stops a process. It is killed after a second Ctrl-C, or if it hangs and has nothing to save."""
     process = await child.release()
     if process is None:
@@ -125,7 +167,7 @@ async def end_process(cluster: Launched, child: Child, last_save: LastSave | Non
 
         async def insist() -> None:
             await cluster.run_until(
-                _is_killing, partial(_ask_to_end, cluster, child.plan, process, last_save)
+                _is_killing, partial(_ask_to_end, cluster, child.plan, process, last_save, on_refusal)
             )
             if _is_killing(cluster.stage) and last_save is not None:
                 last_save.give_up(child.plan)
@@ -138,7 +180,11 @@ async def end_process(cluster: Launched, child: Child, last_save: LastSave | Non
 
 
 async def _ask_to_end(
-    cluster: Launched, plan: ProcessPlan, process: Running, last_save: LastSave | None
+    cluster: Launched,
+    plan: ProcessPlan,
+    process: Running,
+    last_save: LastSave | None,
+    on_refusal: Callable[[str], None],
 ) -> None:
     """Returns when the process has had its time, and a kill would lose nothing."""
     address = cluster.plan.address_of(plan.port)
@@ -147,14 +193,25 @@ async def _ask_to_end(
         with suppress(NoAnswer):  # it exits without a reply
             await call(address, "SHUTDOWN", *options)
     process.terminate()
-    await trio.sleep(TERMINATE_MS / 1000)
+    with trio.move_on_after(TERMINATE_MS / 1000):
+        await trio.sleep(SAVE_RETRY_S)
+        while last_save is None or await last_save.unsaved(plan) is not Unsaved.REFUSED:  # noqa: ASYNC110
+            await trio.sleep(SAVE_RETRY_S)
 
     progress = SaveProgress()
     while last_save is not None and await progress.has_advanced(address):  # noqa: ASYNC110 - another process
         await trio.sleep(SAVE_RETRY_S)
 
     reported = {Unsaved.SAVING, Unsaved.SERVING}
+    has_repeated = False  # until then, a refusal may be that of an earlier stop
     while last_save is not None and (unsaved := await last_save.unsaved(plan)) is not None:
+        if unsaved is Unsaved.REFUSED and not has_repeated:
+            await stop_again(address, options)
+            has_repeated = True
+            continue
+
+        if unsaved is Unsaved.REFUSED:
+            on_refusal(plan.name)
         if unsaved in (Unsaved.REFUSED, Unsaved.SERVING):
             await stop_again(address, options)
         await trio.sleep(SAVE_RETRY_S)

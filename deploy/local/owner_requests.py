@@ -17,6 +17,7 @@ from __future__ import annotations
 import socket
 from collections.abc import Sequence
 from contextlib import closing, suppress
+from typing import Final
 
 import trio
 
@@ -27,10 +28,13 @@ from deploy.local.last_save import LastSave
 from deploy.local.launched import Launched
 from deploy.local.life import LifeEvent
 from deploy.local.owner.rewrite import rewrite_conf
+from deploy.local.refused_stop import describe_refusal, find_unable_primary
 from deploy.local.shared_settings import by_key, key_of
 from deploy.operations.stopping import busy_error, refuses_login
 from node.acl.users import DEFAULT
 from node.lifecycle.launcher_link import LauncherLink, launcher_address
+
+NOT_SAVED: Final = "ERR Errors trying to SHUTDOWN. Check logs."
 
 
 class Shutdown:
@@ -135,10 +139,10 @@ class OwnerRequests:
             await link.send(error)
             return
 
-        if not cluster.stage.is_ending:
-            cluster.reporter.note(f"a client has sent {' '.join(['shutdown', *options]).upper()}")
-            self.shutdown = Shutdown(link, router, options)
-            cluster.handle(LifeEvent.STOP)
+        await cluster.wait_for(lambda stage: not stage.is_ending)  # a stop that has begun may be called off
+        cluster.reporter.note(f"a client has sent {' '.join(['shutdown', *options]).upper()}")
+        self.shutdown = Shutdown(link, router, options)
+        cluster.handle(LifeEvent.STOP)
         await trio.sleep_forever()
 
     async def _try_to_save(self, options: Sequence[str]) -> str:
@@ -155,8 +159,12 @@ class OwnerRequests:
                 " to save: correct masterauth with CONFIG SET"
             )
 
+        if name := await find_unable_primary(plan, options):
+            self._cluster.reporter.note(f"SHUTDOWN is refused: {describe_refusal(plan.directory, name)}")
+            return NOT_SAVED
+
         last_save = await LastSave.ask(plan, options)
         if troubles := await last_save.save_primaries(only_replicated=False):
             self._cluster.reporter.note(f"SHUTDOWN is refused: {'; '.join(troubles)}")
-            return "ERR Errors trying to SHUTDOWN. Check logs."
+            return NOT_SAVED
         return ""

@@ -26,8 +26,9 @@ from deploy.local.launched import Launched
 from deploy.local.launcher import Launcher
 from deploy.local.life import Stage
 from deploy.local.plan import ProcessPlan
-from deploy.local.processes import is_alive, send_signal
+from deploy.local.processes import ProcessKey, is_alive, send_signal
 from deploy.local.record import DirectoryLock, RecordError, existing_record, read_record
+from deploy.local.refused_stop import describe_refusal, mark_forced, present_attempt
 from deploy.local.report import Reporter
 from deploy.local.supervision import TERMINATE_MS
 from deploy.operations.stopping import SaveProgress, Unsaved, stop_again
@@ -66,9 +67,7 @@ def down(directory: Path, reporter: Reporter, *, force: bool = False, dry_run: b
     watch = _SaveWatch(last_save, force=force)
     if launcher is not None and is_alive(launcher):
         reporter.progress(f"waiting for the launcher (process {launcher.pid}) to stop the cluster")
-        if not is_stopping(directory):  # a second signal would make a launcher before 0.11 kill the nodes
-            send_signal(launcher, signal.SIGTERM)
-        if not trio.run(watch.during, Adopted(launcher).wait):
+        if not trio.run(watch.stop_launcher, launcher):
             reporter.failed(
                 watch.refusal
                 or f"the launcher (process {launcher.pid}) has not exited after {LAUNCHER_MS // 1000} s: see"
@@ -117,6 +116,18 @@ class _SaveWatch:
         self._plan = last_save.plan
         self._force = force
         self._progress = SaveProgress()
+        self._attempt = 0  # the launcher's number for this stop; 0 if it would not call it off
+
+    async def stop_launcher(self, launcher: ProcessKey) -> bool:
+        """Has the launcher stop the cluster. Returns whether it has exited."""
+        directory = self._plan.directory
+        with mark_forced(directory) if self._force else contextlib.nullcontext():
+            self._attempt = present_attempt(directory)
+            if not is_stopping(directory):  # a second signal would make a launcher before 0.11 kill the nodes
+                send_signal(launcher, signal.SIGTERM)
+            has_exited = await self.during(Adopted(launcher).wait)
+        self._attempt = 0
+        return has_exited
 
     async def during(self, stopping: Callable[[], Awaitable[object]]) -> bool:
         """Whether `stopping` has ended in time. The time that a node takes to save does not count."""
@@ -130,6 +141,10 @@ class _SaveWatch:
     async def _watch(self, limit: trio.CancelScope) -> None:
         while True:
             await trio.sleep(POLL_INTERVAL_S)
+            if present_attempt(self._plan.directory) > max(1, self._attempt):
+                self.refusal = describe_refusal(self._plan.directory)
+                limit.cancel("the launcher has called the stop off")
+                return
             if is_writing_dump(self._plan.directory):
                 limit.deadline = trio.current_time() + LAUNCHER_MS / 1000
             async with trio.open_nursery() as nursery:
@@ -139,6 +154,8 @@ class _SaveWatch:
     async def _poll(self, process: ProcessPlan, limit: trio.CancelScope) -> None:
         address, last_save = self._plan.address_of(process.port), self._last_save
         unsaved = await last_save.unsaved(process)
+        if unsaved is Unsaved.REFUSED and self._attempt and not self._force:
+            return  # that may be left from an earlier stop, and the launcher finds out
         if unsaved is Unsaved.REFUSED:  # the disk may have free space by now
             await stop_again(address)
             unsaved = await last_save.unsaved(process)

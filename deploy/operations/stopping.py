@@ -13,11 +13,14 @@ from contextlib import suppress
 from enum import Enum
 from typing import Final
 
+import trio
+
 from client.call import call
 from client.connection import NoAnswer
 from client.errors import Failed
 from client.inspection.node_view import NodeView
 from client.resp import ErrorReply
+from client.save_request import POLL_INTERVAL_S, save_now
 from client.settings import settings_at
 from client.topology import Address, BadView, parse_info
 from deploy.operations.rolling import parameters
@@ -45,6 +48,28 @@ def saves_at_stop(values: Mapping[str, str], shutdown: Sequence[str] | None = No
     options = values.get(AT_SIGTERM, "").split() if shutdown is None else shutdown
     rules = "" if "nosave" in options else "always" if "save" in options else values.get("save", "")
     return saves_data({**values, "save": rules})
+
+
+def needs_snapshot(values: Mapping[str, str], shutdown: Sequence[str] | None = None) -> bool:
+    """Whether a node with these parameters stays if its last snapshot fails. A log does not change that."""
+    options = values.get(AT_SIGTERM, "").split() if shutdown is None else shutdown
+    return "force" not in options and saves_at_stop({**values, "appendonly": "no"}, options)
+
+
+async def fails_last_snapshot(address: Address, shutdown: Sequence[str] | None = None) -> bool:
+    """Has the node try a snapshot, if it needs one to end. False if it cannot be asked."""
+    try:
+        values = await parameters(address, "save", "dbfilename", AT_SIGTERM)
+        if not needs_snapshot(values, shutdown) or await save_now(address) is not False:
+            return False
+
+        # A node that got its own signal has cancelled that snapshot for its last one.
+        while await find_unsaved(address) is Unsaved.SAVING:  # noqa: ASYNC110 - another process
+            await trio.sleep(POLL_INTERVAL_S)
+        info = parse_info(await call(address, "INFO", "persistence"), address)
+    except (Failed, NoAnswer, BadView):
+        return False
+    return info.get("rdb_last_bgsave_status") == "err"
 
 
 def is_last_copy(view: NodeView, views: Collection[NodeView]) -> bool:
@@ -102,7 +127,7 @@ async def find_unsaved(address: Address, *, may_save: bool = True, is_orphan: bo
     if "shutdown_in_milliseconds" in info:
         return Unsaved.SAVING
     found = next((each for each in Unsaved if each.value == info.get("grapevine_shutdown")), None)
-    if found is Unsaved.SERVING and may_save and info.get("rdb_bgsave_in_progress") == "1":
+    if found is not None and may_save and info.get("rdb_bgsave_in_progress") == "1":
         return Unsaved.SAVING
     return None if found is Unsaved.SERVING and not may_save else found
 
