@@ -378,13 +378,14 @@ def _gaps(found: Found) -> Iterator[str]:
 
     if found.has_log and not all(each.is_log for each in newest.values()):
         yield "warning: appendonly is on, but the nodes have no log, so they load their last snapshot"
-    if found.dump is None and found.own and newest:
+    if _kind_of(found) in (_Dump.ABSENT, _Dump.ORIGINAL) and found.own and newest:
         yield "warning: the dump was removed, but the nodes still have the data: FLUSHALL deletes it"
 
 
 def _elsewhere(found: Found, loaded: DataFile | None) -> Iterator[str]:
     known = {*found.replaces, *found.own, *found.restored.values(), loaded.digest if loaded else ""}
-    for file in found.of_redis:
+    original = found.dump if _kind_of(found) is _Dump.ORIGINAL else None
+    for file in filter(None, (*found.of_redis, original)):
         is_backup = _is_later_dump(found, file) and not _behind(found, file.label.position)
         if file.digest not in known and not is_backup:
             yield (

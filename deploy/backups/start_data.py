@@ -6,6 +6,7 @@ All of it blocks, and raises Failed, ConfigError, PlanError or OSError.
 from __future__ import annotations
 
 import shlex
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -110,7 +111,7 @@ def for_stopped_drop_in(
     directory = plan.directory
     files = files_of(plan)
     history = read_history(directory)
-    survey = _survey_of(plan, known, before)
+    survey = _survey_of(plan, before, plan.settings if options.config_file is None else known.settings)
     nodes = tuple(map(survey.examine, plan.nodes()))
 
     dump = _find_dump(directory, before, now, files)
@@ -139,9 +140,10 @@ def for_stopped_drop_in(
     return _verified(options, _with_one_name(found), files)
 
 
-def _survey_of(plan: ClusterPlan, known: ClusterRecord, record: DumpRecord) -> NodeSurvey:
+def _survey_of(plan: ClusterPlan, record: DumpRecord, naming: Sequence[str]) -> NodeSurvey:
+    """`naming`: the settings that name the nodes' files now. A start with --config renames them later."""
     switch = [f"{name}={value}" for name, value in decided_settings(plan).items() if name == "appendonly"]
-    names = [each for each in known.settings if each.startswith(("dbfilename=", "appenddirname="))]
+    names = [each for each in naming if each.startswith(("dbfilename=", "appenddirname="))]
     stopped = record.stopped_files
     return NodeSurvey(
         plan,

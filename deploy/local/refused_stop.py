@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Final
 from client.inspection.node_view import NodeView, observe_all
 from deploy.local.upkeep import FULL_BYTES
 from deploy.operations.stopping import fails_last_snapshot
+from router.dump.room import free_bytes_at
 
 if TYPE_CHECKING:
     from deploy.local.plan import ClusterPlan
@@ -107,7 +108,6 @@ def _open(directory: Path, stack: ExitStack) -> int:
 
 def _is_full(directory: Path) -> bool:
     try:
-        disk = os.statvfs(directory)
+        return free_bytes_at(directory) < FULL_BYTES
     except OSError:  # upkeep.py reports that
         return False
-    return disk.f_blocks > 0 and disk.f_bavail * disk.f_frsize < FULL_BYTES

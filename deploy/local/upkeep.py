@@ -1,6 +1,5 @@
 """A launcher's care of its directory: the sizes of the logs, and the free space."""
 
-import os
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
@@ -10,6 +9,7 @@ import trio
 from deploy.local.child import log_path
 from deploy.local.launched import Launched
 from deploy.local.logs import shorten
+from router.dump.room import free_bytes_at
 
 LOGS_S: Final = 1  # between two checks of the logs' sizes
 FULL_BYTES: Final = 256 << 10  # a disk with less free space counts as full
@@ -32,13 +32,11 @@ async def watch_disk(cluster: Launched) -> OSError:
     full = False
     while True:
         try:
-            disk = os.statvfs(cluster.plan.directory)
+            free_bytes = free_bytes_at(cluster.plan.directory)
         except OSError as error:
             return error
 
-        free_bytes = disk.f_bavail * disk.f_frsize
-        lacks_space = disk.f_blocks > 0 and free_bytes < FULL_BYTES  # some file systems report no size
-        if lacks_space and not full:
+        if free_bytes < FULL_BYTES and not full:
             full = True
             cluster.reporter.note(
                 f"the disk of {cluster.plan.directory} is full: the cluster keeps serving, but logs are"

@@ -63,7 +63,7 @@ async def require_password(members: Sequence[Address], wanted: WantedPassword) -
     try:
         reply = await call(members[0], "ACL", "SETUSER", "default", *rules, timeout_ms=VOTE_MS)
         if isinstance(reply, ErrorReply):
-            is_denied = reply.text.startswith("NOPERM")
+            is_denied = reply.code in ("NOPERM", "MISCONF")
             advice = ". Send ACL SETUSER default '>PASSWORD' as a user who may" if is_denied else ""
             kind = Failed if reply.text.startswith(("NOPERM", "ERR")) else Unconfirmed
             raise kind(f"the user default has not got its password: {reply.text}{advice}")
@@ -129,7 +129,7 @@ async def _is_open(address: Address) -> bool:
             reply = await call(address, "PING")
     except NoAnswer as error:
         raise Failed(str(error)) from None
-    return not isinstance(reply, ErrorReply) or reply.text.startswith("NOPERM")
+    return not isinstance(reply, ErrorReply) or reply.code in ("NOPERM", "MISCONF")
 
 
 def _digest(password: str) -> bytes:

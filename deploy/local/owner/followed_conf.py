@@ -14,7 +14,7 @@ from deploy.local.access.owner_tls import OwnerTls
 from deploy.local.access.users import default_in
 from deploy.local.companion import Companion
 from deploy.local.drop_in import is_drop_in, port_of_redis
-from deploy.local.member_states import any_state_shows, decided_in
+from deploy.local.member_states import decided_settings
 from deploy.local.owner.edits import default_of, describe_changes, follow_edits, unexplained
 from deploy.local.owner.hiding import Stored, hiding_warnings
 from deploy.local.proxy_port import refuse_other_layout
@@ -22,7 +22,6 @@ from deploy.local.resizing import answering_port
 from deploy.local.shared_settings import by_key, key_of
 from deploy.local.wanted_cluster import ANY_PORT, UpOptions
 from deploy.operations.stopping import saves_at_stop
-from gossip.settings_register import SETTINGS_REGISTER, Settings
 from node.config.config import Config, ConfigError
 from node.config.redis_paths import with_absolute_paths
 from node.config.security_parameters import SENT_BY_PROXIES, rename_pairs
@@ -33,7 +32,6 @@ if TYPE_CHECKING:
     from deploy.local.launched import Launched
     from deploy.local.plan import ClusterPlan
     from deploy.local.record import ClusterRecord
-    from gossip.saved_state import SavedState
 
 _PORTS: Final = ("port", "tls-port")
 
@@ -160,7 +158,7 @@ class FollowedConf(Companion):
             has_log=any((each / folder / f"{log}.manifest").is_file() for each in nodes),
             is_snapshot_current=has_snapshot and ends_with_snapshot and not known.started,
             follows_names=self._is_restart,
-            appendonly=_decided_settings(plan).get("appendonly", ""),
+            appendonly=decided_settings(plan).get("appendonly", ""),
         )
 
     def _follow_port(
@@ -249,18 +247,6 @@ async def _hand_back_settings(cluster: Launched, node: Address, record: ConfReco
             f"warning: the cluster's setting of {name} outlasts its deleted line, until you run grapevine"
             f" config reset {name}"
         )
-
-
-def _decided_settings(plan: ClusterPlan) -> dict[str, str]:
-    """The settings of a stopped cluster, as far as its state files can be read."""
-    found = [Settings.from_data(None)]
-
-    def collect(state: SavedState) -> bool:
-        found.append(Settings.from_data(decided_in(state).get(SETTINGS_REGISTER)))
-        return False
-
-    any_state_shows(plan, collect)
-    return max(found, key=lambda each: each.revision).values()
 
 
 def _renamed_files(before: ClusterPlan, plan: ClusterPlan) -> Iterator[tuple[Path, Path]]:
