@@ -7,8 +7,10 @@ import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
+from deploy.container import find_container
 from deploy.local.record import cannot_write
 from deploy.local.report import InteractiveReporter, PipeReporter, Reporter, StartOutcome, relay
+from node.memory.guests import become_guest
 
 
 def run_detached(
@@ -43,6 +45,8 @@ def run_detached(
 
     os.close(writing)
     os.close(log)
+    if find_container() is not None:
+        become_guest()  # otherwise a full cache would evict keys for this process, which only waits
     try:
         outcome = relay(reading, reporter)
     except KeyboardInterrupt:

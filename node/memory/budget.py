@@ -40,6 +40,7 @@ TOLERATED_WASTE_PARTS: Final = 128  # of the data; less new waste is not worth a
 LEFT_FREE_PARTS_MAX: Final = 6  # a node leaves 1 / PARTS of its data free for each node of its container
 SLACK_BYTES_MAX: Final = 12 << 20  # the first SAVE makes a node and its router up to 10 MB larger
 SLACK_PARTS: Final = 4  # of its data at most, or a small shard could not make a large one give way
+REGAINED_PARTS: Final = 4  # of what a cache evicts anyway, while its keys lie in the slack
 STEP_BYTES_MIN: Final = 256 << 10
 STEP_BYTES_MAX: Final = 64 << 20
 
@@ -153,6 +154,7 @@ class Budget:
 
     Attributes:
         guest_bytes: the part of `Usage.outside` that such commands hold now.
+        data_bytes_min: the lowest ceiling, so that a neighbour in the cgroup cannot take everything.
         slack_bytes: the part of the free memory that new keys do not take.
     """
 
@@ -169,11 +171,13 @@ class Budget:
         self.limit_bytes = limit_bytes
         self.share_bytes = min(max(limit_bytes // PARTS, SHARE_BYTES_MIN), SHARE_BYTES_MAX)
         self.replication_share_bytes = max(self.share_bytes, backlog_bytes + NEAR_BYTES)
+        self.data_bytes_min = self.share_bytes // node_count
         self._mark_bytes = limit_bytes - self.share_bytes
         self._brink_bytes = limit_bytes - self.share_bytes // 4
         self._has_maxmemory = has_maxmemory
         self._tidy_waste_bytes = 0  # the lowest waste since the last finished compaction
         self._data_bytes = limit_bytes  # the last ceiling
+        self._evicted_bytes = 0
 
         # Guests may use half of the reserve, and the shares that keys leave free.
         lent_bytes = self.share_bytes // 2 + (0 if has_maxmemory else 2 * self.share_bytes)
@@ -243,8 +247,22 @@ class Budget:
         """Call it when page returns and compaction have finished. The remaining waste cannot be freed."""
         self._tidy_waste_bytes = usage.waste
 
-    def limits(self, usage: Usage) -> Limits:
-        """The limits after the steps of one check."""
+    def evicted(self, size_bytes: int) -> None:
+        """Call it after evictions. A cache that replaces its keys then regains its slack step by step.
+
+        Keys get into the slack while a replica lags, because the memory for their copies still looks free.
+        """
+        self._evicted_bytes += size_bytes
+        if self._evicted_bytes >= NEAR_BYTES:
+            self._data_bytes -= min(self._evicted_bytes // REGAINED_PARTS, NEAR_BYTES)
+            self._evicted_bytes = 0
+
+    def limits(self, usage: Usage, *, is_copying: bool = False) -> Limits:
+        """The limits after the steps of one check.
+
+        Args:
+            is_copying: the keys come from a file or a primary. They are not new, so they may take the slack.
+        """
         free, share = self.free_bytes(usage), self.share_bytes
         room = max(0, self._mark_bytes - usage.total)
         # Keys may grow into memory that other accounts use beyond their shares, because those shrink first.
@@ -252,18 +270,22 @@ class Budget:
         borrowed += max(0, usage.replication - self.replication_share_bytes)
         borrowed += max(0, usage.queries - share // 4)
         data = usage.data + (free + borrowed) // self.node_count
-        slack = min(self.slack_bytes, usage.data // SLACK_PARTS)
-        data = max(data - slack // self.node_count, min(data, self._data_bytes, usage.data))
+        slack = 0 if is_copying else min(self.slack_bytes, usage.data // SLACK_PARTS)
+        # What a command leaves of its room is for the work that it causes, such as the saves of a restart.
+        spare = max(0, min(self.guest_room_bytes - self.guest_bytes, self.guest_bytes, self.slack_bytes))
+        kept = data + spare // self.node_count
+        data = max(data - slack // self.node_count, min(kept, self._data_bytes, usage.data))
         if self._is_untidy(
             usage
         ):  # evicted keys count as waste until compaction; a lower ceiling would evict twice for one shortage
             data = max(data, min(self._data_bytes, usage.data))
-        data_min = share // self.node_count  # a neighbour in the cgroup cannot take everything
-        self._data_bytes = data = max(data, data_min)
+        self._data_bytes = data = max(data, self.data_bytes_min)
         window = max(share, usage.replication + room)
         return Limits(
             data=data,
-            heap_room=max(self._brink_bytes - usage.total, data_min - usage.data - usage.fragmentation),
+            heap_room=max(
+                self._brink_bytes - usage.total, self.data_bytes_min - usage.data - usage.fragmentation
+            ),
             request=max(share // 2, room),
             window=1 << window.bit_length() - 1,
             scripts=max(share // 2, usage.scripts + room),

@@ -74,6 +74,7 @@ class MemoryKeeper:
         self._statm = -1  # kept open during `run`, because clients may use up all descriptors
         self._usage = Usage()
         self._guests = Guests()
+        self._evicted_count = 0  # at the last check
         self._expected_outside_bytes = 0  # while a child process may still grow
         self._is_due = True  # a changed parameter has not been applied to the engine yet
         self._pause, self._planned_beat_ms = trio.CancelScope(), 0  # the sleep of `run`, and its length
@@ -145,9 +146,19 @@ class MemoryKeeper:
             self._purge_count = compactor.purge_count
         self._usage = usage
         limit_resident(self._statm, budget.resident_bytes_max(usage))
-        self._apply(budget.limits(usage), usage)
+        self._report_evictions(budget, usage)
+        is_replica = self._replication is not None and self._replication.is_replica
+        self._apply(budget.limits(usage, is_copying=is_replica or self._engine.loading), usage)
         if self._beat_ms() < self._planned_beat_ms:  # a snapshot has begun, for example
             self._pause.cancel()
+
+    def _report_evictions(self, budget: Budget, usage: Usage) -> None:
+        """Takes all keys to have the same size. Evictions for a shortage do not count."""
+        keyspace = self._engine.keyspace
+        count, self._evicted_count = keyspace.evicted - self._evicted_count, keyspace.evicted
+        if count > 0 and 0 < budget.free_bytes(usage) < budget.slack_bytes:
+            key_count = sum(map(keyspace.size, range(keyspace.shown_count)))
+            budget.evicted(usage.keys * count // max(1, key_count))
 
     def room_for_loading(self) -> int | None:
         """The bytes that the next piece of a file may take in memory; None without a container.
@@ -298,23 +309,23 @@ class MemoryKeeper:
         _, resident, shared, *_ = os.pread(self._statm, 256, 0).split()
         resident_bytes, outside_bytes = int(resident) * _PAGE_BYTES, 0
         if self._cgroup_limit is not None:
+            anonymous_bytes = resident_bytes - int(shared) * _PAGE_BYTES
             try:
-                anonymous_bytes = resident_bytes - int(shared) * _PAGE_BYTES
                 outside_bytes = max(0, self._cgroup_limit.used_bytes() - anonymous_bytes)
             except OSError as error:
                 log.debug("cannot read the cgroup's memory use: %s", error)
                 outside_bytes = self._usage.outside
-            self._count_guests(self._cgroup_limit, resident_bytes, outside_bytes)
+            self._count_guests(
+                self._cgroup_limit, anonymous_bytes + outside_bytes, resident_bytes - anonymous_bytes
+            )
             outside_bytes = max(outside_bytes, self._expected_outside_bytes)
         return measure(self._pump, resident_bytes, outside_bytes)
 
-    def _count_guests(self, limit: CgroupLimit, resident_bytes: int, outside_bytes: int) -> None:
+    def _count_guests(self, limit: CgroupLimit, total_bytes: int, code_bytes: int) -> None:
         """Only when it matters: a large cgroup may have thousands of processes."""
         if (budget := self.budget) is not None and budget.guest_room_bytes:
-            is_half_full = 2 * (resident_bytes + outside_bytes) > limit.limit_bytes
-            budget.guest_bytes = (
-                self._guests.used_bytes(limit.directory, outside_bytes) if is_half_full else 0
-            )
+            is_half_full = 2 * (total_bytes + code_bytes) > limit.limit_bytes
+            budget.guest_bytes = self._guests.used_bytes(limit.directory, total_bytes) if is_half_full else 0
 
     def _take(self, step: Step, wanted_bytes: int, budget: Budget, usage: Usage) -> bool:
         """Takes one step. Returns False if it ran out of time."""
