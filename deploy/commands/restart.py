@@ -31,7 +31,9 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "--set", action="append", default=[], metavar="NAME=VALUE", dest="settings",
         help="change one parameter during the restart; overrides the file",
     )  # fmt: skip
-    parser.add_argument("--force", action="store_true", help="also restart nodes that would lose their data")
+    parser.add_argument(
+        "--force", action="store_true", help="also restart nodes that would lose their data, or lack room"
+    )
     parser.add_argument(
         "--exec", metavar="COMMAND", dest="program",
         help="with --url: restart each process with this command instead of SHUTDOWN; {host}, {port} and"

@@ -17,6 +17,8 @@ from node.lifecycle.system_calls import move_arguments, pidfd_open, pidfd_send_s
 
 PROC: Final = Path("/proc")
 _ARG_START: Final = 48 - 3  # among `_stat_fields`; proc_pid_stat(5)
+_FLAGS: Final = 9 - 3
+_FORKED_WITHOUT_EXEC: Final = 0x40
 _THREADS: Final = 20 - 3
 _LAYOUT_FIELDS: Final = {
     "start_code": 26, "end_code": 27, "start_stack": 28, "start_data": 45, "end_data": 46, "start_brk": 47,
@@ -84,6 +86,22 @@ def is_halted(pid: int) -> bool:
     """Whether the process is stopped by a signal, or has exited."""
     fields = _stat_fields(pid)
     return fields is None or fields[0] in "TZX"
+
+
+def is_forked(pid: int) -> bool:
+    """Whether the process still runs the program of its parent, and so shares memory with it."""
+    fields = _stat_fields(pid)
+    return fields is not None and bool(int(fields[_FLAGS]) & _FORKED_WITHOUT_EXEC)
+
+
+def children_of(pid: int) -> list[ProcessKey]:
+    """The running children of a process."""
+    found = []
+    for other in (int(each.name) for each in PROC.iterdir() if each.name.isdecimal()):
+        with suppress(PermissionError):  # /proc may hide the processes of other users
+            if (fields := _stat_fields(other)) and int(fields[1]) == pid:
+                found.append(identify(other))
+    return [each for each in found if each is not None and is_alive(each)]
 
 
 def bytes_read(pid: int) -> int:

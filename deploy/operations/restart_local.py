@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from client.connection import TIMEOUT_MS
 from client.errors import Failed
 from client.inspection.finding import Finding
 from client.inspection.node_view import NodeView, observe_all
@@ -50,6 +51,7 @@ from deploy.local.resizing import RESIZE, answering_port
 from deploy.local.shared_settings import by_key, key_of, with_changes
 from deploy.local.spawn import last_line
 from deploy.local.supervision import BACKOFF_MOST_MS
+from deploy.operations.restart_memory import check_memory
 from deploy.operations.rolling import (
     END_S,
     ORDER,
@@ -96,7 +98,7 @@ def restart(
 
     Args:
         file, settings: the parameters to change during the restart. All others stay.
-        force: also restart a node whose data would be lost.
+        force: also restart a node whose data would be lost, or that lacks room.
         accepts: gets the harm that the new parameters would do, and says whether to go on.
     """
     try:
@@ -108,6 +110,7 @@ def restart(
             shared_config(directory, wanted)  # a wrong value is refused before all waiting
             trio.run(rolling.find_user_edits, wanted, edits.lines, settings)
             trio.run(rolling.refuse_taken_ports, wanted)
+            trio.run(partial(rolling.check_room, wanted, force=force))
             if not accepts(trio.run(rolling.check, wanted)):
                 return 1
             if dry_run:
@@ -222,6 +225,15 @@ class RollingRestart:
             values = {} if isinstance(view, str) else await own_parameters(view)
             held.update(int(values.get(name, 0)) for name in SHARED_PARAMETERS)
         check_shared_ports(plan, held)
+
+    async def check_room(self, settings: Sequence[str], *, force: bool) -> None:
+        """Raises Failed if the new processes would lack room. With `force`, it only warns."""
+        members = await observe_all(self._names, TIMEOUT_MS)
+        views = [each for each in members.values() if isinstance(each, NodeView)]
+        then = shared_config(self._directory, settings)
+
+        if warning := await check_memory(views, self._launcher, self._directory, then, force=force):
+            self._reporter.note(warning)
 
     async def check(self, settings: Sequence[str]) -> list[Finding]:
         """What these settings would do to the data or the clients."""

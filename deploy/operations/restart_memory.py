@@ -1,0 +1,197 @@
+"""Holds a rolling restart against the memory of the cluster's container.
+
+After an upgrade the processes come back larger, mostly because they are no longer forked. The nodes say what
+the container holds, because the command may run outside it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from client.errors import Failed
+from deploy.local.forking import Forking, forking_of
+from deploy.local.processes import PROC, ProcessKey, is_forked
+from deploy.operations.footprint import (
+    HEADROOM_BYTES,
+    LAUNCHER_BYTES,
+    LONE_LAUNCHER_BYTES,
+    Footprint,
+    harm,
+    member_bytes,
+)
+from deploy.operations.stopping import finds_data_again
+from node.memory.budget import SLACK_BYTES_MAX
+from node.memory.cgroup import Cgroup
+from node.memory.guests import is_command, private_bytes
+from node.version import GRAPEVINE_VERSION, is_at_least
+
+if TYPE_CHECKING:
+    from client.inspection.node_view import NodeView
+    from node.config.config import Config
+
+VERSION_BYTES: Final = 3 << 19  # by which a process of a new version is larger
+SAVE_BYTES: Final = 4 << 20  # for a while, as a node stops and loads
+GUEST_ROOM_SINCE: Final = (0, 11)
+
+
+@dataclass(frozen=True, slots=True)
+class Situation:
+    """The facts before a restart.
+
+    Attributes:
+        command_bytes: what this command and others hold in the container.
+        versions: of all nodes and routers.
+        forked_count: how many of them are forked.
+        evicts: a shortage costs keys, not writes.
+    """
+
+    limit_bytes: int
+    now: Footprint
+    command_bytes: int
+    versions: Sequence[str]
+    forked_count: int
+    forking: Forking
+    evicts: bool
+
+    def fits_rolling(self) -> bool:
+        """Whether a rolling restart costs nothing. One that adds no memory always passes."""
+        if self._rolling_growth_bytes() <= 0 and self.has_guest_room():
+            return True
+
+        return all(
+            each.fits(self.limit_bytes)
+            and each.total_bytes + min(self.command_bytes, each.guest_room_bytes) < self.limit_bytes
+            for each in self._rolling()
+        )
+
+    def fits_cold(self) -> bool:
+        """Whether the data fits after a stop and a start, which forks all processes."""
+        count = len(self.versions)
+        more_bytes = member_bytes(count, count) - member_bytes(count, self.forked_count)
+        if self.forking is Forking.NONE:
+            more_bytes += LAUNCHER_BYTES - LONE_LAUNCHER_BYTES
+        more_bytes += (self._old_count() + 2) * VERSION_BYTES  # the launcher and its fork server, too
+        if not self.has_guest_room():  # nor has that version a dump, so the start writes the first
+            more_bytes += SLACK_BYTES_MAX
+        return self.now.plus(more_bytes).fits(self.limit_bytes)
+
+    def enough_bytes(self) -> int:
+        """A limit at which the rolling restart fits."""
+        return max(self.limit_bytes + HEADROOM_BYTES, *(each.enough_bytes() for each in self._rolling()))
+
+    def shortage(self) -> str:
+        """The figures of a rolling restart that does not fit."""
+        lack_bytes = max(-each.free_bytes(self.limit_bytes) for each in self._rolling())
+        return (
+            f"the restart lacks about {max(1, lack_bytes >> 20)} MB: the container's memory limit of"
+            f" {self.limit_bytes >> 20} MB holds {sum(self.now.data_bytes) >> 20} MB of data and copies, and"
+            f" the new processes take {max(0, self._rolling_growth_bytes()) >> 20} MB more, beside the room"
+            f" for a command. The nodes would {harm(evicts=self.evicts)}"
+        )
+
+    def _rolling(self) -> list[Footprint]:
+        """As the new nodes will count, and the old ones if they take a command's memory from the keys."""
+        after = self.now.plus(self._rolling_growth_bytes() + SAVE_BYTES)
+        if self.has_guest_room():
+            return [after]
+
+        by_old = replace(after.plus(self.command_bytes), guest_room_bytes=0)
+        return [by_old] if self.forking is Forking.CURRENT else [by_old, after]
+
+    def _rolling_growth_bytes(self) -> int:
+        if self.forking is Forking.CURRENT:
+            return 0
+
+        count = len(self.versions)
+        unshared_bytes = member_bytes(count, 0) - member_bytes(count, self.forked_count)
+        return unshared_bytes + self._old_count() * VERSION_BYTES
+
+    def _old_count(self) -> int:
+        return sum(each != GRAPEVINE_VERSION for each in self.versions)
+
+    def has_guest_room(self) -> bool:
+        """Whether the running nodes keep room for a command."""
+        return all(is_at_least(each, GUEST_ROOM_SINCE) for each in self.versions)
+
+
+async def check_memory(
+    views: Collection[NodeView], launcher: ProcessKey, directory: Path, then: Config, *, force: bool
+) -> str:
+    """Returns a warning if `force` accepts a shortage, or ''.
+
+    Args:
+        views: of all members that answer.
+        then: the configuration of the next processes.
+    Raises:
+        Failed: the restart would cost keys or writes.
+    """
+    found = _situation(views, launcher, then)
+    if found is None or found.fits_rolling():
+        return ""
+
+    remedy = f"Raise the limit to {found.enough_bytes() >> 20} MB, for example with docker update --memory"
+    if force:
+        return f"warning: {found.shortage()}. {remedy}"
+
+    are_saved = [await finds_data_again(each.address, then.shown()) for each in views if each.owned]
+    if found.fits_cold() and all(are_saved):
+        # Older nodes would evict keys for the memory of `grapevine down`.
+        stop = f"grapevine down --dir {directory}" if found.has_guest_room() else f"kill {launcher.pid}"
+        remedy += f". Or stop the cluster with {stop} and start it again, which fits into this limit"
+    raise Failed(f"{found.shortage()}. Nothing was restarted. {remedy}. --force accepts the shortage")
+
+
+def _situation(views: Collection[NodeView], launcher: ProcessKey, then: Config) -> Situation | None:
+    """None if the nodes do not divide a container."""
+    nodes = [each for each in views if each.role != "router"]
+    sources = {each.info.get("memory_limit_source") for each in nodes}
+    if sources != {"cgroup"} or then.integer("memory-limit") >= 0:
+        return None
+
+    largest = max(nodes, key=lambda each: each.number("used_memory"))
+    limit_bytes, total_bytes, command_bytes = _count_container(largest)
+    data_bytes = tuple(each.number("used_memory") for each in nodes)
+    waste_bytes = sum(each.number("mem_account_fragmentation") for each in nodes)  # ends with its process
+    other_bytes = total_bytes - command_bytes - sum(data_bytes) - waste_bytes
+
+    has_maxmemory = largest.number("maxmemory") > 0
+    if not has_maxmemory:  # buffers then live in the shares that keys leave free
+        other_bytes -= largest.number("mem_account_clients") + largest.number("mem_account_replication")
+
+    return Situation(
+        limit_bytes,
+        Footprint(data_bytes, other_bytes, has_maxmemory),
+        command_bytes,
+        versions=[each.version for each in views],
+        forked_count=sum(is_forked(each.pid) for each in views),
+        forking=forking_of(launcher),
+        evicts=has_maxmemory and largest.info["maxmemory_policy"] != "noeviction",
+    )
+
+
+def _count_container(node: NodeView) -> tuple[int, int, int]:
+    """The bytes of a node's limit, of all that the node counts against it, and of the commands in that."""
+    limit_bytes = node.number("memory_limit")
+    total_bytes = node.number("used_memory_rss") + node.number("mem_account_outside")
+
+    with suppress(OSError):  # no cgroup can be read here
+        own = Cgroup().limit()
+        pids = [] if own is None else (own.directory / "cgroup.procs").read_text().split()
+        if own is not None and str(node.pid) in pids and _sees(node.pid, own.directory):
+            # The node's own figures can be older than this command, or than a new limit.
+            code_bytes = node.number("used_memory_rss") - private_bytes(str(node.pid))
+            command_bytes = sum(map(private_bytes, filter(is_command, pids)))
+            return own.limit_bytes, own.used_bytes() + code_bytes, command_bytes
+    return limit_bytes, total_bytes, 0
+
+
+def _sees(pid: int, directory: Path) -> bool:
+    """Whether a process has the same directory under this name. Raises OSError."""
+    try:
+        return Path(f"{PROC}/{pid}/root{directory}").samefile(directory)
+    except PermissionError:  # root in a container may not inspect another user's process
+        return True
