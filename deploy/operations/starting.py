@@ -99,7 +99,7 @@ from deploy.local.wanted_cluster import (
 )
 from deploy.operations.disk_space import start_warnings
 from deploy.operations.rolling import canonical, overridden
-from deploy.operations.start_memory import check_processes, why_no_replica
+from deploy.operations.start_memory import check_processes, why_data_is_short, why_no_replica
 from node.config.config import Config, ConfigError, StartError
 from node.network.listeners import addresses_to_bind
 from node.slots.shape_planner import some
@@ -356,10 +356,12 @@ class _Start:
         if note:
             record = replace(record, replicas=0)
 
-        count = len(list(record.plan(self._directory).processes()))
-        check_processes(container, count, has_run=self._known is not None)
-        if note:
-            self._reporter.note(note)
+        plan = record.plan(self._directory)
+        check_processes(container, len(list(plan.processes())), has_run=self._known is not None)
+        taken_over = source if self._options.drop_in else None
+        shortage = why_data_is_short(container, plan, config, taken_over)
+        for text in filter(None, (note, shortage)):
+            self._reporter.note(text)
         return record
 
     def _options_for(self, known: ClusterRecord) -> UpOptions:

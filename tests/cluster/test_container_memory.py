@@ -95,17 +95,22 @@ def test_data_that_fits_once_is_served_and_a_lower_limit_harms_no_file(drop_in, 
         peer.save()
         dump = shutil.copy(Path(peer.config_get("dir")["dir"], "dump.rdb"), tmp_path / "old.rdb")
 
+    drop_in.container.limit(256)
+    assert "Raise the limit to 3" in drop_in.run(f"{drop_in.up} --restore {dump} --dry-run")
+
     drop_in.container.limit(400)
     assert "without a replica" in drop_in.run(f"{drop_in.up} --restore {dump}")
     drop_in.run("down")
     assert drop_in.container.peak_bytes < 400 * MB
 
     drop_in.container.limit(180)
-    assert "does not fit into the container" in drop_in.run(drop_in.up, 1)
+    output = drop_in.run(drop_in.up, 1)
+    assert "does not fit into the container" in output
+    assert "Raise the limit to 3" in output
     assert "outdated" not in (drop_in.directory / "launcher.log").read_text()
 
     drop_in.container.limit(400)
-    drop_in.run(drop_in.up)
+    assert "Raise the limit" not in drop_in.run(drop_in.up)
     assert drop_in.client.dbsize() == keys
 
 
