@@ -4,19 +4,28 @@ from __future__ import annotations
 
 import os
 from collections import defaultdict
+from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
+from client.errors import Failed
 from client.text import many
 from client.units import size
+from deploy.backups.dump_at_stop import files_of
+from deploy.operations.rolling import own_parameters
+from deploy.operations.stopping import needs_snapshot
 from router.dump.kept_copies import bytes_in, describe_kept
+from router.dump.node_files import read_aux
 from router.dump.record import DumpRecord, stamp_of
 from router.dump.room import free_bytes_at
 
 if TYPE_CHECKING:
-    from deploy.local.plan import ClusterPlan
+    from client.inspection.node_view import NodeView
+    from deploy.local.plan import ClusterPlan, ProcessPlan
     from node.config.config import Config
+
+GROWTH_MAX: Final = 4  # beyond that, the last snapshot is no sample of the data
 
 
 @dataclass(slots=True)
@@ -92,4 +101,50 @@ def save_bytes(directory: Path, config: Config) -> int:
     bases = (directory / config.text("appenddirname")).glob("*.base.*") if config.flag("appendonly") else ()
     return max(
         map(bytes_in, filter(os.path.isfile, (directory / config.text("dbfilename"), *bases))), default=0
+    )
+
+
+async def check_disk(plan: ClusterPlan, nodes: Mapping[ProcessPlan, NodeView], *, force: bool) -> str:
+    """Before a rolling restart, in which each node saves. Returns a warning if `force` accepts a shortage.
+
+    Raises:
+        Failed: a node's snapshot does not fit. It would stay, and as a primary refuse writes from then on.
+        OSError: a directory cannot be read.
+    """
+    for process, view in nodes.items():
+        values = await own_parameters(view)
+        if not needs_snapshot(values):
+            continue
+
+        path = plan.process_directory(process) / values["dbfilename"]
+        needed_bytes = await _snapshot_bytes(plan, path, view)
+        free_bytes = free_bytes_at(path.parent) + _unfinished_bytes(plan)
+        if free_bytes >= needed_bytes:
+            continue
+
+        shortage = (
+            f"{process.name} needs about {size(needed_bytes)} to save before it restarts, and the disk of"
+            f" {path.parent} has {size(free_bytes)} of space"
+        )
+        if force:
+            return f"warning: {shortage}"
+        raise Failed(
+            f"{shortage}. Nothing was restarted. Free some space, or accept the shortage with --force"
+        )
+    return ""
+
+
+async def _snapshot_bytes(plan: ClusterPlan, path: Path, view: NodeView) -> int:
+    """The last snapshot tells how well the data compresses, and the node how much it has grown since."""
+    then_bytes = int((await read_aux(path, files_of(plan)) or {}).get(b"used-mem", 0))
+    now_bytes = view.number("used_memory")
+    if then_bytes < now_bytes // GROWTH_MAX:
+        return now_bytes
+    return bytes_in(path) * now_bytes // max(1, then_bytes)
+
+
+def _unfinished_bytes(plan: ClusterPlan) -> int:
+    """A save that is running gives its space back."""
+    return sum(
+        bytes_in(each) for end in ("new", "grapevine-partial") for each in plan.directory.glob(f"*/*.{end}")
     )

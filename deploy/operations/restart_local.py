@@ -51,6 +51,7 @@ from deploy.local.resizing import RESIZE, answering_port
 from deploy.local.shared_settings import by_key, key_of, with_changes
 from deploy.local.spawn import last_line
 from deploy.local.supervision import BACKOFF_MOST_MS
+from deploy.operations.disk_space import check_disk
 from deploy.operations.restart_memory import check_memory
 from deploy.operations.rolling import (
     END_S,
@@ -233,6 +234,10 @@ class RollingRestart:
         then = shared_config(self._directory, settings)
 
         if warning := await check_memory(views, self._launcher, self._directory, then, force=force):
+            self._reporter.note(warning)
+
+        nodes = {self._processes[each.address]: each for each in views if each.role != "router"}
+        if warning := await check_disk(self._plan, nodes, force=force):
             self._reporter.note(warning)
 
     async def check(self, settings: Sequence[str]) -> list[Finding]:

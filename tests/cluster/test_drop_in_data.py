@@ -3,12 +3,16 @@
 import os
 import shutil
 import signal
+import subprocess
+from contextlib import ExitStack
 
 import pytest
 
+from tests.cluster import two_versions
 from tests.cluster.asking import last
 from tests.cluster.dumping import DropIn, day_at, day_in, dump_of_redis, write_day
 from tests.cluster.local import kill_leftovers
+from tests.cluster.two_versions import NEW, OLD, needs_release
 from tests.support.oracle import RedisServer
 from tests.support.peers import SYSTEM, needs
 
@@ -147,3 +151,27 @@ def test_the_dump_can_be_turned_off_and_on(drop_in):
 def test_it_takes_over_beside_a_redis_with_another_dbfilename(drop_in):
     with RedisServer("--dir", str(drop_in.home), "--dbfilename", "other.rdb"):
         assert "warning" not in drop_in.start("--keep-dump-path", "--replicas", "0")
+
+
+@needs_release
+def test_a_directory_of_the_last_release_follows_the_same_rule(tmp_path):
+    with ExitStack() as stack:
+        server = two_versions.DropIn(stack, tmp_path / "redis", replicas=0)
+        port, dump, export = server.router[1], server.folder / "dump.rdb", tmp_path / "export.rdb"
+        dump_of_redis(export, "export")
+        server.create(OLD, options=("--keep-dump-path", "--restore", export))
+        write_day(port, "fetched")
+        subprocess.run(["redis-cli", "-p", str(port), "--rdb", dump], capture_output=True, check=True)
+        write_day(port, "later")
+
+        assert "--restore is not repeated" in server.cold_start(NEW)
+        assert day_at(port) == "later"
+        assert day_in(dump.with_name("dump.rdb.set-aside")) == "fetched"
+
+        server.run(NEW, "down")
+        server.create(OLD)
+        write_day(port, "back")
+        server.run(OLD, "down")
+        next(server.home.glob("node-*/dump.rdb")).unlink()
+        server.up(NEW)
+        assert day_at(port) == "back"

@@ -1,0 +1,99 @@
+"""On a disk with room for the nodes' saves alone, a drop-in takes every write, also through an upgrade."""
+
+import os
+from contextlib import ExitStack
+
+import pytest
+import redis
+
+from tests.cluster.two_versions import NEW, OLD, DropIn, needs_release
+from tests.node.persistence.bad_disks import fill, small_disk
+
+pytestmark = [pytest.mark.slow, pytest.mark.long]
+
+MB = 1 << 20
+
+
+@pytest.fixture
+def server(tmp_path):
+    with ExitStack() as stack:
+        disk = stack.enter_context(small_disk(tmp_path / "disk", "50m"))
+        yield DropIn(stack, disk / "redis", replicas=0)
+
+
+def write(server, megabytes):
+    with redis.Redis(*server.router) as client:
+        for number in range(megabytes * 8):
+            client.set(f"key:{number}", os.urandom(MB // 8))
+
+
+def leave(server, megabytes):
+    ballast = fill(server.folder)
+    os.truncate(ballast, ballast.stat().st_size - megabytes * MB)
+    return ballast
+
+
+def said(server, *words, status=0):
+    return " ".join(server.run(NEW, *words, status=status).split())
+
+
+def test_the_dump_gives_way_and_returns(server):
+    dump = server.home / "for-redis/dump.rdb"
+    server.create(NEW)
+    write(server, 10)
+    assert server.ask("SAVE") is True
+
+    ballast = leave(server, 15)  # the node and the dump must take turns
+    before = dump.stat().st_ino
+    assert server.ask("SAVE") is True
+    assert dump.stat().st_ino != before
+
+    ballast.unlink()
+    ballast = leave(server, 4)
+    server.wait(lambda: not dump.exists(), "the dump to give way")
+    assert [server.ask(each) for each in ("SAVE", "SET a 1")] == [True, True]
+    assert "--no-dump" in said(server, "status")
+
+    assert "MB for the dump" in server.cold_start(NEW)
+    assert [server.ask(each) for each in ("SAVE", "DBSIZE")] == [True, 81]
+    assert not dump.exists()
+
+    ballast.unlink()
+    assert server.ask("SAVE") is True
+    assert dump.exists()
+    assert "--no-dump" not in said(server, "status")
+
+
+def test_the_dump_gives_way_to_data_that_has_outgrown_its_last_snapshot(server):
+    server.create(NEW)
+    write(server, 10)
+    assert server.ask("SAVE") is True
+    leave(server, 12)
+    write(server, 16)
+
+    server.ask("SAVE")
+    server.wait(lambda: server.ask("SAVE") is True, "room for the node's snapshot")
+    assert server.ask("SET a 1") is True
+
+
+@needs_release
+def test_an_upgrade_without_room_stops_before_it_changes_anything(server, tmp_path):
+    server.create(OLD.install(tmp_path / "installed"))
+    write(server, 10)
+    assert server.ask("SAVE") is True
+    NEW.install(tmp_path / "installed")
+    pids = server.field("process_id")
+
+    ballast = leave(server, 4)
+    assert "has 4.2 MB of space. Nothing was restarted" in said(server, "restart", status=1)
+    assert server.field("process_id") == pids
+    assert server.ask("SET a 1") is True
+
+    ballast.unlink()
+    leave(server, 13)
+    server.run(NEW, "restart")
+    assert server.field("grapevine_version") == {NEW.number}
+    assert [server.ask(each) for each in ("SET b 1", "SAVE", "DBSIZE")] == [True, True, 82]
+
+    assert "is kept as" not in server.cold_start(NEW)
+    assert [server.ask(each) for each in ("SET c 1", "SAVE", "DBSIZE")] == [True, True, 83]
