@@ -1,4 +1,4 @@
-"""What an operator does with the files of a cluster that `up --tls` has started."""
+"""What an operator does with the certificates and gossip keys of a cluster that `up` has started."""
 
 from __future__ import annotations
 

@@ -235,7 +235,7 @@ def down_and_up(rng: Random, look: Look) -> Step:
     down, up = _tool("down --dir DIR", *["--force"] * rng.randrange(2)), "up --detach --fork --dir DIR"
     touches = [] if _is_durable(look) else ["keys"]
     if rng.random() < 0.4:
-        touches += ["open", "users", *_names("requirepass", "masterauth")]
+        touches += ["open", "users", *_names("requirepass")]
         if "-acl" not in str(look.facts["users"]):
             return Step([down, _tool(up, "--auth")], touches, _is_closed)
         return Step(  # it may be unable to set the password, and must then refuse
@@ -409,13 +409,11 @@ def users(rng: Random, look: Look) -> Step:
     )
 
 
-def rotate_password(rng: Random, look: Look) -> Step | None:
-    """As a script for Redis does, or the members' own password with some members left behind."""
+def rotate_password(rng: Random, look: Look) -> Step:
+    """A new or first password as a script for Redis sets it, or the members' own with some left behind."""
     nodes = look.ports("primary", "replica")
     old, own = (min(map(str, look.values(name))) for name in ("requirepass", "masterauth"))
-    if not old:
-        return None
-    if look.values("masteruser") == {MEMBER_USER} and len(look.members) > 1 and rng.random() < 0.5:
+    if len(look.members) > 1 and rng.random() < 0.5:
         port, user = nodes[0], f"ACL SETUSER {MEMBER_USER}"
         return Step(
             [
@@ -432,16 +430,23 @@ def rotate_password(rng: Random, look: Look) -> Step | None:
             is_passing=True,
         )
     is_stored = re.search("-keys|-acl", str(look.facts["users"])) is not None  # requirepass is then refused
-    if is_stored and look.values("masteruser") != {MEMBER_USER}:
-        return None
+    is_open = look.facts["open"] == {True}
 
-    def rotation(masterauth: str, requirepass: str) -> list[Action]:
-        pairs = (("masterauth", masterauth), ("requirepass", requirepass))
-        return [_redis(port, "GRAPEVINE CONFIG LOCAL", *pair) for pair in pairs for port in look.members]
+    def everywhere(name: str, value: str) -> list[Action]:
+        return [_redis(port, "GRAPEVINE CONFIG LOCAL", name, value) for port in look.members]
 
-    touches = ["users", *_names("masteruser", "masterauth", "requirepass")]
+    def rotation(masterauth: str, password: str) -> list[Action]:
+        by_rule = [_redis(nodes[0], "ACL SETUSER default", f">{password}" if password else "nopass")]
+        for_clients = by_rule if is_stored and is_open else everywhere("requirepass", password)
+        return [*everywhere("masterauth", masterauth), *for_clients]
+
+    touches = ["open", "users", *_names("masteruser", "masterauth", "requirepass")]
     return Step(
-        rotation("new", "new"), touches, opposite=rotation(own, old), may_refuse=is_stored, is_passing=True
+        rotation("new", "new"),
+        touches,
+        opposite=rotation(own, old),
+        may_refuse=is_stored and not is_open,
+        is_passing=True,
     )
 
 
@@ -455,10 +460,8 @@ def rotate_certificate(rng: Random, look: Look) -> Step | None:
     )
 
 
-def rotate_gossip_key(rng: Random, look: Look) -> Step | None:
+def rotate_gossip_key(rng: Random, look: Look) -> Step:
     """As the manual says. A member that has kept the old key is lost to those that start later."""
-    if not look.certificates:
-        return None
     (path,) = map(str, look.values("gossip-key-file"))
     reloads = [_redis(port, "GRAPEVINE CONFIG LOCAL gossip-key-file", path) for port in look.members]
     new = rng.randbytes(32).hex()
