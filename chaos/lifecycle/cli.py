@@ -22,8 +22,7 @@ from chaos.lifecycle import machine
 from chaos.lifecycle.events import EVENTS, WALKS, Upgrade
 from chaos.lifecycle.hosting import has_redis_py
 from chaos.lifecycle.operator.access_steps import ACCESS_STEPS
-from chaos.lifecycle.operator.owner import OWNER_HABITS, drawn_owner_events
-from chaos.lifecycle.operator.owner_steps import OWNER_STEPS
+from chaos.lifecycle.operator.owner import OWNER_HABITS, PLAIN_STEPS, drawn_owner_events
 from chaos.lifecycle.operator.run import HABITS, drawn_events
 from chaos.lifecycle.operator.steps import DRAWS
 from chaos.lifecycle.run import Plan, Result
@@ -33,7 +32,7 @@ QUICK_RESTARTS = 8
 EVENTS_OF = {
     "": {*EVENTS, *WALKS},
     "operator": {*DRAWS, *HABITS},
-    "owner": {*OWNER_STEPS, *ACCESS_STEPS, *OWNER_HABITS},
+    "owner": {*PLAIN_STEPS, *ACCESS_STEPS, *OWNER_HABITS},
 }
 
 

@@ -81,8 +81,14 @@ def prepare(disk: Path) -> None:
     _check_private()
     use_common_kernel()
     disk.mkdir()
-    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=256m", "disk", disk], check=True)
+    mount_disk(disk, 256 * 2**20)
     _run("ip link set lo mtu 9000")
+
+
+def mount_disk(directory: Path, size_bytes: int) -> None:
+    """Mounts an empty disk at an existing directory. Raises as `prepare`."""
+    _check_private()
+    subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={size_bytes}", "disk", directory], check=True)
 
 
 def add_network() -> None:

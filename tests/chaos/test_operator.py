@@ -9,6 +9,8 @@ import pytest
 from chaos.lifecycle import machine
 from chaos.lifecycle.operator.access_steps import ACCESS_STEPS
 from chaos.lifecycle.operator.look import Look
+from chaos.lifecycle.operator.move_steps import MOVE_STEPS
+from chaos.lifecycle.operator.owner import OWNER_HABITS, PLAIN_STEPS, drawn_owner_events
 from chaos.lifecycle.operator.owner_steps import OWNER_STEPS
 from chaos.lifecycle.operator.run import CHANGING
 from chaos.lifecycle.operator.steps import DRAWS, PARAMETERS_LEFT_OUT, first_options
@@ -40,6 +42,7 @@ LEFT_OUT = {
     "tests/cluster/test_scale.py": "scale--ending",
     "tests/cluster/test_drop_in.py": "up--drop-in",
     "tests/cluster/test_drop_in_dump.py": "up--no-keep-dump-path",
+    "tests/cluster/test_drop_in_data.py": "up--no-dump",
     "tests/cluster/test_routers.py": "up--routers scale--routers",
     "it abbreviates another option": "up--dr scale--r",
     "it needs keys, a store or a log": "backup--encryption-key-file backups--encryption-key-file"
@@ -53,7 +56,7 @@ def some_look(rng: Random) -> Look:
     facts = {
         "shape": [len(members) // 4] * 2, "members": list(members), "users": "", "writable": True,
         "settings": rng.choice(({}, {"hz": "5"})), "namespaces": rng.choice(([], [b"shop"])),
-        "backups": rng.choice(({}, {"automatic": True})),
+        "backups": rng.choice(({}, {"automatic": True})), "open": {True},
     }  # fmt: skip
     values = {"maxclients": "9", "http-port": "0", "appendonly": "yes", "maxmemory": "0"}
     return Look(
@@ -83,6 +86,11 @@ def test_the_steps_use_every_command_and_option_unless_there_is_a_reason() -> No
     assert all(
         any(row.name.startswith(start) for row in EFFECTIVE_PARAMETERS) for start in PARAMETERS_LEFT_OUT
     )
+
+
+def test_the_seeds_draw_every_step_and_habit_of_an_owner() -> None:
+    drawn = {event.partition(":")[0] for seed in range(400) for event in drawn_owner_events(seed)}
+    assert drawn == {*PLAIN_STEPS, *ACCESS_STEPS, *OWNER_HABITS}
 
 
 def operate(*words: object, person: str = "operator") -> str:
@@ -133,6 +141,14 @@ def test_an_owners_scripts_see_what_they_see_with_redis() -> None:
 def test_each_of_an_owners_steps() -> None:
     events = [f"{name}:{number}" for number, name in enumerate(["kept-path", "short-move", *OWNER_STEPS])]
     operate("--seed", 2, "--events", ",".join(events), person="owner")
+
+
+@pytest.mark.slow
+@pytest.mark.long
+@needs(SYSTEM)
+def test_each_of_an_owners_moves_and_restores() -> None:
+    events = [f"{name}:{number}" for number, name in enumerate(["kept-path", *MOVE_STEPS])]
+    operate("--seed", 4, "--events", ",".join(events), person="owner")
 
 
 @pytest.mark.slow

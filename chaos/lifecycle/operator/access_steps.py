@@ -18,7 +18,7 @@ import trio
 from chaos.launching import run_command
 from chaos.lifecycle.machine import OWN_HOST
 from chaos.lifecycle.model import Failure
-from chaos.lifecycle.operator.owned import REDIS, WAIT_S, Owned
+from chaos.lifecycle.operator.owned import WAIT_S, Owned
 from chaos.lifecycle.operator.owner_certificates import CLIENT_OF, showing
 from chaos.lifecycle.operator.owner_steps import interrupt_start, shown
 from chaos.lifecycle.operator.visitors import PASSWORDS, beyond, visit_all
@@ -62,11 +62,6 @@ class Guarded(Owned):
     @property
     def aclfile(self) -> Path:
         return self.data / "users.acl"
-
-    @property
-    def cluster(self) -> Path | None:
-        """The directory of a drop-in."""
-        return None if self.command == [REDIS] else self.home / ".cluster"
 
     def spawn(self) -> None:
         super().spawn()

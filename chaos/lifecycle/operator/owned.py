@@ -22,9 +22,14 @@ from deploy.local.processes import PROC, ProcessKey, identify, is_alive, send_si
 from node.config.config_file import split_words
 
 REDIS: Final = "redis-server"
+DEFAULT_CLUSTER: Final = ".cluster"
 DATABASES: Final = (0, 1, 9)
 WAIT_S: Final = 60  # only a failure takes that long
 POLL_INTERVAL_S: Final = 0.02
+
+
+class NoStart(Failure):
+    """The server has exited before it answered."""
 
 
 class Owned:
@@ -35,6 +40,9 @@ class Owned:
     Attributes:
         command: the words before the path of redis.conf.
         keeps_path: its dump is in the `dir` of redis.conf.
+        data: that `dir`.
+        cluster: a drop-in's `--dir`; None for Redis.
+        restore: the file that a drop-in's command names with `--restore`.
     """
 
     def __init__(self, name: str, home: Path, first_port: int) -> None:
@@ -45,10 +53,13 @@ class Owned:
         self.keeps_path = True
         self.conf = home / "redis.conf"
         self.data = home / "data"
+        self.cluster: Path | None = None
+        self.restore: Path | None = None
         self.port = first_port
         self.password = ""
         self._process: ServerProcess | None = None
         self._starts = 0
+        self._places = 0
 
         self.data.mkdir(parents=True)
         self.conf.write_text(f"port {first_port}\ndir {self.data}\nappendfsync always\nprotected-mode no\n")
@@ -66,6 +77,23 @@ class Owned:
         lines = map(split_words, self.conf.read_text().splitlines())
         return next((words[1] for words in lines if words[:1] == [name]), "")
 
+    # ---- directories -------------------------------------------------------------------------------------
+
+    @property
+    def directories(self) -> list[Path]:
+        return [self.data] if self.cluster is None else [self.data, self.cluster]
+
+    def use_dir(self, data: Path) -> None:
+        self.data = data
+        self.edit("dir", str(data))
+
+    def new_place(self) -> Path:
+        """An empty directory."""
+        self._places += 1
+        place = self.home / f"place-{self._places}"
+        place.mkdir()
+        return place
+
     # ---- processes ---------------------------------------------------------------------------------------
 
     @property
@@ -81,8 +109,14 @@ class Owned:
         self._starts += 1
         self.port = int(self.line("port"))
         self.password = self.line("requirepass")
+
+        words = [*self.command, str(self.conf)]
+        if self.cluster not in (None, self.home / DEFAULT_CLUSTER):
+            words += ["--dir", str(self.cluster)]
+        if self.restore is not None:
+            words += ["--restore", str(self.restore)]
         log = self.home / f"start-{self._starts}.log"
-        self._process = ServerProcess(self.name, [*self.command, str(self.conf)], log, cwd=self.home)
+        self._process = ServerProcess(self.name, words, log, cwd=self.home)
 
     async def start(self) -> None:
         """Returns at the first PONG, so the next step may meet a start that is not complete."""
@@ -90,7 +124,7 @@ class Owned:
 
         async def is_healthy() -> bool:
             if self.process.poll() is not None:
-                raise Failure(f"{self.name} does not start: {self.output[-600:]}")
+                raise NoStart(f"{self.name} does not start: {self.output[-600:]}")
             with suppress(NoAnswer):
                 return not isinstance(await self.ask("PING"), ErrorReply)
             return False
@@ -100,6 +134,10 @@ class Owned:
     async def stop(self) -> int:
         self.process.terminate()
         return await self.ended()
+
+    async def save_and_stop(self) -> None:
+        await self.cli(["shutdown", "save"])
+        await self.ended()
 
     async def ended(self) -> int:
         """Waits until none of its processes is left. Returns the exit status."""

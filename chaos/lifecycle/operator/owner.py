@@ -23,7 +23,8 @@ from chaos.lifecycle.operator.access_steps import (
     write_network,
     write_users,
 )
-from chaos.lifecycle.operator.owned import Owned
+from chaos.lifecycle.operator.move_steps import MOVE_STEPS
+from chaos.lifecycle.operator.owned import DEFAULT_CLUSTER, Owned
 from chaos.lifecycle.operator.owner_certificates import write_certificates
 from chaos.lifecycle.operator.owner_steps import OWNER_STEPS, edit_lines, interrupt_start, look, write
 from client.tls import take_detour
@@ -38,16 +39,25 @@ OPTIONS: Final = {
 }
 OWNER_HABITS: Final = (*OPTIONS, "log", "lines", "no-data", "short-move", "users", "network")
 """They come before the steps, and say how the move goes."""
+SHARES_WITH_MOVES: Final = {"kept-path": 0.7, "log": 0.4, "no-replica": 0.4, "shards": 0.2, "lines": 0.2}
 ABOUT_ACCESS: Final = frozenset({"users", "network", *ACCESS_STEPS})
+PLAIN_STEPS: Final = {**OWNER_STEPS, **MOVE_STEPS}
+BESIDE_MOVES: Final = ("power_failure", "short_start", "copy_back", "way_back", "edit")
 BESIDE_ACCESS: Final = ("signals", "short_start")  # the other steps rely on a plain port and on `default`
 
 
 def drawn_owner_events(seed: int) -> list[str]:
-    """A few kinds of steps, each of them often, so that rare pairs meet. Odd seeds are about access."""
+    """A few kinds of steps, each of them often, so that rare pairs meet.
+
+    Odd seeds are about access, and multiples of four about moves and restores.
+    """
     rng = Random(seed)
     if seed % 2:
         kinds = rng.sample([*ACCESS_STEPS, *BESIDE_ACCESS], rng.randint(4, 7))
         habits = ["users", "network", *(each for each in OPTIONS if rng.random() < 0.2)]
+    elif seed % 4 == 0:
+        kinds = [rng.choice(BESIDE_MOVES), *rng.sample(list(MOVE_STEPS), rng.randint(3, 6))]
+        habits = [each for each, share in SHARES_WITH_MOVES.items() if rng.random() < share]
     else:
         kinds = ["edit", *rng.sample(list(OWNER_STEPS), rng.randint(3, 6))]
         habits = [each for each in OWNER_HABITS if each not in ABOUT_ACCESS and rng.random() < 0.3]
@@ -81,6 +91,7 @@ class Owner:
 
         options = [word for name, words in OPTIONS.items() if name in self._habits for word in words]
         self._drop_in.command = [*self._program, "up", "--drop-in", "--fork", *options, "--config"]
+        self._drop_in.cluster = self._drop_in.home / DEFAULT_CLUSTER
         self._drop_in.keeps_path = "kept-path" in self._habits
 
         await self._redis.start()
@@ -96,8 +107,7 @@ class Owner:
         if "no-data" not in self._habits:
             await server.start()
             await write(server, rng)
-            await server.cli(["shutdown", "save"])
-            await server.ended()
+            await server.save_and_stop()
 
         if isinstance(server, Guarded):
             server.edit("bind", "0.0.0.0")
@@ -118,10 +128,10 @@ class Owner:
             rng = Random(f"{self._seed} {number}")
             seen[server] = {"the writes": await write(server, rng)}
             if isinstance(server, Guarded):
-                seen[server]["the step"] = await (ACCESS_STEPS.get(name) or OWNER_STEPS[name])(server, rng)
+                seen[server]["the step"] = await (ACCESS_STEPS.get(name) or PLAIN_STEPS[name])(server, rng)
                 seen[server] |= await look_at_access(server)
             else:
-                seen[server]["the step"] = await OWNER_STEPS[name](server, rng)
+                seen[server]["the step"] = await PLAIN_STEPS[name](server, rng)
                 seen[server] |= await look(server)
 
         async with trio.open_nursery() as nursery:

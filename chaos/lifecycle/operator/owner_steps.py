@@ -126,8 +126,7 @@ async def health_check(server: Owned, _rng: Random) -> object:
     """With data that takes a while to load, PONG must mean that it is there."""
     fill = "for i = 1, ARGV[1] do redis.call('SADD', KEYS[1], 'm' .. i) end"
     await server.ask("EVAL", fill, 1, "ballast", BALLAST_COUNT, database=BALLAST_DATABASE)
-    await server.cli(["shutdown", "save"])
-    await server.ended()
+    await server.save_and_stop()
     await server.start()
 
     info = await server.ask("INFO")
@@ -181,29 +180,33 @@ async def save(server: Owned, rng: Random) -> object:
 
 
 async def nightly_copy(server: Owned, rng: Random) -> object:
-    return await save(server, rng), await _content(await _dump_of(server), server)
+    return await save(server, rng), await _content(await dump_of(server), server)
 
 
 async def remote_copy(server: Owned, _rng: Random) -> object:
     copy = server.home / "remote.rdb"
-    status = await server.cli(["--rdb", str(copy)])
+    return await fetch_dump(server, copy) or await _content(copy, server)
+
+
+async def fetch_dump(server: Owned, path: Path) -> int | None:
+    """The exit status of `redis-cli --rdb`."""
+    status = await server.cli(["--rdb", str(path)])
 
     async def may_save() -> bool:
         info = await server.ask("INFO", "persistence")
         return isinstance(info, bytes) and b"rdb_bgsave_in_progress:0" in info
 
     await server.until(may_save, "end its snapshot")  # Redis reaps its child a moment later
-    return status or await _content(copy, server)
+    return status
 
 
 async def way_back(server: Owned, _rng: Random) -> object:
     """What Redis finds in the dump after a stop. Without `save` rules, the owner asks for one."""
-    dump = await _dump_of(server)
+    dump = await dump_of(server)
     if await server.parameter("save"):
         await server.stop()
     else:
-        await server.cli(["shutdown", "save"])
-        await server.ended()
+        await server.save_and_stop()
     content = await _content(dump, server)
     await server.start()
     return content
@@ -213,7 +216,7 @@ async def copy_back(server: Owned, rng: Random) -> None:
     """Undoes an accident. With a log, Redis would ignore the dump."""
     if server.line("appendonly") == "yes":
         return
-    dump = await _dump_of(server)
+    dump = await dump_of(server)
     await save(server, rng)
     copy = shutil.copy2(dump, server.home / "copy.rdb")
 
@@ -225,7 +228,7 @@ async def copy_back(server: Owned, rng: Random) -> None:
     await server.start()
 
 
-async def _dump_of(server: Owned) -> Path:
+async def dump_of(server: Owned) -> Path:
     if server.keeps_path:
         return server.data / "dump.rdb"
     return Path(await server.parameter("dir"), await server.parameter("dbfilename"))
