@@ -9,6 +9,7 @@ The first row that matches applies:
     no usable data at the nodes                                     the dump
     another dump that is damaged, empty or beside a log             refuse
     another dump, such as an older backup                           the dump
+    too many members have lost their directories                    the dump if it has all; else refuse
     our dump, with data that the nodes lack, and none the reverse   the dump
     a shard has lost its data, and the others have gone on          refuse
     no dump, Redis's original, or ours                              the newest readable copy of the nodes
@@ -83,6 +84,7 @@ class Found:
         has_log: `appendonly` is on.
         is_dump_final: the dump was written after the nodes had ended.
         has_other_members: nodes elsewhere may be serving the data.
+        has_lost_members: the cluster must be formed anew, and its new nodes cannot serve the old ones' files.
     """
 
     is_new: bool = False
@@ -101,6 +103,7 @@ class Found:
     has_log: bool = False
     is_dump_final: bool = False
     has_other_members: bool = False
+    has_lost_members: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -237,6 +240,8 @@ def _unasked(found: Found) -> Choice | Refusal:
 
     if dump is not None and not _newest(found):
         return _load(found, dump, f"warning: the nodes have no usable data, so {dump.path} is loaded")
+    if found.has_lost_members and _newest(found):
+        return _for_new_members(found)
     if dump is not None and _is_dump_newest(found):
         return _load(found, dump, f"warning: {dump.path} is newer than the nodes' files, so it is loaded")
     return _lost_shard(found) or _serve_nodes(found)
@@ -271,12 +276,30 @@ def _is_dump_newest(found: Found) -> bool:
     if _kind_of(found) is _Dump.RECORDED:
         behind &= {node.shard for node in found.nodes if not node.copies or node.copies[0].damage}
 
+    return bool(behind) and _has_dump_all(found)
+
+
+def _has_dump_all(found: Found) -> bool:
+    """Whether it is sound, and no node has gone on since."""
     position = _position_of_dump(found)
     has_gone_on = any(
         copy.point is None or copy.point.is_after(position.get(shard, NOWHERE))
         for shard, copy in _newest(found).items()
     )
-    return bool(behind) and not has_gone_on and found.dump is not None and not found.dump.damage
+    return found.dump is not None and not found.dump.damage and not has_gone_on
+
+
+def _for_new_members(found: Found) -> Choice | Refusal:
+    dump = found.dump
+    if dump is not None and _has_dump_all(found):
+        return _replacing(found, dump, f"warning: members have lost their files, so {dump.path} is loaded")
+
+    paths = " ".join(str(each.path) for each in _newest(found).values())
+    return Refusal(
+        "too many members have lost their directories, and the others have data that no dump has. To go on"
+        f" with that data alone, start with another --dir and --restore {paths}",
+        None if dump is None or dump.damage else dump.path,
+    )
 
 
 def _lost_shard(found: Found) -> Refusal | None:
@@ -306,8 +329,9 @@ def _load(found: Found, file: DataFile, why: str) -> Choice | Refusal:
 
 def _replacing(found: Found, file: DataFile, why: str) -> Choice:
     moved = dict(_misfits(found))
-    if any(copy.path == file.path for node in found.nodes for copy in node.copies):
-        moved.setdefault(file.path, "")
+    for path in (copy.path for node in found.nodes for copy in node.copies):
+        if path == file.path or found.has_lost_members:
+            moved.setdefault(path, "")
     if found.dump is not None and found.dump.path != file.path and _why_keep_dump(found):
         moved[found.dump.path] = ""
 

@@ -50,6 +50,7 @@ WRITE_MS: Final = 60_000
 POLL_INTERVAL_S: Final = 0.2
 SYNC_S: Final = 60.0  # time for the replicas to sync, plus one second per SYNC_BYTES
 SYNC_BYTES: Final = 10_000_000
+FAILURES_MAX: Final = 3  # in a row, to write the data. By then a drop-in's dump has given way
 USERS_SINCE: Final = (0, 9)  # older backups have neither users nor settings
 RETRY: Final = "run it again with --replace"
 
@@ -523,6 +524,8 @@ async def _until_whole(
             troubles += [f"{each.address} is writing its files" for each in primaries if _is_writing(each)]
             if not troubles:
                 return
+            if any(map(_keeps_failing, primaries)):
+                break
             which = f": {troubles[0]}" if len(filled) > 1 else ""
             reporter.progress(f"waiting for the replicas and the files{which}")
             await trio.sleep(POLL_INTERVAL_S)
@@ -542,6 +545,11 @@ def _is_writing(view: NodeView) -> bool:
     if view.number("aof_enabled"):
         return view.info.get("grapevine_aof_complete") == "0"
     return bool(view.number("grapevine_rdb_save_due"))
+
+
+def _keeps_failing(view: NodeView) -> bool:
+    names = ("rdb_saves_consecutive_failures", "aof_rewrites_consecutive_failures")
+    return _is_writing(view) and view.number(names[view.number("aof_enabled")]) >= FAILURES_MAX
 
 
 class _Progress:

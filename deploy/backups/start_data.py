@@ -22,7 +22,7 @@ from deploy.local.access.password import shared_config
 from deploy.local.drop_in import data_of_redis, files_of_redis
 from deploy.local.encryption_key import key_file_in_use
 from deploy.local.first_start import first_backup
-from deploy.local.member_states import decided_settings, has_outside_members
+from deploy.local.member_states import decided_settings, has_lost_members, has_outside_members
 from node.backups.dump_label import NOWHERE, Position
 from router.dump.history import DataHistory, read_history
 from router.dump.node_files import find_node_files, latest_position, snapshot_paths
@@ -110,6 +110,7 @@ def for_stopped_drop_in(
     """`before` and `now` have the dump's places. `redis`: the replaced server's configuration, if known."""
     directory = plan.directory
     files = files_of(plan)
+    last_plan = replace(known, settings=plan.settings).plan(directory)  # a router may move with its port
     history = read_history(directory)
     survey = _survey_of(plan, before, plan.settings if options.config_file is None else known.settings)
     nodes = tuple(map(survey.examine, plan.nodes()))
@@ -135,7 +136,8 @@ def for_stopped_drop_in(
         replaces=history.replaces or _replaced_before_history(before, of_redis),
         has_log=survey.config.flag("appendonly"),
         is_dump_final=bool(before.stopped_files) and before.stopped_files == before.node_files,
-        has_other_members=has_outside_members(plan),
+        has_other_members=has_outside_members(last_plan),
+        has_lost_members=has_lost_members(last_plan),
     )
     return _verified(options, _with_one_name(found), files)
 

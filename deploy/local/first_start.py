@@ -11,7 +11,7 @@ from typing import Final
 
 from deploy.local.adoption import find_running
 from deploy.local.life import Stage, find_origin
-from deploy.local.member_states import has_outside_members, state_shows
+from deploy.local.member_states import state_shows
 from deploy.local.node_directory import has_data
 from deploy.local.plan import ClusterPlan, last_settings
 from deploy.local.record import ClusterRecord
@@ -54,10 +54,10 @@ def first_backup(directory: Path) -> str | None:
     return mark.read_bytes().decode(errors="replace") if mark.exists() else None
 
 
-def has_lost_all_nodes(plan: ClusterPlan) -> bool:
-    """Whether no node can return as the member that it was, so that the cluster must be formed anew."""
-    has_state = any((plan.process_directory(each) / STATE_FILE).exists() for each in plan.nodes())
-    return not has_state and not has_outside_members(plan)
+def set_states_aside(plan: ClusterPlan) -> None:
+    """Makes all processes new members. Raises OSError."""
+    for path in filter(Path.exists, (plan.process_directory(each) / STATE_FILE for each in plan.processes())):
+        path.replace(f"{path}.former")
 
 
 def forget_members(plan: ClusterPlan) -> None:

@@ -9,8 +9,8 @@ from deploy.local.plan import ClusterPlan, ProcessPlan
 from gossip.saved_state import SavedState
 from gossip.settings_register import SETTINGS_REGISTER, Settings
 from gossip.state import STATE_FILE, StateError, decode_state
-from gossip.topology import USER_PREFIX
-from gossip.votes import Plain, Value
+from gossip.topology import SLOTS_REGISTER, USER_PREFIX, ranges_from_data
+from gossip.votes import Plain, Value, VoterSet
 from node.acl.user_lists import all_users
 from node.config.config import ConfigError
 from node.config.key_file import load_keyring
@@ -50,13 +50,9 @@ def has_outside_members(plan: ClusterPlan) -> bool:
 
     One that is down counts, because it may return.
     """
-    states: list[SavedState] = []
-
-    def collect(state: SavedState) -> bool:
-        states.append(state)
-        return False
-
-    if any_state_shows(plan, collect):
+    try:
+        states = _states_of(plan)
+    except Failed:
         return True
 
     # A process that has lost its directory leaves an old id at its address.
@@ -65,6 +61,33 @@ def has_outside_members(plan: ClusterPlan) -> bool:
     own |= {(host, each.port + BUS_OFFSET) for host in hosts for each in plan.processes()}
     listed = (each for state in states for each in (*state.members, *state.former) if each.status != "left")
     return any(own.isdisjoint((each.member, each.meta.bus_address)) for each in listed)
+
+
+def has_lost_members(plan: ClusterPlan) -> bool:
+    """Whether the cluster can never serve again: a shard or the voters' majority has lost its state files."""
+    if has_outside_members(plan):
+        return False
+
+    states = _states_of(plan)
+    ids = {each.member_id for each in states}
+    shards = {each.shard_id for each in states} - {""}
+    maps = [ranges_from_data(decided_in(each).get(SLOTS_REGISTER)) for each in states]
+    voter_sets = [voter_set_in(each) for each in states if each.members or each.shard_id]
+
+    # A state file may be behind, so one hopeful view is enough.
+    lack_shard = [any(shard not in shards | ids for *_, shard in ranges) for ranges in maps if ranges]
+    lack_majority = [not each.has_quorum(ids) for each in voter_sets if each is not None]
+    return not shards or any(verdicts and all(verdicts) for verdicts in (lack_shard, lack_majority))
+
+
+def _states_of(plan: ClusterPlan) -> list[SavedState]:
+    """Raises Failed."""
+    return list(filter(None, (read_state(plan, each) for each in plan.processes())))
+
+
+def voter_set_in(state: SavedState) -> VoterSet | None:
+    acceptor = (state.registers or {}).get("acceptor")
+    return VoterSet.from_wire(acceptor.get("voter_set")) if isinstance(acceptor, Mapping) else None
 
 
 def decided_in(state: SavedState) -> dict[str, Plain]:

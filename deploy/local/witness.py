@@ -6,7 +6,6 @@ port that no client knows.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final
 
@@ -16,14 +15,13 @@ from client.ports import reserve_ports
 from deploy.local.adoption import Adopted, running_as
 from deploy.local.child import Spawner, log_path
 from deploy.local.launched import Launched
-from deploy.local.member_states import state_shows
+from deploy.local.member_states import state_shows, voter_set_in
 from deploy.local.plan import ENDPOINT_PARAMETERS, PROXY_PORT, ClusterPlan, ProcessPlan, last_settings
 from deploy.local.processes import identify
 from deploy.local.record import Started
 from deploy.local.spawn import last_line
 from deploy.local.supervision import TERMINATE_MS
 from gossip.saved_state import SavedState
-from gossip.votes import VoterSet
 from node.config.service_parameters import UNIX_SOCKETS
 
 WITNESS: Final = "witness"  # its role in cluster.json
@@ -80,10 +78,8 @@ def _is_needed(plan: ClusterPlan, router: ProcessPlan) -> bool:
     """Whether a process knows a set of voters whose majority may depend on a single one."""
 
     def is_fragile(state: SavedState) -> bool:
-        acceptor = (state.registers or {}).get("acceptor")
-        if not isinstance(acceptor, Mapping):
+        if (voter_set := voter_set_in(state)) is None:
             return False
-        voter_set = VoterSet.from_wire(acceptor.get("voter_set"))
         voters = set(voter_set.everyone())
         return not all(voter_set.has_quorum(voters - {each}) for each in voters)
 

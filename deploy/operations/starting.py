@@ -58,7 +58,7 @@ from deploy.local.companion import Companion
 from deploy.local.detaching import run_detached
 from deploy.local.drop_in import is_drop_in, port_of_redis, with_preset
 from deploy.local.encryption_key import key_file_in_use, make_encryption_key
-from deploy.local.first_start import forget_members, has_lost_all_nodes, origin_of, was_opened
+from deploy.local.first_start import forget_members, origin_of, set_states_aside, was_opened
 from deploy.local.fork_server import ForkServer
 from deploy.local.launched import Launched
 from deploy.local.launcher import Launcher, StartFailed
@@ -239,7 +239,9 @@ class _Start:
             password = self._write_secrets(plan, config)
             self._follow_users(plan)
             dump.prepare(self._reporter)
-            record = self._without_lost_members(record)
+            if self._known is not None and dump.data.found.has_lost_members:
+                self._form_anew(self._known)
+                record = replace(record, formed=False)
             self._write_record(record)
         except BaseException:
             if not self._running:
@@ -415,31 +417,14 @@ class _Start:
             self._reporter.note(text)
         return dump
 
-    def _without_lost_members(self, record: ClusterRecord) -> ClusterRecord:
-        """Forms a drop-in anew if all its nodes have lost their state. Its routers would wait for them."""
-        plan = record.plan(self._directory)
-        if (
-            self._known is None
-            or self._running
-            or not is_drop_in(plan.settings)
-            or not has_lost_all_nodes(plan)
-        ):
-            return record
-
+    def _form_anew(self, known: ClusterRecord) -> None:
+        """The members that are left would wait for the others forever."""
         self._reporter.note(
-            "warning: the nodes have lost their state files, so the cluster is formed anew. Users, passwords"
-            " and settings are those of the configuration, without the changes that commands have made"
+            "warning: the cluster is formed anew, because members have lost their state files. Users,"
+            " passwords and settings are those of the configuration, without the changes by commands"
         )
-        self._known = replace(self._known, formed=False)
-        before = self._known.plan(self._directory)
-        for router in before.router_processes():
-            self._set_aside(before.process_directory(router), f"the state of {router.name}")
-        return replace(record, formed=False)
-
-    def _set_aside(self, directory: Path, what: str) -> None:
-        if aside := set_aside(directory):
-            for text in (f"{what} is in {aside}", *prune(self._directory, aside)):
-                self._reporter.note(text)
+        self._known = replace(known, formed=False)
+        set_states_aside(known.plan(self._directory))
 
     def _note_unusual_ports(self, plan: ClusterPlan) -> None:
         known = self._known
@@ -510,7 +495,13 @@ class _Start:
         forget_members(plan)
         for directory in map(plan.process_directory, plan.nodes()):
             if needs_empty_nodes and has_data(directory, last_settings(before.settings)):
-                self._set_aside(directory, "the data of the unfinished start")
+                aside = set_aside(directory)
+                assert aside is not None
+                for text in (
+                    f"the data of the unfinished start is in {aside}",
+                    *prune(self._directory, aside),
+                ):
+                    self._reporter.note(text)
 
     def _supervise(
         self,

@@ -55,6 +55,7 @@ class World:
     dump: str
     old_path: str = "absent"
     backup: str = "absent"
+    has_lost_members: bool = False
 
     @property
     def shards(self):
@@ -79,6 +80,7 @@ class World:
             original=f"{DUMP} original",
             passed=f"{DUMP} passed",
             dumped=dict.fromkeys(self.shards, point(LAST)),
+            has_lost_members=self.has_lost_members,
             has_log=any(log != "absent" for _, log, _ in self.nodes),
         )
 
@@ -89,6 +91,7 @@ def worlds():
         for other in OF_NODES:
             yield World(with_replica, dump, old_path=other)
             yield World(with_replica, dump, backup=other)
+            yield World(with_replica, dump, backup=other, has_lost_members=True)
             yield World((*with_replica, ("b", "absent", other)), dump)
             yield World((("a", first, second),), dump, backup=other)
             yield World((("a", first, second), ("a", other, second)), dump)
@@ -115,6 +118,7 @@ def versions_in(file):
 def check_nothing_is_destroyed(world, found, choice):
     """The next save overwrites the nodes' files and the dump. A later version supersedes an earlier one."""
     at_nodes = served_by_nodes(found, choice)
+    assert not (world.has_lost_members and at_nodes), "new members would overwrite these files"
     safe = {*choice.moved, *choice.kept, choice.load and choice.load.path}
     surviving = list((versions_in(choice.load) if choice.load else at_nodes).items())
     surviving += [
@@ -174,6 +178,8 @@ def is_clear(world):
     dump_has_all = world.dump in ("newer", "newest") or (
         world.dump == "last" and not states & {"newer", "empty"}
     )
+    if world.has_lost_members:
+        return dump_has_all
     return (
         len(sound) == len(world.shards)
         or dump_has_all
