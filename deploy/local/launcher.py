@@ -192,7 +192,13 @@ class Launcher:
         cluster = self.cluster
         began_s = trio.current_time()
         companions = self._companions if self._startup.has_admitted_clients else ()
-        stop = OrderlyStop(cluster, companions, self._requests.shutdown, may_refuse=may_refuse)
+        stop = OrderlyStop(
+            cluster,
+            companions,
+            self._requests.shutdown,
+            may_refuse=may_refuse,
+            discards=self._startup.is_restoring,
+        )
         await stop.run()
         if not stop.refused_by:
             self._conclude(stop, began_s)

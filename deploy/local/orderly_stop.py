@@ -48,6 +48,7 @@ class OrderlyStop:
     Args:
         shutdown: the client's request, if one has caused the stop.
         may_refuse: the caller can serve on. Otherwise the stop waits for a primary that cannot save.
+        discards: the nodes have nothing but a copy of a backup, so they need not save.
     Attributes:
         troubles: the failures of the companions.
         refused_by: the name of the primary that has called the stop off; '' if none has.
@@ -61,6 +62,7 @@ class OrderlyStop:
         shutdown: Shutdown | None = None,
         *,
         may_refuse: bool = False,
+        discards: bool = False,
     ) -> None:
         self.last_save = LastSave(cluster.plan)
         self.troubles: list[str] = []
@@ -69,6 +71,7 @@ class OrderlyStop:
         self._cluster = cluster
         self._companions = companions
         self._shutdown = shutdown
+        self._discards = discards
         # The sender of an accepted SHUTDOWN would take the end of its router for a success.
         self._may_refuse = may_refuse and shutdown is None and cluster.plan.engine != MEMCACHED
         self._steps = trio.CancelScope()
@@ -81,7 +84,7 @@ class OrderlyStop:
             await self._end_clients()
 
             options = None if self._shutdown is None else self._shutdown.options
-            self.last_save = await LastSave.ask(cluster.plan, options)
+            self.last_save = await LastSave.ask(cluster.plan, ("nosave",) if self._discards else options)
             await cluster.run_until(_is_killing, self._save)
 
             nodes = cluster.children_of("node")

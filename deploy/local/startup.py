@@ -66,6 +66,11 @@ class Startup:
         except Failed as error:
             self._cluster.fail(str(error))
 
+    @property
+    def is_restoring(self) -> bool:
+        """Whether a new cluster is getting its first data, which the next start would load again."""
+        return self._origin is Stage.CREATING and bool(self._holders) and not self.has_admitted_clients
+
     def is_unused(self, last_save: LastSave) -> bool:
         """After the stop: whether this was an incomplete first start, and no client has left data in it."""
         if self._origin is not Stage.CREATING or self._cluster.record.formed:
