@@ -79,6 +79,7 @@ from router.commands import router_commands
 from router.cut_off import CutOff
 from router.drain import STEP_S, Drain
 from router.endpoints import Endpoints
+from router.local_port import LocalPort
 from router.proxy.config_set import NOT_FOR_PROXIES, conflict_of
 from router.proxy.memcached import MemcachedProxyPort
 from router.proxy.node_connections import SHARED_DESCRIPTORS
@@ -213,6 +214,7 @@ class Router:
         self._tags.on_invalidated = self.proxy.hot.forget
         self.pump.on_close = self._on_close
         self.ports = ClientPorts(config, self.pump)
+        self._local_port = LocalPort(config)
         self._cut_off = CutOff(self.pump, self.ports, self.endpoints)
         self.proxy.on_client = self._cut_off.on_client
 
@@ -288,6 +290,7 @@ class Router:
             yield from self.users.cluster.info_fields()
         yield from self.endpoints.info_fields()
         yield "grapevine_proxy_port", self.config.integer(PROXY_PORT)
+        yield from self._local_port.info_fields()
         if self._siblings is not None:
             # A tool goes on to that port in the way in which it has reached the own one.
             tls_port = self.config.integer("tls-port") if is_own_port_secure(self.config) else 0
@@ -360,6 +363,7 @@ class Router:
                 self.ports.open()
                 for listener, protocol in beside:
                     self.ports.open_beside(self.pump, listener, protocol)
+                await nursery.start(self._local_port.open, self._serve_locally, stack, self._stop)
                 if memcached.wanted:
                     memcached.open(MemcachedProxyPort(self.proxy, self.engine, self.config, self.users))
                 nursery.start_soon(self._watch_ports)
@@ -381,6 +385,10 @@ class Router:
                 memcached.close()
                 self.pump.close_all()
                 nursery.cancel_scope.cancel("stopped")
+
+    def _serve_locally(self, listener: socket.socket) -> None:
+        protocol = self.ports.protocol or ProxyPort(self.proxy, isolated=True)
+        self.ports.open_beside(self.pump, listener, protocol, secure=False)
 
     async def _meet_siblings(self, siblings: SiblingLinks, nursery: trio.Nursery, stack: ExitStack) -> None:
         """Opens the router's own port, and returns when the siblings know it. Raises StartError."""

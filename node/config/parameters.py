@@ -631,6 +631,12 @@ ROUTER_PARAMETERS = (
         " router has no plain `port`. 0: off.",
     ),
     Parameter(
+        "router-local-port", _PORT, 0, runtime=False, grapevine_only=True,
+        doc="A port of the proxy for applications on the router's host. It listens on 127.0.0.1 and ::1"
+        " without TLS, whatever `bind` says. While another server has the port, the router runs without it,"
+        " and takes it when it is free. It needs `router-mode proxy` or `router-proxy-port`. 0: off.",
+    ),
+    Parameter(
         "router-own-port", _PORT, 0, runtime=False, grapevine_only=True, per_process=True,
         doc="Lets the routers of one machine share their ports for clients (docs/operate/routers.md)."
         " Members and tools then reach this router at this port. It uses TLS with `tls-cluster`, or if the"
@@ -639,7 +645,7 @@ ROUTER_PARAMETERS = (
     Parameter(
         "router-votes", _YES_NO, True, runtime=False, grapevine_only=True, per_process=True,
         doc="Whether the cluster may choose this router as a voter. Of the routers that share a machine's"
-        " ports, only the first has `yes`.",
+        " ports, only the first has `yes`. Those on an application's host have `no`.",
     ),
     Parameter(
         "router-hide-cluster", _YES_NO, False, runtime=False, grapevine_only=True,

@@ -25,9 +25,13 @@ BACKLOG: Final = 511  # for `tcp-backlog 0`
 NEVER_SHARED: Final = (OWN_PORT, "sentinel-port")
 
 
+class PortTaken(StartError):
+    """Something else listens at the address."""
+
+
 @contextmanager
 def listening(
-    config: Config, parameter: str = "port", *, shared: bool = False
+    config: Config, parameter: str = "port", *, shared: bool = False, bind: str = ""
 ) -> Iterator[list[socket.socket]]:
     """Listening sockets on every address of `bind`, all on one port; closed with the block.
 
@@ -38,6 +42,7 @@ def listening(
         parameter: the parameter that holds the port.
         shared: sets SO_REUSEPORT, so that several processes can listen on the port. The others serve it
             while this one restarts, so no launcher keeps it open.
+        bind: replaces that parameter.
     Raises:
         StartError: an address cannot be bound.
     """
@@ -45,7 +50,8 @@ def listening(
     with_siblings = config.integer(OWN_PORT) > 0 and parameter not in NEVER_SHARED
     opened: list[socket.socket] = []
     backlog = config.integer("tcp-backlog") or BACKLOG
-    inherited = [(each, KEPT.take(partial(_is_at, each, port))) for each in addresses_to_bind(config)]
+    addresses = _addresses_in(bind or config.text("bind"))
+    inherited = [(each, KEPT.take(partial(_is_at, each, port))) for each in addresses]
     KEPT.discard(lambda name: name[1:2] == (port,))  # of an earlier `bind`; they could be in the way
     try:
         for address, kept in inherited:
@@ -80,7 +86,11 @@ def addresses_to_bind(config: Config) -> list[str]:
     Raises:
         StartError: none is left.
     """
-    words = config.text("bind").split() or ["127.0.0.1"]
+    return _addresses_in(config.text("bind"))
+
+
+def _addresses_in(bind: str) -> list[str]:
+    words = bind.split() or ["127.0.0.1"]
     found = []
     for word in words:
         address = {"*": "0.0.0.0", "::*": "::"}.get(word.removeprefix("-"), word.removeprefix("-"))
@@ -124,7 +134,8 @@ def _listen(address: str, port: int, backlog: int, parameter: str, *, shared: bo
         option = "--port" if parameter == "port" else parameter
         taken = error.errno == errno.EADDRINUSE
         hint = f" (something listens there already; choose another {option})" if taken else ""
-        raise StartError(f"cannot listen on {address}:{port}: {error.strerror}{hint}") from error
+        kind = PortTaken if taken else StartError
+        raise kind(f"cannot listen on {address}:{port}: {error.strerror}{hint}") from error
     return listener
 
 

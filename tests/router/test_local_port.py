@@ -1,0 +1,32 @@
+"""The port for the host's applications passes from another server to the router."""
+
+import socket
+from contextlib import ExitStack
+
+import pytest
+import trio
+
+from node.config.config import Config, StartError
+from router.local_port import LocalPort
+
+
+@pytest.mark.parametrize("stops", [False, True])
+async def test_it_is_taken_when_it_is_free_unless_the_router_stops(stops):
+    served, stop = [], trio.Event()
+    with ExitStack() as stack, socket.create_server(("127.0.0.1", 0)) as other:
+        settings = ["router-mode=proxy", "bind=0.0.0.0", f"router-local-port={other.getsockname()[1]}"]
+        port = LocalPort(Config.load(None, settings))
+        async with trio.open_nursery() as nursery:
+            await nursery.start(port.open, served.append, stack, stop)
+            assert dict(port.info_fields())["grapevine_local_port_taken"] == 1
+            if stops:
+                stop.set()
+            other.close()
+
+        assert {each.getsockname()[0] for each in served} - {"::1"} == (set() if stops else {"127.0.0.1"})
+        assert dict(port.info_fields())["grapevine_local_port_taken"] == stops
+
+
+def test_it_needs_a_proxy():
+    with pytest.raises(StartError, match="needs router-mode proxy"):
+        LocalPort(Config.load(None, ["router-local-port=6379"]))
