@@ -10,6 +10,7 @@ from statistics import median_low
 from typing import Final
 from urllib.parse import unquote
 
+from client.inspection.app_hosts import app_host_warnings
 from client.inspection.cluster_view import ClusterView
 from client.inspection.crossslot import (
     REFUSAL_REMEDY,
@@ -65,6 +66,7 @@ def check_cluster(members: Views) -> list[Finding]:
         *_settings(clustered),
         *_differences([each for each in clustered if has_settings(each)]),
         *_dead_routers(clustered),
+        *app_host_warnings(members),
         *_blocked_udp(clustered),
         *_clocks(clustered),
         *_expiry_clocks(views),

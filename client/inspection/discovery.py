@@ -6,6 +6,7 @@ from typing import Final
 
 from client.connection import NoAnswer
 from client.errors import Failed
+from client.inspection.app_hosts import without_silent_app_routers
 from client.inspection.cluster_view import ClusterView, timed_out
 from client.inspection.member_health import ProblemKind, majority_problem
 from client.inspection.node_view import (
@@ -29,6 +30,7 @@ async def discover(
     """Returns the view at `address` (or the reason why there is none), and the views of all members.
 
     If `address` is a router port that leads to a node, that node is listed once, under its own address.
+    A router on an application's host is left out if it does not answer.
 
     Args:
         even_loading: as in `observe`, for the member at `address`.
@@ -52,6 +54,7 @@ async def discover(
             found |= await observe_all(alive.intersection(slow), BUSY_TIMEOUT_MS)
         if majority_problem(view.info) is ProblemKind.NO_MAJORITY:
             found |= await _unheard_routers(view, found)
+        found = without_silent_app_routers(found)
         if any(_is_same(view, other) for other in found.values()):
             return view, found
         seen |= found

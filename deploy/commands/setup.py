@@ -38,6 +38,16 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     )  # fmt: skip
     parser.add_argument("--dr", action="store_true", dest="dry_run", help=argparse.SUPPRESS)  # abbreviated
     parser.add_argument("--d", type=Path, dest="directory", help=argparse.SUPPRESS)  # abbreviated
+    parser.add_argument(
+        "--app-host", action="append", default=[], metavar="HOST[=ZONE]", dest="app_hosts",
+        help="add an application's host: a router serves 127.0.0.1 there without TLS, and does not vote."
+        " A machine or witness can be one too",
+    )  # fmt: skip
+    parser.add_argument("--app-port", type=port, metavar="P", help="the port at 127.0.0.1 (default: 6379)")
+    parser.add_argument(
+        "--witness", action="append", default=[], metavar="HOST[=ZONE]", dest="witnesses",
+        help="add a small host with only a router, which votes: the third beside two machines",
+    )  # fmt: skip
     parser.add_argument("--wheel", type=Path, metavar="FILE", help="the wheel to install on the machines")
     parser.add_argument(
         "--set", action="append", default=[], metavar="NAME=VALUE", dest="settings",
@@ -59,8 +69,11 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     )  # fmt: skip
     parser.add_argument("--renew", action="store_true", help="renew the generated certificates and their CA")
     parser.add_argument(
-        "--without", action="append", default=[], metavar="HOST", help="drop a machine from the files"
+        "--without", action="append", default=[], metavar="HOST", help="drop any host from the files"
     )
+    parser.add_argument(
+        "--wi", "--wit", action="append", dest="without", help=argparse.SUPPRESS
+    )  # abbreviated
     parser.add_argument(
         "--compose", action="store_true", help="write a Compose file for containers on one host instead"
     )

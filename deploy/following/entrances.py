@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from client.inspection.app_hosts import app_routers
 from client.inspection.node_view import NodeView
 from client.topology import Address
 from deploy.following.side import Layout
@@ -29,7 +30,9 @@ async def entrances(side: Layout) -> Entrances:
     primary, seed = side.primaries[0], side.side.seeds[0]
     if side.is_single:
         return Entrances(primary.address)
-    views = (await side.side.observe(dict.fromkeys([seed, *primary.routers]))).values()
+    of_apps = app_routers({primary.address: primary})  # they serve their own hosts, and may be off
+    addresses = [seed, *(each for each in primary.routers if each not in of_apps)]
+    views = (await side.side.observe(dict.fromkeys(addresses))).values()
     routers = [each for each in views if isinstance(each, NodeView) and each.role == "router"]
     plain = next((Address(each.address.host, port) for each in routers if (port := _plain_port(each))), None)
     if plain is not None and plain.port == seed.port and seed not in (node.address for node in side.nodes):

@@ -15,6 +15,7 @@ from deploy.local.plan import OWN_PORTS_OFFSET, PORT_MAX, Kind, PlanError, check
 NODES_PER_MACHINE: Final = 2
 NODES_IN_COMPOSE: Final = 6
 NODES_MAX: Final = 200
+APP_PORT: Final = 6379
 SEEDS_MAX: Final = 5
 CONTAINERS: Final = "containers"  # in place of a host's name
 SUBNET: Final = "172.30.77.0/24"
@@ -35,6 +36,8 @@ class Member:
             from -1, so that their number moves no node's `http-port`.
         address: for the first router, the one that it shares with the further ones.
         shared_port, own_port: of a router that shares its machine's ports; else 0.
+        local_port: of a router that serves applications on its host; else 0.
+        is_on_voting_host: False on a host that has only an application.
     """
 
     kind: Kind
@@ -44,6 +47,8 @@ class Member:
     index: int
     shared_port: int = 0
     own_port: int = 0
+    local_port: int = 0
+    is_on_voting_host: bool = True
 
     @property
     def name(self) -> str:
@@ -65,11 +70,14 @@ class Layout:
     """The options of `grapevine setup`, which its directory remembers.
 
     Attributes:
-        zones: by host; empty for Compose.
+        zones: by host, for the machines with nodes; empty for Compose.
         subnet: of the containers; '' for machines.
         nodes: the number of nodes on each machine, or in the Compose file.
         tls_names: the names and addresses that every machine's certificate has, besides its own.
         routers: the number of routers on each machine, behind the same ports.
+        witnesses: the zones of the hosts that have only routers, and vote.
+        app_hosts: the zones of the hosts whose routers serve 127.0.0.1 at `app_port`. Such a host votes only
+            if it is a machine or a witness too, and then has that zone.
     Raises:
         PlanError: the options describe an impossible cluster.
     """
@@ -81,6 +89,9 @@ class Layout:
     router_port: int = 6379
     tls_names: Sequence[str] = ()
     routers: int = 1
+    witnesses: Mapping[str, str] = field(default_factory=dict)
+    app_hosts: Mapping[str, str] = field(default_factory=dict)
+    app_port: int = APP_PORT
 
     def __post_init__(self) -> None:
         if bool(self.zones) == bool(self.subnet):
@@ -96,6 +107,7 @@ class Layout:
         if self.router_port in self.node_ports or is_beside_bus(self.router_port, self.node_ports):
             raise PlanError(f"--router-port {self.router_port}: it or its bus collides with a node's ports")
         self._check_routers()
+        self._check_hosts()
         if self.subnet:
             try:
                 IPv4Network(self.subnet)[ROUTER_OFFSET + self.nodes + 1]
@@ -104,6 +116,17 @@ class Layout:
                     f"--subnet {self.subnet}: choose an IPv4 network with room for {self.nodes} nodes, such"
                     f" as {SUBNET}"
                 ) from None
+
+    def _check_hosts(self) -> None:
+        if self.subnet and (self.witnesses or self.app_hosts):
+            raise PlanError("--compose describes one host: leave out --app-host and --witness")
+        for host in sorted(self.zones.keys() & self.witnesses.keys()):
+            raise PlanError(
+                f"{host} cannot both have nodes and be a --witness. To change its part, first take it out"
+                " with grapevine remove and --without"
+            )
+        if not 1 <= self.app_port <= PORT_MAX:
+            raise PlanError(f"--app-port {self.app_port}: choose 1 to {PORT_MAX}")
 
     def _check_routers(self) -> None:
         check_router_count(self.routers)
@@ -119,6 +142,17 @@ class Layout:
                     f"--routers {self.routers}: they need the ports {self.own_ports[0]} to"
                     f" {self.own_ports[-1]} and their buses; choose another --port or --router-port"
                 )
+
+    @property
+    def voting_hosts(self) -> dict[str, str]:
+        """The zones of the machines and the witnesses."""
+        return {**self.zones, **self.witnesses}
+
+    @property
+    def hosts(self) -> dict[str, str]:
+        """The zones of all hosts. The machines come first."""
+        voting = self.voting_hosts
+        return voting | {host: zone for host, zone in self.app_hosts.items() if host not in voting}
 
     @property
     def own_ports(self) -> range:
@@ -141,12 +175,18 @@ class Layout:
                 for index, (kind, port) in enumerate(ports)
             ]
         members: list[Member] = []
-        for host, zone in self.zones.items():
+        for host, zone in self.hosts.items():
             router, *nodes = (
                 Member(kind, host, Address(addresses[host], port), zone, index)
                 for index, (kind, port) in enumerate(ports)
             )
-            members += [*self._routers_for(router), *nodes]
+            if host in self.app_hosts:
+                router = replace(
+                    router, local_port=self.app_port, is_on_voting_host=host in self.voting_hosts
+                )
+            members += self._routers_for(router)
+            if host in self.zones:
+                members += nodes
         return members
 
     def _routers_for(self, lone: Member) -> Iterator[Member]:

@@ -12,9 +12,11 @@ from deploy.local.plan import PORT_MAX, PROXY_PORT, PlanError, is_outside_dir, s
 from deploy.machines.layout import CONTAINERS, Member
 from node.config.config import Config, StartError
 from node.config.config_text import parameter_line
+from node.config.service_parameters import LOCAL_PORT
 from node.config.tiering_parameters import check_tiering
 
 INSTALLED: Final = "/etc/grapevine"  # where a process finds its files, also in a container
+SENTINEL_PORT: Final = "sentinel-port"
 
 # Parameters that the shared file must not have, and what to use instead.
 CONTAINERS_MACHINE: Final = "host"  # the parameter `machine` of all containers of a Compose file
@@ -31,9 +33,10 @@ _MANAGED: Final = {
     **dict.fromkeys(("unixsocket", "memcached-unixsocket"), "each process has its own"),
     **dict.fromkeys(("replica-announce-ip", "replica-announce-port"), "each process has its own"),
     **dict.fromkeys(("router-own-port", "router-votes"), "use --routers"),
+    LOCAL_PORT: "use --app-host and --app-port",
     "zone": "write a machine as HOST=ZONE",
 }
-_OF_ROUTERS: Final = ("memcached-port", "memcached-tls-port", PROXY_PORT)
+_OF_ROUTERS: Final = ("memcached-port", "memcached-tls-port", PROXY_PORT, SENTINEL_PORT)
 _OF_NODES: Final = ("tiering-dir", "tiering-max-bytes")
 # A node checks these against its commands, or against each other. None of them names a file of its machine.
 _CHECKED_BY_NODES: Final = ("rename-command", "rename-commands", "write-durability", "appendonly")
@@ -75,9 +78,13 @@ def check_shared(shared: Config, members: Sequence[Member]) -> None:
                 f"http-port {first}: the processes need {min(ports)} to {max(ports)}; choose others"
             )
     proxy_port = shared.integer(PROXY_PORT)
-    if proxy_port in taken:
-        raise PlanError(f"{PROXY_PORT} {proxy_port}: a node or the router has that port; choose another")
-    if shared.integer("router-database") and shared.text("router-mode") != "proxy" and not proxy_port:
+    for name in (PROXY_PORT, SENTINEL_PORT):
+        if (port := shared.integer(name)) in taken:
+            raise PlanError(f"{name} {port}: a node or the router has that port; choose another")
+    has_proxy = shared.text("router-mode") == "proxy" or proxy_port
+    if any(each.local_port for each in members) and not has_proxy:
+        raise PlanError(f"--app-host needs a proxy: add --set {PROXY_PORT}=6378")
+    if shared.integer("router-database") and not has_proxy:
         raise PlanError(f"router-database needs router-mode proxy or {PROXY_PORT}")
     shared.lines(shared.given)  # raises ConfigError for a value that no file can hold
     if shared.user_lines or not shared.given.isdisjoint(_CHECKED_BY_NODES):
@@ -130,6 +137,10 @@ def member_config(
         *_SECURITY,
         *shared.lines(shared.given - left_out),
     ]
+    if member.local_port:
+        lines.append(f"{LOCAL_PORT} {member.local_port}")
+    if not member.is_on_voting_host and member.index == 0:  # further routers never vote
+        lines += ["router-votes no", f"{SENTINEL_PORT} 0"]
     if member.own_port:
         lines += map(" ".join, sharing_settings(member.own_port, is_first=member.index == 0))
     return "".join(f"{line}\n" for line in lines)

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Installs the files of this directory, which grapevine setup wrote for one machine, and starts its processes.
 # Run it as root. It restarts nothing: grapevine restart does that, one process at a time. The exception is a router that
-# begins or ceases to share its ports, because its address changes.
+# begins or ceases to share its ports, or to serve 127.0.0.1, because its addresses change.
 # PYTHON names the interpreter for the wheel (default: python3).
 set -eu
 cd "$(dirname "$0")"
@@ -58,14 +58,15 @@ if is_foreign ca.crt Grapevine; then kept="$kept ca.crt"; fi
 [ -z "$kept" ] || say "kept your own certificate files in /etc/grapevine:$kept. Delete them to get those of grapevine setup"
 
 own_port() { [ ! -e "$1" ] || sed -n 's/^router-own-port //p' "$1"; }
+addresses() { grep -E '^router-(own|local)-port ' "$1" || true; }
 router_unit() { basename "$1" .conf | sed 's/^router-\(.*\)/grapevine-router@\1.service/'; }
 changed=
 for file in /etc/grapevine/router-*.conf; do
     [ -e "$file" ] || continue
     unit=$(router_unit "$file")
     if grep -qxF "$unit" units; then
-        [ "$(own_port "$file")" = "$(own_port "etc/${file##*/}")" ] || changed=$unit
-    elif grep -q '^# Written by grapevine setup' "$file" && grep -qx 'router-votes no' "$file"; then
+        [ "$(addresses "$file")" = "$(addresses "etc/${file##*/}")" ] || changed="$changed $unit"
+    elif grep -q '^# Written by grapevine setup' "$file" && grep -q '^cluster-port ' "$file"; then
         # A further router that is no longer wanted. With its old state, it could not come back after the cluster has forgotten it.
         systemctl disable --quiet --now "$unit"
         state=grapevine/$(basename "$file" .conf)
@@ -85,7 +86,7 @@ for template in *@.service; do
     printf '[Service]\nSupplementaryGroups=grapevine-keys\n' >"/etc/systemd/system/$template.d/keys.conf"
 done
 systemctl daemon-reload
-[ -z "$changed" ] || systemctl try-restart "$changed"
+for unit in $changed; do systemctl try-restart "$unit"; done
 xargs systemctl enable --quiet --now <units || fail "the units do not start: see journalctl -u 'grapevine*'"
 
 # A process answers a TLS handshake once it has looked for its cluster. Nothing is sent, so any certificate will do.

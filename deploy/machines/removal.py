@@ -18,6 +18,7 @@ import trio
 from client.call import Refused, call, call_ok
 from client.connection import ConnectionLost, NoAnswer
 from client.errors import Failed
+from client.inspection.app_hosts import app_routers
 from client.inspection.finding import Finding
 from client.inspection.node_view import NodeView, call_as_tool, observe_all
 from client.resp import ErrorReply
@@ -123,7 +124,9 @@ class _Removal:
         findings = await check_parameters(
             {each.address: each for each in found.views}, {}, replicas=after.replicas
         )
-        if found.here and len({each.place.machine for each in found.elsewhere}) < MACHINES_MIN:
+        of_apps = app_routers({each.address: each for each in found.views})
+        voting = {each.place.machine for each in found.elsewhere if each.address not in of_apps}
+        if any(each.address not in of_apps for each in found.here) and len(voting) < MACHINES_MIN:
             findings.append(
                 Finding(f"with fewer than {MACHINES_MIN} machines, the loss of one can stop the cluster")
             )

@@ -17,7 +17,7 @@ import shlex
 import shutil
 import socket
 import zipfile
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from ipaddress import ip_address
 from pathlib import Path
@@ -42,7 +42,7 @@ from deploy.machines.layout import (
     parse_tls_names,
     seeds_of,
 )
-from deploy.machines.member_config import INSTALLED, check_shared, member_config, taken_ports
+from deploy.machines.member_config import INSTALLED, SENTINEL_PORT, check_shared, member_config, taken_ports
 from deploy.machines.overrides import override_notes
 from node.config.config import Config, ConfigError
 from node.config.config_file import ConfigFile, UnreadableFile, read_typed, replace_file
@@ -55,7 +55,8 @@ DEPLOY: Final = Path(__file__).parents[1]
 UNITS: Final = ("grapevine@.service", "grapevine-router@.service")
 LAYOUT_FILE: Final = "setup.json"
 FORMAT_WITH_NAMES: Final = 2  # adds `tls_names`; a file of format 1 has no number
-LAYOUT_FORMAT: Final = 3  # adds `routers`
+FORMAT_WITH_ROUTERS: Final = 3  # adds `routers`
+LAYOUT_FORMAT: Final = 4  # adds `witnesses`, `app_hosts` and `app_port`
 SHARED_FILE: Final = "shared.conf"
 ENVIRONMENT_FILE: Final = "environment"
 WHEELS: Final = "grapevine_cache-*.whl"
@@ -80,6 +81,9 @@ class SetupOptions:
     renew: bool = False
     drop_in: bool = False
     routers: int | None = None
+    witnesses: Sequence[str] = ()
+    app_hosts: Sequence[str] = ()
+    app_port: int | None = None
 
 
 def setup(options: SetupOptions, reporter: Reporter, *, dry_run: bool = False) -> int:
@@ -161,7 +165,7 @@ def _read_layout(directory: Path) -> Layout | None:
         if (number := stored.pop("format", 1)) > LAYOUT_FORMAT:
             raise ValueError(f"format {number} needs a newer grapevine")
         layout = Layout(**stored)
-        parse_hosts([f"{host}={zone}" for host, zone in layout.zones.items()])
+        parse_hosts([f"{host}={zone}" for host, zone in layout.hosts.items()])
         parse_tls_names(layout.tls_names)
     except FileNotFoundError:
         ours = {
@@ -183,12 +187,10 @@ def _read_layout(directory: Path) -> Layout | None:
     return layout
 
 
-def _merged(before: Layout | None, options: SetupOptions) -> Layout:
-    zones = dict(before.zones) if before else {}
-    for host in parse_hosts(options.without):
-        if zones.pop(host, None) is None:
-            raise PlanError(f"--without {host}: {options.directory} has no such machine")
-    for host, zone in parse_hosts(options.hosts).items():
+def _merged_hosts(known: Mapping[str, str], added: Sequence[str], dropped: Collection[str]) -> dict[str, str]:
+    """The zones of one kind of host, after this run."""
+    zones = {host: zone for host, zone in known.items() if host not in dropped}
+    for host, zone in parse_hosts(added).items():
         if host in (
             tls_directory(Path()).name,
             password_file(Path()).name,
@@ -199,6 +201,21 @@ def _merged(before: Layout | None, options: SetupOptions) -> Layout:
         ):
             raise PlanError(f"{host}: a file of the directory has that name; give the machine's IP address")
         zones[host] = zone or zones.get(host) or host[:64]
+    return zones
+
+
+def _merged(before: Layout | None, options: SetupOptions) -> Layout:
+    dropped = parse_hosts(options.without)
+    for host in dropped:
+        if before is None or host not in before.hosts:
+            raise PlanError(f"--without {host}: {options.directory} has no such machine")
+
+    zones = _merged_hosts(before.zones if before else {}, options.hosts, dropped)
+    witnesses = _merged_hosts(before.witnesses if before else {}, options.witnesses, dropped)
+    app_hosts = _merged_hosts(before.app_hosts if before else {}, options.app_hosts, dropped)
+    if options.app_port and not app_hosts:
+        raise PlanError("--app-port is for the applications' hosts: name one with --app-host")
+
     subnet = options.subnet or (before.subnet if before else "") or (SUBNET if options.compose else "")
     if before is None:
         before = Layout(zones, subnet, nodes=NODES_IN_COMPOSE) if subnet else Layout(zones)
@@ -215,13 +232,14 @@ def _merged(before: Layout | None, options: SetupOptions) -> Layout:
         port=options.port or before.port, router_port=options.router_port or before.router_port,
         tls_names=before.tls_names if options.tls_names is None else parse_tls_names(options.tls_names),
         routers=before.routers if options.routers is None else options.routers,
+        witnesses=witnesses, app_hosts=app_hosts, app_port=options.app_port or before.app_port,
     )  # fmt: skip
 
 
 def _addresses(layout: Layout) -> dict[str, str]:
     """The IP address of each host. Resolve names here: on its own machine, a name may mean the loopback."""
     addresses: dict[str, str] = {}
-    for host in layout.zones:
+    for host in layout.hosts:
         try:
             found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
         except socket.gaierror as error:
@@ -264,11 +282,15 @@ def _keep_layout(directory: Path, layout: Layout, before: Layout | None) -> None
     else:
         del stored["tls_names"]
     if layout.routers > 1:
-        stored["format"] = LAYOUT_FORMAT
+        stored["format"] = FORMAT_WITH_ROUTERS
     else:
         del stored["routers"]
+    if layout.witnesses or layout.app_hosts:
+        stored["format"] = LAYOUT_FORMAT
+    else:
+        del stored["witnesses"], stored["app_hosts"], stored["app_port"]
     replace_file(directory / LAYOUT_FILE, json.dumps(stored, indent=1).encode() + b"\n")
-    for host in set(before.zones if before else ()) - set(layout.zones):
+    for host in set(before.hosts if before else ()) - set(layout.hosts):
         shutil.rmtree(directory / host, ignore_errors=True)
 
 
@@ -300,7 +322,7 @@ def _write_all(
     for host in dict.fromkeys(each.host for each in members):
         here = [each for each in members if each.host == host]
         configs = {each.config_name: member_config(each, seeds, password, shared, own) for each in here}
-        configs[ENVIRONMENT_FILE] = environment
+        configs[ENVIRONMENT_FILE] = environment if any(each.kind == "node" for each in here) else ""
         names = [*(each.address.host for each in here), *layout.tls_names]
         if layout.subnet:
             files = directory / CONTAINERS
@@ -379,7 +401,7 @@ def _next_steps(
         lines.append(f"apply    grapevine restart {access}   (if parameters or the wheel have changed)")
         if layout.routers < before.routers:
             lines.append(f"forget   grapevine scale --routers {layout.routers} {access}   (after provision)")
-        dropped = [host for host in before.zones if host not in layout.zones]
+        dropped = [host for host in before.hosts if host not in layout.hosts]
         lines += [
             f"remove   grapevine remove {host} {access}   (if it is still a member)" for host in dropped
         ]
@@ -387,6 +409,15 @@ def _next_steps(
         lines.append(f"clients  use port {layout.router_port}, as with one Redis")
     elif proxy_port := shared.integer(PROXY_PORT):
         lines.append(f"clients  plain ones use port {proxy_port}, cluster clients port {layout.router_port}")
-    if layout.zones and len(set(layout.zones.values())) < ZONES_MIN:
+    if sentinel_port := shared.integer(SENTINEL_PORT):
+        lines.append(
+            f"sentinel port {sentinel_port}, with TLS and the name {shared.text('sentinel-master-name')}"
+        )
+    if layout.app_hosts:
+        lines.append(
+            f"apps     use 127.0.0.1:{layout.app_port} without TLS on {', '.join(layout.app_hosts)}. These"
+            " hosts hold the cluster's secrets"
+        )
+    if layout.zones and len(set(layout.voting_hosts.values())) < ZONES_MIN:
         lines.append(f"warning: with fewer than {ZONES_MIN} zones, the loss of one can stop the cluster")
     return lines

@@ -11,6 +11,7 @@ from urllib.parse import unquote
 import trio
 
 from client.errors import Failed
+from client.inspection.app_hosts import app_routers
 from client.inspection.discovery import members_at
 from client.inspection.health import HEALTH, judge, majority_trouble, summarize
 from client.inspection.node_view import NodeView, Views
@@ -100,6 +101,8 @@ def divide(seen: Views, names: Collection[str]) -> Survey:
     listed = {*(each.id for each in views), *dead}
     lost = {each: at for each, at in _listed(views, LOST).items() if at.host in hosts and each not in listed}
     silent = [at for at, each in seen.items() if isinstance(each, str) and at.host in hosts]
+    unheard = app_routers(seen) & {at for each in views for at in each.routers} - seen.keys()
+    silent += sorted(at for at in unheard if at.host in hosts)
 
     obstacles = [trouble] if (trouble := majority_trouble(seen)) else []
     obstacles += [
@@ -134,7 +137,7 @@ async def _names_of(machine: str, seen: Views, even_former: bool) -> set[str]:
     views = [each for each in seen.values() if isinstance(each, NodeView)]
     if not any(each.cluster and each.ranges and not each.removed for each in views):
         raise Failed(f"{views[0].address} is no member of a cluster with slots: ask another member")
-    known = {at.host for at in (*seen, *_listed(views, ROUTERS_DOWN).values())}
+    known = {at.host for at in (*seen, *app_routers(seen), *_listed(views, ROUTERS_DOWN).values())}
     known |= {each.place.machine for each in views}
     former: set[str] = set()
     if even_former:

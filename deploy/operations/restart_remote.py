@@ -2,6 +2,8 @@
 
 One process at a time gets SHUTDOWN, and its supervisor starts it again, with the files and the version that
 are installed by then. A new `run_id` at the same address shows that it is back.
+
+The routers on applications' hosts come last, and one that is off is skipped.
 """
 
 from __future__ import annotations
@@ -18,12 +20,14 @@ import trio
 from client.call import connect
 from client.connection import TIMEOUT_MS, ConnectionLost, NoAnswer
 from client.errors import Failed
+from client.inspection.app_hosts import app_routers
 from client.inspection.discovery import discover, explain_no_answer
 from client.inspection.health import SPARES_ALLOWED, find_troubles
 from client.inspection.node_view import NodeView, observe_all
 from client.resp import ErrorReply
 from client.topology import Address, BadView
 from deploy.local.interrupts import until_interrupted
+from deploy.local.plan import OWN_PORTS_OFFSET
 from deploy.local.spawn import describe_exit, last_words
 from deploy.operations.rolling import (
     END_S,
@@ -70,35 +74,48 @@ async def _roll(
     if not first.cluster or not first.ranges or not all(isinstance(each, NodeView) for each in seen.values()):
         troubles = "; ".join(find_troubles(seen, SPARES_ALLOWED))
         raise Failed(f"the cluster is not healthy, so nothing is restarted: {troubles}")
-    names = {each: str(each) for each in seen}
-    views = await wait_healthy(names)
-    waiting = set(views)
+
+    of_apps = app_routers(seen)
+    servers = [each for each in seen if each not in of_apps]
+    views = await wait_healthy(servers)
+    waiting = {*views, *of_apps}
+    restarted: list[NodeView] = []
     while waiting:
         if stop.is_set():
             reporter.note(f"interrupted: {', '.join(sorted(map(str, waiting)))} have not restarted")
             return 130
-        for each in () if force else sorted(waiting):
+        for each in () if force else sorted(waiting - of_apps):
             await refuse_data_loss(views[each], views.values(), str(each))
-        order = sorted((views[at] for at in waiting), key=lambda each: (ORDER.index(each.role), each.address))
+        order = sorted(waiting - of_apps, key=lambda at: (ORDER.index(views[at].role), at))
+        order += sorted(waiting & of_apps)
         if dry_run:
-            reporter.note(f"would restart {', '.join(str(each.address) for each in order)}")
+            reporter.note(f"would restart {', '.join(map(str, order))}")
             return 0
-        view = order[0]
+
+        waiting.remove(at := order[0])
+        view = (await observe_all([at], TIMEOUT_MS))[at] if at in of_apps else views[at]
+        if isinstance(view, str):
+            reporter.note(f"skipped {at} on an application's host ({view}). If it runs, restart it there")
+            continue
+
         before = await own_parameters(view)
         reporter.progress(f"restarting {view.address}")
         await (_run(words, view) if words else _shut_down(view.address))
-        await _wait_for_restart(view)
-        await wait_healthy(names)
-        await wait_out_leases(view.address)
-        views = await wait_healthy(names)
-        waiting.remove(view.address)
-        version = views[view.address].version
+        new = await _wait_for_restart(view)
+        if at not in of_apps:
+            await wait_healthy(servers)
+            await wait_out_leases(at)
+        views = await wait_healthy(dict.fromkeys([*servers, at]))
+
+        restarted.append(new)
+        version = new.version
         upgraded = "" if version == view.version else f"; version {view.version} -> {version}"
-        changes = describe_changes(before, await own_parameters(views[view.address]))
+        changes = describe_changes(before, await own_parameters(new))
         reporter.note(f"{view.address} restarted{upgraded}{changes}")
-    versions = " and ".join(sorted({view.version for view in views.values()}, key=numbers_of))
+
+    versions = " and ".join(sorted({view.version for view in restarted}, key=numbers_of))
     reporter.note(
-        f"all {len(views)} processes have restarted, and the cluster is healthy (version {versions})"
+        f"all {len(restarted)} processes have restarted, and the cluster is healthy (version {versions})"
     )
     return 0
 
@@ -116,7 +133,10 @@ async def _run(words: Sequence[str], view: NodeView) -> None:
     """Runs the user's command without a shell, so an announced address cannot add one of its own."""
     kind = "router" if view.role == "router" else "node"
     # The unit of a machine's first router has its name from the shared port.
-    port = view.client_port if view.number("grapevine_router_votes") else view.address.port
+    is_first = (
+        view.number("grapevine_router_votes") or view.address.port == view.client_port + OWN_PORTS_OFFSET
+    )
+    port = view.client_port if is_first else view.address.port
     for name, value in (("host", view.address.host), ("port", str(port)), ("kind", kind)):
         words = [word.replace(f"{{{name}}}", value) for word in words]
     try:
@@ -128,8 +148,8 @@ async def _run(words: Sequence[str], view: NodeView) -> None:
         raise Failed(f"{shlex.join(words)} {describe_exit(done.returncode)}: {output or 'no output'}")
 
 
-async def _wait_for_restart(old: NodeView) -> None:
-    """Returns when another process answers at this member's address.
+async def _wait_for_restart(old: NodeView) -> NodeView:
+    """Returns the view of another process, once that answers at this member's address.
 
     Raises:
         Failed: the old one does not end, or no new one starts.
@@ -141,7 +161,7 @@ async def _wait_for_restart(old: NodeView) -> None:
         now_s = trio.current_time()
         if isinstance(view, NodeView):
             if view.info["run_id"] != old.info["run_id"]:
-                return
+                return view
             answered_s = now_s
             if await find_unsaved(address) is Unsaved.REFUSED:
                 raise Failed(f"{address} cannot save its data, so it does not exit: see its log")

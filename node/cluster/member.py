@@ -122,6 +122,14 @@ class ClusterMember:
         down = sorted(f"{each.id}@{each.host}:{each.port}" for each in routers if each.status == "dead")
         yield "grapevine_routers_down", ",".join(down)
 
+        servers = {
+            each.host for each in self.topology.members.values() if each.may_vote and each.status != "left"
+        }
+        if of_apps := [each for each in routers if each.host not in servers and each.status != "left"]:
+            for suffix, secure in (("", False), ("_tls", True)):
+                named = sorted(f"{each.host}:{client_port(each, secure=secure)}" for each in of_apps)
+                yield f"grapevine_app_routers{suffix}", ",".join(named)
+
     def _former_fields(self) -> Iterator[tuple[str, object]]:
         """For `grapevine remove`: the members that it can still remove, and where it has begun."""
         members = self.service.core.detector.members

@@ -122,8 +122,8 @@ def test_only_shared_names_need_the_second_format(setup):
     assert json.loads(file.read_text()) == first | {"format": 2, "tls_names": ["cache.example"]}
     setup("--tls-name", "")
     assert json.loads(file.read_text()) == first
-    file.write_text(json.dumps(first | {"format": 4}))
-    assert "format 4 needs a newer" in setup(status=1)
+    file.write_text(json.dumps(first | {"format": 5}))
+    assert "format 5 needs a newer" in setup(status=1)
 
 
 def test_up_keeps_the_users_certificate_and_names_its_flaws(tmp_path):

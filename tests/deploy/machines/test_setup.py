@@ -244,3 +244,61 @@ def test_the_routers_of_a_machine_share_its_ports_and_one_vote(tmp_path, capsys)
 def test_routers_that_cannot_share_ports_are_refused(capsys, words):
     assert main(["setup", *words, "--routers", "2"]) == 1
     assert "--routers 2" in capsys.readouterr().err
+
+
+def test_only_a_host_with_just_an_application_has_no_vote(tmp_path, capsys):
+    place = tmp_path / "cluster"
+    place.mkdir()
+    (place / "environment").write_text("AWS_REGION=here\n")
+    assert main(["setup", "--drop-in", *HOSTS[:2], "--app-host", "10.0.0.2,10.0.0.4"]) == 0
+    assert "fewer than 3 zones" in capsys.readouterr().out
+    assert main(["setup", "--witness", "10.0.0.3", "--set", "sentinel-port=26379"]) == 0
+    assert "fewer than 3 zones" not in capsys.readouterr().out
+
+    names = ("zone", "port", "router-local-port", "router-votes", "sentinel-port")
+    configs = [Config.load(place / f"10.0.0.{number}/etc/router-6379.conf") for number in range(1, 5)]
+    assert [" ".join(map(each.show, names)) for each in configs] == [
+        "10.0.0.1 0 0 yes 26379", "b 0 6379 yes 26379", "10.0.0.3 0 0 yes 26379", "10.0.0.4 0 6379 no 0",
+    ]  # fmt: skip
+    for host in ("10.0.0.3", "10.0.0.4"):
+        assert (place / host / "units").read_text() == "grapevine-router@6379.service\n"
+        assert (place / host / "etc/environment").read_text() == ""
+
+    assert main(["setup", "--routers", "2", "--app-port", "6000"]) == 0
+    configs = map(Config.load, (place / "10.0.0.4/etc").glob("*.conf"))
+    assert [" ".join(map(each.show, names)) for each in configs] == ["10.0.0.4 0 6000 no 0"] * 2
+
+
+@pytest.mark.parametrize("more", [{}, {"tls_names": ["a.example"], "format": 2}, {"routers": 2, "format": 3}])
+def test_an_older_format_becomes_4_only_while_a_host_needs_that(tmp_path, more):
+    file = tmp_path / "cluster/setup.json"
+    older = {"zones": {"10.0.0.1": "a"}, "subnet": "", "nodes": 2, "port": 7000, "router_port": 6379, **more}
+    assert main(["setup", "10.0.0.1"]) == 0
+    file.write_text(json.dumps(older))
+
+    assert main(["setup", "--app-host", "10.0.0.4=x"]) == 0
+    added = {"format": 4, "witnesses": {}, "app_hosts": {"10.0.0.4": "x"}, "app_port": 6379}
+    assert json.loads(file.read_text()) == older | added
+
+    assert main(["setup", "--without", "10.0.0.4"]) == 0
+    assert json.loads(file.read_text()) == older
+    assert not (tmp_path / "cluster/10.0.0.4").exists()
+
+
+@pytest.mark.parametrize(
+    ("words", "reason"),
+    [
+        ("--compose --app-host 10.0.0.4", "describes one host"),
+        ("--app-host 10.0.0.4", "name either the machines"),
+        ("10.0.0.1 --witness 10.0.0.1", "cannot both"),
+        ("10.0.0.1 --app-host tls", "has that name"),
+        ("10.0.0.1 --app-port 6000", "name one with"),
+        ("10.0.0.1 --app-host 10.0.0.4 --set router-proxy-port=0", "needs a proxy"),
+        ("10.0.0.1 --set router-local-port=6379", "use --app-host"),
+        ("10.0.0.1 --set sentinel-port=7000", "has that port"),
+    ],
+)
+def test_routers_that_could_not_serve_are_refused(tmp_path, capsys, words, reason):
+    assert main(["setup", *words.split()]) == 1
+    assert reason in " ".join(capsys.readouterr().err.split())
+    assert not (tmp_path / "cluster").exists()
