@@ -15,6 +15,7 @@ from deploy.following.fence import REPLICAS
 from deploy.following.follower import read_progress, require_follow
 from deploy.following.footprint import Footprint, measure, reported_bytes
 from deploy.following.parity_checks import check_parity, evictions, evicts_more
+from deploy.following.settings import settings_left_behind
 from deploy.following.side import Layout, databases
 from deploy.following.switch_checks import (
     BRIDGE_HINT,
@@ -147,6 +148,7 @@ async def check(
     found += _databases(cluster, source)
     found += await check_parity(source, cluster, traffic or await read_traffic(source))
     found += await check_switch_sides(source, cluster, way_back=way_back)
+    found += await settings_left_behind(source, cluster)
     if users:
         found += await extra_users(cluster, source)
     keys = sum(node.keys for node in cluster.primaries)
