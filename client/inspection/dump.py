@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from client.inspection.finding import Finding
+from client.ports import LOCAL_HOST
 
 if TYPE_CHECKING:
     from client.inspection.node_view import NodeView
@@ -19,9 +20,26 @@ def abandoned_dump(redis_path: str, path: str) -> Finding:
     )
 
 
+def remote_nodes(views: Iterable[NodeView | str]) -> list[Finding]:
+    """A warning if nodes on other machines have joined a drop-in of `grapevine up`."""
+    routers = (each for each in views if not isinstance(each, str) and "grapevine_dump_path" in each.info)
+    hosts = {line.address.host for each in routers for line in each.lines}
+    if len({LOCAL_HOST if host.startswith("127.") else host for host in hosts}) < 2:
+        return []
+
+    return [
+        Finding(
+            f"this drop-in has nodes on several machines ({', '.join(sorted(hosts))}), but its dump, down and"
+            " restart cover only the nodes that grapevine up has started",
+            "While a remote node is a primary, the dump does not follow its writes. Use grapevine backup, and"
+            " move to a cluster of grapevine setup (docs/operate/three-machines.md).",
+        )
+    ]
+
+
 def dump_warnings(views: Sequence[NodeView]) -> list[Finding]:
     """What the routers report, each once."""
-    findings = []
+    findings = remote_nodes(views)
     for info in (view.info for view in views):
         if failure := info.get("grapevine_dump_failure"):
             findings.append(

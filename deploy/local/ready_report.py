@@ -7,6 +7,7 @@ from dataclasses import replace
 from client.errors import Failed
 from client.inspection.cluster_checks import harmful_settings, missing_copies
 from client.inspection.cluster_view import build_rows
+from client.inspection.dump import remote_nodes
 from client.inspection.node_view import NodeView
 from client.ports import LOCAL_HOST
 from client.settings import settings_at
@@ -42,7 +43,7 @@ def report_ready(
     cluster: Launched, seen: Mapping[Address, NodeView | str], first_hints: Sequence[str] = ()
 ) -> None:
     """Prints the settings that do harm, the members, and how clients connect."""
-    for finding in harmful_settings(seen):
+    for finding in (*harmful_settings(seen), *remote_nodes(seen.values())):
         cluster.reporter.note(f"warning: {finding}")
 
     rows = build_rows(seen)

@@ -1,10 +1,20 @@
 """These tests take minutes and need root: they run with `make machines` only."""
 
+import os
+import shutil
+import subprocess
+import sys
+from contextlib import ExitStack
+
 import pytest
 
+from chaos.hosts import HUB, ip, name
+from deploy.packaging.wheel import build_wheel
 from tests.cluster.local import kill_leftovers
 from tests.cluster.namespaces import machines
-from tests.machines.machine import Workstation
+from tests.machines.machine import PYTHON, ROOT, SCP, SSH, Machine, Workstation, save_journal
+
+NOT_PACKED = shutil.ignore_patterns(".*", "__pycache__", "build", "dist", "tests", "docs", "*.egg-info")
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
@@ -12,6 +22,35 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if left_out and "machines" not in config.option.markexpr:
         items[:] = [item for item in items if item not in left_out]
         config.hook.pytest_deselected(items=left_out)
+
+
+@pytest.fixture(scope="session")
+def wheels(tmp_path_factory):
+    """The wheel in dist/, and its dependencies beside that."""
+    version = subprocess.getoutput(f"{PYTHON} -c 'import ensurepip, sys; print(sys.version_info[:2])'")
+    if os.geteuid() != 0 or not shutil.which("systemctl") or version != str(sys.version_info[:2]):
+        pytest.skip(f"the machines need root, systemd, and {PYTHON} with venv in the tests' version")
+    place = tmp_path_factory.mktemp("wheels")
+    wheel = build_wheel(shutil.copytree(ROOT, place / "checkout", ignore=NOT_PACKED), place / "dist")
+    shutil.rmtree(place / "checkout")
+    subprocess.run([sys.executable, "-m", "pip", "download", "-q", "-d", place, f"{wheel}[s3]"], check=True)
+    return place
+
+
+@pytest.fixture
+def site(tmp_path, wheels):
+    """A workstation with the wheel, and five empty machines by their numbers."""
+    with machines(5), ExitStack() as stack:
+        ip("-n", name(HUB), "addr", "add", "10.0.0.254/24", "dev", "br0")
+        hosts = {number: Machine(number, tmp_path, wheels) for number in range(1, 6)}
+        station = Workstation(tmp_path, {"ssh": SSH, "scp": SCP})
+        for each in hosts.values():
+            stack.callback(each.destroy)
+            each.boot()
+        stack.callback(lambda: [save_journal(station, each, tmp_path) for each in hosts.values()])
+        shutil.copytree(wheels / "dist", station.home / "dist")
+        yield station, hosts
+    assert [log.name for log in tmp_path.glob("*.journal") if "Traceback" in log.read_text()] == []
 
 
 @pytest.fixture

@@ -1,5 +1,6 @@
 """Machines made of namespaces, each with its own systemd, and a workstation that follows a page of docs/."""
 
+import json
 import os
 import re
 import shlex
@@ -19,6 +20,7 @@ from tests.support.waiting import wait_until
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
+PYTHON = "/usr/bin/python3"
 # As after a login: nothing of the tests' environment. pip finds the dependencies in /wheels.
 LOGIN = "env -i HOME=/root PATH=/usr/sbin:/usr/bin PIP_NO_INDEX=1 PIP_FIND_LINKS=/wheels"
 SSH = f"""#!/bin/sh
@@ -109,10 +111,17 @@ def _removed(group):
     return not os.path.exists(group)
 
 
+def save_journal(station, machine, place):
+    text = station.run(f"ssh root@{machine.address} journalctl --no-pager", check=False, quiet=True)
+    with (place / f"{machine.address}.journal").open("a") as file:
+        file.write(text)
+
+
 class Workstation:
     """Runs shell commands in the hub's namespace. What a block exports stays for the later ones."""
 
     ca_file = ""  # of the clients in `load` and `losing_no_write`
+    namespace = HUB  # of its network
 
     def __init__(self, place, programs):
         self.home = place / "workstation"
@@ -127,7 +136,7 @@ class Workstation:
 
     def run(self, script, *, check=True, quiet=False):
         began_s = time.monotonic()
-        with inside(HUB):
+        with inside(self.namespace):
             done = subprocess.run(
                 ["bash", "-e", "-c", self._exports + script], cwd=self.home, env=self._environment, text=True,
                 stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False,
@@ -146,7 +155,7 @@ class Workstation:
 
     def _start(self, script, **options):
         argv = ["bash", "-e", "-c", f"{self._exports}exec {script}"]
-        with inside(HUB):
+        with inside(self.namespace):
             return AttachedProcess(argv, cwd=self.home, env=self._environment, **options)
 
     @contextmanager
@@ -173,6 +182,25 @@ class Workstation:
     def load(self, action, keys, *routers):
         """`fill` or `check` of writer.py."""
         self.run(self._client(action, keys, routers), quiet=True)
+
+    @contextmanager
+    def application(self, url):
+        """Runs application.py. Yields a function that waits until all its roles work, and reports."""
+        with self._start(
+            shlex.join([sys.executable, str(HERE / "application.py"), url]), stdin=-1, stdout=-1
+        ) as process:
+
+            def ask():
+                print(file=process.stdin, flush=True)
+                report = json.loads(process.stdout.readline())
+                print(f"{url}: {report}", flush=True)
+                return report
+
+            try:
+                ask()
+                yield ask
+            finally:
+                process.kill()
 
     @contextmanager
     def losing_no_write(self, *routers):

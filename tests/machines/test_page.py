@@ -18,31 +18,15 @@ from pathlib import Path
 import pytest
 
 from chaos.hosts import HUB, ip, name
-from deploy.packaging.wheel import build_wheel
 from tests.cluster.namespaces import machines
 from tests.machines.docker import first_process
-from tests.machines.machine import HERE, ROOT, SCP, SSH, Machine, Workstation
+from tests.machines.machine import HERE, PYTHON, ROOT, Workstation, save_journal
 from tests.machines.recipes import blocks, listing
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.machines
 
 KEYS = 30_000  # so many that a new replica answers LOADING for a while
-NOT_PACKED = shutil.ignore_patterns(".*", "__pycache__", "build", "dist", "tests", "docs", "*.egg-info")
-PYTHON = "/usr/bin/python3"
-
-
-@pytest.fixture(scope="module")
-def wheels(tmp_path_factory):
-    """The wheel in dist/, and its dependencies beside that."""
-    version = subprocess.getoutput(f"{PYTHON} -c 'import ensurepip, sys; print(sys.version_info[:2])'")
-    if os.geteuid() != 0 or not shutil.which("systemctl") or version != str(sys.version_info[:2]):
-        pytest.skip(f"the machines need root, systemd, and {PYTHON} with venv in the tests' version")
-    place = tmp_path_factory.mktemp("wheels")
-    wheel = build_wheel(shutil.copytree(ROOT, place / "checkout", ignore=NOT_PACKED), place / "dist")
-    shutil.rmtree(place / "checkout")
-    subprocess.run([sys.executable, "-m", "pip", "download", "-q", "-d", place, f"{wheel}[s3]"], check=True)
-    return place
 
 
 class Cluster:
@@ -83,22 +67,6 @@ class Cluster:
 
     def check_keys(self):
         self.station.load("check", KEYS, self.host)
-
-
-@pytest.fixture
-def site(tmp_path, wheels):
-    """A workstation with the wheel, and five empty machines by their numbers."""
-    with machines(5), ExitStack() as stack:
-        ip("-n", name(HUB), "addr", "add", "10.0.0.254/24", "dev", "br0")
-        hosts = {number: Machine(number, tmp_path, wheels) for number in range(1, 6)}
-        station = Workstation(tmp_path, {"ssh": SSH, "scp": SCP})
-        for each in hosts.values():
-            stack.callback(each.destroy)
-            each.boot()
-        stack.callback(lambda: [save_journal(station, each, tmp_path) for each in hosts.values()])
-        shutil.copytree(wheels / "dist", station.home / "dist")
-        yield station, hosts
-    assert [log.name for log in tmp_path.glob("*.journal") if "Traceback" in log.read_text()] == []
 
 
 def created(station, asked="10.0.0.2"):
@@ -257,7 +225,9 @@ def test_one_address_and_its_certificates(site):
     station, hosts = site
     cluster = created(station)
     for language in ("hosts", "python", "haproxy"):
-        (station.home / f"page.{language}").write_text(listing("several-machines", language))
+        (station.home / f"page.{language}").write_text(
+            listing("several-machines", language).replace("6379", "6378")
+        )
     (station.home / "local.hosts").write_text("127.0.0.1 cache.example\n")
 
     def is_served(records):
@@ -276,6 +246,10 @@ def test_one_address_and_its_certificates(site):
         assert "kept" not in station.run(add_name) + station.run(renew)
         wait_until(lambda: all(shows_its_certificate(hosts[number].address) for number in (1, 2, 3)))
     assert is_served("page.hosts")
+
+    station.run("grapevine setup --app-host 10.0.0.3")
+    station.run("scp -rq cluster/10.0.0.3 root@10.0.0.3: && ssh root@10.0.0.3 sh 10.0.0.3/provision")
+    assert station.run("ssh root@10.0.0.3 REDISCLI_AUTH=$REDISCLI_AUTH redis-cli get greeting") == "hello\n"
 
     with station.serving("haproxy -d -f page.haproxy", "polling mechanism"):
         assert is_served("local.hosts")
@@ -314,12 +288,6 @@ def test_recovery(tmp_path, site):
     members = cluster.whole(3, 3)
     assert {each["address"].rpartition(":")[0] for each in members} == {"10.0.0.1", "10.0.0.4", "10.0.0.5"}
     cluster.check_keys()
-
-
-def save_journal(station, machine, place):
-    text = station.run(f"ssh root@{machine.address} journalctl --no-pager", check=False, quiet=True)
-    with (place / f"{machine.address}.journal").open("a") as file:
-        file.write(text)
 
 
 @pytest.fixture

@@ -1,0 +1,163 @@
+"""The recipes for plain clients, word for word: through a lost machine, and to three machines and back."""
+
+import json
+import re
+import shutil
+from contextlib import ExitStack
+
+import pytest
+
+from chaos.hosts import HUB
+from tests.cluster.local import kill_leftovers
+from tests.machines.recipes import blocks, listing
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.machines
+
+PASSWORD = "OLD-PASSWORD"
+LOCAL_URL = f"redis://:{PASSWORD}@127.0.0.1:6379"
+CA = "--cacert cluster/tls/ca.crt"
+ACCESS = f"-u rediss://10.0.0.3:6379 {CA}"
+# Twice the targets, because all hosts share the test machine's processors.
+LOSS_S = 16
+MOVE_S = 4
+
+
+def longest_pause_s(report):
+    return max(report["pauses_s"].values())
+
+
+def cli_on(station, number, words):
+    command = f"ssh root@10.0.0.{number} REDISCLI_AUTH={PASSWORD} redis-cli {words}"
+    return station.run(command, check=False, quiet=True)
+
+
+def primary_of(station, hosts):
+    members = json.loads(station.run(f"grapevine status --json {ACCESS}", quiet=True))["members"]
+    (address,) = (each["address"] for each in members if each["role"] == "primary")
+    return next(each for each in hosts.values() if address.startswith(f"{each.address}:"))
+
+
+def test_applications_outlive_the_machine_of_the_primary(site):
+    if shutil.which("haproxy") is None:
+        pytest.skip("haproxy is not on PATH")
+    station, hosts = site
+    station.run(*blocks("several-machines", "A router beside each application"))
+    station.run(*blocks("several-machines", "One address for plain clients"))
+    for language in ("hosts", "python", "haproxy"):
+        (station.home / f"page.{language}").write_text(listing("several-machines", language))
+
+    assert "grapevine_is_voter:0" in cli_on(station, 4, "info cluster local")
+    assert "NOAUTH" in station.run("ssh root@10.0.0.4 redis-cli get a")
+    assert "PONG" not in station.run("redis-cli -h 10.0.0.4 ping", check=False)
+    wait_until(lambda: "machine? yes" in station.run(f"grapevine status {ACCESS}", check=False), within_s=60)
+
+    with ExitStack() as stack:
+        station.namespace = 4
+        beside = stack.enter_context(station.application(LOCAL_URL))
+        station.namespace = HUB
+        stack.enter_context(station.serving("haproxy -d -n 100 -f page.haproxy", "polling mechanism"))
+        url = f"rediss://:{PASSWORD}@127.0.0.1:6379?ssl_cert_reqs=none"
+        balanced = stack.enter_context(station.application(url))  # it has a connection to each router
+
+        primary_of(station, hosts).power_off()
+        assert longest_pause_s(beside()) < LOSS_S
+        assert longest_pause_s(balanced()) < LOSS_S
+    station.run("unshare --mount sh -c 'mount --bind page.hosts /etc/hosts && python page.python'")
+
+
+def test_application_hosts_that_are_off_block_nothing(site):
+    station, hosts = site
+    sentinel = {"--nodes 1": "--nodes 1 --set sentinel-port=26379"}
+    station.run(*blocks("several-machines", "A router beside each application", sentinel))
+    add, remove = blocks("several-machines", "Add or remove an application's host")
+    station.run(add)
+    assert cli_on(station, 5, "set a 1") == "OK\n"
+    question = "sentinel get-master-addr-by-name mymaster"
+    assert "10.0.0." in station.run(f"redis-cli -h 10.0.0.3 -p 26379 --tls {CA} {question}")
+
+    # The commands do not wait for gossip to declare the host dead.
+    hosts[5].power_off()
+    restarted = station.run(f"grapevine restart {ACCESS}")
+    assert "skipped 10.0.0.5:6379" in restarted
+    assert "10.0.0.4:6379 restarted" in restarted
+    hosts[4].power_off()
+    station.succeeds(
+        f"redis-cli -h 10.0.0.3 --tls {CA} acl setuser late on '>secret' '~*' +@all &\n"
+        f"grapevine config set maxmemory 99mb {ACCESS} & setting=$!\n"
+        f"grapevine scale --shards 1 --replicas 1 {ACCESS}; wait $setting; wait"
+    )
+
+    lost = primary_of(station, hosts)
+    lost.power_off()
+    write = f"redis-cli -h 10.0.0.3 --tls {CA} set a 2"
+    wait_until(lambda: station.run(write, check=False) == "OK\n", within_s=60)
+    lost.boot()
+    hosts[4].boot()
+    wait_until(lambda: cli_on(station, 4, "--user late --pass secret get a").endswith("2\n"), within_s=60)
+    assert str(99 << 20) in cli_on(station, 4, "grapevine config used maxmemory")
+
+    station.run(remove)
+    station.run(remove.replace("10.0.0.5", "10.0.0.4"))
+    assert not re.search(r"10\.0\.0\.[45]", station.run(f"grapevine status {ACCESS}"))
+
+
+def test_from_one_machine_to_three_and_back(site, request):
+    station, _ = site
+    station.namespace = 4
+    request.addfinalizer(lambda: kill_leftovers(station.home / ".cluster"))
+    lines = [
+        "bind 127.0.0.1 -::1",
+        f"requirepass {PASSWORD}",
+        "maxmemory 200mb",
+        "user shop on >secret ~* +@all",
+    ]
+    (station.home / "redis.conf").write_text("\n".join(lines))
+    station.succeeds(
+        "grapevine up --drop-in --config redis.conf --keep-dump-path --detach",
+        f"export REDISCLI_AUTH={PASSWORD}\nredis-cli config set notify-keyspace-events Ex",
+        """redis-cli -n 3 eval "for i = 1, 30000 do redis.call('set', i, i) end" 0""",
+    )
+
+    def switch(block, user):
+        ask()
+        station.run(block)
+        report = ask()
+        assert report["lost"] == 0
+        assert report["pauses_s"]["producer"] < MOVE_S
+        assert cli_on(station, 4, f"--no-auth-warning --user {user} --pass secret -n 3 dbsize") == "30000\n"
+
+    with station.application(LOCAL_URL) as ask:
+        for block in blocks("three-machines", "Prepare"):
+            station.run(block)
+            ask()
+        access = f"-u rediss://10.0.0.1:6380 {CA}"
+        copied = station.run(*blocks("three-machines", "Copy"))
+        station.run(re.search(r"grapevine config set[^\[\n]*", copied)[0] + f" {access}")
+
+        add_router, forth = blocks("three-machines", "Switch")
+        station.run(add_router)
+        assert "another server has 127.0.0.1:6379" in station.run(f"grapevine status {access}")
+        switch(forth, "shop")
+        assert {str(200 << 20), "xE"} < set(
+            cli_on(station, 4, "config get maxmemory notify-keyspace-events").split()
+        )
+        station.succeeds("redis-cli acl setuser late on '>secret' '~*' +@all")
+
+        copy_back, back, old_port = blocks("three-machines", "Go back")
+        station.run(copy_back)
+        switch(back, "late")
+        station.run(old_port)
+        assert ask()["lost"] == 0
+
+
+def test_up_and_status_warn_about_a_remote_node(station):
+    warning = "nodes on several machines (10.0.0.1, 10.0.0.2)"
+    up = "grapevine up --drop-in --detach --set 'bind=127.0.0.1 10.0.0.1'"
+    station.run("ip addr add 10.0.0.1/24 dev br0; ip addr add 10.0.0.2/24 dev br0")
+    assert "several machines" not in station.run(f"{up}; grapevine status")
+
+    node = "grapevine node --cluster --bind 10.0.0.2 --port 7100 --dir remote --join 10.0.0.1:7000"
+    with station.serving(node, "ready"):
+        wait_until(lambda: warning in station.run("grapevine status", check=False), within_s=60)
+        assert warning in station.run(f"grapevine down; {up}")
