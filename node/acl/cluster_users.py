@@ -283,7 +283,7 @@ class ClusterUsers:
             except RuleError as reason:
                 raise ChangeRefused(str(reason)) from None
 
-            batch = UserBatch(changes, self._known)
+            batch = UserBatch(changes, self._known, partial(self._is_edited, lines))
             marked: list[str] = []
             with _recording():
                 marked = users.record_unfinished(changes, lines)
@@ -300,6 +300,13 @@ class ClusterUsers:
             await self.wait_known(changes)
             batch.check_complete()
         return OK
+
+    def _is_edited(self, lines: Sequence[str], name: str) -> bool:
+        """Whether the aclfile no longer says of this user what these lines do."""
+        try:
+            return lines_by_name(self._users.read_file()[0]).get(name) != lines_by_name(lines).get(name)
+        except RuleError:  # an edit is under way
+            return True
 
     def _changes_to(self, accounts: Mapping[str, Account], lines: Sequence[str]) -> dict[str, str]:
         """The values of the registers that give all members these users. Deletions come first."""

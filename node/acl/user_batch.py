@@ -28,15 +28,22 @@ class UserBatch:
     Args:
         changes: the new rules by name; '' deletes a user.
         known: the decided rules when the command came.
+        is_withdrawn: asked after a wait: whether the owner has edited this user's line since.
     Attributes:
         replaced: the rules before each vote that has passed; None for a user that was never decided.
         has_begun: a vote has passed, or may have.
         has_waited: it has lost its majority on the way.
         overtaken: the users that another command has changed meanwhile. They stay so, as that may have been
-            a revocation.
+            a revocation. A deletion is never overtaken.
     """
 
-    def __init__(self, changes: Mapping[str, str], known: Mapping[str, str]) -> None:
+    def __init__(
+        self,
+        changes: Mapping[str, str],
+        known: Mapping[str, str],
+        is_withdrawn: Callable[[str], bool] = lambda _name: False,
+    ) -> None:
+        self._is_withdrawn = is_withdrawn
         self._changes = changes
         self._known = known
         self.replaced: dict[str, str | None] = {}
@@ -53,6 +60,9 @@ class UserBatch:
         """
         for name in self._changes:
             while name not in self.replaced:
+                if self.has_waited and self._changes[name] and self._is_withdrawn(name):
+                    self.overtaken.add(name)
+                    break
                 await self._try_vote(name, decide)
 
     def check_complete(self) -> None:
@@ -60,7 +70,7 @@ class UserBatch:
         if self.overtaken:
             text = (
                 f"the change of users is applied, except to {', '.join(sorted(self.overtaken))}: another"
-                " command came first while this one waited for a majority. Check ACL LIST"
+                " command or an edit came first while this one waited for a majority. Check ACL LIST"
             )
             log.warning("%s", text)
             raise ChangeRefused(text)
@@ -86,7 +96,12 @@ class UserBatch:
 
     def _rules_for(self, name: str, present: str | None) -> str:
         wanted = self._changes[name]
-        if self.has_waited and present is not None and present not in (wanted, self._known.get(name)):
+        if (
+            wanted
+            and self.has_waited
+            and present is not None
+            and present not in (wanted, self._known.get(name))
+        ):
             self.overtaken.add(name)
             return present
 

@@ -108,3 +108,16 @@ async def test_a_late_load_does_not_undo_a_newer_revocation(member, nursery):
     with pytest.raises(ChangeRefused, match="except to edited"):
         await member.users.load()
     assert (member.passwords(), member.edits_at_start()) == (["", "", "a"], set())
+
+
+async def test_a_line_that_is_withdrawn_during_the_wait_admits_nobody(member, nursery):
+    async def withdraw():
+        await member.has_failed.wait()
+        member.file.write_text("user overridden on >a\n")
+        await member.heal()
+
+    member.votes_left = 1
+    nursery.start_soon(withdraw)
+    with pytest.raises(ChangeRefused, match="except to edited"):
+        await member.users.load()
+    assert (member.passwords(), member.edits_at_start()) == (["", "a", "a"], {"edited"})
