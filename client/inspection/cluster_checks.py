@@ -112,6 +112,7 @@ def harmful_settings(members: Views) -> Iterator[Finding]:
 
 def missing_copies(values: Mapping[str, str], replicas: int) -> Iterator[Finding]:
     """The parameters that ask for more replicas than a shard has. `values` may lack the defaults."""
+    values = {"write-quorum": "2", **values}
     limits = {}
     if values.get("min-replicas-max-lag") != "0":
         limits["min-replicas-to-write"] = replicas

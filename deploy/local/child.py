@@ -94,6 +94,7 @@ class Child:
         self.answered = trio.Event()  # set at the first answer on its port, and never cleared
         self.ports = KeptPorts()  # only a router uses them
         self.hints = trio.CancelScope()  # ends the repetition of a router's hints
+        self.is_released = False
         self._cluster = cluster
         self._spawner = spawner
         self._core = Supervision()
@@ -107,6 +108,7 @@ class Child:
 
     async def release(self) -> Running | None:
         """Ends the supervision. Returns the process if it runs, also one that was started by hand."""
+        self.is_released = True
         if not self._ended.is_set():
             self._events.send_nowait(ProcessEvent.RELEASE)
         await self._ended.wait()

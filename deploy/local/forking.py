@@ -22,8 +22,8 @@ class Forking(Enum):
     OUTDATED = "outdated"  # new processes load the installed code, and share no memory
 
 
-def forking_of(launcher: ProcessKey) -> Forking:
-    """What `ForkServer.is_outdated` decides inside this launcher."""
+def forking_of(launcher: ProcessKey, *, is_upgrade: bool) -> Forking:
+    """What `ForkServer.is_outdated` decides inside this launcher. `is_upgrade`: it runs another version."""
     forks = [each for each in children_of(launcher.pid) if is_forked(each.pid)]
     if not forks:
         return Forking.NONE
@@ -34,7 +34,9 @@ def forking_of(launcher: ProcessKey) -> Forking:
     booted_s = time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)
     loaded_s = booted_s + server.start_ticks / os.sysconf("SC_CLK_TCK")
     with suppress(OSError):  # a file has been removed or replaced
-        if all(each.stat().st_ctime < loaded_s for each in _code_of(server)):
+        # An installer may keep a file's mtime, and a mere chmod changes its ctime.
+        found = (each.stat() for each in _code_of(server))
+        if all((each.st_ctime if is_upgrade else each.st_mtime) < loaded_s for each in found):
             return Forking.CURRENT
     return Forking.OUTDATED
 

@@ -169,11 +169,16 @@ class Launcher:
 
             cluster.reporter.note(f"the stop is called off: {describe_refusal(directory, stop.refused_by)}")
             cluster.handle(LifeEvent.REFUSED)
-            unsupervised = [
-                each
-                for each in cluster.children
-                if each in stop.released or running_as(cluster.plan, each.plan, cluster.record) is None
-            ]
+            unsupervised = [each for each in cluster.children if self._has_stop_ended(each, stop)]
+
+    def _has_stop_ended(self, child: Child, stop: OrderlyStop) -> bool:
+        """A process may have got its own SIGTERM. One that a scaling removes is left to that."""
+        cluster = self.cluster
+        if child.plan.name not in {each.name for each in cluster.plan.processes()}:
+            return False
+        if child in stop.released:
+            return True
+        return not child.is_released and running_as(cluster.plan, child.plan, cluster.record) is None
 
     async def _supervise_again(self, former: Child, nursery: trio.Nursery) -> None:
         """Starts the process, or adopts it if it still runs."""

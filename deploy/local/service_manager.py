@@ -10,6 +10,7 @@ from deploy.local.life import Stage
 from node.lifecycle.supervisor import READY, STOPPING, notify
 
 if TYPE_CHECKING:
+    from deploy.local.last_save import LastSave
     from deploy.local.launched import Launched
 
 
@@ -26,5 +27,9 @@ class ServiceManager(Companion):
         await cluster.wait_for(lambda stage: stage is Stage.SERVING or stage.is_ending)
         if cluster.stage is Stage.SERVING:
             notify(self._socket_path, READY)
-            await cluster.wait_for(lambda stage: stage.is_ending)
+
+    async def after_nodes_end(self, cluster: Launched, last_save: LastSave) -> None:
+        """Until now the stop could be called off, and systemd would still wait for it."""
+        del cluster, last_save
+        if self._socket_path:
             notify(self._socket_path, STOPPING)

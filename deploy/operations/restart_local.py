@@ -233,11 +233,17 @@ class RollingRestart:
         views = [each for each in members.values() if isinstance(each, NodeView)]
         then = shared_config(self._directory, settings)
 
-        if warning := await check_memory(views, self._launcher, self._directory, then, force=force):
-            self._reporter.note(warning)
-
         nodes = {self._processes[each.address]: each for each in views if each.role != "router"}
-        if warning := await check_disk(self._plan, nodes, force=force):
+        try:
+            warnings = [
+                await check_memory(views, self._launcher, self._directory, then, force=force),
+                await check_disk(self._plan, nodes, force=force),
+            ]
+        except Failed:  # it offers --force, which would accept this greater loss too
+            await self.refuse_data_loss(views, {each.address: each for each in views}, settings)
+            raise
+
+        for warning in filter(None, warnings):
             self._reporter.note(warning)
 
     async def check(self, settings: Sequence[str]) -> list[Finding]:

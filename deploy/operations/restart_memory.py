@@ -137,6 +137,8 @@ async def check_memory(
     if force:
         return f"warning: {found.shortage()}. {remedy}"
 
+    if found.evicts:
+        remedy += ". Or first lower maxmemory with grapevine config set"
     are_saved = [await finds_data_again(each.address, then.shown()) for each in views if each.owned]
     if found.fits_cold() and all(are_saved):
         # Older nodes would evict keys for the memory of `grapevine down`.
@@ -168,7 +170,7 @@ def _situation(views: Collection[NodeView], launcher: ProcessKey, then: Config) 
         command_bytes,
         versions=[each.version for each in views],
         forked_count=sum(is_forked(each.pid) for each in views),
-        forking=forking_of(launcher),
+        forking=forking_of(launcher, is_upgrade=any(each.version != GRAPEVINE_VERSION for each in views)),
         evicts=has_maxmemory and largest.info["maxmemory_policy"] != "noeviction",
     )
 

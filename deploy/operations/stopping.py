@@ -127,7 +127,9 @@ async def find_unsaved(address: Address, *, may_save: bool = True, is_orphan: bo
     if "shutdown_in_milliseconds" in info:
         return Unsaved.SAVING
     found = next((each for each in Unsaved if each.value == info.get("grapevine_shutdown")), None)
-    if found is not None and may_save and info.get("rdb_bgsave_in_progress") == "1":
+    # After a failure, the tries may follow each other without a pause.
+    is_hopeful = info.get("rdb_bgsave_in_progress") == "1" and info.get("rdb_last_bgsave_status") != "err"
+    if found is not None and may_save and is_hopeful:
         return Unsaved.SAVING
     return None if found is Unsaved.SERVING and not may_save else found
 

@@ -22,6 +22,7 @@ from client.connection import NoAnswer
 from client.inspection.member_health import disk_failure, write_refusal
 from client.login import acting_as
 from client.topology import parse_fields
+from node.config.siblings import Siblings
 from node.engine.proxy.forwarding import pass_pings_to_python
 from node.network.endpoints import member_address
 from router.proxy.retries import gather
@@ -118,7 +119,7 @@ class LoadingWatch:
 
             await gather([partial(self._examine, shard) for shard in self._doubted()])
             errors = await gather([partial(self._ask_about_disk, each) for each in self._with_bad_disks()])
-            self._disk_error = next(filter(None, errors), "")
+            self._disk_error = self._error_of_whole(list(filter(None, errors)))
             pass_pings_to_python(bool(self._last_error()))
             this_round.set()
             await trio.sleep(PAUSE_S)
@@ -127,6 +128,12 @@ class LoadingWatch:
         self._due.set()
         with trio.move_on_after(WAIT_S):
             await self._next_round.wait()
+
+    def _error_of_whole(self, errors: list[str]) -> str:
+        """Across machines, one bad disk must not make health checks drop the other shards."""
+        if errors and (len(errors) == len(self._primaries) or Siblings.of(self._router.config)):
+            return errors[0]
+        return ""
 
     def _last_error(self) -> str:
         return LOADING if self._seems_loading() else self._disk_error

@@ -63,7 +63,7 @@ async def require_password(members: Sequence[Address], wanted: WantedPassword) -
     try:
         reply = await call(members[0], "ACL", "SETUSER", "default", *rules, timeout_ms=VOTE_MS)
         if isinstance(reply, ErrorReply):
-            is_denied = reply.code in ("NOPERM", "MISCONF")
+            is_denied = reply.code == "NOPERM"
             advice = ". Send ACL SETUSER default '>PASSWORD' as a user who may" if is_denied else ""
             kind = Failed if reply.text.startswith(("NOPERM", "ERR")) else Unconfirmed
             raise kind(f"the user default has not got its password: {reply.text}{advice}")
