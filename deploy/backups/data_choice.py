@@ -45,6 +45,7 @@ class NodeCopy:
         point: None if only the node can read it; NOWHERE if it is not of the node's shard.
         damage: why the node cannot serve it. The text names the file.
         is_copied_in: it has changed since the node has ended.
+        is_cut: the log ends early, and the node loads the part before that.
     """
 
     path: Path
@@ -52,6 +53,7 @@ class NodeCopy:
     is_log: bool = False
     is_empty: bool = False
     is_copied_in: bool = False
+    is_cut: bool = False
     damage: str = ""
 
 
@@ -61,6 +63,10 @@ class NodeData:
 
     shard: str
     copies: tuple[NodeCopy, ...] = ()
+
+    @property
+    def is_harmed(self) -> bool:
+        return not self.copies or bool(self.copies[0].damage) or self.copies[0].is_cut
 
     @property
     def usable(self) -> NodeCopy | None:
@@ -80,7 +86,7 @@ class Found:
         of_redis: Redis's log and dump where they are not in that place. It would load the first.
         own: the digests of the last dump.
         original: that of the file which was at Redis's path before the dump.
-        restored, dumped, passed, replaces: see DataHistory.
+        first_restore, restored, dumped, passed, replaces: see DataHistory.
         has_log: `appendonly` is on.
         is_dump_final: the dump was written after the nodes had ended.
         has_other_members: nodes elsewhere may be serving the data.
@@ -96,6 +102,7 @@ class Found:
     nodes: tuple[NodeData, ...] = ()
     own: tuple[str, ...] = ()
     original: str = ""
+    first_restore: str = ""
     restored: Mapping[str, str] = field(default_factory=dict)
     dumped: Position = field(default_factory=dict)
     passed: str = ""
@@ -202,13 +209,15 @@ def _supersedes(file: DataFile, other: DataFile) -> bool:
 def _was_restored(found: Found) -> bool:
     """A unit repeats its command at each boot, also if a backup job has rewritten the file since."""
     file = found.restore_file
-    if file is not None and file.digest in found.restored.values():
+    if found.restore == found.first_restore or (file and file.digest in found.restored.values()):
         return True
     if found.restore not in found.restored:
         return False
-    if file is None or not found.restored[found.restore]:
+
+    # The owner may use one name for several backups. A job or a retired Redis leaves one of these there.
+    if file is None or file.is_by_grapevine or file.is_empty or file.damage:
         return True
-    return _is_of_this_cluster(found, file) or file.digest in found.own or bool(file.damage)
+    return _is_of_this_cluster(found, file) or file.digest in found.own
 
 
 def _restore(found: Found) -> Choice | Refusal:
@@ -220,7 +229,9 @@ def _restore(found: Found) -> Choice | Refusal:
         )
     if file.damage:
         return Refusal(f"{file.damage}. To start with the drop-in's own data, leave --restore out")
-    return replace(_replacing(found, file, f"{file.path} replaces the drop-in's data"), takes_restore=True)
+    return replace(
+        _replacing(found, file, f"warning: {file.path} replaces the drop-in's data"), takes_restore=True
+    )
 
 
 # ---- the nodes against the dump --------------------------------------------------------------------------
@@ -261,6 +272,9 @@ def _only_log_damaged(found: Found) -> Refusal | None:
 def _copied_in(found: Found, dump: DataFile) -> Choice | Refusal:
     has_keys = any(not each.is_empty for each in _newest(found).values())
     has_log = any(each.is_log for each in _newest(found).values())
+    was_running = not (found.is_dump_final or found.has_lost_members)
+    if has_log and was_running and _is_of_this_cluster(found, dump):  # a slow backup job has put it there
+        return _lost_shard(found) or _serve_nodes(found)
     if not dump.damage and (has_log or (has_keys and dump.is_empty)):
         why = "with appendonly yes the data comes from the log" if has_log else "it has no keys"
         return Refusal(
@@ -274,7 +288,7 @@ def _is_dump_newest(found: Found) -> bool:
     """An owner who has put earlier files into all nodes' directories wants those, and not the last dump."""
     behind = _shards_behind(found)
     if _kind_of(found) is _Dump.RECORDED:
-        behind &= {node.shard for node in found.nodes if not node.copies or node.copies[0].damage}
+        behind &= {node.shard for node in found.nodes if node.is_harmed}
 
     return bool(behind) and _has_dump_all(found)
 
@@ -400,6 +414,9 @@ def _gaps(found: Found) -> Iterator[str]:
     if found.dump is not None and is_overtaken:
         yield f"the nodes have saved later data than {found.dump.path} has, and go on with that"
 
+    if found.dump is not None and _has_unsaved_writes(found, found.dump):
+        yield f"warning: the nodes go on from their last save, and {found.dump.path} was made just after that"
+
     if found.has_log and not all(each.is_log for each in newest.values()):
         yield "warning: appendonly is on, but the nodes have no log, so they load their last snapshot"
     if _kind_of(found) in (_Dump.ABSENT, _Dump.ORIGINAL) and found.own and newest:
@@ -448,6 +465,17 @@ def _position_of_dump(found: Found) -> Position:
     if found.dump is not None and kind is _Dump.LATER:
         return found.dump.label.position
     return found.dumped if kind is _Dump.RECORDED else {}
+
+
+def _has_unsaved_writes(found: Found, dump: DataFile) -> bool:
+    """A dump from live snapshots may have writes that came after the save which it stands for."""
+    position = dump.label.position
+    same = {
+        shard: each
+        for shard, each in position.items()
+        if each.history == found.dumped.get(shard, NOWHERE).history
+    }
+    return _kind_of(found) is _Dump.RECORDED and bool(_behind(found, same) - _behind(found, found.dumped))
 
 
 def _newest(found: Found) -> dict[str, NodeCopy]:

@@ -17,12 +17,13 @@ from deploy.backups.verify import read_through
 from deploy.local.member_states import read_state
 from node.backups.dump_label import NOWHERE, DumpLabel, position_of
 from node.backups.redis_file import END, STEP_BYTES, scratch_keyspace
+from node.backups.saved_layout import NAMES_FIELD, OWN_NAMES
 from node.engine.data.rdb import CLUSTER_DATABASES, SLOTS_ARRIVING
 from node.engine.data.rdb_entries import EntryCopier
 from node.engine.memory.crc64 import crc64
 from node.persistence.file_keys import HEAD_BYTES, MAGIC, SealError
 from node.persistence.loading import LoadError
-from node.persistence.log_loading import position_after, scan_log_file
+from node.persistence.log_loading import position_after, scan_increments
 from node.persistence.manifest import BadLogManifest, LogManifest
 from node.replication.history import StreamPosition
 from node.snapshots.disk import Files
@@ -56,7 +57,7 @@ def examine_file(path: Path, files: Files) -> DataFile | None:
         path,
         stamp.digest,
         DumpLabel.from_aux(head.aux),
-        is_by_grapevine=b"grapevine-ver" in head.aux,
+        is_by_grapevine=head.aux.get(NAMES_FIELD) == OWN_NAMES,
         is_empty=not head.has_head,
     )
 
@@ -97,6 +98,10 @@ class NodeSurvey:
 
         shard = "" if state is None else state.shard_id
         copies = [self._examine_copy(path, shard) for path in self._paths(node)]
+        if len(copies) > 1 and not copies[1].damage and self._is_outdated(log := copies[0].path):
+            copies[0] = NodeCopy(
+                log, damage=f"{log} is from an earlier time, so the snapshot begins a new log"
+            )
         if state is None:  # it joins as a new member, and its primary's data replaces these
             why = "cannot be served, because its node has lost its state file"
             copies = [replace(each, is_log=False, damage=f"{each.path} {why}") for each in copies]
@@ -105,26 +110,27 @@ class NodeSurvey:
     def _paths(self, node: ProcessPlan) -> Iterator[Path]:
         """The log and the snapshot that exist, in the order in which the node tries them."""
         log, snapshot = (self._path_of(node, name) for name in ("appenddirname", "dbfilename"))
-        manifest = self._manifest_in(log)
-        if self.config.flag("appendonly") and manifest.exists():
-            mark = manifest.with_suffix(".outdated")
-            is_marked = mark.exists() and self.is_log_switched and snapshot.is_file()
-            if not (is_marked and self._is_same_manifest(mark, manifest)):
-                yield log
+        has_log = self.config.flag("appendonly") and self._manifest_in(log).exists()
+        if has_log and not (self.is_log_switched and snapshot.is_file() and self._is_outdated(log)):
+            yield log
         if snapshot.is_file():
             yield snapshot
 
     def _path_of(self, node: ProcessPlan, parameter: str) -> Path:
-        directory = self.plan.process_directory(node).resolve()
+        directory = self.plan.process_directory(node).absolute()
         new = directory / self.config.text(parameter)
         return new if new.exists() else directory / self.before.text(parameter)
 
     def _manifest_in(self, log: Path) -> Path:
         return log / f"{self.config.text('appendfilename')}.manifest"
 
-    def _is_same_manifest(self, one: Path, other: Path) -> bool:
+    def _is_outdated(self, log: Path) -> bool:
+        """Whether its node has written a snapshot while this log was off."""
+        manifest = self._manifest_in(log)
         with suppress(OSError, BadLogManifest):  # `_examine_copy` finds that again
-            return LogManifest.read(self.files, one) == LogManifest.read(self.files, other)
+            return LogManifest.read(self.files, manifest.with_suffix(".outdated")) == LogManifest.read(
+                self.files, manifest
+            )
         return False
 
     def _examine_copy(self, path: Path, shard: str) -> NodeCopy:
@@ -132,10 +138,10 @@ class NodeSurvey:
         try:
             return self._examine_log(path, shard) if is_log else self._examine_snapshot(path, shard)
         except (Failed, LoadError, BadLogManifest, OSError) as error:
-            damage = "" if self._is_locked(error) else _describe(path, error)
+            damage = "" if self._is_locked(error.__cause__ or error) else _describe(path, error)
             return NodeCopy(path, is_log=is_log, damage=damage)
 
-    def _is_locked(self, error: Exception) -> bool:
+    def _is_locked(self, error: BaseException) -> bool:
         """Whether only a permission or a key is missing. Such a file is sound, and must stay in its place."""
         if isinstance(error, SealError) and error.filename:
             path = Path(error.filename)
@@ -160,7 +166,7 @@ class NodeSurvey:
         )
 
     def _examine_log(self, log: Path, shard: str) -> NodeCopy:
-        """What the node can cut off is no damage. It keeps that part, and warns."""
+        """Raises LoadError where its node would. A part that the node can cut off is no damage."""
         manifest = LogManifest.read(self.files, self._manifest_in(log)) or LogManifest()
         base = None
         if manifest.base is not None and manifest.base.name.endswith(".rdb"):
@@ -168,15 +174,26 @@ class NodeSurvey:
             if base is not None:  # in another server's base, commands may follow the checksum
                 _check_sum(log / manifest.base.name, self.files)
 
+        scans = scan_increments(
+            self.files,
+            [log / each.name for each in manifest.increments],
+            truncated=self.config.flag("aof-load-truncated"),
+            hole_tail_bytes=self.config.integer("aof-load-corrupt-tail-max-size"),
+        )
         end = base
-        for file in manifest.increments:
-            scanned = scan_log_file(self.files, log / file.name)
+        for scanned in scans:
             end = position_after(replace(scanned, damaged=False), end, 0)
             if scanned.why:
                 break
 
         point = max(position_of(each).get(shard, NOWHERE) for each in (base, end))
-        return NodeCopy(log, point, is_log=True, is_copied_in=point == NOWHERE and self.stopped is not None)
+        return NodeCopy(
+            log,
+            point,
+            is_log=True,
+            is_cut=any(each.why for each in scans),
+            is_copied_in=point == NOWHERE and self.stopped is not None,
+        )
 
 
 def _read_head(path: Path, files: Files) -> EntryCopier:

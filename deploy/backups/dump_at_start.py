@@ -123,6 +123,7 @@ class DumpAtStart(Companion):
         self.notes += self.data.choice.notes
         is_loading = options.restore if self._origin is Stage.CREATING else self._record.loading
         self.holds_clients = self._is_drop_in and bool(is_loading)
+        self.loads_backup = self.holds_clients
 
     def _goes_on(self) -> bool:
         """Whether the records belong to routers that are running."""
@@ -158,7 +159,8 @@ class DumpAtStart(Companion):
         before = last_place(self._options, self._stored, redis_path, self._name)
 
         wish = self._options.keeps_dump_path
-        keeps_path = before.keeps_path if wish is None and self._origin is not Stage.CREATING else bool(wish)
+        kept_path = before.keeps_path or read_history(self._directory).keeps_path
+        keeps_path = kept_path if wish is None and self._origin is not Stage.CREATING else bool(wish)
         record = replace(before, name=self._name, redis_path=redis_path, keeps_path=keeps_path, loading="")
         has_moved = record.path(self._directory) != before.path(self._directory)
         if keeps_path and self._has_dump:
@@ -188,6 +190,9 @@ class DumpAtStart(Companion):
         self._record = self._begun(self._aside)
         write_dump_record(self._directory, self._record)
         notes = list(self._aside.finish())
+        if self._record.is_disputed:  # until now, that has kept a file from being loaded
+            self._record = replace(self._record, is_disputed=False)
+            write_dump_record(self._directory, self._record)
         if self._record.loading:
             return notes
 
@@ -220,7 +225,6 @@ class DumpAtStart(Companion):
             directory=str(self._directory.resolve()),
             access=access_of(path) or record.access,
             stopped_files=None,
-            is_disputed=False,
             saved_s=int(time.time()),
             saves=0,
             took_s=-1,
@@ -230,7 +234,9 @@ class DumpAtStart(Companion):
 
     def _history(self) -> DataHistory:
         history = read_history(self._directory) if self._origin is Stage.ADOPTING else self.data.history()
-        return replace(history, has_dump=self._has_dump, dumped=history.dumped if self._has_dump else {})
+        return replace(
+            history, has_dump=self._has_dump, keeps_path=self._record.keeps_path and not self._has_dump
+        )
 
     def _tidy(self) -> list[str]:
         """Removes surplus copies, and a dump that no longer changes: a job must not copy old data."""

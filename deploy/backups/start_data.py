@@ -51,13 +51,14 @@ class StartData:
         restored = dict(found.restored)
         if self.choice.takes_restore:
             restored[found.restore] = found.restore_file.digest if found.restore_file else ""
-        for name in list(restored)[1:-RESTORED_MAX]:  # a unit may still have the first
+        for name in list(restored)[:-RESTORED_MAX]:
             del restored[name]
 
         replaces = found.replaces
         if found.is_new or self.choice.takes_restore:
             replaces = tuple(each.digest for each in found.of_redis if each.digest)
-        return DataHistory(found.dumped, replaces=replaces, restored=restored)
+        first = found.restore if found.is_new else found.first_restore
+        return DataHistory(found.dumped, replaces=replaces, first_restore=first, restored=restored)
 
 
 def name_of_backup(options: UpOptions) -> str:
@@ -94,8 +95,11 @@ def _dump_of_earlier_cluster(directory: Path, name: str, files: Files) -> DataFi
 
 def for_other_cluster(options: UpOptions, known: ClusterRecord | None) -> StartData:
     """For a cluster that runs, or is no drop-in. Its nodes' data always stays."""
-    restored = {} if known is None else _restored(options, known, None)
-    return _decide(options, Found(is_new=known is None, restore=name_of_backup(options), restored=restored))
+    found = Found(is_new=known is None, restore=name_of_backup(options))
+    if known is not None:
+        restored = read_history(options.directory).restored
+        found = replace(found, first_restore=_first_restore(options, known), restored=restored)
+    return _decide(options, found)
 
 
 def for_stopped_drop_in(
@@ -119,6 +123,10 @@ def for_stopped_drop_in(
     paths = [Path(now.redis_path)] * bool(now.redis_path) if redis is None else files_of_redis(redis)
     of_redis = [examine_file(each, files) for each in paths if dump is None or each != dump.path]
     original = before.original if before.keeps_path else now.original
+    first_restore, restored = _first_restore(options, known), {}
+    if first_restore and first_restore == before.redis_path:  # 0.11 has recorded that without --restore too
+        restored[first_restore] = before.original.digest if before.original else ""
+        first_restore = ""
     is_passed = dump is not None and before.is_disputed and dump.path == before.path(directory)
 
     found = Found(
@@ -130,7 +138,8 @@ def for_stopped_drop_in(
         nodes=nodes,
         own=tuple(each.digest for each in before.own),
         original=original.digest if original and dump and str(dump.path) == now.redis_path else "",
-        restored=_restored(options, known, before),
+        first_restore=history.first_restore or first_restore,
+        restored=restored | history.restored,
         dumped=_last_dumped(plan, nodes, before, history),
         passed=dump.digest if dump and is_passed else history.passed,
         replaces=history.replaces or _replaced_before_history(before, of_redis),
@@ -173,22 +182,19 @@ def _named_file(options: UpOptions, files: Files) -> DataFile | None:
 
 
 def _with_one_name(found: Found) -> Found:
-    """--restore may name the dump by another path."""
-    named, dump = found.restore_file, found.dump
-    is_same = named is not None and dump is not None and named.path.resolve() == dump.path.resolve()
-    return replace(found, restore_file=dump) if is_same else found
+    """--restore may name the dump or a node's file by another path."""
+    named = found.restore_file
+    files = (found.dump, *(copy for node in found.nodes for copy in node.copies))
+    for file in files:
+        if named is not None and file is not None and named.path.resolve() == file.path.resolve():
+            return replace(found, restore_file=replace(named, path=file.path))
+    return found
 
 
-def _restored(options: UpOptions, known: ClusterRecord, record: DumpRecord | None) -> dict[str, str]:
-    """Version 0.11 has recorded only the name of the first backup, and also Redis's own dump as such."""
+def _first_restore(options: UpOptions, known: ClusterRecord) -> str:
+    """Before 0.11 it was not recorded. The repetition of an unfinished first start names the same."""
     first = first_backup(options.directory)
-    if first is None and not known.formed:  # before 0.11
-        first = name_of_backup(options)
-
-    restored = {first: ""} if first else {}
-    if first and record is not None and first == record.redis_path:
-        restored[first] = next((each.digest for each in (record.original, *record.own) if each), "")
-    return restored | read_history(options.directory).restored
+    return name_of_backup(options) if first is None and not known.formed else first or ""
 
 
 def _last_dumped(

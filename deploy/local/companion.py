@@ -15,6 +15,9 @@ class Companion:
     holds_clients = False
     """Whether this start needs `before_clients`."""
 
+    loads_backup = False
+    """Whether that step replaces the data. After a failure, the next start repeats it."""
+
     defers_replicas = False
     """Whether the replicas of a new cluster start only after that step, with the routers."""
 

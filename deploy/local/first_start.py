@@ -19,6 +19,7 @@ from gossip.state import STATE_FILE
 from node.config.config_file import replace_file
 
 OPENED_FILE: Final = "cluster.opened"
+ANEW_FILE: Final = "cluster.formed-anew"  # its nodes may be empty, and yet no start is a first one
 
 
 def origin_of(directory: Path, record: ClusterRecord | None) -> Stage:
@@ -28,11 +29,12 @@ def origin_of(directory: Path, record: ClusterRecord | None) -> Stage:
 
     plan = record.plan(directory)
     settings = last_settings(record.settings)
+    is_anew = (directory / ANEW_FILE).exists()
     return find_origin(
         is_running=bool(find_running(plan, record)),
         is_formed=record.formed,
         was_opened=was_opened(plan),
-        has_data=any(has_data(plan.process_directory(each), settings) for each in plan.nodes()),
+        has_data=is_anew or any(has_data(plan.process_directory(each), settings) for each in plan.nodes()),
     )
 
 
@@ -55,7 +57,9 @@ def first_backup(directory: Path) -> str | None:
 
 
 def set_states_aside(plan: ClusterPlan) -> None:
-    """Makes all processes new members. Raises OSError."""
+    """Makes all processes new members of a cluster that clients have used. Raises OSError."""
+    mark_opened(plan.directory, first_backup(plan.directory) or "")
+    replace_file(plan.directory / ANEW_FILE, b"")
     for path in filter(Path.exists, (plan.process_directory(each) / STATE_FILE for each in plan.processes())):
         path.replace(f"{path}.former")
 

@@ -108,6 +108,6 @@ def _open(directory: Path, stack: ExitStack) -> int:
 
 def _is_full(directory: Path) -> bool:
     try:
-        return free_bytes_at(directory) < FULL_BYTES
+        return free_bytes_at(directory, with_reserve=False) < FULL_BYTES
     except OSError:  # upkeep.py reports that
         return False

@@ -68,8 +68,8 @@ class Startup:
 
     @property
     def is_restoring(self) -> bool:
-        """Whether a new cluster is getting its first data, which the next start would load again."""
-        return self._origin is Stage.CREATING and bool(self._holders) and not self.has_admitted_clients
+        """Whether the nodes are getting a backup, which the next start would load again."""
+        return any(each.loads_backup for each in self._holders) and not self.has_admitted_clients
 
     def is_unused(self, last_save: LastSave) -> bool:
         """After the stop: whether this was an incomplete first start, and no client has left data in it."""

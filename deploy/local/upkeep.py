@@ -32,7 +32,7 @@ async def watch_disk(cluster: Launched) -> OSError:
     full = False
     while True:
         try:
-            free_bytes = free_bytes_at(cluster.plan.directory)
+            free_bytes = free_bytes_at(cluster.plan.directory, with_reserve=False)
         except OSError as error:
             return error
 

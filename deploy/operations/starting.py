@@ -557,6 +557,7 @@ class _Restore(Companion):
     """Loads a backup into the new cluster, and then closes its `files`."""
 
     holds_clients = True
+    loads_backup = True
 
     def __init__(self, source: BackupSource, files: contextlib.ExitStack) -> None:
         self._source = source

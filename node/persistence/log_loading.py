@@ -16,8 +16,9 @@ from __future__ import annotations
 
 import logging
 import re
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from itertools import zip_longest
 from pathlib import Path
 from typing import Final
@@ -120,6 +121,40 @@ def scan_log_file(files: Files, path: Path, begin: int = 0) -> ScannedFile:
     return ScannedFile(scan, size_bytes, whole, text, scan.stream_position)
 
 
+def scan_increments(
+    files: Files, paths: Sequence[Path], *, truncated: bool, hole_tail_bytes: int
+) -> list[ScannedFile]:
+    """Scans the increments of a log. Blocks. See LogLoader for the options.
+
+    Raises:
+        LoadError: they cannot be loaded with these options.
+    """
+    scans = [_scan_loadable(files, path, 0, truncated) for path in paths]
+    at = next((at for at, each in enumerate(scans) if each.good_bytes < each.size_bytes), None)
+    if at is not None and scans[at].hole and (lost_bytes := _lost_bytes(scans[at:])) > hole_tail_bytes:
+        raise LoadError(
+            f"cannot load {paths[at]}: {scans[at].why}. To load the part before it and lose the rest:"
+            f" --set aof-load-corrupt-tail-max-size={lost_bytes}"
+        )
+    return scans
+
+
+def _scan_loadable(files: Files, path: Path, begin: int, truncated: bool) -> ScannedFile:
+    with loading_file(path):
+        found = scan_log_file(files, path, begin)
+    if found.why and not truncated:
+        raise LoadError(f"cannot load {path}: {found.why}. aof-load-truncated yes loads the intact part")
+    return found
+
+
+def _lost_bytes(scans: Sequence[ScannedFile]) -> int:
+    """The bytes lost by truncating the log in the first of these; 0 if only a torn tail is removed."""
+    found, *later = scans
+    if not found.damaged and not any(each.scan.command_count for each in later):
+        return 0
+    return found.size_bytes - found.good_bytes + sum(each.size_bytes for each in later)
+
+
 def _has_hole(files: Files, path: Path, begin: int) -> bool:
     """Whether zeros after `begin` end at a command or mark. This finds holes that start inside a command."""
     last = b""
@@ -202,15 +237,24 @@ class LogLoader:
         Raises:
             LoadError: as `load`.
         """
-        self._found = [await self._scan_file(file) for file in manifest.increments]
+        paths = [self._directory / file.name for file in manifest.increments]
+        self._found = await self._blocking(
+            partial(
+                scan_increments,
+                self._files,
+                paths,
+                truncated=self._truncated,
+                hole_tail_bytes=self._hole_tail_bytes,
+            )
+        )
+
         stream_position = None
         if manifest.base is not None:
             path = self._directory / manifest.base.name
             stream_position = await self._loader.peek(path) if await self._is_snapshot(path) else None
-        for at, found in enumerate(self._found):
+        for found in self._found:
             stream_position = position_after(found, stream_position, 0)
             if found.good_bytes < found.size_bytes:
-                self._check_hole(manifest.increments[at], found, self._lost_bytes(at))
                 break
         return stream_position
 
@@ -255,25 +299,8 @@ class LogLoader:
     # --- inside -------------------------------------------------------------------------------------------
     async def _scan_file(self, file: LogFile, begin: int = 0) -> ScannedFile:
         path = self._directory / file.name
-        with loading_file(path):
-            found: ScannedFile = await self._blocking(scan_log_file, self._files, path, begin)
-        if found.why and not self._truncated:
-            raise LoadError(f"cannot load {path}: {found.why}. aof-load-truncated yes loads the intact part")
+        found: ScannedFile = await self._blocking(_scan_loadable, self._files, path, begin, self._truncated)
         return found
-
-    def _lost_bytes(self, at: int) -> int:
-        """The bytes lost by truncating the log in increment `at`; 0 if only a torn tail is removed."""
-        found, *later = self._found[at:]
-        if not found.damaged and not any(each.scan.command_count for each in later):
-            return 0
-        return found.size_bytes - found.good_bytes + sum(each.size_bytes for each in later)
-
-    def _check_hole(self, file: LogFile, found: ScannedFile, lost_bytes: int) -> None:
-        if found.hole and lost_bytes > self._hole_tail_bytes:
-            raise LoadError(
-                f"cannot load {self._directory / file.name}: {found.why}. To load the part before it and lose"
-                f" the rest: --set aof-load-corrupt-tail-max-size={lost_bytes}"
-            )
 
     async def _load_base(self, base: LogFile | None) -> tuple[StreamPosition | None, ScannedFile | None]:
         """Returns the position after the base, and the scan of its commands if it has any."""
@@ -386,7 +413,7 @@ class LogLoader:
         If this is interrupted, the next start loads the same data. Returns the new manifest, or None if a
         mere torn tail has to stay because the disk is full.
         """
-        self._dropped_bytes = self._lost_bytes(count - 1) if count else 0
+        self._dropped_bytes = _lost_bytes(self._found[count - 1 :]) if count else 0
         later = manifest.increments[count:]
         rests = [self._beside(each) for each in (file, *later)]
         try:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
@@ -13,11 +13,16 @@ from client.errors import Failed
 from node.backups.receiver import fresh_file
 from node.backups.redis_file import ShardReader, describe_left_out, merge, merged_position
 from node.snapshots.disk import Files
-from router.dump.history import read_history
+from router.dump.history import read_history, write_history
+from router.dump.kept_copies import COPIED_SUFFIX, ORIGINAL_SUFFIX, next_name, prune
 from router.dump.node_files import NodeFile, latest_of_shards, latest_position, reading, stamps_of
-from router.dump.record import DumpRecord, write_dump_record
+from router.dump.record import DumpRecord, stamp_of, write_dump_record
 from router.dump.replacing import put_in_place, with_later_dump
-from router.dump.room import check_crowding, measure_room
+from router.dump.room import Room, check_crowding, measure_room
+
+
+class SlotsMoving(Failed):
+    """Only the running cluster can make a dump of this data."""
 
 
 async def convert_node_files(
@@ -28,14 +33,16 @@ async def convert_node_files(
     shard_count: int,
     *,
     do_nodes_run: bool = True,
+    check_wanted: Callable[[], None] = lambda: None,
 ) -> list[str]:
     """Replaces the dump of the cluster in `directory` with the data in `found`. Returns notes for the owner.
 
-    If there is no dump and no room for one, that is only a note, because no job can copy old data.
-
+    Args:
+        check_wanted: called between the pieces. It may raise.
     Raises:
         Failed, OSError: the old dump stays.
     """
+    began_s = trio.current_time()
     latest = latest_of_shards(found)
     if len(latest) < shard_count:
         raise Failed("a shard has no snapshot")
@@ -45,33 +52,50 @@ async def convert_node_files(
     after = replace(after, saved_s=max(record.saved_s, oldest_s))
 
     path = record.path(directory)
-    room = measure_room(
-        directory, await with_later_dump(directory, record, files, latest_position(found)), found
-    )
+    before = await with_later_dump(directory, record, files, latest_position(found))
+    room = measure_room(directory, before, found)
     if not (room if do_nodes_run else replace(room, saves_bytes=())).is_enough:
-        if path.exists():
-            raise Failed(f"no room. {room.describe()}")
-        trouble = f"there is no room for {path}. {room.describe()}"
-        await trio.to_thread.run_sync(
-            write_dump_record, directory, replace(after, own=(), trouble=trouble, failures=0)
-        )
-        return [f"warning: {trouble}"]
+        return await trio.to_thread.run_sync(_leave_out, directory, after, room)
 
-    def write(piece: bytes) -> None:
+    def append(piece: bytes) -> None:
         if do_nodes_run:
             check_crowding(directory, record, file.written_bytes)
         file.write([piece])
+
+    async def write(piece: bytes) -> None:
+        check_wanted()
+        await trio.to_thread.run_sync(append, piece)
 
     async with fresh_file(files, path) as file:
         with ExitStack() as stack:
             shards = [stack.enter_context(reading(each.path, files)) for each in latest]
             replaces = read_history(directory).replaces
-            await merge(shards, lambda piece: trio.to_thread.run_sync(write, piece), replaces=replaces)
+            await merge(shards, write, replaces=replaces)
         _refuse_moving_slots(shards)
 
         before = await with_later_dump(directory, record, files, merged_position(shards))
+        after = replace(after, took_s=int(trio.current_time() - began_s))
         notes = await trio.to_thread.run_sync(put_in_place, directory, file, before, after, found)
     return [each for each in (*notes, describe_left_out(shards)) if each]
+
+
+def _leave_out(directory: Path, record: DumpRecord, room: Room) -> list[str]:
+    """A first dump that does not fit is no failure, as long as no job can copy old data in its place."""
+    if room.old_bytes:
+        raise Failed(f"no room. {room.describe()}")
+
+    path = record.path(directory)
+    trouble = f"there is no room for {path}. {room.describe()}"
+    notes = [f"warning: {trouble}"]
+    if (stamp := stamp_of(path)) is not None:
+        suffix = ORIGINAL_SUFFIX if record.is_original(stamp) else COPIED_SUFFIX
+        kept = path.rename(next_name(Path(f"{path}.{suffix}")))
+        notes += [f"the file that was there is kept as {kept}", *prune(directory, kept, [path])]
+
+    original = None if record.keeps_path else record.original
+    write_dump_record(directory, replace(record, own=(), original=original, trouble=trouble, failures=0))
+    write_history(directory, replace(read_history(directory), passed=""))
+    return notes
 
 
 def _refuse_moving_slots(shards: Sequence[ShardReader]) -> None:
@@ -79,4 +103,4 @@ def _refuse_moving_slots(shards: Sequence[ShardReader]) -> None:
     slots = [slot for each in shards for slot in each.copier.slots_met]
     moving = {slot for each in shards for slot in each.copier.moving_slots}
     if len(set(slots)) < len(slots) or not moving <= set(slots):
-        raise Failed("slots were moving between the shards")
+        raise SlotsMoving("slots were moving between the shards")

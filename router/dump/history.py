@@ -25,15 +25,18 @@ class DataHistory:
         dumped: the position of the nodes' snapshots at the last dump.
         passed: the digest of another file in the dump's place, after which the nodes have saved.
         replaces: see DumpLabel.
+        first_restore: the `--restore` of the command that has made the cluster.
         restored: the digests of the backups that `--restore` has loaded, by their names; '' if unknown.
-        has_dump: False after `--no-dump`.
+        has_dump: False after `--no-dump`. `keeps_path` then remembers `--keep-dump-path`.
     """
 
     dumped: Position = field(default_factory=dict)
     passed: str = ""
     replaces: tuple[str, ...] = ()
+    first_restore: str = ""
     restored: dict[str, str] = field(default_factory=dict)
     has_dump: bool = True
+    keeps_path: bool = False
 
 
 def read_history(directory: Path) -> DataHistory:

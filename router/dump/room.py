@@ -60,10 +60,11 @@ class Room:
         )
 
 
-def free_bytes_at(path: Path) -> int:
-    """The space that this user can take on the disk of `path`. Raises OSError."""
+def free_bytes_at(path: Path, *, with_reserve: bool = True) -> int:
+    """The space that this user can take on the disk of `path`. Root may have a reserve. Raises OSError."""
     disk = os.statvfs(path)
-    return disk.f_bavail * disk.f_frsize if disk.f_blocks else sys.maxsize  # some report no size
+    blocks = disk.f_bfree if with_reserve and os.geteuid() == 0 else disk.f_bavail
+    return blocks * disk.f_frsize if disk.f_blocks else sys.maxsize  # some report no size
 
 
 def measure_room(directory: Path, record: DumpRecord, found: list[NodeFile]) -> Room:

@@ -33,7 +33,7 @@ from node.lifecycle.stop_mark import is_stopping
 from node.network.endpoints import member_address
 from node.snapshots.disk import Files
 from node.snapshots.saving import SaveCancelled
-from router.dump.conversion import convert_node_files
+from router.dump.conversion import SlotsMoving, convert_node_files
 from router.dump.history import read_history
 from router.dump.locks import DumpLocks, Lock
 from router.dump.node_files import (
@@ -237,8 +237,7 @@ class Saver:
         path = record.path(self.directory)
         try:
             await pass_other_file(self.directory, record, self._files)
-            if not (self.may_ask_nodes and await self._write_beside_nodes(save, record)):
-                await self._write_after_nodes(save, record)
+            await self._write_any_way(save, record)
         except SaveCancelled:
             return f"{path} is not written: it was cancelled"
         except (Failed, OSError) as error:
@@ -246,6 +245,20 @@ class Saver:
             await self._note_failure(trouble)
             return trouble
         return ""
+
+    async def _write_any_way(self, save: Save, record: DumpRecord) -> None:
+        """A lone shard's file is converted, so that the dump has no write which the next start would lack."""
+        is_lone = len(primary_addresses(self._router)) == 1
+        if is_lone and not save.is_requested and self._newer_files(record):
+            with suppress(SlotsMoving):
+                await self._convert(save, record)
+                return
+
+        if self.may_ask_nodes:
+            if await self._write_beside_nodes(save, record):
+                return
+            await self._save_nodes(save, record)
+        await self._convert(save, record)
 
     async def _write_beside_nodes(self, save: Save, record: DumpRecord) -> bool:
         """Writes the dump from new snapshots. False if the disk is too small for that."""
@@ -260,19 +273,24 @@ class Saver:
             return False
         return True
 
-    async def _write_after_nodes(self, save: Save, record: DumpRecord) -> None:
-        if self.may_ask_nodes:
-            primaries = await self._connect(save, record)
-            save.begun.set()
-            try:
-                await _wait_for_files(save, primaries)
-            finally:
-                close_all(primaries)
+    async def _save_nodes(self, save: Save, record: DumpRecord) -> None:
+        primaries = await self._connect(save, record)
+        save.begun.set()
+        try:
+            await _wait_for_files(save, primaries)
+        finally:
+            close_all(primaries)
 
+    async def _convert(self, save: Save, record: DumpRecord) -> None:
         found = await find_node_files(self.directory, record.name, self._files)
         shard_count = max(1, len(primary_addresses(self._router)))
         record = replace(record, saves=record.saves + 1)
-        _warn(await convert_node_files(self.directory, record, found, self._files, shard_count))
+        check = partial(self._check_wanted, save)
+        _warn(
+            await convert_node_files(
+                self.directory, record, found, self._files, shard_count, check_wanted=check
+            )
+        )
 
     def _check_wanted(self, save: Save) -> None:
         gives_way = not save.is_requested and self._locks.is_held(Lock.REQUESTED)

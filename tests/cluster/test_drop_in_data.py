@@ -75,6 +75,35 @@ def test_a_damaged_log_gives_way_only_to_data_that_is_as_new(drop_in):
     assert "To start with the last snapshot" in drop_in.up().stderr
 
 
+@pytest.mark.parametrize("filler", [b"\0", b"x"], ids=["hole", "garbage"])
+def test_damage_in_the_middle_of_the_only_log_costs_nothing_after_a_stop(drop_in, filler):
+    drop_in.configure("appendonly yes", "appendfsync always")
+    drop_in.start("--replicas", "0")
+    for day in range(100):
+        write_day(drop_in.port, day)
+    drop_in.stop()
+
+    with max(drop_in.directory.glob("node-*/*/*.incr.aof")).open("r+b") as file:
+        file.seek(2000)
+        file.write(filler * 500)
+    assert "appendonlydir is kept as" in drop_in.start()
+    assert day_at(drop_in.port) == "99"
+
+
+def test_forming_anew_is_repeated_after_a_failure(drop_in):
+    drop_in.start("--replicas", "0")
+    write_day(drop_in.port, "later")
+    drop_in.stop()
+    obstacle = drop_in.snapshots[0].with_name("dump.rdb.new")
+    remove_directory(obstacle)
+    obstacle.mkdir(parents=True)
+
+    assert "cannot load" in drop_in.up().stderr
+    obstacle.rmdir()
+    assert drop_in.run("up", "--detach").returncode == 0
+    assert day_at(drop_in.port) == "later"
+
+
 @pytest.mark.parametrize("shards", ["1", "2"])
 def test_a_fetched_dump_in_the_dumps_place_counts_as_a_save(drop_in, shards):
     drop_in.old_dump.unlink()
@@ -134,18 +163,18 @@ def test_the_same_command_restores_once(drop_in):
 
 
 def test_the_dump_can_be_turned_off_and_on(drop_in):
-    drop_in.start("--replicas", "0")
+    drop_in.start("--keep-dump-path", "--replicas", "0")
     drop_in.stop()
     for day, options in (("off", ["--no-dump"]), ("still", [])):
         assert "dump     none" in drop_in.start(*options)
         write_day(drop_in.port, day)
         assert last(drop_in.port, "SAVE") == "OK"
         drop_in.stop()
-        assert not drop_in.own_dump.exists()
+        assert not drop_in.old_dump.exists()
 
     drop_in.start("--dump")
     drop_in.stop()
-    assert day_in(drop_in.own_dump) == "still"
+    assert day_in(drop_in.old_dump) == "still"
 
 
 def test_it_takes_over_beside_a_redis_with_another_dbfilename(drop_in):

@@ -33,12 +33,10 @@ def test_an_old_log_does_not_come_back(server):
     server.ask("SET a old")
     assert "stays as it was" not in server.restart()
     server.ask("SET a new")
-    assert "appendonly stays as it was" in server.restart("appendonly yes")
-    assert server.ask("GET a") == "new"
-
-    assert server.ask("CONFIG SET appendonly yes|SAVE|CONFIG REWRITE") == "OK"
-    assert "stays as it was" not in server.restart("appendonly yes")
-    assert server.ask("GET a") == "new"
+    assert "is from an earlier time" in server.restart("appendonly yes", 'save ""')
+    assert server.ask("GETSET a newest") == "new"
+    assert "is kept as" not in server.restart("appendonly yes", 'save ""')
+    assert server.ask("GET a") == "newest"
 
 
 def test_no_failover_and_no_write(server):

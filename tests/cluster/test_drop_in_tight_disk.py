@@ -8,6 +8,7 @@ import redis
 
 from tests.cluster.two_versions import NEW, OLD, DropIn, needs_release
 from tests.node.persistence.bad_disks import fill, small_disk
+from tests.support.oracle import RedisServer
 
 pytestmark = [pytest.mark.slow, pytest.mark.long]
 
@@ -74,6 +75,17 @@ def test_the_dump_gives_way_to_data_that_has_outgrown_its_last_snapshot(server):
     server.ask("SAVE")
     server.wait(lambda: server.ask("SAVE") is True, "room for the node's snapshot")
     assert server.ask("SET a 1") is True
+
+
+def test_a_tight_take_over_leaves_no_old_data_for_the_backup_job(server):
+    with RedisServer("--dir", str(server.folder)) as peer, redis.Redis(port=peer.port) as client:
+        client.set("large", os.urandom(10 * MB))
+        client.save()
+    leave(server, 25)
+
+    assert "there is no room" in server.create(NEW, options=("--keep-dump-path",))
+    assert [server.ask(each) for each in ("SET a 1", "SAVE")] == [True, True]
+    assert [each.name for each in server.folder.glob("dump*")] == ["dump.rdb.before-grapevine"]
 
 
 @needs_release

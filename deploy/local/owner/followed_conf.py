@@ -157,6 +157,7 @@ class FollowedConf(Companion):
             has_snapshot=has_snapshot,
             has_log=any((each / folder / f"{log}.manifest").is_file() for each in nodes),
             is_snapshot_current=has_snapshot and ends_with_snapshot and not known.started,
+            skips_old_log=is_drop_in(known.settings),
             follows_names=self._is_restart,
             appendonly=decided_settings(plan).get("appendonly", ""),
         )

@@ -20,6 +20,7 @@ class Stored:
         has_snapshot, has_log: a node has such a file, by the name that it has used so far.
         is_snapshot_current: the last stop has left snapshots with all that the logs have.
         follows_names: the start renames the files after `dbfilename` and `appenddirname`.
+        skips_old_log: the start sets a log aside that a snapshot has overtaken.
         appendonly: the cluster's setting, which overrides the configuration; '' if it has none.
     """
 
@@ -27,6 +28,7 @@ class Stored:
     has_log: bool = False
     is_snapshot_current: bool = True
     follows_names: bool = True
+    skips_old_log: bool = False
     appendonly: str = ""
 
 
@@ -45,7 +47,7 @@ def hiding_changes(before: Mapping[str, str], after: Mapping[str, str], stored: 
     )
     if stored.has_log and had_log and not wants_log and not stored.is_snapshot_current:
         found["appendonly"] = "the writes that only the log has would be lost"
-    elif stored.has_log and stored.has_snapshot and wants_log and not had_log:
+    elif stored.has_log and stored.has_snapshot and wants_log and not had_log and not stored.skips_old_log:
         found["appendonly"] = "a log from an earlier time would be loaded in place of the snapshot"
 
     if stored.has_log and had_log and wants_log:

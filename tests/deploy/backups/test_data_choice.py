@@ -42,6 +42,8 @@ def node_copy(path, state):
     copy = NodeCopy(path, is_log=path.name == "log")
     if state == "damaged":
         return replace(copy, damage=f"{path} is damaged")
+    if state == "cut":
+        return replace(copy, point=point(15), is_cut=True)
     if state == "foreign":
         return replace(copy, point=NOWHERE, is_copied_in=True)
     return replace(copy, point=point(VERSIONS.get(state, 25)), is_empty=state == "empty")
@@ -56,6 +58,7 @@ class World:
     old_path: str = "absent"
     backup: str = "absent"
     has_lost_members: bool = False
+    is_dump_final: bool = False
 
     @property
     def shards(self):
@@ -81,6 +84,7 @@ class World:
             passed=f"{DUMP} passed",
             dumped=dict.fromkeys(self.shards, point(LAST)),
             has_lost_members=self.has_lost_members,
+            is_dump_final=self.is_dump_final,
             has_log=any(log != "absent" for _, log, _ in self.nodes),
         )
 
@@ -88,12 +92,14 @@ class World:
 def worlds():
     for first, second, dump in product(OF_NODES, OF_NODES, OF_DUMPS):
         with_replica = (("a", "absent", first), ("a", "absent", second))
+        for log, is_final in product((first, "cut"), (True, False)):
+            yield World((("a", log, second),), dump, is_dump_final=is_final)
+        yield World((("a", first, second),), dump, backup="foreign")
         for other in OF_NODES:
             yield World(with_replica, dump, old_path=other)
             yield World(with_replica, dump, backup=other)
             yield World(with_replica, dump, backup=other, has_lost_members=True)
             yield World((*with_replica, ("b", "absent", other)), dump)
-            yield World((("a", first, second),), dump, backup=other)
             yield World((("a", first, second), ("a", other, second)), dump)
 
 
@@ -227,6 +233,9 @@ def snapshots(*states, dump="last", **more):
         (snapshots("last", "last", old_path="foreign"), False),
         (snapshots("damaged", "last"), False),
         (snapshots("damaged", "older"), True),
+        (World((("a", "cut", "last"),), "last").found(), True),
+        (World((("a", "older", "last"),), "last").found(), False),
+        (World((("a", "newer", "last"),), "older").found(), False),
         (snapshots("older", "older"), False),
         (snapshots("absent", "absent"), True),
         (replace(snapshots("absent", "absent"), has_other_members=True), False),
@@ -241,17 +250,23 @@ def test_an_ordinary_start_changes_and_says_nothing():
     assert choose_data(snapshots("last", "older")) == Choice()
 
 
+def test_writes_that_only_the_last_dump_has_are_named():
+    found = replace(snapshots("last", dump="newer"), own=(f"{DUMP} newer",))
+    assert "was made just after that" in choose_data(found).notes[0]
+
+
 def test_the_dump_of_a_copy_that_has_come_equally_far_is_another_dump():
     twin = DataFile(DUMP, "twin", DumpLabel({"a": Point(1, LAST, "another history")}))
     assert choose_data(replace(snapshots("last"), dump=twin)).load == twin
 
 
 @pytest.mark.parametrize("state", OF_DUMPS)
-def test_the_same_command_loads_only_a_strangers_new_file(state):
+def test_a_name_is_restored_again_only_for_a_strangers_keys_and_never_by_the_first_command(state):
     found = replace(
         snapshots("newer", backup=state), restore=str(BACKUP), restored={str(BACKUP): f"{BACKUP} original"}
     )
-    assert choose_data(found).takes_restore == (state in ("empty", "foreign", "passed"))
+    assert choose_data(found).takes_restore == (state in ("foreign", "passed"))
+    assert not choose_data(replace(found, first_restore=str(BACKUP))).takes_restore
 
 
 def test_a_repeated_load_sets_the_data_aside_only_once():
