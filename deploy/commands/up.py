@@ -93,10 +93,11 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     )  # fmt: skip
     for name, of in (("primary", "forwards to the primary"), ("reader", "forwards to a replica"),
                      ("sentinel", "serves the Redis Sentinel protocol")):  # fmt: skip
+        also = ". A drop-in has it only if you name it" if name == "sentinel" else ""
         parser.add_argument(
             f"--{name}-port", type=port, default=0, metavar="P",
             help=f"with cluster mode disabled: port of the router that {of} (default: the usual or a free"
-            " one)",
+            f" one){also}",
         )  # fmt: skip
     parser.add_argument(
         "--router-mode", choices=("redirect", "proxy"),

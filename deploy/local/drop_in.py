@@ -68,12 +68,20 @@ def with_preset(options: UpOptions, known: ClusterRecord | None) -> UpOptions:
     if options.drop_in:
         _refuse_contradictions(options)
         if known is None:
-            return _for_new_cluster(options)
+            return _for_new_cluster(_with_sentinel_port(options))
         require_drop_in(known.settings, options.directory)
 
     if known is None or not is_drop_in(known.settings):
         return options
+    if known.endpoints is None:
+        options = _with_sentinel_port(options)
     return replace(options, router_port=known.router_port) if options.router_port is None else options
+
+
+def _with_sentinel_port(options: UpOptions) -> UpOptions:
+    """A drop-in has no endpoints in its record, so --sentinel-port becomes the parameter."""
+    port = options.endpoints.sentinel
+    return replace(options, settings=(*options.settings, f"sentinel-port={port}")) if port else options
 
 
 def _for_new_cluster(options: UpOptions) -> UpOptions:

@@ -9,8 +9,9 @@ from deploy.local.access.client_options import ClientOptions
 from deploy.local.access.password import shared_config
 from deploy.local.access.tls_files import read_drop_in_tls
 from deploy.local.access.tls_lines import ca_of_server
+from deploy.local.drop_in import is_drop_in
 from deploy.local.memcached import memcached_hints, pymemcache
-from deploy.local.plan import MEMCACHED, ClusterPlan, at_host, endpoint_hints
+from deploy.local.plan import MEMCACHED, ClusterPlan, at_host, endpoint_hints, last_settings, sentinel_hint
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -42,6 +43,14 @@ def _with_owners_tls(plan: ClusterPlan, needs: ClientOptions, plain_port: int) -
         yield f"no TLS   redis-cli {at_host(entry.host)}-p {entry.port}   (any client: redis://{entry})"
 
 
+def _of_sentinel_port(plan: ClusterPlan, needs: ClientOptions) -> Iterator[str]:
+    settings = last_settings(plan.settings)
+    if is_drop_in(plan.settings) and (port := int(settings.get("sentinel-port", 0))):
+        yield sentinel_hint(
+            plan.router_address(port), needs, settings.get("sentinel-master-name", "mymaster")
+        )
+
+
 def _of_cluster(plan: ClusterPlan, needs: ClientOptions) -> Iterator[str]:
     entry = plan.address_of(plan.router_port or plan.node_ports[0])
     options = f'host="{entry.host}", port={entry.port}{needs.python}'
@@ -52,6 +61,7 @@ def _of_cluster(plan: ClusterPlan, needs: ClientOptions) -> Iterator[str]:
     if plan.router_port and plan.carries:
         yield f"shell    redis-cli {shell}   (any client: redis{'s' * needs.tls}://{entry})"
         yield f"Python   {needs.imports}import redis; r = redis.Redis({options})"
+        yield from _of_sentinel_port(plan, needs)
     else:
         if plan.proxy_port:
             plain = f"redis{'s' * needs.tls}://{entry.host}:{plan.proxy_port}"

@@ -121,11 +121,17 @@ def endpoint_hints(
     if endpoints.reader:
         hints[0] += f"   (reads only: {endpoints.reader})"
     if endpoints.sentinel:
-        sentinel = f'[("{host}", {endpoints.sentinel})]{needs.python}'
-        if needs.tls:
-            sentinel += ', sentinel_kwargs={"ssl": True}'
-        hints.append(f'         or Sentinel({sentinel}).master_for("mymaster")')
+        hints.append(sentinel_hint(Address(host, endpoints.sentinel), needs))
     return tuple(hints)
+
+
+def sentinel_hint(address: Address, needs: ClientOptions, name: str = "mymaster") -> str:
+    """The line that follows the example for Python, for a Sentinel port with this master name."""
+    arguments = f'[("{address.host}", {address.port})]{needs.python}'
+    if needs.tls:
+        certificate = ', "ssl_certfile": "CLIENT.crt", "ssl_keyfile": "CLIENT.key"' * needs.certificate
+        arguments += f', sentinel_kwargs={{"ssl": True{certificate}}}'
+    return f'         or Sentinel({arguments}).master_for("{name}")'
 
 
 def _endpoint_settings(endpoints: EndpointPorts) -> tuple[str, ...]:

@@ -77,7 +77,8 @@ def _client_addresses(views: Mapping[Address, NodeView]) -> list[dict[str, str]]
     """Each router's addresses for plain clients and for cluster clients; '' for one that it lacks."""
     found = []
     for where, each in sorted(views.items()):
-        if each.role == "router" and not any(each.endpoints.ports()[::2]):
+        names_nodes = each.endpoints.sentinel and not each.number("grapevine_router_hides_cluster")
+        if each.role == "router" and not (each.endpoints.primary or names_nodes):
             is_proxy = each.info.get("grapevine_router_mode") == "proxy"
             port = each.client_port if is_proxy else each.number("grapevine_proxy_port")
             plain = str(Address(where.host, port)) if port else ""

@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from client.topology import EndpointPorts
 from deploy.commands.main import build_parser
 from deploy.local.drop_in import PRESET, data_of_redis, port_of_redis, with_preset
 from deploy.local.plan import PlanError, last_settings
@@ -43,6 +44,13 @@ def test_a_later_start_keeps_the_port_the_shape_and_the_settings(drop_in):
 def test_contradictions_are_refused(options, reason):
     with pytest.raises(PlanError, match=reason):
         wanted(**options)
+
+
+def test_the_sentinel_port_is_kept_until_another_is_named():
+    known = wanted(endpoints=EndpointPorts(sentinel=26379))
+    moved = wanted(known, drop_in=False, endpoints=EndpointPorts(sentinel=26380))
+    ports = [last_settings(each.settings)["sentinel-port"] for each in (known, wanted(known), moved)]
+    assert ports == ["26379", "26379", "26380"]
 
 
 def test_the_router_is_known_by_its_tls_port():
