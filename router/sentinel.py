@@ -2,12 +2,13 @@
 
 The port has its own engine, pump and command table. Topology changes become events (`news`) once the new
 primary serves. It holds no elections and needs no configuration: it reports the voters' decisions.
+
+In a drop-in it names a router as the master, without replicas (sentinel_choice.py).
 """
 
 from __future__ import annotations
 
 import logging
-import random
 import secrets
 import time
 from collections.abc import Iterator
@@ -17,9 +18,6 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from client.call import call
-from client.connection import NoAnswer
-from client.topology import Address, BadView, parse_info, whole_number
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import best_successor, shard_register
 from node.acl.certificate_login import watch_certificate_logins
@@ -35,16 +33,19 @@ from node.engine.requests.reply import NULL_ARRAY, OK, CommandError, Reply, Stat
 from node.engine.sockets.pump import Pump
 from node.engine_factory import assemble_engine
 from node.memory.limits import clients_limit_bytes
-from node.network.endpoints import member_address, topology_for
+from node.network.endpoints import endpoint, member_for, topology_for
 from node.network.listeners import listening
 from node.slots.slot_register import nomination
 from node.version import GRAPEVINE_VERSION, REDIS_VERSION
 from router.endpoints import PrimaryWatch
+from router.sentinel_choice import is_drop_in
 from router.sentinel_view import (
     Instance,
     MonitoredGroup,
     expects_successor,
     group_of,
+    group_of_router,
+    instance_of,
     master_fields,
     news,
     replica_fields,
@@ -58,13 +59,12 @@ if TYPE_CHECKING:
     from node.config.config import Config
     from node.engine.requests.session import Session
     from node.network.client_ports import ClientPorts
+    from router.sentinel_peers import SentinelPeers
 
 log = logging.getLogger("grapevine.router")
 
 TURN_US: Final = 1_000
 POLL_INTERVAL_S: Final = 0.5  # a lost majority causes no topology change, so we poll for it
-PROBE_TIMEOUT_MS: Final = 1_000  # a frozen router must not delay the list of Sentinels
-RETRY_INTERVAL_S: Final = 60.0
 # The general commands that Sentinel also has; none needs data. Like Sentinel's queries they need no password,
 # because clients often have none for Sentinels, or a different one than for the data.
 SHARED_COMMANDS: Final = frozenset(
@@ -92,12 +92,19 @@ class Sentinel:
     Args:
         watch: reports when a new primary serves. The endpoints run it.
         users, ports: the router's users and client ports.
+        peers: what it knows of the other routers. `run` runs it.
     """
 
     is_replica = False
 
     def __init__(
-        self, cluster: ClusterMember, config: Config, watch: PrimaryWatch, users: Users, ports: ClientPorts
+        self,
+        cluster: ClusterMember,
+        config: Config,
+        watch: PrimaryWatch,
+        users: Users,
+        ports: ClientPorts,
+        peers: SentinelPeers,
     ) -> None:
         self.config = config
         self._ports = ports
@@ -119,7 +126,7 @@ class Sentinel:
 
         self._cluster = cluster
         self._watch = watch
-        self._sentinels: dict[str, Instance] = {}  # other routers' Sentinel ports
+        self._peers = peers
         self._announced: MonitoredGroup | None = None  # the group as subscribers have last been told of it
         self._down_since_s: float | None = None  # since when the primary has been down
 
@@ -178,7 +185,7 @@ class Sentinel:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self._serve)
                     nursery.start_soon(self._publish_changes)
-                    nursery.start_soon(self._find_others)
+                    nursery.start_soon(self._peers.run)
                     task_status.started()
             finally:
                 for listener in listeners:
@@ -194,17 +201,46 @@ class Sentinel:
 
     # -- events ----------------------------------------------------------------------------------------------
 
-    def _group(self) -> MonitoredGroup | None:
+    def _group(self, session: Session | None = None) -> MonitoredGroup | None:
+        """The group as this client reaches it. None stands for all subscribers alike."""
+        group = self._drop_in(session) if is_drop_in(self.config) else self._replication_group()
+        if group is None:
+            return None
+
+        # Redisson connects to each Sentinel in the list, and checks the name in its certificate.
+        preferred = self._cluster.preferred_endpoint if is_drop_in(self.config) else "ip"
+        members = self._cluster.topology.members
+        sentinels = {
+            name: Instance(name, endpoint(members[name], preferred) or members[name].host, port)
+            for name, port in self._peers.sentinel_ports().items()
+        }
+        return replace(group, sentinels=sentinels)
+
+    def _replication_group(self) -> MonitoredGroup | None:
         shown = self._cluster.health.as_shown(self._cluster.topology)
-        group = group_of(
-            topology_for(None, shown),  # events go to all subscribers alike
+        return group_of(
+            topology_for(None, shown),  # replies must match the events
             self.config.text("sentinel-master-name"),
             self._cluster.preferred_endpoint,
             secure=self._ports.is_secure_beside,
             reaches_majority=self._cluster.health.reaches_majority,
             down_after_ms=self.config.integer("lease-ms"),
         )
-        return None if group is None else replace(group, sentinels=self._sentinels)
+
+    def _drop_in(self, session: Session | None) -> MonitoredGroup | None:
+        router = self._peers.choose_router()
+        if router is None:
+            return None
+
+        router = member_for(session, router)
+        master = instance_of(router, self._cluster.preferred_endpoint, secure=self._ports.is_secure_beside)
+        return group_of_router(
+            self._cluster.topology,
+            self.config.text("sentinel-master-name"),
+            replace(master, down=not self._cluster.health.reaches_majority),
+            self._peers.own_offer.choice.epoch,
+            down_after_ms=self.config.integer("lease-ms"),
+        )
 
     async def _publish_changes(self) -> None:
         """Announces a new primary only when it serves, because clients go there at once."""
@@ -219,7 +255,7 @@ class Sentinel:
                 self._down_since_s = trio.current_time()
             if group is not None:
                 moved = self._announced is not None and self._announced.primary.id != group.primary.id
-                if not moved or self._watch.serves:
+                if not moved or group.names_router or self._watch.serves:
                     for channel, text in news(self._announced, group):
                         pubsub.publish_locally(channel.encode(), text.encode())
                     self._announced = group
@@ -229,22 +265,6 @@ class Sentinel:
     def _is_up(self, primary: Instance) -> bool:
         """While we have patience with a dead primary, it is not shown as down."""
         return not primary.down and self._cluster.topology.members[primary.id].usable
-
-    async def _find_others(self) -> None:
-        """Asks the other routers for their Sentinel ports, periodically and when routers change."""
-        while True:
-            found = {}
-            for member in self._cluster.topology.members.values():
-                is_other_router = member.kind == "router" and member.id != self._cluster.id
-                if is_other_router and member.usable:
-                    port = await _sentinel_port(member_address(member))
-                    if port:
-                        found[member.id] = Instance(member.id, member.host, port)
-            self._sentinels = found
-            routers = _routers(self._cluster)
-            with trio.move_on_after(RETRY_INTERVAL_S + random.random()):
-                while _routers(self._cluster) == routers:
-                    await self._cluster.service.wait_changed(self._cluster.topology.version)
 
     # -- commands --------------------------------------------------------------------------------------------
 
@@ -285,8 +305,8 @@ class Sentinel:
         yield plain("role", 1, "fast", handler=self._role, summary="Answers that this is a Sentinel.")
         yield plain("publish", 3, "fast", handler=_refuse_to_publish, summary="Refused.")
 
-    def _named(self, word: bytes) -> MonitoredGroup:
-        group = self._group()
+    def _named(self, word: bytes, session: Session | None = None) -> MonitoredGroup:
+        group = self._group(session)
         if group is None or group.name.encode() != word:
             raise CommandError(NO_MASTER)
         return group
@@ -296,18 +316,18 @@ class Sentinel:
         now_ms = self._cluster.service.now_ms()
         return {each.member_id: max(0, now_ms - each.answered_ms) for each in self._cluster.service.links()}
 
-    def _address(self, _session: Session, args: list[bytes]) -> Reply:
+    def _address(self, session: Session, args: list[bytes]) -> Reply:
         """Replies null also without a majority of the voters, so that clients try the next Sentinel."""
-        group = self._group()
+        group = self._group(session)
         if group is None or group.name.encode() != args[2] or not self._cluster.health.reaches_majority:
             return NULL_ARRAY
         return [group.primary.host.encode(), str(group.primary.port).encode()]
 
-    def _master(self, _session: Session, args: list[bytes]) -> Reply:
-        return self._describe(self._named(args[2]))
+    def _master(self, session: Session, args: list[bytes]) -> Reply:
+        return self._describe(self._named(args[2], session))
 
-    def _masters(self, _session: Session, _args: list[bytes]) -> Reply:
-        group = self._group()
+    def _masters(self, session: Session, _args: list[bytes]) -> Reply:
+        group = self._group(session)
         return [] if group is None else [self._describe(group)]
 
     def _describe(self, group: MonitoredGroup) -> Reply:
@@ -342,8 +362,8 @@ class Sentinel:
             " and authorize a failover"
         )
 
-    def _is_down(self, _session: Session, args: list[bytes]) -> Reply:
-        group = self._group()
+    def _is_down(self, session: Session, args: list[bytes]) -> Reply:
+        group = self._group(session)
         port = integer(args[3])
         known = group is not None and (group.primary.host, group.primary.port) == (shown(args[2]), port)
         return [int(known and group is not None and group.primary.down), b"*", 0]
@@ -354,7 +374,8 @@ class Sentinel:
 
     def _failover(self, _session: Session, args: list[bytes]) -> Reply:
         group = self._named(args[2])
-        if group.successor:
+        shard = only_shard(self._cluster.topology)
+        if shard is not None and shard.successor:
             raise CommandError("INPROG Failover already in progress")
         candidates = [each for each in readable(self._cluster.topology) if each.promotable]
         if group.primary.down or not candidates:
@@ -377,8 +398,8 @@ class Sentinel:
         group = self._group()
         return [b"sentinel", [] if group is None else [group.name.encode()]]
 
-    def _info(self, _session: Session, _args: list[bytes]) -> Reply:
-        group = self._group()
+    def _info(self, session: Session, _args: list[bytes]) -> Reply:
+        group = self._group(session)
         lines = [
             "# Server",
             f"redis_version:{REDIS_VERSION}",
@@ -429,18 +450,3 @@ def _refuse_to_set(_session: Session, args: list[bytes]) -> Reply:
 
 def _refuse_to_publish(_session: Session, _args: list[bytes]) -> Reply:
     raise CommandError("ERR Only HELLO messages are accepted by Sentinel instances.")
-
-
-def _routers(cluster: ClusterMember) -> frozenset[str]:
-    return frozenset(
-        each.id for each in cluster.topology.members.values() if each.kind == "router" and each.usable
-    )
-
-
-async def _sentinel_port(address: Address) -> int:
-    """The Sentinel port of the router at `address`; 0 if it has none or does not answer."""
-    try:
-        reply = await call(address, "INFO", "cluster", timeout_ms=PROBE_TIMEOUT_MS)
-        return whole_number(parse_info(reply, address), "grapevine_sentinel_port", address)
-    except (NoAnswer, BadView):
-        return 0

@@ -1,9 +1,10 @@
-"""A cluster with one shard in Redis Sentinel's terms: instances, their fields, and events. No I/O."""
+"""A single shard or a drop-in in Redis Sentinel's terms: instances, their fields, and events. No I/O."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 
 from gossip.topology import MemberView, Topology
@@ -38,6 +39,7 @@ class MonitoredGroup:
         voters: how many voters are alive.
         successor: the nominated replica during a planned failover; otherwise ''.
         down_after_ms: how long a primary may be silent.
+        names_router: `primary` is a drop-in's router.
     """
 
     name: str
@@ -49,6 +51,14 @@ class MonitoredGroup:
     successor: str = ""
     down_after_ms: int = 0
     sentinels: Mapping[str, Instance] = field(default_factory=dict)
+    names_router: bool = False
+
+
+def instance_of(member: MemberView, preferred: str, *, secure: bool) -> Instance:
+    """The member as clients reach it. The other arguments are those of `group_of`."""
+    host = endpoint(member, preferred) or member.host
+    port = client_port(member, secure=secure)
+    return Instance(member.id, host, port, not member.usable, max(0, member.offset), member.promotable)
 
 
 def group_of(
@@ -72,15 +82,10 @@ def group_of(
     if shard is None or primary is None:
         return None
 
-    def instance(member: MemberView) -> Instance:
-        host = endpoint(member, preferred) or member.host
-        port = client_port(member, secure=secure)
-        return Instance(member.id, host, port, not member.usable, max(0, member.offset), member.promotable)
-
+    instance = partial(instance_of, preferred=preferred, secure=secure)
     described = instance(primary)
     if not reaches_majority:
         described = Instance(described.id, described.host, described.port, True, described.offset)
-    voters = topology.voters
     return MonitoredGroup(
         name=name,
         primary=described,
@@ -88,11 +93,35 @@ def group_of(
             each.id: instance(each) for each in topology.replicas_of(shard.id) if each.status != "left"
         },
         epoch=shard.epoch,
-        quorum=len(voters) // 2 + 1,
-        voters=sum(1 for voter in voters if voter in topology.members and topology.members[voter].usable),
+        quorum=_quorum(topology),
+        voters=_live_voters(topology),
         successor=shard.successor,
         down_after_ms=down_after_ms,
     )
+
+
+def group_of_router(
+    topology: Topology, name: str, router: Instance, epoch: int, *, down_after_ms: int = 0
+) -> MonitoredGroup:
+    """A drop-in's group. It lists no replicas, because clients that check would find each router a master."""
+    return MonitoredGroup(
+        name=name,
+        primary=router,
+        replicas={},
+        epoch=epoch,
+        quorum=_quorum(topology),
+        voters=_live_voters(topology),
+        down_after_ms=down_after_ms,
+        names_router=True,
+    )
+
+
+def _quorum(topology: Topology) -> int:
+    return len(topology.voters) // 2 + 1
+
+
+def _live_voters(topology: Topology) -> int:
+    return sum(voter in topology.members and topology.members[voter].usable for voter in topology.voters)
 
 
 def _common(instance: Instance, name: str, role: str, answered_ms: int) -> dict[str, object]:
@@ -191,6 +220,8 @@ def news(before: MonitoredGroup | None, after: MonitoredGroup) -> Iterator[tuple
     moved = before.primary.place != primary.place
     if moved:
         old = before.primary
+        if after.names_router:  # node-redis misses +switch-master, and no +slave follows here
+            yield "+sdown", f"master {after.name} {old.place}"
         yield "+failover-end", f"master {after.name} {old.place}"
         yield "+switch-master", f"{after.name} {old.place} {primary.place}"
     elif primary.down and not before.primary.down:

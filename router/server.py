@@ -87,6 +87,7 @@ from router.proxy.proxy import Proxy, ProxyPort
 from router.redirected_clients import RedirectedClients
 from router.routes import redirections_of
 from router.sentinel import Sentinel
+from router.sentinel_peers import SentinelPeers
 from router.siblings.clients import SiblingClients
 from router.siblings.limits import SiblingLimits
 from router.siblings.links import SiblingLinks
@@ -205,6 +206,7 @@ class Router:
 
         # What serves clients.
         self.endpoints = Endpoints(self.cluster, config, self.pump, self.users)
+        self._sentinel_peers = SentinelPeers(self.cluster, config)
         self.proxy = Proxy(self.engine, self.pump, config, self._siblings)
         self.settings.on_applied = self.proxy.apply_settings
         self.settings.pending_for = self.proxy.changing.pending
@@ -289,6 +291,7 @@ class Router:
         if self.users.cluster is not None:
             yield from self.users.cluster.info_fields()
         yield from self.endpoints.info_fields()
+        yield from self._sentinel_peers.own_offer.info_fields()
         yield "grapevine_proxy_port", self.config.integer(PROXY_PORT)
         yield from self._local_port.info_fields()
         if self._siblings is not None:
@@ -351,7 +354,12 @@ class Router:
                 await nursery.start(self.endpoints.run)
                 if self.config.integer("sentinel-port"):
                     sentinel = Sentinel(
-                        self.cluster, self.config, self.endpoints.watch, self.users, self.ports
+                        self.cluster,
+                        self.config,
+                        self.endpoints.watch,
+                        self.users,
+                        self.ports,
+                        self._sentinel_peers,
                     )
                     self.audit.watch(sentinel.engine, self._find_user)
                     await nursery.start(sentinel.run)

@@ -12,6 +12,7 @@ from client.topology import Address
 from node.network.client_ports import ClientPorts
 from router.endpoints import PrimaryWatch
 from router.sentinel import Sentinel
+from router.sentinel_peers import SentinelPeers
 from tests.node.replication.parts import Client
 from tests.router.scripted_cluster import ScriptedCluster
 from tests.support.in_process import call, code_of, pipeline
@@ -27,7 +28,14 @@ GUARDED = (FAILOVER, "CLIENT LIST", "CLIENT KILL ID 999999", "CLIENT PAUSE 0")
 async def port(nursery):
     cluster, address = await ScriptedCluster().start(nursery), Address("127.0.0.1", free_port())
     router, watch = Ours(f"sentinel-port={address.port}", "sentinel-master-name=m"), PrimaryWatch(cluster)
-    sentinel = Sentinel(cluster, router.config, watch, router.users, ClientPorts(router.config, router.pump))
+    sentinel = Sentinel(
+        cluster,
+        router.config,
+        watch,
+        router.users,
+        ClientPorts(router.config, router.pump),
+        SentinelPeers(cluster, router.config),
+    )
     await nursery.start(sentinel.run)
     return SimpleNamespace(address=address, cluster=cluster, watch=watch, router=router, sentinel=sentinel)
 
@@ -194,10 +202,7 @@ async def test_a_dead_primary_is_flagged_once_its_election_takes_too_long(port, 
 async def test_a_password_from_the_configuration_holds_from_the_start(port, nursery):
     address = Address("127.0.0.1", free_port())
     router = Ours(f"sentinel-port={address.port}", "requirepass=pw")
-    await nursery.start(
-        Sentinel(
-            port.cluster, router.config, port.watch, router.users, ClientPorts(router.config, router.pump)
-        ).run
-    )
+    ports, peers = ClientPorts(router.config, router.pump), SentinelPeers(port.cluster, router.config)
+    await nursery.start(Sentinel(port.cluster, router.config, port.watch, router.users, ports, peers).run)
     assert code_of(await call(address, FAILOVER)) == "NOAUTH"
     assert b"redis_mode:sentinel" in await call(address, "INFO sentinel")
