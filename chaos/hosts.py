@@ -72,16 +72,11 @@ def bridged(count: int) -> Iterator[None]:
                 stack.callback(ip, "netns", "del", name(number))
                 ip("-n", name(number), "link", "set", "lo", "up")
             hub = ("-n", name(HUB))
-            ip(*hub, "link", "add", "br0", "type", "bridge")
+            ip(*hub, "link", "add", "br0", "address", _mac(HUB), "type", "bridge")
             ip(*hub, "addr", "add", f"{host(HUB)}/24", "dev", "br0")
             ip(*hub, "link", "set", "br0", "up")
             for number in range(1, count + 1):
-                there, port = ("-n", name(number)), f"v{number}"
-                peer = ("peer", "name", "eth0", "netns", name(number))
-                ip(*hub, "link", "add", port, "type", "veth", *peer)
-                ip(*hub, "link", "set", port, "master", "br0", "up")
-                ip(*there, "addr", "add", f"{host(number)}/24", "dev", "eth0")
-                ip(*there, "link", "set", "eth0", "up")
+                _plug(number)
             with inside(HUB):
                 use_common_kernel()
         except (OSError, subprocess.CalledProcessError) as error:
@@ -90,6 +85,34 @@ def bridged(count: int) -> Iterator[None]:
                 f"network namespaces cannot be made here (root and iproute2 are needed): {detail}"
             ) from error
         yield
+
+
+def _mac(number: int) -> str:
+    """It is fixed, so that the neighbours' caches stay right when a host returns."""
+    return f"02:00:00:00:00:{number:02x}"
+
+
+def _plug(number: int) -> None:
+    hub, there, port = ("-n", name(HUB)), ("-n", name(number)), f"v{number}"
+    peer = ("peer", "name", "eth0", "address", _mac(number), "netns", name(number))
+    ip(*hub, "link", "add", port, "type", "veth", *peer)
+    ip(*hub, "link", "set", port, "master", "br0", "up")
+    ip(*there, "addr", "add", f"{host(number)}/24", "dev", "eth0")
+    ip(*there, "link", "set", "eth0", "up")
+
+
+def unplug(number: int) -> None:
+    """Takes that host off the bridge. Nobody is told."""
+    ip("-n", name(HUB), "link", "set", f"v{number}", "down")
+
+
+def replace_kernel(number: int) -> None:
+    """Brings an unplugged host back as a reboot would: it has the same address, and no connections."""
+    ip("-n", name(HUB), "link", "del", f"v{number}")
+    ip("netns", "del", name(number))
+    ip("netns", "add", name(number))
+    ip("-n", name(number), "link", "set", "lo", "up")
+    _plug(number)
 
 
 def set_firewall(number: int, rules: Iterable[str]) -> None:

@@ -12,17 +12,25 @@ import shutil
 import sys
 import tempfile
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from functools import partial
 from pathlib import Path
+from typing import Final, TypeAlias
 
 from chaos.hiccups.clients import CLIENTS, Client
 from chaos.hiccups.run import Plan, Result
-from chaos.hiccups.troubles import GROUPS, TROUBLES
+from chaos.hiccups.troubles import GROUPS
 from chaos.lifecycle import machine
 from chaos.lifecycle.cli import program_argument
 from deploy.local.spawn import grapevine_argv
+
+Titles: TypeAlias = Mapping[str, str]  # by name
+
+CLIENT_TITLES: Final = {client.name: client.title for client in CLIENTS}
+GROUP_TITLES: Final = {
+    group: {kind: each.title for kind, each in troubles.items()} for group, troubles in GROUPS.items()
+}
 
 
 def _names(known: Sequence[str], text: str) -> list[str]:
@@ -33,31 +41,39 @@ def _names(known: Sequence[str], text: str) -> list[str]:
     return names
 
 
-def _kinds(text: str) -> list[str]:
-    return [kind for name in _names([*GROUPS, *TROUBLES], text) for kind in GROUPS.get(name, [name])]
+def _all_kinds(groups: Mapping[str, Titles]) -> list[str]:
+    return [kind for kinds in groups.values() for kind in kinds]
 
 
-def _epilog(clients: Sequence[Client]) -> str:
+def _kinds(groups: Mapping[str, Titles], text: str) -> list[str]:
+    names = _names([*groups, *_all_kinds(groups)], text)
+    return [kind for name in names for kind in groups.get(name, [name])]
+
+
+def _epilog(clients: Titles, groups: Mapping[str, Titles]) -> str:
     lines = []
-    for group, troubles in GROUPS.items():
+    for group, kinds in groups.items():
         lines += [f"kinds in the group {group}:"]
-        lines += [f"  {kind:18}{each.title}" for kind, each in troubles.items()]
-    return "\n".join([*lines, "clients:", *(f"  {each.name:18}{each.title}" for each in clients)])
+        lines += [f"  {kind:18}{title}" for kind, title in kinds.items()]
+    return "\n".join([*lines, "clients:", *(f"  {name:18}{title}" for name, title in clients.items())])
 
 
-def build_parser(clients: Sequence[Client] = CLIENTS) -> argparse.ArgumentParser:
-    names = [client.name for client in clients]
+def build_parser(
+    clients: Titles = CLIENT_TITLES, groups: Mapping[str, Titles] = GROUP_TITLES
+) -> argparse.ArgumentParser:
+    """The options of a comparison with these clients, and these groups of kinds."""
+    names = list(clients)
     parser = argparse.ArgumentParser(
         prog="grapevine chaos hiccups",
         description=__doc__,
-        epilog=_epilog(clients),
+        epilog=_epilog(clients, groups),
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     add = parser.add_argument
     add(
         "--kinds",
-        type=_kinds,
-        default=list(TROUBLES),
+        type=partial(_kinds, groups),
+        default=_all_kinds(groups),
         metavar="A,B,...",
         help="run these kinds or groups (default: all)",
     )

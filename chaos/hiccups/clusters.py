@@ -10,7 +10,7 @@ from uuid import uuid4
 
 import trio
 
-from chaos.hosts import host, inside
+from chaos.hosts import HUB, host, inside
 from chaos.launching import COMMAND_S, READY_S, ServerFailed, ServerProcess, run_command
 from chaos.peers import PeerOptions, form_peers, peer_command
 from chaos.scenarios.watch import POLL_INTERVAL_S, Timeouts, Way, wait_whole
@@ -65,7 +65,7 @@ class Cluster:
 
     def start(self, address: Address) -> None:
         """Starts a process that was added before."""
-        with inside(next(number for number in MACHINES if host(number) == address.host)):
+        with inside(next(number for number in (HUB, *MACHINES) if host(number) == address.host)):
             log = self.home(address) / "log"
             # Linux shares the processors out by session, and the clients must not starve the servers.
             self.processes[address] = ServerProcess(

@@ -3,7 +3,8 @@
     python -m tests.frameworks [--on MODE]... [NAME]...
     python -m tests.frameworks hiccups [--kinds A,B,...] [--program GRAPEVINE]
 
-The second form takes three libraries through pauses and cuts. A run without arguments does both.
+The second form takes three libraries through pauses and cuts, and eight through the loss of a machine.
+A run without arguments does the jobs and the long cuts.
 
 What they need is installed below .frameworks, so the first run takes minutes. A job is a program of its own:
 it finds the server by REDIS_PORT and REDIS_MODE, and ends with 0 when all that it checked was so. With

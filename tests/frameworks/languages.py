@@ -40,6 +40,12 @@ NODE: Final = Language(
     "npm", (("npm", "install", "--silent", "--no-audit", "--no-fund", "--no-package-lock"),), ("node",)
 )
 GO: Final = Language("go", (("go", "mod", "tidy"), ("go", "build", "-o", "job")), ())
+JAVA: Final = Language(
+    "mvn",
+    (("mvn", "-q", "-B", "clean", "package", "dependency:copy-dependencies", "-DincludeScope=runtime"),),
+    ("java", "-cp", "target/classes:target/dependency/*"),
+)
+PHP_REDIS: Final = Language("php", (("php", "-r", "exit(extension_loaded('redis') ? 0 : 1);"),), ("php",))
 LANGUAGES: Final = {
     "python": PYTHON,
     "python_old": PYTHON,
@@ -48,20 +54,18 @@ LANGUAGES: Final = {
     "python_mem0": PYTHON,
     "node": NODE,
     "node_search": NODE,
-    "java": Language(
-        "mvn",
-        (("mvn", "-q", "-B", "clean", "package", "dependency:copy-dependencies", "-DincludeScope=runtime"),),
-        ("java", "-cp", "target/classes:target/dependency/*"),
-    ),
+    "java": JAVA,
     "go": GO,
     "go_rueidis": GO,
     "hiccups_python": PYTHON,
     "hiccups_node": NODE,
     "hiccups_go": GO,
+    "hiccups_java": JAVA,
+    "hiccups_php": PHP_REDIS,
     "rust": Language("cargo", (("cargo", "build", "--quiet"),), ()),
     "ruby": Language("ruby", (("ruby", "-e", "gem 'sidekiq'"),), ("ruby",)),
     "php": Language("php", (("php", "-r", "exit(extension_loaded('memcached') ? 0 : 1);"),), ("php",)),
-    "php_redis": Language("php", (("php", "-r", "exit(extension_loaded('redis') ? 0 : 1);"),), ("php",)),
+    "php_redis": PHP_REDIS,
     "ruby_rails": Language("ruby", (("ruby", "-e", "gem 'activesupport'; gem 'redis'"),), ("ruby",)),
     "app_mediawiki": Language(
         "php",

@@ -53,6 +53,11 @@ func connect(mode string, addresses []string) redis.Cmdable {
 }
 
 func main() {
+	if os.Args[1] == "roles" {
+		playRoles(os.Args[2:])
+		return
+	}
+
 	client := connect(os.Args[1], strings.Split(os.Args[2], ","))
 	stopped := make(chan struct{})
 	var fillers sync.WaitGroup
