@@ -87,12 +87,12 @@ class Chooser:
     """Keeps the choice of one Sentinel port.
 
     Args:
-        has_ended: whether there is proof that the process of the member with this id has ended.
+        refuses: whether a dead router's machine refuses connections to it. It then gets no patience.
     """
 
-    def __init__(self, has_ended: Callable[[str], bool]) -> None:
+    def __init__(self, refuses: Callable[[MemberView], bool]) -> None:
         self.choice = Choice()
-        self._has_ended = has_ended
+        self._refuses = refuses
         self._silent_since_ms: int | None = None
 
     def note_cut_off(self) -> None:
@@ -135,7 +135,7 @@ class Chooser:
             self._silent_since_ms = None
             has_withdrawn = named.id in offers and not offers[named.id].is_drop_in
             return has_withdrawn or not named.may_vote
-        if named is not None and (named.status == "left" or self._has_ended(named.id)):
+        if named is not None and (named.status == "left" or self._refuses(named)):
             return True
 
         if self._silent_since_ms is None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import random
+import socket
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -32,7 +33,10 @@ class SentinelPeers:
     def __init__(self, cluster: ClusterMember, config: Config) -> None:
         self._cluster = cluster
         self._config = config
-        self._chooser = Chooser(cluster.service.has_ended)
+        self._chooser = Chooser(self._refuses)
+        self._refused: tuple[str, int] | None = (
+            None  # the id and incarnation of a router whose port is closed
+        )
         self._offers: dict[str, Offer] = {}
         self._has_asked = False
 
@@ -84,14 +88,27 @@ class SentinelPeers:
     async def _ask_all(self) -> None:
         members = self._cluster.topology.members
         named = members.get(self._chooser.choice.router)
-        if named is not None and named.status == "dead":
-            self._cluster.service.check_port(named.id)
-
         self._offers = {name: offer for name, offer in self._offers.items() if name in members}
         async with trio.open_nursery() as nursery:
             for router in self._others():
                 nursery.start_soon(self._ask, router)
+            if named is not None and named.status == "dead":
+                nursery.start_soon(self._knock, named)
         self._has_asked = True
+
+    async def _knock(self, router: MemberView) -> None:
+        """A refusal may come from a firewall, so it starts no election. But it suffices for a switch."""
+        family = socket.AF_INET6 if ":" in router.host else socket.AF_INET
+        try:
+            with trio.socket.socket(family) as sock, trio.move_on_after(PROBE_TIMEOUT_MS / 1000):
+                await sock.connect((router.host, router.bus_port))
+        except ConnectionRefusedError:
+            self._refused = router.id, router.incarnation
+        except OSError as error:
+            log.debug("cannot tell whether the router on %s has ended: %s", router.host, error)
+
+    def _refuses(self, router: MemberView) -> bool:
+        return self._refused == (router.id, router.incarnation)
 
     async def _ask(self, router: MemberView) -> None:
         address = member_address(router)

@@ -14,12 +14,13 @@ from deploy.local.adoption import find_running
 from deploy.local.drop_in import preset_beside
 from deploy.local.record import existing_record
 from deploy.local.spawn import grapevine_argv
-from tests.cluster.asking import until
+from tests.cluster.asking import last, until
 from tests.support.certificates import Authority
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 HOST = "127.0.0.1"
+WHERE = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster"
 
 
 @pytest.mark.parametrize("has_tls", [False, True])
@@ -57,7 +58,7 @@ def test_all_ports_name_the_next_voting_router_and_stay_with_it(tmp_path):
 
     def until_all_name(port):
         for each in (at_own, at_without_vote, at_second):
-            until(each, "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster", [[HOST, str(port)]])
+            until(each, WHERE, [[HOST, str(port)]])
 
     with launched(tmp_path / "cluster", options.split(), force=True), ExitStack() as stack:
         for port, sentinel_port, votes in ((without_vote, at_without_vote, "no"), (second, at_second, "yes")):
@@ -81,3 +82,7 @@ def test_all_ports_name_the_next_voting_router_and_stay_with_it(tmp_path):
         finally:
             os.kill(pid, signal.SIGCONT)
         until_all_name(second)
+
+        assert last(own, "CONFIG SET failover-patience-ms 600000") == "OK"
+        router.kill_and_wait()
+        until(at_own, WHERE, [[HOST, str(own)]])

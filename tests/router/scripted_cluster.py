@@ -71,9 +71,6 @@ class ScriptedCluster:
         decided = ShardView.from_data("s", change(self.topology.shards["s"].to_data()))
         self.topology = replace(self.topology, shards={"s": decided})
 
-    def has_ended(self, _member_id):
-        return True
-
     def hosts(self):
         return ()
 
