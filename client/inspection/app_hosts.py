@@ -1,6 +1,6 @@
 """The routers on applications' hosts. They have no data and no vote, so the cluster needs none. No I/O."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from client.inspection.finding import Finding
 from client.inspection.node_view import NodeView, Views, listed_addresses
@@ -11,6 +11,13 @@ def app_routers(members: Views) -> set[Address]:
     """Those that any member lists, including the dead ones."""
     views = (each for each in members.values() if isinstance(each, NodeView))
     return {address for each in views for address in listed_addresses(each.info, "grapevine_app_routers")}
+
+
+def servers_among(views: Iterable[NodeView]) -> list[Address]:
+    """The addresses of all other members, for whose health an operation waits."""
+    members = {each.address: each for each in views}
+    optional = app_routers(members)
+    return [at for at in members if at not in optional]
 
 
 def without_silent_app_routers(members: Views) -> dict[Address, NodeView | str]:

@@ -106,9 +106,13 @@ def explain_missing_tls(view: NodeView, members: Views) -> str:
     answers = [members.get(line.address) for line in view.lines if line.slots and not line.failed]
     if not (tls_port and answers and all(isinstance(each, str) and _may_want_tls(each) for each in answers)):
         return ""
+
+    way = f"--dir on its machine, or --port {tls_port}"
+    if view.address.port == view.number("grapevine_local_port"):  # the TLS port may be at another address
+        way = f"-u rediss://MACHINE:{tls_port}"
     return (
-        f"cannot check the cluster from {view.address}: its nodes close connections without TLS. Use --dir on"
-        f" its machine, or --port {tls_port} --cacert FILE, with --cert and --key if it requires them"
+        f"cannot check the cluster from {view.address}: its nodes close connections without TLS. Use {way}"
+        " --cacert FILE, with --cert and --key if it requires them"
     )
 
 

@@ -10,6 +10,7 @@ import trio
 
 from client.call import call_ok
 from client.errors import Failed
+from client.inspection.app_hosts import servers_among
 from client.inspection.cluster_checks import crowded_shards
 from client.inspection.discovery import discover
 from client.inspection.health import SPARES_ALLOWED, find_troubles
@@ -66,7 +67,7 @@ async def repair_placement(address: Address, reporter: Reporter, stop: trio.Even
         else:
             for new, old in steps:
                 await replace_replica(names[new.id], old.shard, names[old.id], reporter, stop)
-        views = list((await wait_healthy({each.address: str(each.address) for each in views})).values())
+        views = list((await wait_healthy(servers_among(views))).values())
         nodes = _copies(views)
     if dry_run:
         shards = {each.id: each.shard for each in nodes}

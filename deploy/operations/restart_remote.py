@@ -79,6 +79,7 @@ async def _roll(
     servers = [each for each in seen if each not in of_apps]
     views = await wait_healthy(servers)
     waiting = {*views, *of_apps}
+    process_count = len(waiting)
     restarted: list[NodeView] = []
     while waiting:
         if stop.is_set():
@@ -114,8 +115,9 @@ async def _roll(
         reporter.note(f"{view.address} restarted{upgraded}{changes}")
 
     versions = " and ".join(sorted({view.version for view in restarted}, key=numbers_of))
+    share = "all" if len(restarted) == process_count else f"{len(restarted)} of"
     reporter.note(
-        f"all {len(restarted)} processes have restarted, and the cluster is healthy (version {versions})"
+        f"{share} {process_count} processes have restarted, and the cluster is healthy (version {versions})"
     )
     return 0
 

@@ -11,7 +11,6 @@ import trio
 from client.call import call_ok
 from client.connection import TIMEOUT_MS
 from client.errors import Failed
-from client.inspection.app_hosts import without_silent_app_routers
 from client.inspection.health import HEALTH, find_troubles
 from client.inspection.member_health import ProblemKind, disk_failure
 from client.inspection.node_view import NodeView, observe_all
@@ -46,8 +45,7 @@ async def wait_healthy(
     """Waits until every shard takes writes and each replica could take over. Returns their views.
 
     Args:
-        addresses: of all processes. One that the cluster has removed is left out, and so is a silent
-            router on an application's host.
+        addresses: of all processes. One that the cluster has removed is left out.
         check: called before each poll; it may raise.
         limit_s: None for HEALTHY_S.
         only_answers: any state will do.
@@ -60,7 +58,7 @@ async def wait_healthy(
     disks_worked_s = trio.current_time()
     while True:
         check()
-        seen = without_silent_app_routers(await observe_all(addresses, TIMEOUT_MS))
+        seen = await observe_all(addresses, TIMEOUT_MS)
         seen = {at: view for at, view in seen.items() if isinstance(view, str) or not view.removed} or seen
         views = {at: view for at, view in seen.items() if isinstance(view, NodeView)}
         troubles = find_troubles(seen, kinds)

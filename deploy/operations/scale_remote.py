@@ -14,6 +14,7 @@ import trio
 from client.call import call
 from client.connection import ConnectionLost, NotConnected
 from client.errors import Failed
+from client.inspection.app_hosts import servers_among
 from client.inspection.cluster_view import timed_out
 from client.inspection.discovery import BUSY_TIMEOUT_MS, discover, explain_no_answer
 from client.inspection.health import SPARES_ALLOWED, find_troubles
@@ -176,7 +177,7 @@ async def _spread(views: list[NodeView], shape: Shape, reporter: Reporter, stop:
             f"{newcomer} replaces the replica {trade.freed.name}, to keep copies in different zones"
         )
         await replace_replica(newcomer, trade.primary.id, places[trade.freed.id], reporter, stop)
-        views = list((await wait_healthy({view.address: str(view.address) for view in views})).values())
+        views = list((await wait_healthy(servers_among(views))).values())
 
 
 async def reach(address: Address, shape: Shape, reporter: Reporter, stop: trio.Event) -> int:
