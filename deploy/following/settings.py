@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Set
 from typing import Final
 
 from client.inspection.finding import Finding
@@ -12,6 +12,7 @@ from client.settings import as_dict
 from deploy.following.side import Layout
 from node.acl.foreign_rules import parse_acl_list
 from node.config.cluster_parameters import COMPARED, why_not_shared
+from node.config.namespace_definitions import from_text
 from node.config.redis_conf import BY_ANY_NAME, EFFECTIVE_PARAMETERS
 
 # These describe a side's machines, or have a check of their own.
@@ -37,25 +38,37 @@ async def settings_left_behind(source: Layout, cluster: Layout) -> list[Finding]
     found = [*differing_settings(their_values, our_values), *differing_default(their_rules, our_rules)]
 
     theirs, ours = ({name for name, _ in node_usage(each.primaries[0].info)} for each in (source, cluster))
-    if missing := sorted(theirs - ours - {"default"}):
-        text = f"namespaces are not copied: create {', '.join(missing)} here with grapevine namespace"
-        found.append(Finding(text, name="namespaces"))
-    return found
+    return [*found, *missing_namespaces(theirs - ours, their_values.get("namespace", ""))]
+
+
+def missing_namespaces(names: Set[str], configured: str) -> Iterator[Finding]:
+    """Names those from the source's configuration. Following copies the ones of NAMESPACE SET. No I/O.
+
+    Args:
+        names: the namespaces that only the source has.
+        configured: its parameter `namespace`.
+    """
+    if missing := sorted(names & from_text(configured).keys()):
+        text = f"the namespaces in the source's configuration are not copied ({', '.join(missing)})"
+        yield Finding(f"{text}: repeat each line there with NAMESPACE SET", name="namespaces")
 
 
 def differing_settings(theirs: Mapping[str, str], ours: Mapping[str, str]) -> Iterator[Finding]:
     """Compares two replies to CONFIG GET, as far as both have a parameter. No I/O."""
     names = [name for name in _NAMES if name in theirs and ours.get(name, theirs[name]) != theirs[name]]
-    at_start = [name for name in names if why_not_shared(BY_ANY_NAME[name])]
-    at_runtime = [name for name in names if name not in at_start]
+    hidden = [name for name in names if BY_ANY_NAME[name].confidential or BY_ANY_NAME[name].secret]
+    at_start = [name for name in names if name not in hidden and why_not_shared(BY_ANY_NAME[name])]
+    at_runtime = [name for name in names if name not in (*hidden, *at_start)]
 
     def shown(name: str) -> str:
-        is_hidden = BY_ANY_NAME[name].confidential or BY_ANY_NAME[name].secret
-        return shlex.quote(f"{name}={'...' if is_hidden else theirs[name]}")
+        return shlex.quote(f"{name}={theirs[name]}")
 
     if at_runtime:
         command = f"grapevine config set {' '.join(map(shown, at_runtime))}"
         yield Finding(f"settings are not copied. For the source's values, run: {command}", name="settings")
+    if hidden:  # a placeholder would spoil the command
+        text = f"the source has other values of {', '.join(hidden)}, which are not copied"
+        yield Finding(f"{text}: read them there with CONFIG GET", name="settings")
     if at_start:
         text = f"the source starts with {' '.join(map(shown, at_start))}, and this cluster does not"
         yield Finding(f"{text}: change its configuration, and restart it", name="parameters")
