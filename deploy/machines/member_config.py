@@ -78,8 +78,9 @@ def check_shared(shared: Config, members: Sequence[Member]) -> None:
                 f"http-port {first}: the processes need {min(ports)} to {max(ports)}; choose others"
             )
     proxy_port = shared.integer(PROXY_PORT)
-    for name in (PROXY_PORT, SENTINEL_PORT):
-        if (port := shared.integer(name)) in taken:
+    beside_routers = taken_ports([each for each in members if each.address.host == members[0].address.host])
+    for name, ports in ((PROXY_PORT, taken), (SENTINEL_PORT, beside_routers)):
+        if (port := shared.integer(name)) in ports:
             raise PlanError(f"{name} {port}: a node or the router has that port; choose another")
     has_proxy = shared.text("router-mode") == "proxy" or proxy_port
     if any(each.local_port for each in members) and not has_proxy:

@@ -76,6 +76,8 @@ for file in /etc/grapevine/router-*.conf; do
 done
 for file in etc/*; do
     case "$kept " in *" ${file#etc/} "*) continue ;; esac
+    # Copying over an earlier setup leaves the files of its further routers here.
+    case $file in etc/router-*.conf) grep -qxF "$(router_unit "$file")" units || continue ;; esac
     install -m 640 -g grapevine-keys "$file" /etc/grapevine/.new
     mv /etc/grapevine/.new "/etc/grapevine/${file#etc/}"
     case $file in *.crt) install -m 600 "$file" "/etc/grapevine/.${file#etc/}" ;; esac

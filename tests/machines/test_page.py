@@ -133,6 +133,7 @@ def test_routers_come_and_go(site):
         settle = f"grapevine scale --routers {count} {access}"
         wait_until(lambda settle=settle: "each machine has" in station.run(settle, check=False), within_s=120)
         cluster.whole(3, 3 * count)
+        assert station.run("ssh root@10.0.0.1 ls /etc/grapevine").count("router-") == count
     cluster.check_keys()
 
 

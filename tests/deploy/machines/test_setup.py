@@ -246,6 +246,10 @@ def test_routers_that_cannot_share_ports_are_refused(capsys, words):
     assert "--routers 2" in capsys.readouterr().err
 
 
+def test_the_routers_container_may_have_a_nodes_port_for_sentinel():
+    assert main(["setup", "--compose", "--set", "sentinel-port=7001"]) == 0
+
+
 def test_only_a_host_with_just_an_application_has_no_vote(tmp_path, capsys):
     place = tmp_path / "cluster"
     place.mkdir()
