@@ -141,7 +141,7 @@ class Workstation:
                 ["bash", "-e", "-c", self._exports + script], cwd=self.home, env=self._environment, text=True,
                 stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False,
             )  # fmt: skip
-        self._exports += "".join(re.findall(r"^export .*\n", script, re.MULTILINE))
+        self._exports += "".join(re.findall(r"^(?:export|unset) .*\n", script, re.MULTILINE))
         if not quiet:
             print(f"\n$ {script.strip()}\n{done.stdout}[{time.monotonic() - began_s:.0f} s]", flush=True)
         assert done.returncode == 0 or not check, done.stdout

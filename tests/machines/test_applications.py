@@ -81,6 +81,7 @@ def test_application_hosts_that_are_off_block_nothing(site):
     restarted = station.run(f"grapevine restart {ACCESS}")
     assert "skipped 10.0.0.5:6379" in restarted
     assert "10.0.0.4:6379 restarted" in restarted
+    assert "6 of 7 processes have restarted" in restarted
     hosts[4].power_off()
     station.succeeds(
         f"redis-cli -h 10.0.0.3 --tls {CA} acl setuser late on '>secret' '~*' +@all &\n"
@@ -102,20 +103,25 @@ def test_application_hosts_that_are_off_block_nothing(site):
     assert not re.search(r"10\.0\.0\.[45]", station.run(f"grapevine status {ACCESS}"))
 
 
-def test_from_one_machine_to_three_and_back(site, request):
+@pytest.mark.parametrize("has_password", [True, False])
+def test_from_one_machine_to_three_and_back(site, request, has_password):
     station, _ = site
     station.namespace = 4
     request.addfinalizer(lambda: kill_leftovers(station.home / ".cluster"))
     lines = [
         "bind 127.0.0.1 -::1",
-        f"requirepass {PASSWORD}",
+        "port 6379",
+        "protected-mode yes",
+        f"requirepass {PASSWORD}" * has_password,
+        "namespace jobs PREFIX jobs: EVICT no",
         "maxmemory 200mb",
         "user shop on >secret ~* +@all",
     ]
     (station.home / "redis.conf").write_text("\n".join(lines))
     station.succeeds(
         "grapevine up --drop-in --config redis.conf --keep-dump-path --detach",
-        f"export REDISCLI_AUTH={PASSWORD}\nredis-cli config set notify-keyspace-events Ex",
+        f"export REDISCLI_AUTH={PASSWORD}\n" * has_password,
+        "redis-cli config set notify-keyspace-events Ex; redis-cli namespace set made PREFIX made:",
         """redis-cli -n 3 eval "for i = 1, 30000 do redis.call('set', i, i) end" 0""",
     )
 
@@ -127,18 +133,32 @@ def test_from_one_machine_to_three_and_back(site, request):
         assert report["pauses_s"]["producer"] < MOVE_S
         assert cli_on(station, 4, f"--no-auth-warning --user {user} --pass secret -n 3 dbsize") == "30000\n"
 
-    with station.application(LOCAL_URL) as ask:
-        for block in blocks("three-machines", "Prepare"):
+    prepare = blocks("three-machines", "Prepare")
+    if not has_password:
+        before, after = blocks("three-machines", "Without a password")
+        prepare = [before, *prepare, after]
+
+    with station.application(LOCAL_URL if has_password else "redis://127.0.0.1:6379") as ask:
+        for block in prepare:
             station.run(block)
             ask()
+        for place in ("4 -p 6379", "4 -p 7000", "1 -p 6380 --tls --insecure", "1 -p 7000 --tls --insecure"):
+            assert "PONG" in station.run(f"redis-cli -h 10.0.0.{place} ping")
+            assert "PONG" not in station.run(
+                f"ssh root@10.0.0.5 redis-cli -h 10.0.0.{place} ping", check=False
+            )
+
         access = f"-u rediss://10.0.0.1:6380 {CA}"
         copied = station.run(*blocks("three-machines", "Copy"))
         station.run(re.search(r"grapevine config set[^\[\n]*", copied)[0] + f" {access}")
+        assert "configuration are not copied (jobs)" in copied
+        station.succeeds("redis-cli namespace set jobs PREFIX jobs: EVICT no")
 
         add_router, forth = blocks("three-machines", "Switch")
         station.run(add_router)
         assert "another server has 127.0.0.1:6379" in station.run(f"grapevine status {access}")
         switch(forth, "shop")
+        assert {"jobs", "made"} < set(station.run(f"grapevine namespace list {access}").split())
         assert {str(200 << 20), "xE"} < set(
             cli_on(station, 4, "config get maxmemory notify-keyspace-events").split()
         )
@@ -149,6 +169,13 @@ def test_from_one_machine_to_three_and_back(site, request):
         switch(back, "late")
         station.run(old_port)
         assert ask()["lost"] == 0
+        assert "refused" in station.run("redis-cli -h 10.0.0.4 ping", check=False)
+
+
+def test_a_further_router_that_still_has_the_old_address_is_not_an_applications(station):
+    station.run("ip addr add 10.0.0.1/24 dev br0")
+    station.run("grapevine up --drop-in --detach --routers 2 --set 'bind=127.0.0.1 10.0.0.1'")
+    assert "all 4 processes" in station.run("grapevine restart --set cluster-announce-ip=10.0.0.1")
 
 
 def test_up_and_status_warn_about_a_remote_node(station):
