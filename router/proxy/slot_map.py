@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from node.config.config import Config
     from node.engine.requests.session import Session
 
+_LOOPBACKS: Final = ("127.0.0.1", "::1")
 _TOOL_NOTE: Final = "tool"  # in Session.notes
 # These libraries enter cluster mode unasked, and take an empty host for the one that they have dialled. That
 # also works behind a published port or a load balancer. Not every cluster client understands an empty host.
@@ -99,6 +100,9 @@ def address_for(
         library: from CLIENT SETINFO.
         secure: the client uses TLS.
     """
+    if dialled.port == config.integer("router-local-port") and not secure and dialled.host in _LOOPBACKS:
+        return dialled  # any other address would need TLS, or lie on another machine
+
     proxy_port = config.integer("router-proxy-port")
     reader_port = config.integer("router-reader-port")
     is_first_port = dialled.port not in (proxy_port, reader_port)

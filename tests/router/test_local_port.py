@@ -6,8 +6,11 @@ from contextlib import ExitStack
 import pytest
 import trio
 
+from client.topology import Address
+from gossip.topology import MemberView
 from node.config.config import Config, StartError
 from router.local_port import LocalPort
+from router.proxy.slot_map import address_for
 
 
 @pytest.mark.parametrize("stops", [False, True])
@@ -30,3 +33,10 @@ async def test_it_is_taken_when_it_is_free_unless_the_router_stops(stops):
 def test_it_needs_a_proxy():
     with pytest.raises(StartError, match="needs router-mode proxy"):
         LocalPort(Config.load(None, ["router-local-port=6379"]))
+
+
+@pytest.mark.parametrize("setting", ["router-proxy-port=6378", "router-proxy-address=cache.example:6379"])
+def test_its_slot_map_keeps_clients_at_it(setting):
+    config, dialled = Config.load(None, ["router-local-port=6379", setting]), Address("127.0.0.1", 6379)
+    router = MemberView("a", "10.0.0.4", 6379, 16379)
+    assert address_for(config, router, dialled, b"", secure=False) == dialled
