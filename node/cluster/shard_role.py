@@ -324,7 +324,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
 
         maps = self._silent_failovers.tick(self.topology, now_ms)
         if maps is Maps.STALE and self._leads_slots:
-            mark_stale(self.replication.pump.sessions.values())
+            mark_stale(self.replication.pump.sessions.values(), now_ms)
         elif maps is Maps.HARMLESS:
             unmark(self.replication.pump.sessions.values())
 

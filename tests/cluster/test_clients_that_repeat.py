@@ -126,6 +126,7 @@ def test_a_silent_primary_is_suspect_and_then_the_others_tell_of_its_successor(c
     watcher, clients = connect(healthy), {name: connect(healthy) for name in ("", "ioredis", "redis-py")}
     for name in ("ioredis", "redis-py"):
         clients[name](f"CLIENT SETINFO LIB-NAME {name}")
+    pool = [connect(healthy) for _ in range(3)]
     flags_seen = set()
 
     def is_replaced():
@@ -150,6 +151,12 @@ def test_a_silent_primary_is_suspect_and_then_the_others_tell_of_its_successor(c
         assert replies_to("ioredis", read + "4", "MULTI", read, "EXEC")[:3] == [moved, b"OK", moved]
         assert replies_to("ioredis", f"INCR {HERE}untouched4") == [moved], "it would overtake"
         assert replies_to("ioredis", read + "4") == [0]
+
+        # Other callers send the same bytes as a redirected request, also after the next reminder.
+        assert [each(read + "3") for each in pool] == [0] * len(pool)
+        wait_until(lambda: isinstance(watcher(read + "5"), ErrorReply), "the node gives another sign")
+        assert [each(read + "3") for each in pool] == [0] * len(pool)
+        assert pool[0](read + "6").text == moved
     assert flags_seen == {b"cluster_state:ok", b"master", b"fail?"}
 
 

@@ -8,10 +8,11 @@ A redirect has side effects, which these rules keep small:
   it for a short pipeline too, which it repeats if all replies are the same error.
 - A request that comes back has lost its place. So a read is preferred, and on a shared connection the requests that are already on
   their way get MOVED too.
-- Libraries limit their redirects. So a request that comes back is served, also on another connection of a pool.
+- Libraries limit their redirects. So a request that comes back is served, also on another connection of a pool. It cannot be told
+  from another caller's request with the same bytes, so all those of its host and library are *spared*. Redisson fails at a second
+  redirect and gives no name, so a nameless client's are spared beyond the last reminder. A named library may need another reminder
+  and send nothing else, so its are spared until one has come back and RETURN_MS have passed.
 """
-
-from collections import deque
 
 from cpython.object cimport PyObject
 from libc.stdint cimport int64_t
@@ -33,6 +34,8 @@ cdef enum:
     NOT_OURS = -1
     READS_ONLY_MS = 300  # how long the MOVED waits for a read
     RETURN_MS = 1000  # how long a redirected request may take to come back
+    SPARED_MS = 15_000  # longer than the reminders of one failover
+    SPARED_MAX = 65_536  # no redirect is given that could not be remembered
     INPUT_BYTES_MAX = 8000  # more may be the beginning of a longer pipeline
     PAUSE_MS = 2  # input after a shorter pause may be its end
 
@@ -43,7 +46,12 @@ cdef tuple SHARE_CONNECTIONS = (*REPEAT_PIPELINES, b"node-redis", b"Lettuce")
 # By default these keep their map for a minute or more. The other libraries that name themselves time out, and reload the map then.
 cdef tuple WAIT_LONG = (*SHARE_CONNECTIONS, b"go-redis")
 
-cdef object redirected = deque(maxlen=1024)  # the hashes of the requests that have yet to come back
+cdef dict redirects = {}  # the last Redirect, by the hash of a request with its host and library
+
+
+cdef class Redirect:
+    cdef int64_t at_ms
+    cdef bint has_returned
 
 
 cdef class Mark:
@@ -55,14 +63,16 @@ cdef class Mark:
 cdef class Batch:
     cdef list replies  # None stands for MOVED
     cdef int slot  # of the first request with a key
-    cdef Py_hash_t first_hash  # of that request
+    cdef list hashes  # of the requests with keys, as in `redirects`
     cdef bint writes
 
 
-def mark_stale(sessions):
+def mark_stale(sessions, int64_t now_ms):
     """Arranges the MOVED for the applications among these sessions that may need it."""
     cdef Session session
-    redirected.clear()
+    for request in [each for each, last in redirects.items() if now_ms - (<Redirect> last).at_ms >= SPARED_MS]:
+        del redirects[request]
+
     for session in sessions:
         if type(session) is not Session or not is_client(session) or not session.is_metered or session.name.startswith(b"grapevine-"):
             continue
@@ -107,17 +117,36 @@ cdef bint redirects_once(Session session, Span received) except -1:
         mark.since_ms = session.engine.monotonic_ms
     output = b"".join([reply or mark.moved for reply in batch.replies])
     buf_append(&session.out, <const char *> output, len(output))
-    redirected.append(batch.first_hash)
+    _spare(session, batch)
 
     if not session.library_name.startswith(SHARE_CONNECTIONS):
         unmark([session])
     return True
 
 
+cdef int _spare(Session session, Batch batch) except -1:
+    cdef Redirect redirect
+    for request in batch.hashes:
+        redirects[request] = redirect = Redirect()
+        redirect.at_ms = session.engine.monotonic_ms
+    return 0
+
+
+# Whether one of these requests may be following a redirect.
+cdef bint _note_returns(Session session, Batch batch) except -1:
+    cdef bint is_spared = False
+    cdef Redirect last
+    for request in batch.hashes:
+        last = redirects.get(request)
+        if last is not None:
+            is_spared |= not session.library_name or not last.has_returned or session.engine.monotonic_ms - last.at_ms < RETURN_MS
+            last.has_returned = True
+    return is_spared
+
+
 cdef bint _is_due(Session session, Mark mark, Batch batch) except -1:
     cdef int64_t now_ms = session.engine.monotonic_ms
-    if batch.first_hash in redirected:
-        redirected.remove(batch.first_hash)
+    if _note_returns(session, batch) or len(redirects) >= SPARED_MAX:
         return False
     if mark.moved is not None:
         return now_ms - mark.since_ms < RETURN_MS
@@ -143,6 +172,7 @@ cdef Batch _batch_of(Session session, Span rest):
     cdef bint is_queued = False
     cdef Parser parser
     batch.replies = []
+    batch.hashes = []
     batch.slot = NOT_OURS
     memset(&parser, 0, sizeof(Parser))
     try:
@@ -181,7 +211,7 @@ cdef bint _add_request(Batch batch, Session session, const Span *argv, int argc,
 
     if batch.slot == NOT_OURS:
         batch.slot = slot
-        batch.first_hash = hash(span_bytes(encoded))
+    batch.hashes.append(hash((session.address.rpartition(":")[0], session.library_name, span_bytes(encoded))))
     batch.writes |= not command.flags & FLAG_READONLY
     batch.replies.append(None)
     return True
