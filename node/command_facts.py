@@ -83,7 +83,7 @@ Retry: TypeAlias = bool | UnlessConditional | Literal["unless_own_source"]
 # A rule that begins with `split_` also lets a following cluster apply the command to a part of its keys.
 ProxyRule: TypeAlias = Literal[
     "same_slot",  # keys of several slots are refused with CROSSSLOT
-    "script",  # the same, and the proxy loads the script on the node first
+    "script",  # the same, and the proxy notes its success. It loads a digest's script on the node first
     "split_values",  # one request per key; the replies form an array
     "split_sum",  # one request per key; the replies are added
     "split_pairs",  # one request per key and value; OK if all succeed

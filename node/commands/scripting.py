@@ -298,14 +298,14 @@ COMMANDS = (
         "fcall", -3, _RUNS,
         keys=(_ANY_KEY,), categories="scripting", since="7.0.0", complexity=_DEPENDS,
         arguments=f"function:string {_ARGUMENTS}",
-        proxy="same_slot", console="script", internal_flags="may_replicate",
+        proxy="script", console="script", internal_flags="may_replicate",
         summary="Calls a function.",
     ),
     _scripting(
         "fcall_ro", -3, f"readonly {_RUNS}",
         keys=(_READ_KEY,), categories="scripting", since="7.0.0", complexity=_DEPENDS,
         arguments=f"function:string {_ARGUMENTS}",
-        proxy="same_slot",
+        proxy="script",
         summary="Calls a function that does not write.",
     ),
     _scripting(

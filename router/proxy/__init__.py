@@ -29,6 +29,7 @@ node_connections       Connections to the nodes, shared by clients with the same
 config_set             CONFIG SET at the proxy, which stands for the whole cluster.
 pacer                  Spreads the work for a crowd over many passes of the event loop.
 proxy                  The proxy: serves clients without cluster support inside a router.
+proven_scripts         Decides whether a script that was lost with its node counts as an ordinary command.
 pubsub                 Subscribes at every node, once for all clients, and passes the messages on.
 refusals               Records why the router gets no connection to a node that lives.
 repeats                Decides which unanswered requests may run a second time.

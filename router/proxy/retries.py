@@ -143,7 +143,7 @@ class Retries:
 
             # It may have run, so it is sent again only if that does no harm.
             if last in (UNKNOWN, SILENT):
-                if error := _blame(request, last, lost_before=lost_before):
+                if error := blame(links, request, last, lost_before=lost_before):
                     return error
                 if not is_repeatable(*commands_of(request)):
                     if last == SILENT:
@@ -370,7 +370,7 @@ class Retries:
         errors = {
             each.number: error
             for each in requests
-            if (error := _blame(each.request, each.why, lost_before=each.number in lost_before))
+            if (error := blame(links, each.request, each.why, lost_before=each.number in lost_before))
         }
         final = _final(requests, errors)
         unknown = {each.number for each in requests if each.why == UNKNOWN} & final - errors.keys()
@@ -447,11 +447,16 @@ def _final(requests: Sequence[Unanswered], blamed: Iterable[int]) -> set[int]:
     return {numbers[at] for at in unrepeatable(footprints, settled)}
 
 
-def _blame(request: bytes, why: bytes, *, lost_before: bool) -> bytes | None:
+def blame(links: NodeConnections, request: bytes, why: bytes, *, lost_before: bool = False) -> bytes | None:
     """The client's error if the request got no reply, and may have been the cause of that."""
     if why not in (UNKNOWN, SILENT):
         return None
-    return suspect_error(commands_of(request)) or (LOST_TWICE if why == UNKNOWN and lost_before else None)
+
+    commands = commands_of(request)
+    if why == UNKNOWN and not links.identity.reads:  # no replica is asked whether it runs a long request
+        now_ms = links.pool.engine.monotonic_now_ms
+        commands = links.pool.scripts.proven.excuse(commands, now_ms, busy_ms=links.clock.busy_ms)
+    return suspect_error(commands) or (LOST_TWICE if why == UNKNOWN and lost_before else None)
 
 
 def _backend_for(links: NodeConnections, slot: int, request: bytes) -> Backend | None:

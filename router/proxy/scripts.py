@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from client.resp import encode_command
 from node.engine.scripts.shard_scripts import EVALED, KEPT
+from router.proxy.proven_scripts import ProvenScripts
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -49,12 +50,14 @@ class Scripts:
     """
     Attributes:
         copies: by digest in lower case, the oldest first.
+        proven: the scripts and functions that have succeeded. A flush does not change that.
         flush_count: how often they were all dropped.
         holds: called with a digest that is not in `copies`. Returns whether the client must wait.
     """
 
     def __init__(self) -> None:
         self.copies: dict[bytes, Script] = {}
+        self.proven = ProvenScripts()
         self.flush_count = 0
         self.holds: Callable[[Client, bytes], bool] = lambda _client, _digest: False
         self._evaled: dict[bytes, None] = {}  # the digests of that kind, the oldest first

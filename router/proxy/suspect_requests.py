@@ -2,6 +2,7 @@
 
 A replica runs the same code on the same data, so such a request could take the next copy down too. The
 suspects are the requests that bring their own program, or that choose how much work they cause.
+proven_scripts.py excuses most scripts.
 """
 
 from __future__ import annotations

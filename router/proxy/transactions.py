@@ -15,17 +15,18 @@ from router.proxy.crossslot import CROSSSLOT
 from router.proxy.dedicated_connections import borrow, keys_of, send_and_watch, slot_for
 from router.proxy.identity import Identity
 from router.proxy.node_connections import BROKEN, NodeConnections
+from router.proxy.proven_scripts import is_call
 from router.proxy.request import Request, run_here
 from router.proxy.retries import (
     ASKING,
     REFUSALS,
     Broken,
     Retries,
+    blame,
     final_reply,
     refusal_among,
     with_asking,
 )
-from router.proxy.suspect_requests import suspect_error
 
 if TYPE_CHECKING:
     from node.engine.proxy.forwarding import Client
@@ -130,6 +131,9 @@ class Transactions:
             commands = _encoded(client, queued)
             tried = [] if first is None else first.replies
             since_ms = 0 if first is None else first.sent_ms
+            for words in filter(is_call, queued if first is None else ()):
+                links.pool.scripts.proven.note_sent(words, client.engine.monotonic_now_ms)
+
             if watch is not None:
                 tried = tried or await self._send_watched(links, watch, queued, commands)
                 slot = watch.slot
@@ -140,6 +144,7 @@ class Transactions:
                     links, slot, b"".join(commands), len(commands), tried=tried, since_ms=since_ms
                 )
 
+            _note_successes(links, queued, reply)
             reply = await self._primaries.complete(client, links, slot, queued, reply)
             return await self._with_own_replies(client, links, queued, reply)
         finally:
@@ -181,6 +186,13 @@ class Transactions:
         return await send_and_watch(self._pump, links, watch.backend, request, count)
 
 
+def _note_successes(links: NodeConnections, queued: list[list[bytes]], reply: bytes) -> None:
+    if any(map(is_call, queued)) and reply.startswith(b"*%d\r\n" % len(queued)):
+        for words, item in zip(queued, items_of(reply), strict=True):
+            if is_call(words) and not item.startswith(b"-"):
+                links.pool.scripts.proven.note_success(words)
+
+
 def _encoded_description(reply: Reply, resp: int) -> bytes:
     match reply:
         case Verbatim() if resp != 2:
@@ -211,7 +223,7 @@ def _watched_reply(
     if replies[-1] == UNSENT:
         return _nothing_done(client)
     if replies[-1] in BROKEN:
-        if error := suspect_error(queued):
+        if error := blame(links, b"".join(encode_command(*words) for words in queued), replies[-1]):
             return error
         raise Broken
     if watch.pool is links.pool:  # otherwise it is not fit for the clients of these links

@@ -37,6 +37,11 @@ class WaitClock:
         """At that time the node ran a long request, which all others wait for (busy_nodes.py)."""
         self._busy_ms[address] = max(at_ms, self._busy_ms.get(address, 0))
 
+    @property
+    def busy_ms(self) -> int:
+        """When any node last ran a long request; 0 if none has."""
+        return max(self._busy_ms.values(), default=0)
+
     def note_heal(self) -> None:
         """A cut has ended, and TCP has yet to resend what it caught (healed_cuts.py)."""
         self._healed_ms = self._engine.monotonic_now_ms

@@ -5,7 +5,7 @@ import signal
 from contextlib import ExitStack, closing
 
 import pytest
-from redis.exceptions import NoPermissionError
+from redis.exceptions import NoPermissionError, ResponseError
 
 from node.commands import commands_by_name
 from tests.cluster.access import open_socket
@@ -83,6 +83,24 @@ def test_only_ordinary_requests_are_resent_after_a_crash(cluster):
     seen = {name.removeprefix("cmdstat_") for name in cluster.node(successor).info("commandstats")}
     assert "get" in seen
     assert not seen & {"eval_ro", "eval", "fcall_ro", "sort_ro", "srandmember", "vsim", "keys"}
+
+
+def test_a_proven_script_that_hangs_its_node_gets_an_error(cluster):
+    cluster.whole()
+    script = b"redis.call('incr', KEYS[1]) while ARGV[1] do end"
+    victim = cluster.node(port := cluster.primaries()[0].port)
+    pid = cluster.pid(port)
+    victim.config_set("busy-reply-threshold", 2000)
+    with open_socket(cluster.router_port, 60) as link, closing(Wire(link)) as wire:
+        assert wire.call(b"EVAL", script, b"1", b"{b}") == b"$-1\r\n"
+        link.sendall(request([b"EVAL", script, b"1", b"{b}", b"for ever"]))
+        try:
+            with pytest.raises(ResponseError, match="BUSY"):
+                wait_until(lambda: victim.get("{b}never"), "the node is busy")
+        finally:
+            os.kill(pid, signal.SIGKILL)
+        assert b"may have been the cause" in link.recv(4096)
+    cluster.whole()
 
 
 def unread_requests(port):

@@ -17,7 +17,7 @@ While a client waits, at most RECEIVED_BYTES of its further requests are read.
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from cpython.object cimport PyObject
-from libc.stdint cimport uint8_t, uint32_t
+from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
 from node.engine.memory.buf cimport buf_append
 from node.engine.memory.span cimport Span, span_bytes, span_is, span_of
@@ -69,6 +69,8 @@ from node.engine.requests.session cimport OUTPUT_PAUSE_BYTES, Session
 from node.engine.requests.transaction cimport NO_SLOT, SEVERAL_SLOTS, Transaction, is_queued
 
 import re
+
+from node.engine.proxy.pipeline import report_success
 
 cdef enum:
     RECEIVED_BYTES = 64 * 1024  # the most input that is buffered for a waiting client
@@ -240,9 +242,9 @@ cdef inline int _forward(Client client, Command command, int routing, Span raw) 
         if outcome == DEFER:
             defer(client, &client.publisher, slot, raw)
             return client._count(command)
-    if routing == ROUTING_SCRIPT and _names_digest(client, command):
-        client.pool.scripts.offer(client.pool.find(slot, reads, client), span_bytes(client.argv[1]))
-    if reads and client.pool.uses_hot and client.pool.hot is not None and not client.listens:
+    if routing == ROUTING_SCRIPT and client.pool.scripts is not None:
+        outcome = _send_script(client, command, slot, reads, raw)
+    elif reads and client.pool.uses_hot and client.pool.hot is not None and not client.listens:
         outcome = send_read(client, command, slot, raw)
     else:
         outcome = client._send_one(slot, reads, raw)
@@ -250,6 +252,22 @@ cdef inline int _forward(Client client, Command command, int routing, Span raw) 
         return outcome
     note_write(client, &client.publisher, command, slot)
     return client._count(command)
+
+
+cdef int _send_script(Client client, Command command, int slot, bint reads, Span raw) except -1:
+    cdef bytes name = span_bytes(client.argv[1])
+    cdef uint64_t number = client.next
+    cdef int outcome
+    if _names_digest(client, command):
+        client.pool.scripts.offer(client.pool.find(slot, reads, client), name)
+    outcome = client._send_one(slot, reads, raw)
+    if client.next == number:  # it waits, or was refused
+        return outcome
+
+    proven = client.pool.scripts.proven
+    if (proven.lost or hash(name) not in <dict> proven.names) and proven.note_sent(client.arguments(), client.engine.monotonic_ms):
+        report_success(client)
+    return outcome
 
 
 cdef int _across_slots(Client client, Command command, int routing) except -1:

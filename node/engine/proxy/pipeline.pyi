@@ -9,6 +9,7 @@ from node.engine.sockets.pump import Pump
 INVALIDATE_ALL: bytes
 OUTCOME_UNKNOWN: bytes
 
+def report_success(client: Pipeline) -> None: ...
 def after_loss(reply: bytes) -> bytes: ...
 
 class FirstAttempt:

@@ -49,6 +49,7 @@ cdef enum:
     HELD_PUSHES_MAX = 1024  # beyond that, one message invalidates everything
 
     SLOT_GROUP = 64  # a client's writes are recorded per group of this many slots
+    REPORTS_SUCCESS = 1  # in Request.hot, which no script uses. A field of its own would cost every reply a test
 
 INVALIDATE_ALL = b">2\r\n$10\r\ninvalidate\r\n_\r\n"
 OUTCOME_UNKNOWN = b"-ERR the node did not answer: whether it has executed the command is unknown\r\n"
@@ -103,6 +104,24 @@ cdef bytes whole_request(Pipeline client, Request *request):
     if request.value == NULL:
         return kept
     return b"".join((kept[:request.value_at], span_bytes(value_span(request.value)), kept[request.value_at:]))
+
+
+def report_success(Pipeline client not None):
+    """Has Pool.scripts told if the script that the client has just sent succeeds (router/proxy/proven_scripts.py)."""
+    client.requests[(client.next - 1) & (client.room - 1)].hot = REPORTS_SUCCESS
+
+
+# For a request whose `hot` is set.
+cdef int _learn_from(Pipeline client, Request *request, Span reply) except -1:
+    if request.hot != REPORTS_SUCCESS:
+        client.pool.hot.fill(request.hot, request.writes, reply, client.engine.monotonic_ms)
+        return 0
+
+    if not request.reads and client.pool.hot is not None:
+        client.pool.hot.wrote(request.slot)
+    if reply.at[0] != 45:
+        client.pool.scripts.proven.on_success(whole_request(client, request))
+    return 0
 
 
 # The node's reply to a request that has run; otherwise None. One that has overtaken a refused request is in the state RETRY.
@@ -539,7 +558,7 @@ cdef class Pipeline(Requester):
             self._keep_reply(request, reply)
         else:
             if request.hot != 0 and not request.helped:
-                self.pool.hot.fill(request.hot, request.writes, reply, self.engine.monotonic_ms)
+                _learn_from(self, request, reply)
             elif not request.reads and self.pool.hot is not None:
                 self.pool.hot.wrote(request.slot)  # a later read on another connection may have overtaken the write
             if reply.at[0] == 45 and _is_script_crossslot(reply):

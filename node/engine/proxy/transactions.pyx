@@ -110,7 +110,8 @@ cdef Backend _backend_for(Pipeline client, int slot):
     return client.pool.find(max(slot, 0), False, client)
 
 
-# Loads the scripts of the queued commands. Returns False at a command that concerns the router too, such as CONFIG SET.
+# Loads the scripts of the queued commands. Returns False at a command that concerns the router too, such as CONFIG SET, and at
+# a script whose success may be news (router/proxy/proven_scripts.py).
 cdef bint _prepare(Pipeline client, Backend backend, list queued) except -1:
     cdef Command command
     cdef list words
@@ -122,8 +123,12 @@ cdef bint _prepare(Pipeline client, Backend backend, list queued) except -1:
         routing = routing_of(client.pool, command)
         if routing == ROUTING_IN_PYTHON or routing == ROUTING_SELECT or command.name == "client":
             return False
-        if routing == ROUTING_SCRIPT and client.pool.scripts is not None and command.name.startswith("evalsha"):
-            client.pool.scripts.offer(backend, words[1])
+        if routing == ROUTING_SCRIPT and client.pool.scripts is not None:
+            proven = client.pool.scripts.proven
+            if proven.lost or hash(words[1]) not in <dict> proven.names:
+                return False
+            if command.name.startswith("evalsha"):
+                client.pool.scripts.offer(backend, words[1])
     return True
 
 

@@ -1,0 +1,86 @@
+"""Decides whether a script that was lost with its node counts as an ordinary command. No I/O.
+
+Most calls that are in flight at a failure have nothing to do with it. So a script or function that has
+succeeded through this router is *proven*, and its loss is handled like that of INCR: the client is closed,
+and its library sends the call again.
+
+Other arguments or data can still turn a proven script against its node. Two facts make it a suspect again
+(suspect_requests.py): a primary has just reported a long request, or the same call is lost a second time.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from router.proxy.repeats import Words, commands_of
+
+CALLS: Final = frozenset(b"eval eval_ro evalsha evalsha_ro fcall fcall_ro".split())
+PROVEN_MAX: Final = 4_096
+LOST_KEPT_MS: Final = 30_000  # for a client to send its lost call again
+LONG_REQUEST_KEPT_MS: Final = 10_000  # for a node that fell silent in a long request to be replaced
+
+
+def is_call(words: Words) -> bool:
+    """Whether this command runs a script or a function."""
+    return words[0].lower() in CALLS
+
+
+class ProvenScripts:
+    """What one router knows. While `lost` is empty, the compiled path reports no call of a proven script.
+
+    Attributes:
+        names: the hashes of the proven texts, digests and function names, the oldest first.
+        lost: by the hash of each lost call that has not succeeded since: whether it was sent again.
+    """
+
+    def __init__(self) -> None:
+        self.names: dict[int, None] = {}
+        self.lost: dict[int, bool] = {}
+        self._lost_ms = 0
+
+    def note_sent(self, words: Words, now_ms: int) -> bool:
+        """A call goes to a node. Returns whether its success would be news."""
+        if now_ms - self._lost_ms > LOST_KEPT_MS:
+            self.lost.clear()
+
+        if (call := hash(tuple(words))) in self.lost:
+            self.lost[call] = True
+            return True
+        return hash(words[1]) not in self.names
+
+    def note_success(self, words: Words) -> None:
+        """A node has answered this call without an error."""
+        self.lost.pop(hash(tuple(words)), None)
+
+        self.names[hash(words[1])] = None
+        if words[0].lower() in (b"eval", b"eval_ro"):
+            digest = hashlib.sha1(words[1], usedforsecurity=False).hexdigest()
+            self.names[hash(digest.encode())] = None
+        while len(self.names) > PROVEN_MAX:
+            del self.names[next(iter(self.names))]
+
+    def on_success(self, request: bytes) -> None:
+        """`note_success` for an encoded request."""
+        for words in filter(is_call, commands_of(request)):
+            self.note_success(words)
+
+    def excuse(self, commands: Iterable[Words], now_ms: int, *, busy_ms: int) -> Sequence[Words]:
+        """Records the loss of these commands, and returns them without the calls that count as ordinary.
+
+        Args:
+            busy_ms: when a primary last ran a long request; 0 if none has.
+        """
+        if busy_ms and now_ms - busy_ms <= LONG_REQUEST_KEPT_MS:
+            return list(commands)
+
+        others = []
+        for words in commands:
+            call = hash(tuple(words))
+            if not is_call(words) or hash(words[1]) not in self.names or self.lost.get(call):
+                others.append(words)
+            elif not words[0].lower().endswith(b"_ro"):  # the router repeats a read, and counts its losses
+                self.lost[call] = False
+                self._lost_ms = now_ms
+        return others
