@@ -8,6 +8,10 @@ first refusal. The router then sends again what clients still wait for. A needle
 
 A router can also *recall* a connection that waits for TCP's next retransmission, over a new one. It learns
 which requests have not arrived, and sends those again at once. A reset would leave their outcome unknown.
+
+A router's machine can vanish without closing anything, and each pop that it has left here would swallow a
+job. So when the bus stops hearing a router, the node refuses the pops on the connections that this router
+*lends* to single clients. A router that lives sends them again, which proves that a reply can arrive.
 """
 
 from __future__ import annotations
@@ -16,7 +20,7 @@ import hmac
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from node.engine.requests.routers import arm_fence, recall, send_no_lease_notice
+from node.engine.requests.routers import arm_fence, recall, send_no_lease_notice, withdraw_pops
 
 if TYPE_CHECKING:
     from gossip.topology import Topology
@@ -31,19 +35,40 @@ class _Owner(NamedTuple):
 
 
 class ProxyConnections:
-    """The shared connections of proxies to this node. `sessions` are the pump's, by id.
+    """The connections of proxies to this node. `sessions` are the pump's, by id.
 
     Attributes:
-        owners: the router of each connection, by the id of its session. Some sessions may have ended.
+        owners: the router of each shared connection, by the id of its session. Some sessions may have ended.
     """
 
     def __init__(self, sessions: Mapping[int, Session]) -> None:
         self._sessions = sessions
         self.owners: dict[int, _Owner] = {}
+        self._lenders: dict[int, str] = {}  # the same for the lent connections
+        self._unheard: set[tuple[str, str, int]] = set()  # the id, status and incarnation of such routers
 
     def add(self, session: Session, router_id: bytes, token: bytes) -> None:
         """HELLO ROUTER SHARED."""
         self.owners[session.id] = _Owner(router_id[:WORD_BYTES_MAX].decode("latin-1"), token[:WORD_BYTES_MAX])
+
+    def add_lent(self, session: Session, router_id: bytes) -> None:
+        """HELLO ROUTER LENT."""
+        if len(self._lenders) > 2 * len(self._sessions):
+            self._lenders = {key: each for key, each in self._lenders.items() if key in self._sessions}
+        self._lenders[session.id] = router_id[:WORD_BYTES_MAX].decode("latin-1")
+
+    def withdraw_unheard_pops(self, topology: Topology) -> None:
+        """Call it with each new topology. It acts once when a router turns suspect, and once when dead."""
+        before = self._unheard
+        self._unheard = {
+            (each.id, each.status, each.incarnation)
+            for each in topology.members.values()
+            if each.kind == "router" and each.status != "alive"
+        }
+        if routers := {router_id for router_id, _, _ in self._unheard - before}:
+            for session_id, router_id in self._lenders.items():
+                if router_id in routers and session_id in self._sessions:
+                    withdraw_pops(self._sessions[session_id])
 
     def recall(self, token: bytes) -> int | None:
         """HELLO ROUTER RECALL. Returns the bytes that have arrived; None if that connection has ended."""

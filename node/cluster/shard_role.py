@@ -340,6 +340,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
 
     def observe(self) -> None:
         """Acts on the current topology."""
+        self.serving.proxies.withdraw_unheard_pops(self.service.topology)
         if self.handing_over:
             return
         self.note_data()

@@ -100,7 +100,7 @@ def _from_router(session: Session, words: list[bytes]) -> Reply:
         the kind and the text of a cached script (engine/scripts/shard_scripts.pyx), or null.
     OFFER flush-mark kind text
         a script that the node may lack. It replies with its own flush mark.
-    SHARED router-id token, RECALL token
+    SHARED router-id token, RECALL token, LENT router-id
         see node/cluster/proxy_connections.py.
     """
     match words:
@@ -136,15 +136,18 @@ def _from_router(session: Session, words: list[bytes]) -> Reply:
         case [b"FLUSH-COST"]:
             return 0
         case _:
-            return _about_shared(session, words)
+            return _about_connection(session, words)
     return OK
 
 
-def _about_shared(session: Session, words: list[bytes]) -> Reply:
+def _about_connection(session: Session, words: list[bytes]) -> Reply:
     cluster = process_of(session).cluster
     match words:
         case [b"SHARED", router_id, token] if isinstance(cluster, ClusterNode):
             cluster.shard_role.serving.proxies.add(session, router_id, token)
+            return OK
+        case [b"LENT", router_id] if isinstance(cluster, ClusterNode):
+            cluster.shard_role.serving.proxies.add_lent(session, router_id)
             return OK
         case [b"RECALL", token] if isinstance(cluster, ClusterNode):
             return cluster.shard_role.serving.proxies.recall(token)
@@ -234,6 +237,7 @@ def greet(session: Session, args: list[bytes], *, unauthenticated: bool) -> dict
     if name == ROUTER_NAME:
         greeting[b"fences"] = 1  # it knows HELLO ROUTER
         greeting[b"recalls"] = 1  # and its SHARED and RECALL
+        greeting[b"withdraws_pops"] = 1  # and its LENT
         greeting[b"fences_messages"] = 1  # so a message may follow a write that is not answered yet
         greeting[b"tracks_names"] = 1  # so a tracked connection may change its database
         greeting[b"flush_mark"] = scripts_in(node.engine).cache.flush_mark

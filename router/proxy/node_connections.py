@@ -65,6 +65,7 @@ SHARED_DESCRIPTORS: Final = 64  # reserved for the node connections that all cli
 FENCES_FIELD: Final = b"$6\r\nfences\r\n:1\r\n"  # in a node's reply to HELLO
 FENCES_MESSAGES_FIELD: Final = b"$15\r\nfences_messages\r\n:1\r\n"
 RECALLS_FIELD: Final = b"$7\r\nrecalls\r\n:1\r\n"
+WITHDRAWS_POPS_FIELD: Final = b"$14\r\nwithdraws_pops\r\n:1\r\n"
 TRACKS_NAMES_FIELD: Final = b"$12\r\ntracks_names\r\n:1\r\n"
 ID_FIELD: Final = re.compile(rb"\$2\r\nid\r\n:(\d+)\r\n")
 TOKEN_NOTE: Final = "token"  # in Session.notes: the secret with which a connection is recalled
@@ -611,7 +612,13 @@ class NodeConnections:
             backend.resume()
         if shared:
             self._prepare_shared(backend, replies[-3])
+        elif not listens:
+            self._prepare_lent(backend, replies[-3])
         return backend
+
+    def _prepare_lent(self, backend: Backend, hello: bytes) -> None:
+        if WITHDRAWS_POPS_FIELD in hello and (member := process_with(self.pool.engine).cluster) is not None:
+            backend.ask(encode_command("HELLO", "ROUTER", "LENT", member.id), lambda _: None)
 
     def _prepare_shared(self, backend: Backend, hello: bytes) -> None:
         self._others.discard(backend)

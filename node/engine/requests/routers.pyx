@@ -22,12 +22,12 @@ Fences and notices begin with the first RESUME, so a router that does not know t
 from cpython.object cimport PyObject
 
 from node.engine.memory.span cimport span_of
-from node.engine.requests.registry cimport FLAG_MAY_REPLICATE, FLAG_MOVABLEKEYS, FLAG_READONLY, FLAG_WRITE, Command
+from node.engine.requests.registry cimport FLAG_BLOCKING, FLAG_MAY_REPLICATE, FLAG_MOVABLEKEYS, FLAG_READONLY, FLAG_WRITE, Command
 from node.engine.requests.session cimport Session
 
 import enum
 
-from node.engine.requests.reply import ROUTER_NAME
+from node.engine.requests.reply import ROUTER_NAME, Failure
 
 NOTICE = b">3\r\n+logged\r\n"  # followed by the entry's token, and by how many replies came after the logged request's
 AUDIT_NOTICE = b">5\r\n+audited\r\n"  # followed by the command's name, the user in hexadecimal, the database and the text
@@ -37,6 +37,7 @@ NO_LEASE_NOTICE = b">1\r\n+no lease\r\n"
 
 FENCE_NOTE = "fence"  # in Session.notes. dispatch.pyx reads it, and cannot import this module
 cdef bytes LATE = b"TRYAGAIN The request may be late: this node was out of reach"
+cdef bytes UNHEARD = b"TRYAGAIN The pop was withdrawn: the cluster did not hear its router"
 
 
 class Fence(enum.Enum):
@@ -45,6 +46,7 @@ class Fence(enum.Enum):
     ARMED = "its next write, which closes the fence"
     CLOSED = "all requests for data, until RESUME"
     RECALLED = "all requests, for ever"
+    POPS = "blocking writes, until RESUME"
 
     def refusal(self, Session session not None, Command command not None):
         """The error for a request on a fenced connection; None if it may run."""
@@ -53,6 +55,8 @@ class Fence(enum.Enum):
             return None
         if self is Fence.RECALLED:
             return LATE
+        if self is Fence.POPS:
+            return UNHEARD if _is_pop(command) and session.transaction is None else None
 
         if command.flags & (FLAG_WRITE | FLAG_MAY_REPLICATE):
             session.notes[FENCE_NOTE] = Fence.CLOSED
@@ -65,6 +69,21 @@ def arm_fence(Session session not None):
     if session.notes is None:
         session.notes = {}
     session.notes.setdefault(FENCE_NOTE, Fence.ARMED)
+
+
+cdef inline bint _is_pop(Command command) noexcept:
+    return command.flags & FLAG_BLOCKING != 0 and command.flags & FLAG_WRITE != 0
+
+
+def withdraw_pops(Session session not None):
+    """Refuses the blocking write that waits on this connection, or else the next one, which may be held or on its way."""
+    if session.waiting is not None and _is_pop(session.command):
+        session.unblock(Failure(UNHEARD))
+        return
+
+    if session.notes is None:
+        session.notes = {}
+    session.notes.setdefault(FENCE_NOTE, Fence.POPS)
 
 
 def recall(Session session not None):
@@ -86,7 +105,7 @@ def resume(Session session not None):
     session.library_name = ROUTER_NAME
     if session.notes is not None:
         session.notes.pop("fenced slots", None)
-        if session.notes.get(FENCE_NOTE) in (Fence.ARMED, Fence.CLOSED):
+        if session.notes.get(FENCE_NOTE) in (Fence.ARMED, Fence.CLOSED, Fence.POPS):
             del session.notes[FENCE_NOTE]
         if not session.notes:
             session.notes = None  # the hot path looks no further
