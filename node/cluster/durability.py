@@ -15,6 +15,10 @@ depending on when the tick falls) the primary proposes to remove the slow member
 within the whole limit, held replies end with an error that states what is known about the write. These times
 stand still during a long request, because no acknowledgement is read then, and no replica can confirm half a
 transaction.
+
+While a replica that `write-quorum` requires is away, as in a restart, a write could not be confirmed, and a
+pop would lose its job. So writes wait before they run, and held replies stay held, until the replica is back
+or `absent_copy_ms` have passed. A replica that stops by plan first confirms all that has run.
 """
 
 from __future__ import annotations
@@ -24,6 +28,7 @@ from collections.abc import Callable
 
 from gossip.topology import ShardView, Topology
 from node.cluster.in_sync import Copy, InSync, Standing
+from node.cluster.time_limits import absent_copy_ms
 from node.config.config import Config
 from node.engine.requests.engine import Engine
 from node.replication.manager import ReplicationManager
@@ -36,6 +41,7 @@ log = logging.getLogger("grapevine.cluster")
 ASYNC_BOUND_MS = 1000  # a replica may reconnect within this time and stay in the set, which saves votes
 TICKS_PER_BOUND = 5
 VOTES_MS = 1000  # the time to decide a new set on a busy machine
+ABANDONED_MS = 500  # after a shorter wait, as in a planned failover, no client has closed for a timeout
 
 
 class Durability:
@@ -45,7 +51,9 @@ class Durability:
         changed: called when `tick` should run early.
 
     Attributes:
-        write_refusal: the error for writes while there are too few copies; otherwise None.
+        write_refusal: the error for writes while there are too few copies; otherwise None. Clients get it
+            only after their wait for an absent replica.
+        on_long_wait: called with a reason before writes go on whose clients may have timed out.
         awaits_catch_up: a replica's next acknowledgement may change the set or the mode.
     """
 
@@ -62,11 +70,16 @@ class Durability:
     ) -> None:
         self.write_refusal: bytes | None = None
         self.awaits_catch_up = False
+        self.on_long_wait: Callable[[str], None] = lambda _: None
+        self._absent_since_ms: int | None = None  # None unless a required replica is away, or catches up
+        self._holds_writes = False
+        self._told_refusal: bytes | None = None  # the one that clients get
         self._stricter_from = 0  # while a stricter mode is not decided yet: the offset at which it was set
 
         self._engine = engine
         self._pump = pump
         self._feeder = replication.feeder
+        self._throttling = replication.throttling
         self._config = config
         self._refusals = refusals
         self._member_id = member_id
@@ -109,7 +122,7 @@ class Durability:
         """The time within which a primary should call `tick` again; None if the idle beat is enough."""
         gate = self._engine.gate
         in_sync = self._in_sync
-        is_busy = not gate.settled or (in_sync is not None and in_sync.has_applicants)
+        is_busy = not gate.settled or self._holds_writes or (in_sync is not None and in_sync.has_applicants)
         return self._bound_ms // TICKS_PER_BOUND if gate.closed and is_busy else None
 
     @property
@@ -170,6 +183,8 @@ class Durability:
         self._engine.gate.open()
         self._pump.interrupt()
         self._refuse("")
+        self._hold_writes(False)
+        self._absent_since_ms = None
 
     def propose(self, topology: Topology) -> tuple[str, ...] | None:
         """Returns the set that the caller must now propose, with the wanted mode; None for no change.
@@ -226,8 +241,11 @@ class Durability:
         stuck = now_ms - self._progress_ms >= 2 * in_sync.bound_ms + VOTES_MS
         if stuck and not short:
             short = f"nothing was committed for {now_ms - self._progress_ms} ms"
+        self._mind_absence(in_sync, now_ms, can_confirm=not short, behind=behind)
+        self._let_replicas_leave()
+
         holds_replies = gate.closed and not gate.settled and gate.waiting_count
-        if short and holds_replies:
+        if short and holds_replies and not self._holds_writes:
             self._end_held(short)
             self._pump.interrupt()
         self._refuse(short)
@@ -244,6 +262,44 @@ class Durability:
         )
 
     # -- inside
+
+    def _mind_absence(self, in_sync: InSync, now_ms: int, *, can_confirm: bool, behind: set[str]) -> None:
+        """Holds writes from a required replica's departure until they can be confirmed, or time is up."""
+        staying = {each.member_id for each in self._feeder.source.attached() if not each.is_leaving}
+        present = staying.intersection(self._acknowledgements(), in_sync.decided)
+        is_missed = in_sync.quorum and 1 + len(present) < in_sync.copies_min <= len(in_sync.decided)
+        is_back = not in_sync.quorum or (can_confirm and 1 + len(present - behind) >= in_sync.copies_min)
+
+        if is_back:
+            self._hold_writes(False)
+            self._absent_since_ms = None
+        elif self._absent_since_ms is not None:
+            limit_ms = max(in_sync.bound_ms, absent_copy_ms(self._config.integer("router-timeout-ms")))
+            if now_ms - self._absent_since_ms >= limit_ms:
+                self._hold_writes(False)
+        elif is_missed and self.write_refusal is None:
+            self._absent_since_ms = now_ms
+            self._hold_writes(True)
+
+    def _hold_writes(self, holds: bool) -> None:
+        if holds == self._holds_writes:
+            return
+
+        assert self._absent_since_ms is not None
+        if holds:
+            log.info("writes wait for a replica that write-quorum requires")
+        elif self._clock_ms() - self._absent_since_ms >= ABANDONED_MS:
+            self.on_long_wait("it has left while its write waited for a replica")
+        self._holds_writes = holds
+        self._throttling.await_copy(holds)
+
+    def _let_replicas_leave(self) -> None:
+        """Closes the links of the replicas that want to stop, unless a write still depends on them."""
+        if self._holds_writes and not self._engine.gate.settled:
+            return
+        for replica in [each for each in self._feeder.source.attached() if each.is_leaving]:
+            if (session := self._pump.sessions.get(replica.session_id)) is not None:
+                self._pump.close(session, "it is shutting down")
 
     def _configured(self) -> None:
         if self._in_sync is not None:
@@ -317,12 +373,16 @@ class Durability:
 
     def _refuse(self, short: str) -> None:
         refusal = f"NOREPLICAS not applied: shard {self._shard.id}: {short}".encode() if short else None
-        if refusal != self.write_refusal:
-            if refusal is not None and self.write_refusal is None:
+        self.write_refusal = refusal
+        if self._holds_writes:
+            refusal = None
+
+        if refusal != self._told_refusal:
+            if refusal is not None and self._told_refusal is None:
                 log.warning("writes are refused: %s", short)
             elif refusal is None:
                 log.info("writes are accepted again")
-            self.write_refusal = refusal
+            self._told_refusal = refusal
             self._refusals.note(Reason.COPIES, refusal)
 
     def _end_held(self, why: str) -> None:

@@ -196,8 +196,12 @@ class Serving:
         if step_ms <= STEP_MS_MAX:
             self._unanswered_ms += step_ms
         if self._unanswered_ms >= self._service.config.lease_ms // 2:
-            self._replication.pump.drop_closed_clients("it has left while this primary had no lease")
-            self.proxies.fence_all()
+            self.drop_abandoned_writes("it has left while this primary had no lease")
+
+    def drop_abandoned_writes(self, reason: str) -> None:
+        """Drops the held writes of the clients that have closed, here or at a proxy. They may repeat them."""
+        self._replication.pump.drop_closed_clients(reason)
+        self.proxies.fence_all()
 
     def _mind_stream(self) -> None:
         """What we add to the stream after a successor's promotion forks it, and costs full syncs."""

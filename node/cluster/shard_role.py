@@ -151,6 +151,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self._unused_epoch = UnusedEpoch(self.election, service)
 
         self.serving = Serving(engine, replication, self.election, self, background_jobs, on_lease)
+        self.durability.on_long_wait = self.serving.drop_abandoned_writes
         self.fitness = Fitness(self.election, service, config, self.observe)
         parts = PrimaryParts(
             engine, replication, service, self.election, self.durability, self.serving, background_jobs
@@ -405,6 +406,10 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
 
     def replica_online(self) -> None:
         self.durability.replica_online()
+
+    def replica_leaves(self) -> None:
+        if self.election.shard.quorum:
+            self.wake()
 
     def replica_acknowledged(self) -> None:
         self.durability.replica_acknowledged()

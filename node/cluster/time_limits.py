@@ -48,6 +48,11 @@ INVALIDATE_TIMEOUT_MS: Final = 8_000  # longer than the failover from a silent p
 WITHHELD_MS_MAX: Final = 500
 
 
+def absent_copy_ms(router_timeout_ms: int) -> int:
+    """How long writes wait for a required replica. Their refusal must reach a proxy before it gives up."""
+    return router_timeout_ms * 9 // 10
+
+
 def withheld_ms(router_timeout_ms: int) -> int:
     """How long a PUBLISH waits for a silent router's withheld channels.
 

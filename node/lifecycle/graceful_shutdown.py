@@ -4,7 +4,8 @@
                                         for a moment, then closes their connections
     a primary whose replicas all lag    first pauses writes, and waits while one connects or comes closer
     any other primary                   pauses writes until its online replicas have caught up
-    a replica                           disconnects: its primary continues without it
+    a replica                           disconnects: its primary continues without it. With `quorum` it
+                                        first confirms the writes that have run, while new ones wait
     every member                        stays while the majority depends on it (gossip/vote_handover.py)
 
 The primary writes the successor into the shard's register. Its normal duties (primary_duties.py,
@@ -43,6 +44,7 @@ PROGRESS_MS: Final = 20_000  # later steps of a handover do not prolong the shut
 REDIRECT_MS: Final = 100
 NEAR_MS: Final = 250  # a replica that catches up in this time gets the shard without an earlier pause
 LAGGING_MS: Final = 1000  # one that disconnects sooner is shutting down with us
+CONFIRM_MS: Final = 1000  # for the primary to let a replica go. One before 0.12 never does
 
 
 class Departure:
@@ -84,11 +86,22 @@ class Departure:
         service = self._shard_role.service
         service.set_stopping(True)
         await self._leave_data()
-        self._replication.freeze()  # or our primary could hand the shard to us while we wait
+        try:
+            await self._shard_role.background_jobs.within(CONFIRM_MS, self._confirm_writes(self._shard_role))
+        finally:
+            self._replication.freeze()  # or our primary could hand the shard to us while we wait
         progress = _VotingProgress(self._shard_role, self._on_progress)
         while not service.may_stop:
             progress.check()
             await self._pause(POLL_INTERVAL_MS)
+
+    async def _confirm_writes(self, role: ShardRole) -> None:
+        """With `quorum`, a write that has run at our primary may get its reply only if we confirm it."""
+        replicator = self._replication.replicator
+        if role.election.shard.quorum:
+            replicator.ask_to_leave()
+            while replicator.session is not None:
+                await self._pause(POLL_INTERVAL_MS)
 
     async def _leave_data(self) -> None:
         replication, role = self._replication, self._shard_role

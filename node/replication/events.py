@@ -24,6 +24,9 @@ class ReplicationListener:
     def replica_online(self) -> None:
         """A replica starts to receive the stream."""
 
+    def replica_leaves(self) -> None:
+        """A replica has disconnected, or has said that it is about to stop."""
+
     def replica_acknowledged(self) -> None:
         """A replica has reported its offset (REPLCONF ACK)."""
 

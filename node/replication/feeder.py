@@ -208,6 +208,8 @@ class Feeder:
         if self.watch_acknowledgements:
             self._wake()
         self.listener.replica_acknowledged()
+        if replica.is_leaving:
+            self.listener.replica_leaves()
 
     def ask(self, session: Session, asked_id: str, asked_offset: int) -> Reply:
         """PSYNC from a replica that has the history `asked_id` up to, but not including, `asked_offset`."""
@@ -344,6 +346,7 @@ class Feeder:
             self._wake()
             if stage is not SyncStage.GREETING:
                 log.info("replica %s disconnected: %s", session.address, session.close_reason)
+                self.listener.replica_leaves()
 
     def _await_return(self, replica: Replica) -> None:
         """Keeps the backlog of a member that is cut off. One whose process ends is heard until then."""

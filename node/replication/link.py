@@ -46,6 +46,7 @@ RDB_13_CAPABILITY = "rdb-13"  # a Grapevine primary before 0.11 asks for it; oth
 # A primary of 0.10 creates only the indexes that all its replicas announce.
 SEARCH_CAPABILITIES = ("search-1", "search-2", "search-3", "search-4")
 RANKING_CAPABILITY = SEARCH_CAPABILITIES[1]
+LEAVING_CAPABILITY = "leaving"  # sent with an ACK, which every version takes without a reply
 END_CAPABILITY = "stream-end"  # ours: +CONTINUE also names the offset at which the stream ends
 FLUSH_CAPABILITY = "flush-1"  # ours: it knows the FLUSHDB that spares other databases
 COMPRESSION_CAPABILITY = "compression-2"  # ours: without it, a primary of 0.10 compresses only short strings

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Protocol
 
+from client.resp import encode_command
 from gossip.timer_alignment import IDLE_BEAT_MS, on_beat
 from node import shard_state
 from node.engine.data.rdb import Decoder, SnapshotError
@@ -32,7 +33,7 @@ from node.replication.actions import (
     Target,
 )
 from node.replication.data_set import DataSet
-from node.replication.link import Link, LinkState
+from node.replication.link import LEAVING_CAPABILITY, Link, LinkState
 
 log = logging.getLogger("grapevine.replication")
 
@@ -124,6 +125,7 @@ class Replicator:
         self._stream_database = 0  # the stream's SELECT survives a break
         self._received_bytes = 0
         self._ack_due_ms = 0
+        self._leaving: Session | None = None  # the link that our primary is asked to close
 
     @property
     def stream_database(self) -> int:
@@ -145,6 +147,13 @@ class Replicator:
         self._note_progress()
         self._carry_out(self.link.stop(self._clock_ms()))
 
+    def ask_to_leave(self) -> None:
+        """Asks the primary to close the link once no write depends on us. It is not opened again then."""
+        self._leaving = self.session
+        if self.session is not None:
+            self.session.write(encode_command("REPLCONF", "capa", LEAVING_CAPABILITY, "ACK", 0))
+            self.acknowledge()
+
     def hurry(self, retransmissions: Callable[[Session], int]) -> None:
         """The primary can be reached again. A new connection is faster than the next retransmission."""
         if self.session is None:
@@ -160,6 +169,9 @@ class Replicator:
         self.session = None
         if why := session.applied_failure or self._data.stray:  # a partial resync would keep the difference
             self.differs(why)
+            return True
+        if session is self._leaving:
+            self.stop()
             return True
         text = session.close_reason
         if text in ("", "closed by the client"):  # the pump calls any peer a client

@@ -19,6 +19,8 @@ import enum
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
+from node.replication.link import LEAVING_CAPABILITY
+
 
 class SyncStage(enum.Enum):
     """The stage of a replica's sync."""
@@ -148,6 +150,11 @@ class Replica:
     plain_sync: bool = False  # it sent SYNC, so it gets no +FULLRESYNC line and need not acknowledge
     rdb_only: bool = False  # it wants a snapshot and no stream (redis-cli --rdb)
     functions_only: bool = False  # it wants only the functions (redis-cli --functions-rdb)
+
+    @property
+    def is_leaving(self) -> bool:
+        """Whether it wants to stop, and waits for us to close its link."""
+        return LEAVING_CAPABILITY in self.capabilities
 
     def lag_s(self, now_ms: int) -> int:
         """The seconds since `heard_ms`, as INFO shows them."""

@@ -48,7 +48,13 @@ class Throttling:
         self._clock_ms = clock_ms
         self._wake = wake
         self._next_notice_ms = self._next_log_ms = 0
+        self._awaits_copy = False
         pump.on_stream_check = feeder.on_new_reader = self.review
+
+    def await_copy(self, awaits: bool) -> None:
+        """Begins or ends a wait of all writers for a replica that is away (node/cluster/durability.py)."""
+        self._awaits_copy = awaits
+        self.review()
 
     def review(self) -> None:
         """Decides at once, because the stream has grown, or the readers or their limit have changed."""
@@ -62,7 +68,7 @@ class Throttling:
         if settings.throttles and not self._feeder.is_replica():
             lags = self._feeder.lags()
             lags.update((move, measure()) for move, measure in self.moves.items())
-        held, was_spent = throttle.holds, throttle.is_spent
+        held, was_spent = pump.throttled, throttle.is_spent
         throttle.decide(
             lags,
             limit_bytes=settings.window_bytes,
@@ -77,16 +83,19 @@ class Throttling:
                 " that cannot keep up is dropped at client-output-buffer-limit",
                 settings.timeout_ms // 1000,
             )
-        pump.stream_check_offset, pump.throttled = throttle.check_offset, throttle.holds
-        if throttle.is_near and now_ms >= self._next_notice_ms:
+        pump.stream_check_offset = throttle.check_offset
+        pump.throttled = throttle.holds or self._awaits_copy
+        if (throttle.is_near or self._awaits_copy) and now_ms >= self._next_notice_ms:
             self._next_notice_ms = now_ms + NOTICE_INTERVAL_MS
             send_throttle_notices(list(pump.sessions.values()))
-        if not throttle.holds:
+        if not pump.throttled:
             if held:
                 self._engine.throttle(False)
                 pump.resume_stalled()
             return None
         self._engine.throttle(True)
+        if not throttle.holds:
+            return self._next_notice_ms
         if now_ms >= self._next_log_ms:
             self._next_log_ms = now_ms + LOG_INTERVAL_MS
             log.warning(

@@ -90,6 +90,7 @@ The limits are in router/time_limits.py and node/cluster/time_limits.py.
   or saves                   "reload", "backup"                     the load; BACKUP BEGIN or its time
                      router  blocking pops, in a drain              the client's close by the router
 5 a copy lags        node    writes: a far replica ("throttle")     it catches up, or is dropped. No timeout
+                             writes: a required one is away (same)  its return, or absent_copy_ms
                              replies: quorum, fsync (gate.pyx)      the copies confirm, or an error
 6 a node is busy     node    a long request; a value on disk        its end. No timeout for what a long
                                                                     request holds at the node

@@ -21,7 +21,8 @@ SETTINGS = ("write-durability=fsync", "write-quorum-timeout-ms=2000", "router-ti
 
 
 def test_no_pop_runs_before_a_replica_can_confirm_it(tmp_path):
-    with running_cluster(tmp_path, shards=1, settings=SETTINGS) as cluster:
+    settings = (*SETTINGS, "router-timeout-ms=20000")  # the pop waits for most of it
+    with running_cluster(tmp_path, shards=1, settings=settings) as cluster:
         [primary] = cluster.primaries()
         [replica_pid] = [cluster.pid(port) for port in cluster.ports if port != primary.port]
         node = cluster.node(primary.port)
