@@ -2,6 +2,7 @@
 
     keys of one slot        pipeline.pyx sends it over the shared connection, and keeps all replies in order
     keys of several slots   split_keys.pyx
+    a script or function    script_calls.pyx
     a read of a hot key     hot_reads.pyx
     MULTI, EXEC, WATCH      transactions.pyx
     what may publish        publishing.pyx keeps it behind the client's earlier writes
@@ -17,7 +18,7 @@ While a client waits, at most RECEIVED_BYTES of its further requests are read.
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from cpython.object cimport PyObject
-from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from libc.stdint cimport uint8_t, uint32_t
 
 from node.engine.memory.buf cimport buf_append
 from node.engine.memory.span cimport Span, span_bytes, span_is, span_of
@@ -48,6 +49,7 @@ from node.engine.proxy.pipeline cimport (
 )
 from node.engine.proxy.publishing cimport DEFER, WAIT, defer, note_write, send_deferred, way_to_publish
 from node.engine.proxy.request_keys cimport RequestKeys
+from node.engine.proxy.script_calls cimport send_script
 from node.engine.proxy.split_keys cimport keep_part, split, write_joined
 from node.engine.proxy.transactions cimport end_watch, queue, try_exec, try_watch
 from node.engine.requests.authorization cimport must_log_in, unauthenticated_limits
@@ -69,8 +71,6 @@ from node.engine.requests.session cimport OUTPUT_PAUSE_BYTES, Session
 from node.engine.requests.transaction cimport NO_SLOT, SEVERAL_SLOTS, Transaction, is_queued
 
 import re
-
-from node.engine.proxy.pipeline import report_success
 
 cdef enum:
     RECEIVED_BYTES = 64 * 1024  # the most input that is buffered for a waiting client
@@ -242,8 +242,8 @@ cdef inline int _forward(Client client, Command command, int routing, Span raw) 
         if outcome == DEFER:
             defer(client, &client.publisher, slot, raw)
             return client._count(command)
-    if routing == ROUTING_SCRIPT and client.pool.scripts is not None:
-        outcome = _send_script(client, command, slot, reads, raw)
+    if routing == ROUTING_SCRIPT:
+        outcome = send_script(client, command, slot, reads, raw)
     elif reads and client.pool.uses_hot and client.pool.hot is not None and not client.listens:
         outcome = send_read(client, command, slot, raw)
     else:
@@ -252,22 +252,6 @@ cdef inline int _forward(Client client, Command command, int routing, Span raw) 
         return outcome
     note_write(client, &client.publisher, command, slot)
     return client._count(command)
-
-
-cdef int _send_script(Client client, Command command, int slot, bint reads, Span raw) except -1:
-    cdef bytes name = span_bytes(client.argv[1])
-    cdef uint64_t number = client.next
-    cdef int outcome
-    if _names_digest(client, command):
-        client.pool.scripts.offer(client.pool.find(slot, reads, client), name)
-    outcome = client._send_one(slot, reads, raw)
-    if client.next == number:  # it waits, or was refused
-        return outcome
-
-    proven = client.pool.scripts.proven
-    if (proven.lost or hash(name) not in <dict> proven.names) and proven.note_sent(client.arguments(), client.engine.monotonic_ms):
-        report_success(client)
-    return outcome
 
 
 cdef int _across_slots(Client client, Command command, int routing) except -1:

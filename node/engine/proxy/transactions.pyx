@@ -21,6 +21,7 @@ from node.engine.proxy.pipeline cimport (
     Pipeline,
     routing_of,
 )
+from node.engine.proxy.script_calls cimport prepare_queued_script
 from node.engine.requests.registry cimport FLAG_NEEDS_ROUTER, FLAG_NO_MULTI, Command
 from node.engine.requests.resp cimport resp_bulk, resp_prefixed
 from node.engine.requests.transaction cimport NO_SLOT, SEVERAL_SLOTS, Transaction
@@ -110,8 +111,7 @@ cdef Backend _backend_for(Pipeline client, int slot):
     return client.pool.find(max(slot, 0), False, client)
 
 
-# Loads the scripts of the queued commands. Returns False at a command that concerns the router too, such as CONFIG SET, and at
-# a script whose success may be news (router/proxy/proven_scripts.py).
+# Loads the scripts of the queued commands. Returns False at a command that concerns the router too, such as CONFIG SET.
 cdef bint _prepare(Pipeline client, Backend backend, list queued) except -1:
     cdef Command command
     cdef list words
@@ -123,12 +123,8 @@ cdef bint _prepare(Pipeline client, Backend backend, list queued) except -1:
         routing = routing_of(client.pool, command)
         if routing == ROUTING_IN_PYTHON or routing == ROUTING_SELECT or command.name == "client":
             return False
-        if routing == ROUTING_SCRIPT and client.pool.scripts is not None:
-            proven = client.pool.scripts.proven
-            if proven.lost or hash(words[1]) not in <dict> proven.names:
-                return False
-            if command.name.startswith("evalsha"):
-                client.pool.scripts.offer(backend, words[1])
+        if routing == ROUTING_SCRIPT and not prepare_queued_script(client, command, backend, words):
+            return False
     return True
 
 
