@@ -10,7 +10,6 @@ from deploy.backups.backup_directory import unreachable_warnings
 from deploy.backups.backup_files import BackupSource, SnapshotFile
 from deploy.backups.decoding import check_key_count, decode
 from deploy.backups.log_source import open_source
-from deploy.following.left_behind import left_behind_line
 from node.config.s3_url import Location
 from node.databases import DATABASES_MAX
 from node.engine.data.keyspace import Keyspace
@@ -67,6 +66,10 @@ def read_source(source: BackupSource, reporter: Reporter, skip_types: Sequence[s
         )
         for what in found.left_out:
             reporter.note(f"  would be left out: {what}")
+
+
+def left_behind_line(database: int, name: bytes, type_name: str) -> str:
+    return f"left behind: {repr(name)[1:]} ({type_name}, database {database})"
 
 
 def read_through(

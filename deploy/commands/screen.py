@@ -9,15 +9,12 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from rich.box import SIMPLE_HEAD
 from rich.console import Console
-from rich.live import Live
 from rich.markup import escape
 from rich.measure import Measurement
-from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn, TimeRemainingColumn
-from rich.status import Status
 from rich.table import Table
 
 from client.inspection.cluster_view import Row
@@ -32,6 +29,10 @@ from client.topology import Address, EndpointPorts
 from deploy.commands.board import Board
 from deploy.local.access.client_options import ClientOptions
 from deploy.local.plan import at_host
+
+if TYPE_CHECKING:
+    from rich.progress import Progress
+    from rich.status import Status
 
 # Without a terminal, progress is printed at most this often. An unchanged line is repeated less often.
 PLAIN_PROGRESS_S: Final = 1.0
@@ -86,10 +87,19 @@ class Screen:
                 self._console.say(escape(text))
 
     def _show_part(self, text: str, part: float) -> None:
+        # Only a terminal needs these modules, and a launcher's memory counts against its container.
+        from rich import progress  # noqa: PLC0415
+
         if self._bar is None:
             self.quiet()
-            columns = TextColumn("{task.description}"), BarColumn(), TaskProgressColumn()
-            self._bar = Progress(*columns, TimeRemainingColumn(), console=self._console, transient=True)
+            columns = (
+                progress.TextColumn("{task.description}"),
+                progress.BarColumn(),
+                progress.TaskProgressColumn(),
+            )
+            self._bar = progress.Progress(
+                *columns, progress.TimeRemainingColumn(), console=self._console, transient=True
+            )
             self._bar.add_task(escape(text), total=1.0)
             self._bar.start()
         self._bar.update(self._bar.task_ids[0], description=escape(text), completed=part)
@@ -198,6 +208,8 @@ class Screen:
         """Yields the function that shows a board. With `live`, each replaces the last one in a terminal."""
         console = self._console
         if live and console.is_interactive:
+            from rich.live import Live  # noqa: PLC0415
+
             with Live("measuring...", console=console, auto_refresh=False, vertical_overflow="crop") as place:
                 yield lambda board: place.update(board.text(console.width, console.height - 1), refresh=True)
         else:  # unlike `say`, print ends the command when the reader of its pipe has gone

@@ -9,15 +9,12 @@ from typing import Final
 from client.errors import Failed
 from client.inspection.databases import held_by
 from client.inspection.node_view import NodeView
+from deploy.backups.verify import left_behind_line
 from deploy.following.sample import READS
 from deploy.following.side import Layout, Side, Words, databases
 from node.engine.structures.whole_databases import prefix_of
 
 SCAN_KEYS: Final = 2_000  # one SCAN blocks the source for about a millisecond
-
-
-def left_behind_line(database: int, name: bytes, type_name: str) -> str:
-    return f"left behind: {repr(name)[1:]} ({type_name}, database {database})"
 
 
 async def list_left_behind(source: Layout, types: Collection[str], say: Callable[[str], None]) -> None:

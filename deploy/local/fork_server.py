@@ -33,6 +33,7 @@ from deploy.local.adoption import Adopted
 from deploy.local.loaded_files import LoadedFiles
 from deploy.local.processes import identify, send_signal, show_own_arguments
 from deploy.local.spawn import grapevine_argv
+from node.engine.data.accounts import trim_malloc
 from node.lifecycle.preload import AT_START_OR_NEVER, preload
 
 MESSAGE_BYTES_MAX: Final = 128 << 10
@@ -103,6 +104,7 @@ class ForkServer:
             import_module(module)
         kept = preload()
         files = None if outlives_upgrade else LoadedFiles(each.path for each in kept.values())
+        trim_malloc()  # the server would keep the pages that the imports have freed
         gc.freeze()  # otherwise the collector would write to shared pages
 
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)

@@ -6,8 +6,8 @@ connections with that database's key prefix (node/engine/structures/whole_databa
 
 from __future__ import annotations
 
+from secrets import token_hex
 from typing import TYPE_CHECKING, Final
-from uuid import uuid4
 
 from client.resp import encode_command
 from node.commands.arguments import NOT_AN_INTEGER, SYNTAX_ERROR, integer
@@ -53,5 +53,5 @@ async def flush_whole(retries: Retries, links: NodeConnections, request: bytes) 
         return reply
 
     # While the slot moves key by key, its target has some of the keys. The owner names it for a missing key.
-    redirect = await retries.probe(links, home, encode_command("UNLINK", PROBE_PREFIX + uuid4().hex))
+    redirect = await retries.probe(links, home, encode_command("UNLINK", PROBE_PREFIX + token_hex(16)))
     return await retries.ask(links, home, request, after=redirect) if redirect.startswith(b"-ASK ") else reply
