@@ -177,6 +177,8 @@ class AllPrimaries:
                 return await rewrite_conf(process_of(client).config)
             case "config|set":
                 return await self._configure(client, links, words, first)
+            case "function|load" | "function|restore":
+                return await self._load_functions(links, words, first)
 
         reply = await self._ask_everybody(links, words, first)
         if reply.startswith(b"-"):
@@ -184,6 +186,17 @@ class AllPrimaries:
         if name == "config|resetstat":
             await self._on_statistics_reset()
         return reply
+
+    async def _load_functions(
+        self, links: NodeConnections, words: list[bytes], first: FirstReply | None
+    ) -> bytes:
+        """While the primaries load, a call may meet either code. So its success counts only afterwards."""
+        proven = links.pool.scripts.proven
+        proven.forget_functions()
+        try:
+            return await self._ask_everybody(links, words, first)
+        finally:
+            proven.forget_functions()
 
     async def _end_own_pause(self) -> None:
         """A paused node holds a sibling's login. Only the router that paused it has a connection ready."""

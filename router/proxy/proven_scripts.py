@@ -27,16 +27,28 @@ def is_call(words: Words) -> bool:
     return words[0].lower() in CALLS
 
 
+def _name_of(words: Words) -> bytes:
+    """The digest of a call's script, or its function's name."""
+    if words[0].lower() in (b"eval", b"eval_ro"):
+        return hashlib.sha1(words[1], usedforsecurity=False).hexdigest().encode()
+    return words[1]
+
+
+def _call_hash(words: Words) -> int:
+    """A library may repeat an EVALSHA as EVAL on its new connection, so both have the same hash."""
+    return hash((_name_of(words), *words[2:]))
+
+
 class ProvenScripts:
     """What one router knows. While `lost` is empty, the compiled path reports no call of a proven script.
 
     Attributes:
-        names: the hashes of the proven texts, digests and function names, the oldest first.
+        names: by the hash of each proven text, digest or name, the oldest first: whether it is a function.
         lost: by the hash of each lost call that has not succeeded since: whether it was sent again.
     """
 
     def __init__(self) -> None:
-        self.names: dict[int, None] = {}
+        self.names: dict[int, bool] = {}
         self.lost: dict[int, bool] = {}
         self._lost_ms = 0
 
@@ -45,21 +57,24 @@ class ProvenScripts:
         if now_ms - self._lost_ms > LOST_KEPT_MS:
             self.lost.clear()
 
-        if (call := hash(tuple(words))) in self.lost:
+        if self.lost and (call := _call_hash(words)) in self.lost:
             self.lost[call] = True
             return True
         return hash(words[1]) not in self.names
 
     def note_success(self, words: Words) -> None:
         """A node has answered this call without an error."""
-        self.lost.pop(hash(tuple(words)), None)
+        if self.lost:
+            self.lost.pop(_call_hash(words), None)
 
-        self.names[hash(words[1])] = None
-        if words[0].lower() in (b"eval", b"eval_ro"):
-            digest = hashlib.sha1(words[1], usedforsecurity=False).hexdigest()
-            self.names[hash(digest.encode())] = None
+        is_function = words[0].lower().startswith(b"fcall")
+        self.names[hash(words[1])] = self.names[hash(_name_of(words))] = is_function
         while len(self.names) > PROVEN_MAX:
             del self.names[next(iter(self.names))]
+
+    def forget_functions(self) -> None:
+        """A library is loaded, so a function's name may stand for other code."""
+        self.names = {name: False for name, is_function in self.names.items() if not is_function}
 
     def on_success(self, request: bytes) -> None:
         """`note_success` for an encoded request."""
@@ -77,10 +92,9 @@ class ProvenScripts:
 
         others = []
         for words in commands:
-            call = hash(tuple(words))
-            if not is_call(words) or hash(words[1]) not in self.names or self.lost.get(call):
+            if not is_call(words) or hash(words[1]) not in self.names or self.lost.get(_call_hash(words)):
                 others.append(words)
             elif not words[0].lower().endswith(b"_ro"):  # the router repeats a read, and counts its losses
-                self.lost[call] = False
+                self.lost[_call_hash(words)] = False
                 self._lost_ms = now_ms
         return others

@@ -69,3 +69,25 @@ def test_what_it_keeps_is_bounded():
     assert proven.excuse([[b"FCALL", b"1", b"0"]], 0, busy_ms=0) == []
     assert not proven.note_sent([b"FCALL", b"2", b"0"], LOST_KEPT_MS + 1)
     assert not proven.lost
+
+
+def test_a_call_that_comes_back_with_its_text_is_the_same_call():
+    proven, by_text = ProvenScripts(), [b"EVAL", b"a", b"0", b"bad"]
+    by_digest = [b"evalsha", hashlib.sha1(b"a").hexdigest().encode(), b"0", b"bad"]
+    proven.note_success([b"EVAL", b"a", b"0"])
+    assert proven.excuse([by_digest], 0, busy_ms=0) == []
+
+    proven.note_sent(by_text, 1)
+    assert proven.excuse([by_text], 2, busy_ms=0) == [by_text]
+
+
+@pytest.mark.parametrize(
+    "change", ["FUNCTION LOAD REPLACE new", "FUNCTION RESTORE new", "MULTI|FUNCTION LOAD REPLACE new|EXEC"]
+)
+async def test_a_replaced_function_must_succeed_again(cluster, change):
+    for lines in ("FCALL f 1 KEY", "EVAL a 1 KEY"):
+        await call(cluster, lines, "k", SUCCESS)
+    assert await call(cluster, change, "", SUCCESS) == "[1]"
+
+    assert BLAMED in await call(cluster, "FCALL f 1 KEY", "k", None)
+    assert await call(cluster, "EVAL a 1 KEY", "k", None) == CLOSED
