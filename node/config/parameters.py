@@ -465,7 +465,8 @@ DURABILITY_PARAMETERS = (
     Parameter(
         "write-quorum", Integer(1, 6), 2, unit="copies", grapevine_only=True,
         doc="Minimum size of the in-sync set, including the primary, with `write-durability` quorum or"
-        " fsync. With fewer copies the primary refuses writes (NOREPLICAS). With a value of N,"
+        " fsync. With fewer copies the primary refuses writes (NOREPLICAS). If a required replica has"
+        " disconnected, writes first wait for it, for up to 90 % of `router-timeout-ms`. With a value of N,"
         " acknowledged writes survive the loss of N - 1 copies at once.",
     ),
     Parameter(
