@@ -297,6 +297,8 @@ class ClusterUsers:
 
             with _recording():
                 users.record_file(lines)
+                if skipped := changes.keys() - batch.replaced.keys():
+                    users.record_unfinished(skipped, lines)
             await self.wait_known(changes)
             batch.check_complete()
         return OK

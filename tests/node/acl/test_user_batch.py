@@ -121,3 +121,20 @@ async def test_a_line_that_is_withdrawn_during_the_wait_admits_nobody(member, nu
     with pytest.raises(ChangeRefused, match="except to edited"):
         await member.users.load()
     assert (member.passwords(), member.edits_at_start()) == (["", "a", "a"], {"edited"})
+
+
+async def test_a_line_that_was_skipped_for_a_typo_elsewhere_is_applied_at_the_next_start(member, nursery):
+    lines = member.file.read_text()
+
+    async def mistype():
+        await member.has_failed.wait()
+        member.file.write_text(f"{lines}usr other on\n")
+        await member.heal()
+
+    member.votes_left = 1
+    nursery.start_soon(mistype)
+    with pytest.raises(ChangeRefused, match="except to edited, overridden"):
+        await member.users.load()
+
+    member.file.write_text(lines)
+    assert (member.passwords(), member.edits_at_start()) == (["", "a", "ac"], {"edited", "overridden"})
