@@ -33,6 +33,7 @@ from deploy.local.drop_in import is_drop_in
 from deploy.local.life import Stage
 from node.config.config import Config
 from router.dump.history import DataHistory, read_history, write_history
+from router.dump.kept_copies import kept_copies
 from router.dump.locks import DumpLocks, Lock
 from router.dump.node_files import NodeFile, find_node_files, latest_position, stamps_of
 from router.dump.record import (
@@ -308,6 +309,18 @@ class DumpAtStart(Companion):
         del cluster
         if self._first_dump_due.is_set():
             await self._first_dump_ended.wait()
+
+    def undo_first_start(self, cluster: Launched) -> None:
+        """A dump without room has only moved Redis's file away. Redis and the next start would be empty."""
+        path = self._record.path(self._directory)
+        if not self._record.keeps_path or os.path.lexists(path):
+            return
+
+        for kept in (each for copies in kept_copies(self._directory, [path]) for each in copies):
+            if kept.is_file() and (stamp := original_stamp(str(kept))) and self._record.is_original(stamp):
+                kept.rename(path)
+                cluster.reporter.note(f"Redis's own file is back at {path}")
+                return
 
     @contextmanager
     def _writing_dump(self, cluster: Launched) -> Iterator[None]:

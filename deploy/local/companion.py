@@ -35,3 +35,6 @@ class Companion:
 
         Failed is reported, and the stop goes on, with the exit status 1. A second Ctrl-C cancels this step.
         """
+
+    def undo_first_start(self, cluster: Launched) -> None:
+        """No client has used the stopped cluster, so the next start is a first one. It may raise OSError."""

@@ -227,6 +227,8 @@ class Launcher:
         """The next start may then have another shape, other settings and newer data."""
         cluster = self.cluster
         try:
+            for companion in self._companions:
+                companion.undo_first_start(cluster)
             forget_members(cluster.plan)
         except OSError as error:
             cluster.reporter.note(f"cannot remove {error.filename}: {error.strerror}")

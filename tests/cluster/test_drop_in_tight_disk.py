@@ -1,6 +1,7 @@
 """On a disk with room for the nodes' saves alone, a drop-in takes every write, also through an upgrade."""
 
 import os
+import socket
 from contextlib import ExitStack
 
 import pytest
@@ -77,10 +78,25 @@ def test_the_dump_gives_way_to_data_that_has_outgrown_its_last_snapshot(server):
     assert server.ask("SET a 1") is True
 
 
-def test_a_tight_take_over_leaves_no_old_data_for_the_backup_job(server):
+def save_with_redis(server):
     with RedisServer("--dir", str(server.folder)) as peer, redis.Redis(port=peer.port) as client:
         client.set("large", os.urandom(10 * MB))
         client.save()
+
+
+def test_a_tight_take_over_that_fails_leaves_redis_its_dump(server):
+    save_with_redis(server)
+    leave(server, 25)
+
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        options = ("--keep-dump-path", "--sentinel-port", taken.getsockname()[1])
+        with pytest.raises(AssertionError, match="own file is back"):
+            server.create(NEW, "shutdown-on-sigterm nosave", options=options)
+    assert [each.name for each in server.folder.glob("dump*")] == ["dump.rdb"]
+
+
+def test_a_tight_take_over_leaves_no_old_data_for_the_backup_job(server):
+    save_with_redis(server)
     leave(server, 25)
 
     assert "there is no room" in server.create(NEW, options=("--keep-dump-path",))
