@@ -48,6 +48,7 @@ def was_opened(plan: ClusterPlan) -> bool:
 def mark_opened(directory: Path, restored: str) -> None:
     """`restored`: the backup that the cluster begins with, or ''. Raises OSError."""
     replace_file(directory / OPENED_FILE, restored.encode(errors="replace"))
+    (directory / ANEW_FILE).unlink(missing_ok=True)  # of an earlier cluster in this directory
 
 
 def first_backup(directory: Path) -> str | None:
@@ -58,7 +59,8 @@ def first_backup(directory: Path) -> str | None:
 
 def set_states_aside(plan: ClusterPlan) -> None:
     """Makes all processes new members of a cluster that clients have used. Raises OSError."""
-    mark_opened(plan.directory, first_backup(plan.directory) or "")
+    if first_backup(plan.directory) is None:
+        mark_opened(plan.directory, "")
     replace_file(plan.directory / ANEW_FILE, b"")
     for path in filter(Path.exists, (plan.process_directory(each) / STATE_FILE for each in plan.processes())):
         path.replace(f"{path}.former")
