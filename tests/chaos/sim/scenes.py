@@ -51,7 +51,9 @@ class BusyShard:
         return process_of(replica).id in role_of(self.primary).election.shard.in_sync
 
     def takes_writes(self, machine: Machine) -> bool:
-        return process_of(machine).serves("s0") and process_of(machine).node.engine.write_refusal is None
+        node = process_of(machine).node
+        refusals = (node.engine.write_refusal, node.cluster.durability.write_refusal)  # writes may only wait
+        return process_of(machine).serves("s0") and not any(refusals)
 
     def shut_down(self, limit_ms: int) -> Departure:
         """As SIGTERM, with a `shutdown-timeout` of `limit_ms`."""

@@ -184,6 +184,7 @@ def error(reply: object) -> str:
 async def accepting(primary: Member) -> None:
     """Its shard is decided to work by quorum, and enough copies are there."""
     await until(lambda: dict(primary.cluster.info_fields())["grapevine_write_durability"] == "quorum")
+    await until(lambda: primary.cluster.durability.write_refusal is None)  # also while writes only wait
     await until(lambda: primary.node is not None and primary.node.engine.write_refusal is None)
 
 
