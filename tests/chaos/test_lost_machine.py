@@ -36,5 +36,5 @@ def test_only_the_recommended_ways_are_judged():
 
 
 def test_the_losses_are_a_group_of_the_hiccups():
-    assert build_parser().parse_args(["--kinds", "cut,machines"]).kinds == ["cut", *LOSSES]
-    assert set(LOSSES) < set(build_parser().parse_args([]).kinds)
+    assert build_parser().parse_args(["--peer", "true", "--kinds", "cut,machines"]).kinds == ["cut", *LOSSES]
+    assert set(LOSSES) < set(build_parser().parse_args(["--peer", "true"]).kinds)

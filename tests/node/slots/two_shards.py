@@ -124,7 +124,10 @@ class Primary:
         )
         self.copy = LocalCopy()
         self.wake = Mock()
-        self.serving = SimpleNamespace(serve_or_not=lambda: self.engine.set_serving(True))
+        self.serving = SimpleNamespace(
+            proxies=SimpleNamespace(withdraw_unheard_pops=lambda _topology: None),
+            serve_or_not=lambda: self.engine.set_serving(True),
+        )
         self.on_route = lambda: None
         self.files, self.why_not_keeping = DataFiles(), ""
         self.replication = ReplicationManager(

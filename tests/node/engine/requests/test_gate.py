@@ -262,6 +262,7 @@ async def leading() -> AsyncIterator[tuple[PartsNode, Durability]]:
             trio_ms,
             changed=lambda: None,
         )
+        durability._mind_absence = lambda *_, **__: None  # that copy is silent, and not away, so writes run
         durability.lead(shard, deposed="")
         yield node, durability
 
