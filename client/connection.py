@@ -22,7 +22,7 @@ import trio
 
 from client.login import present_login
 from client.resp import ErrorReply, ProtocolError, Reply, ReplyParser, encode_command
-from client.tls import Stream, close_at_once, failure_reason, is_closed_by_peer, open_stream
+from client.tls import Stream, close_at_once, descriptor_of, failure_reason, is_closed_by_peer, open_stream
 from client.topology import Address, BadView, SlotMap, SlotRange, moved_target, parse_slots
 from gossip.slots import SLOT_COUNT, slot_of
 
@@ -198,6 +198,11 @@ class Connection:
     def closed_by_peer(self) -> bool:
         """Whether the node ended the connection while it was idle."""
         return is_closed_by_peer(self._stream)
+
+    @property
+    def descriptor(self) -> int:
+        """That of its socket, for a forked child that goes on with the connection."""
+        return descriptor_of(self._stream)
 
     def abandon(self) -> None:
         """Closes at once, without waiting for anything."""

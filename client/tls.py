@@ -160,6 +160,11 @@ def close_at_once(stream: Stream) -> None:
     _transport(stream).socket.close()
 
 
+def descriptor_of(stream: Stream) -> int:
+    """That of its socket."""
+    return _transport(stream).socket.fileno()
+
+
 def is_closed_by_peer(stream: Stream) -> bool:
     """Whether the kernel has received the end of this open connection. Does not wait."""
     poll = select.poll()

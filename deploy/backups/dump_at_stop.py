@@ -87,7 +87,7 @@ async def _finish(cluster: Launched, record: DumpRecord, last_save: LastSave) ->
     directory = cluster.plan.directory
     path = record.path(directory)
     found = await find_node_files(directory, record.name, files_of(cluster.plan))
-    are_new = [each.stamp != record.node_files.get(each.node) for each in latest_of_shards(found)]
+    are_new = [not record.has_dumped(each.stamp) for each in latest_of_shards(found)]
     has_saved = any(are_new) and not _discards(last_save)
 
     record = replace(record, stopped_files=stamps_of(found), trouble="")

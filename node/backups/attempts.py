@@ -23,12 +23,14 @@ async def with_snapshots(
     connect: Callable[[], Awaitable[Sequence[Primary]]],
     receive: Callable[[Sequence[Primary]], Awaitable[Result]],
     on_retry: Callable[[str], None],
+    begin: Callable[[Sequence[Primary], int], Awaitable[None]] = take_moment,
 ) -> Result:
     """Returns what `receive` makes of the snapshots. After NotYet, it starts again with new ones.
 
     Args:
         connect: opens new connections to all primaries. It may begin their snapshots itself.
         on_retry: gets the reason.
+        begin: starts the snapshots, as `take_moment` does.
     Raises:
         Failed: a primary refuses, or the time is up.
     """
@@ -40,7 +42,7 @@ async def with_snapshots(
         try:
             primaries = await connect()
             if not _have_begun(primaries):
-                await take_moment(primaries, hold_ms)
+                await begin(primaries, hold_ms)
             return await receive(primaries)
         except NotYet as error:
             if _have_begun(primaries) and restarts < RESTARTS_MAX:  # the time of the download is no waiting

@@ -74,9 +74,11 @@ class ShardDump:
         self._hold_until_ms = now_ms + hold_ms
         return self._hold_until_ms
 
-    def begin(self, now_ms: int) -> PacedSnapshot | None:
+    def begin(self, now_ms: int, save: Callable[[], PacedSnapshot] | None = None) -> PacedSnapshot | None:
         """Starts the snapshot. Returns None if the pause has ended, since it would show a later instant.
 
+        Args:
+            save: takes the snapshot and writes it, so that nothing is left to read.
         Raises:
             SnapshotBusy, SnapshotError: no snapshot is possible now, or at all.
         """
@@ -85,6 +87,10 @@ class ShardDump:
             self.stage = DumpStage.PREPARED
             return None
         self.stage = DumpStage.PREPARED
+        if save is not None:
+            snapshot, self.stage = save(), DumpStage.DONE
+            return snapshot
+
         self.snapshot = self._take_snapshot()
         self.stage = DumpStage.SENDING
         return self.snapshot

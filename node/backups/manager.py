@@ -176,9 +176,9 @@ class Backups:
         self._woken.set()
         return OK
 
-    def begin(self, session: Session) -> Reply:
-        """BACKUP BEGIN: starts the snapshot and resumes writes."""
-        reply, role = self._begin(session, self._check_settled), self._role_with_slots()
+    def begin(self, session: Session, save: Callable[[], PacedSnapshot] | None = None) -> Reply:
+        """BACKUP BEGIN: starts the snapshot and resumes writes. For `save`, see ShardDump.begin."""
+        reply, role = self._begin(session, self._check_settled, save), self._role_with_slots()
         return reply if role is None else {**reply, **_stray_facts(role, self._current_place().ranges)}
 
     def _role_with_slots(self) -> ShardRole | None:
@@ -211,12 +211,17 @@ class Backups:
         self._of(session).hold(self._clock_ms(), HOLD_MS_MAX)  # no other shard waits for this moment
         return self._begin(session, lambda: place)
 
-    def _begin(self, session: Session, find_place: Callable[[], Place]) -> Mapping[bytes, Reply]:
+    def _begin(
+        self,
+        session: Session,
+        find_place: Callable[[], Place],
+        save: Callable[[], PacedSnapshot] | None = None,
+    ) -> Mapping[bytes, Reply]:
         outgoing = self._of(session)
         try:
             place = find_place()
             began_s = self._now_s()
-            snapshot = outgoing.begin(self._clock_ms())
+            snapshot = outgoing.begin(self._clock_ms(), save)
         except SnapshotBusy as error:
             raise CommandError(f"TRYAGAIN {error}") from None
         except SnapshotError as error:

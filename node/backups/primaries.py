@@ -18,7 +18,7 @@ from client.errors import Failed, NotYet
 from client.resp import ErrorReply, Reply
 from client.topology import Address
 from gossip.slots import SLOT_COUNT
-from node.backups.manifest import Manifest, Ranges, ShardFile, joined, parse_slots, slot_set, write_slots
+from node.backups.manifest import Manifest, Ranges, ShardFile, parse_slots, write_slots
 from node.backups.strays import judge_strays
 
 TRY_AGAIN: Final = frozenset({"TRYAGAIN", "LOADING", "BUSY", "CLUSTERDOWN", "MASTERDOWN"})
@@ -176,20 +176,24 @@ def check_slots(primaries: Sequence[Primary]) -> None:
     Raises:
         NotYet: slots are migrating, or a shard is changing its primary.
     """
-    seen: set[int] = set()
-    for primary in primaries:
-        mine = slot_set(primary.ranges)
-        if seen & mine:
-            raise NotYet(f"slot {min(seen & mine)} has two primaries: slots are moving")
-        seen |= mine
-    missing = slot_set(((0, SLOT_COUNT - 1),)) - seen
+    missing: list[tuple[int, int]] = []
+    next_slot = 0
+    for first, last in [*sorted(each for primary in primaries for each in primary.ranges), (SLOT_COUNT, 0)]:
+        if first < next_slot:
+            raise NotYet(f"slot {first} has two primaries: slots are moving")
+        if first > next_slot:
+            missing.append((next_slot, first - 1))
+        next_slot = last + 1
+
     if missing:
-        raise NotYet(f"slots {write_slots(joined(missing))} have no primary: see grapevine status")
+        raise NotYet(f"slots {write_slots(tuple(missing))} have no primary: see grapevine status")
 
 
-async def take_moment(primaries: Sequence[Primary], hold_ms: int) -> None:
+async def take_moment(primaries: Sequence[Primary], hold_ms: int, *options: str) -> None:
     """Starts a snapshot of the same instant on every primary.
 
+    Args:
+        options: of BACKUP BEGIN.
     Raises:
         NotYet, Failed: a primary refuses, for now or for good. Closing the connections ends the snapshots.
     """
@@ -198,5 +202,5 @@ async def take_moment(primaries: Sequence[Primary], hold_ms: int) -> None:
     await all_learn(primaries[1:], "BACKUP", "PREPARE")
     check_slots(primaries)
     await all_ask(primaries, "BACKUP", "HOLD", hold_ms)
-    await all_learn(primaries, "BACKUP", "BEGIN")
+    await all_learn(primaries, "BACKUP", "BEGIN", *options)
     check_slots(primaries)

@@ -66,7 +66,12 @@ async def writing(make: Callable[[], BackupTarget]) -> AsyncIterator[BackupTarge
 @asynccontextmanager
 async def fresh_file(files: Files, path: Path) -> AsyncIterator[FreshFile]:
     """A new file among the user's, who may have a NAME.new. It is kept only if the block finishes it."""
-    file = await trio.to_thread.run_sync(lambda: FreshFile(files, path, suffix="grapevine-partial"))
+
+    def create() -> FreshFile:
+        files.remove(Path(f"{path}.grapevine-partial"))  # the child of a killed router may still write to it
+        return FreshFile(files, path, suffix="grapevine-partial")
+
+    file = await trio.to_thread.run_sync(create)
     try:
         yield file
     finally:

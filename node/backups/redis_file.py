@@ -30,7 +30,8 @@ from node.engine.memory.crc64 import crc64
 from node.namespaces.manager import NAMESPACES_FIELD
 from node.snapshots.saved_indexes import CATALOG_FIELD
 
-STEP_BYTES: Final = 64 << 10  # a router's clients wait for one step, which takes well under a millisecond
+STEP_BYTES: Final = 256 << 10
+HEAD_STEP_BYTES: Final = 4 << 10  # a router reads the heads of files while it serves clients
 # Redis skips the last three. They let a restore of the file bring back the indexes and namespaces.
 KEPT_FIELDS: Final = (
     b"redis-ver",
@@ -51,7 +52,7 @@ class ShardReader:
     Args:
         name: the node or the file, for errors.
         read: returns the next piece of the snapshot; empty at its end.
-        slots: the slots whose keys are wanted.
+        slots: the slots whose keys are wanted; None for all.
         position: that of the snapshot, unless it states its own.
     """
 
@@ -59,7 +60,7 @@ class ShardReader:
         self,
         name: str,
         read: Callable[[], Awaitable[bytes]],
-        slots: Collection[int],
+        slots: Collection[int] | None,
         position: Position | None = None,
     ) -> None:
         self._position = position
@@ -83,28 +84,28 @@ class ShardReader:
     async def read_head(self) -> None:
         """Reads up to the first key."""
         while not (self.copier.has_head or self.copier.done):
-            await self._step()
+            await self._step(HEAD_STEP_BYTES)
 
     async def take_turn(self, write: Write) -> None:
         """Copies one piece of the snapshot, or more if an entry is longer than that."""
         while True:
             while not self.copier.done:
-                await self._step()
+                await self._step(STEP_BYTES)
                 if not self._unread:
                     break
             await write(self.copier.take())
             if not self.copier.is_inside_entry:
                 return
 
-    async def _step(self) -> None:
+    async def _step(self, step_bytes: int) -> None:
         await trio.lowlevel.checkpoint()
         piece = self._unread or memoryview(await self._read())
         if not piece:
             raise Failed(f"the snapshot of {self._name} ends in the middle of its data")
 
-        self._unread = piece[STEP_BYTES:]
+        self._unread = piece[step_bytes:]
         try:
-            self.copier.feed(piece[:STEP_BYTES])
+            self.copier.feed(piece[:step_bytes])
         except SnapshotError as error:
             raise Failed(f"the snapshot of {self._name}: {error}") from None
 
@@ -114,23 +115,25 @@ def scratch_keyspace() -> Keyspace:
     return Keyspace(cluster=True, databases=DATABASES_MAX, hidden=2 * DATABASES_MAX)
 
 
-def readers_of(primaries: Sequence[Primary]) -> list[ShardReader]:
-    """The readers of the snapshots that these primaries have begun.
-
-    Raises:
-        NotYet: two shards may have the same key, and Redis would refuse the file.
-    """
+def check_undivided(primaries: Sequence[Primary]) -> None:
+    """Raises NotYet if two of their snapshots may have the same key. Redis would refuse the file."""
     if divided := divided_slots([each.facts for each in primaries]):
         raise NotYet(
             f"slot {min(divided)} is moving key by key: finish the move, or run redis-cli --cluster fix"
         )
+
+
+def readers_of(primaries: Sequence[Primary]) -> list[ShardReader]:
+    """The readers of the snapshots that these primaries have begun. Raises as `check_undivided`."""
+    check_undivided(primaries)
     return [
-        ShardReader(str(each.address), partial(read_piece, each), slot_set(each.ranges), _position_of(each))
+        ShardReader(str(each.address), partial(read_piece, each), slot_set(each.ranges), position_of(each))
         for each in primaries
     ]
 
 
-def _position_of(primary: Primary) -> Position:
+def position_of(primary: Primary) -> Position:
+    """That of the snapshot which it has begun."""
     point = Point(primary.number("epoch"), primary.number("offset"), str(primary.facts["history"]))
     return {str(primary.facts["shard"]): point} if primary.facts["shard"] else {}
 

@@ -32,8 +32,12 @@ def hold(session: Session, args: list[bytes]) -> Reply:
     return node_of(session).backups.hold(session, hold_ms)
 
 
-def begin(session: Session, _args: list[bytes]) -> Reply:
-    return node_of(session).backups.begin(session)
+def begin(session: Session, args: list[bytes]) -> Reply:
+    options = [word.lower() for word in args[2:]]
+    if options not in ([], [b"save"]):
+        raise CommandError(SYNTAX_ERROR)
+    node = node_of(session)
+    return node.backups.begin(session, node.persistence.save_this_moment if options else None)
 
 
 def salvage(session: Session, _args: list[bytes]) -> Reply:
@@ -153,8 +157,8 @@ COMMANDS = (
                 summary="Copies the parts of backups that another node keeps, because it is about to leave.",
             ),
             _backup(
-                "backup|begin", 2, _OUT, handler=begin, audit=True,
-                summary="Takes the backup's snapshot and resumes writes.",
+                "backup|begin", -2, _OUT, handler=begin, arguments="[SAVE]", audit=True,
+                summary="Takes the backup's snapshot and resumes writes. SAVE writes it to the node's file.",
             ),
             _backup(
                 "backup|commit", 2, _IN, handler=commit,

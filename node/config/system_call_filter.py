@@ -11,6 +11,7 @@ from typing import Final
 # Calls that change nothing. Debian's redis-server.service forbids both.
 _PROBES: Final = {
     "sched_setaffinity": "os.sched_setaffinity(0, os.sched_getaffinity(0))",
+    "setpriority": "os.nice(1)",
     "chown": "os.chown('/', -1, -1)",
 }
 _PROBE: Final = """

@@ -22,6 +22,7 @@ STRANGER_S: Final = 2.0
 REVIEW_BYTES: Final = 256 << 10  # after this much growth, a known process may have become a command
 REVIEWED_MAX: Final = 32  # of the latest arrivals, because a large cgroup may have thousands
 _FIRST_VICTIM: Final = b"1000\n"
+_FORKED_WITHOUT_EXEC: Final = 0x40  # among the flags in /proc/PID/stat
 _PROGRAMS: Final = (b"grapevine", b"grapevine.py")
 _SERVERS: Final = (b"up", b"node", b"router", b"pod", b"manage", b"chaos", b"bench", b"-m")
 
@@ -41,6 +42,15 @@ def private_bytes(pid: str = "self") -> int:
     """The resident memory of a process without its files; 0 if it has ended."""
     pages = _read(pid, "statm").split()
     return (int(pages[1]) - int(pages[2])) * resource.getpagesize() if pages else 0
+
+
+def _added_bytes(pid: str) -> int:
+    """Like `private_bytes`, without the pages that a fork shares with its parent. They are slow to count."""
+    fields = _read(pid, "stat").rpartition(b") ")[2].split()
+    is_fork = len(fields) > 6 and int(fields[6]) & _FORKED_WITHOUT_EXEC
+    if is_fork and (rest := _read(pid, "smaps_rollup").partition(b"Private_Dirty:")[2]):
+        return int(rest.split()[0]) << 10
+    return private_bytes(pid)
 
 
 def is_command(pid: str) -> bool:
@@ -82,7 +92,7 @@ class Guests:
         with suppress(OSError):  # clients may have used up the descriptors
             self._sort(set((cgroup / "cgroup.procs").read_text().split()), total_bytes, now_s)
         strangers = [pid for pid, until_s in self._others.items() if now_s < until_s]
-        sizes = {pid: private_bytes(pid) for pid in (*self._commands, *strangers)}
+        sizes = {pid: _added_bytes(pid) for pid in (*self._commands, *strangers)}
         for pid in (self._sizes.keys() - sizes.keys()) & self._others.keys():  # it has come to stay
             self._last_bytes -= self._sizes.pop(pid)
 

@@ -33,6 +33,13 @@ from node.engine.scripts.shard_scripts import script_facts
 from node.engine.sockets.pump import boottime_ms
 from node.persistence.append_log import AppendLog, EffectsWriter
 from node.persistence.data_files import DataFiles
+from node.persistence.linked_saves import (
+    LOOK_INTERVAL_MS,
+    LinkedSaves,
+    link_beside,
+    look_at_siblings,
+    may_link,
+)
 from node.persistence.loading import Loader, LoadError, adopt_state, loading_file
 from node.persistence.log_loading import LogLoader
 from node.persistence.manifest import BadLogManifest, LogManifest
@@ -66,6 +73,17 @@ MISCONF: Final = (
 NOT_ENDED: Final = Failure(b"ERR Errors trying to SHUTDOWN. Check logs.")
 
 
+@dataclass(frozen=True, slots=True)
+class _Moment:
+    """A snapshot for the file, and the state of `Persistence` when it was taken."""
+
+    snapshot: PacedSnapshot
+    position: StreamPosition | None
+    changes: int
+    outdatings: int
+    due_ms: int | None
+
+
 @dataclass(slots=True)
 class _Save:
     """A snapshot file that is being written."""
@@ -74,6 +92,8 @@ class _Save:
     hurry: bool  # no client is served any more, so the snapshot need not be paced
     wanted: bool = True
     snapshot: PacedSnapshot | None = None
+    later: _Moment | None = None  # the save begins again with this one
+    source: Path | None = None  # another node's file, which is linked if it still fits
 
 
 @dataclass(slots=True)
@@ -169,6 +189,8 @@ class Persistence(DataFiles):
         self._tried_offset = -1  # for which `secure` has begun a snapshot
         self._save_due_ms: int | None = None  # set while the snapshot file must be replaced, see `save_soon`
         self._outdatings = 0  # counts `save_anew`
+        self._linked = LinkedSaves()
+        self._is_drop_in = config.flag("router-hide-cluster") and Siblings.of(config) is not None
         self._switching = False  # the AOF is being turned on or off
         self._status = _SaveStatus(int(now_s()), clock_ms(), clock_ms())
         self.log = AppendLog(
@@ -379,6 +401,25 @@ class Persistence(DataFiles):
             await self._write(save)
 
         self._jobs.start_own(job, urgent=True)
+
+    def save_this_moment(self) -> PacedSnapshot:
+        """Like `save_beside`, but takes the snapshot at once. A running save begins again with it.
+
+        Raises:
+            CommandError: TRYAGAIN while a save is being cancelled, or the node loads or ends.
+            SnapshotBusy, SnapshotError: no snapshot is possible now, or at all.
+        """
+        if self._ending or not self._is_whole or (self._save is not None and not self._save.wanted):
+            raise CommandError("TRYAGAIN this node cannot begin a save just now")
+
+        moment = self._moment_of(self._new_snapshot())
+        if self._save is None:
+            self.save_beside()
+        assert self._save is not None
+        if self._save.later is not None:
+            self._save.later.snapshot.close()
+        self._save.later = moment
+        return moment.snapshot
 
     def flushed(self, session: Session, database: int) -> bool:
         """FLUSHDB has run, or FLUSHALL (`database` -1).
@@ -663,6 +704,10 @@ class Persistence(DataFiles):
             failed=not status.good,
             tried_s=(now_ms - status.tried_ms) / 1000,
         )
+        if self._leaves_saves_to_primary:
+            self._look_soon()
+            if self._linked.waits(is_due=rule is not None):
+                return
         if rule is not None:
             log.info("%d changes in %d seconds: saving", self._changes, rule.after_s)
             self.save_beside()
@@ -695,8 +740,7 @@ class Persistence(DataFiles):
     def _feeds_dump(self) -> bool:
         """Redis cannot read our log, so a drop-in's launcher makes its dump from our last snapshot."""
         config = self._config
-        is_drop_in = config.flag("router-hide-cluster") and Siblings.of(config) is not None
-        return is_drop_in and config.flag("appendonly") and bool(config.text("dbfilename"))
+        return self._is_drop_in and config.flag("appendonly") and bool(config.text("dbfilename"))
 
     def stay(self) -> None:
         """The shutdown has failed or was aborted. Its client gets an error, and its options end."""
@@ -743,10 +787,12 @@ class Persistence(DataFiles):
         try:
             if not self.has_file:
                 raise SnapshotError("dbfilename is empty")
-            while written is None:
-                written = await self._write_once(save)
-            if not self.log.on and any(map(self._config.flag, ("cluster-enabled", "replication-group"))):
-                await self.log.mark_outdated(lambda: save.wanted)
+            while written is None or save.later is not None:
+                written = None
+                written = await (self._link(save) if save.source else self._write_once(save))
+                is_member = any(map(self._config.flag, ("cluster-enabled", "replication-group")))
+                if written is not None and is_member and not self.log.on:
+                    await self.log.mark_outdated(lambda: save.wanted)
         except SaveCancelled:
             return f"{path} is not written: it was cancelled"
         except OSError as error:
@@ -755,12 +801,16 @@ class Persistence(DataFiles):
             trouble = f"cannot write {path}: {error}"
         finally:
             self._save = None
+            if save.later is not None:
+                save.later.snapshot.close()
+
         status.trouble = trouble
         status.failures = status.failures + 1 if trouble else 0
         if written is None:
             log.error("%s. The old file, if there is one, is unchanged", trouble)
         else:
-            log.info("saved %d keys, %d bytes, to %s", *written, path)
+            log.info("%s to %s", written, path)
+            self._linked.waits(is_due=False)
             status.saved_ms, status.saved_s = self._clock_ms(), int(self._now_s())
             status.took_s = (status.saved_ms - save.began_ms) // 1000
             status.saves += 1
@@ -768,14 +818,16 @@ class Persistence(DataFiles):
         self._judge_writes()
         return trouble
 
-    async def _write_once(self, save: _Save) -> tuple[int, int] | None:
-        """Returns the keys and bytes written; None after `save_anew`. Raises as `write_snapshot`."""
-        with closing(await self._take_snapshot()) as snapshot:
+    async def _write_once(self, save: _Save) -> str | None:
+        """Returns words for the log; None if the save must begin again. Raises as `write_snapshot`."""
+        moment, save.later = save.later, None
+        moment = moment or self._moment_of(await self._take_snapshot())
+        outdatings = moment.outdatings
+
+        with closing(moment.snapshot) as snapshot:
             if not self._is_whole:  # a full sync or a restore has begun while the snapshot had to wait
                 raise SaveCancelled
-            save.snapshot, position = snapshot, self._replication.stream_position
-            self._discounted = 0
-            changes, outdatings, due_ms = self._engine.keyspace.changes, self._outdatings, self._save_due_ms
+            save.snapshot = snapshot
             try:
                 size_bytes = await write_snapshot(
                     snapshot,
@@ -785,46 +837,110 @@ class Persistence(DataFiles):
                     pause=self._jobs.pause,
                     # The clients of a database that changes its kind wait for this file.
                     pressure=lambda: float(save.hurry or bool(self._engine.changing_databases)),
-                    wanted=lambda: save.wanted and outdatings == self._outdatings,
+                    wanted=lambda: save.wanted and save.later is None and outdatings == self._outdatings,
                     sync_often=self._config.flag("rdb-save-incremental-fsync"),
                 )
             except SaveCancelled:
                 if save.wanted:
                     return None
                 raise
-        self._saved_changes, self._saved_position = changes, position
-        if (outdatings, due_ms) == (self._outdatings, self._save_due_ms):
+
+        self._saved_changes, self._saved_position = moment.changes, moment.position
+        if (outdatings, moment.due_ms) == (self._outdatings, self._save_due_ms):
             self._save_due_ms = None
-        return snapshot.entry_count, size_bytes
+        return f"saved {snapshot.entry_count} keys, {size_bytes} bytes,"
+
+    def _moment_of(self, snapshot: PacedSnapshot) -> _Moment:
+        self._discounted = 0
+        position, changes = self._replication.stream_position, self._engine.keyspace.changes
+        return _Moment(snapshot, position, changes, self._outdatings, self._save_due_ms)
 
     async def _take_snapshot(self) -> PacedSnapshot:
-        settings = self._replication.settings
+        while True:
+            try:
+                return self._new_snapshot()
+            except SnapshotBusy:
+                await self._jobs.pause(BUSY_RETRY_MS)
+
+    def _new_snapshot(self) -> PacedSnapshot:
         if self._replication.copy.is_current:
             # Without a stream, a member's file would not say whose data it holds, and of which epoch.
             self._engine.effects.activate()
-        while True:
+
+        settings, position = self._replication.settings, self._replication.stream_position
+        return PacedSnapshot(
+            self._engine,
+            {
+                **({} if position is None else position.facts()),
+                **script_facts(self._engine),
+                b"ctime": b"%d" % self._now_s(),
+                b"used-mem": b"%d" % self._engine.keyspace.memory()["used_bytes"],
+            },
+            limit_bytes=settings.window_bytes,
+            packed=self._config.flag("rdbcompression"),
+            summed=self._config.flag("rdbchecksum"),
+            graphs=True,
+            step_us=settings.step_us,
+            step_share=settings.step_share,
+            # Through a proxy, even a client that sends back to back looks like a light load.
+            hurries_when_light=not self._config.flag("router-hide-cluster"),
+            clock_ms=self._clock_ms,
+            work_us=self._work_us,
+        )
+
+    # --- inside: the primary's file (linked_saves.py) -----------------------------------------------------
+    @property
+    def _leaves_saves_to_primary(self) -> bool:
+        is_following = self._replication.is_replica and self._replication.copy.is_current
+        return self._is_drop_in and is_following and self._status.good and not self._ending
+
+    def _look_soon(self) -> None:
+        linked, now_ms = self._linked, self._clock_ms()
+        linked.note_changes(self._replication.offset, self._engine.keyspace.changes)
+        if self._changes and not linked.is_looking and now_ms >= linked.next_look_ms:
+            linked.next_look_ms = now_ms + LOOK_INTERVAL_MS
+            linked.is_looking = self._jobs.start_own(self._look, urgent=True)
+
+    async def _look(self) -> None:
+        try:
+            stamps = await self._blocking(look_at_siblings, self.path)
+            for path in self._linked.note_look(stamps, self.path.name):
+                if await self._linkable_position(path) and self._save is None:
+                    save = self._begin()
+                    save.source = path
+                    await self._write(save)
+        except (LoadError, OSError) as error:
+            log.info("cannot use the other nodes' snapshots: %s", error)
+            self._linked.note_look({}, self.path.name)
+        finally:
+            self._linked.is_looking = False
+
+    async def _linkable_position(self, path: Path) -> StreamPosition | None:
+        """That of this file, if it may replace ours. Raises LoadError."""
+        own = await self._loader.peek(self.path) if await self._size(self.path) else None
+        theirs = await self._loader.peek(path)
+        fits = self._is_whole and may_link(theirs, own, self._replication.stream_position)
+        return theirs if fits and self._leaves_saves_to_primary else None
+
+    async def _link(self, save: _Save) -> str | None:
+        """Like `_write_once`. After None, the node writes a snapshot of its own."""
+        source, save.source = save.source, None
+        try:
+            link = await self._blocking(link_beside, source, self.path)
             try:
-                stream_position = self._replication.stream_position
-                return PacedSnapshot(
-                    self._engine,
-                    {
-                        **({} if stream_position is None else stream_position.facts()),
-                        **script_facts(self._engine),
-                        b"ctime": b"%d" % self._now_s(),
-                        b"used-mem": b"%d" % self._engine.keyspace.memory()["used_bytes"],
-                    },
-                    limit_bytes=settings.window_bytes,
-                    packed=self._config.flag("rdbcompression"),
-                    summed=self._config.flag("rdbchecksum"),
-                    graphs=True,
-                    step_us=settings.step_us,
-                    step_share=settings.step_share,
-                    hurries_when_light=True,
-                    clock_ms=self._clock_ms,
-                    work_us=self._work_us,
-                )
-            except SnapshotBusy:
-                await self._jobs.pause(BUSY_RETRY_MS)
+                if (position := await self._linkable_position(link)) is None:
+                    return None
+                await self._blocking(self._files.replace, link, self.path)
+            finally:
+                await self._blocking(self._files.remove, link)
+        except (LoadError, OSError) as error:  # not every disk has hard links
+            log.info("cannot link %s: %s", source, error)
+            return None
+
+        await self._blocking(self._files.sync_directory, self.path.parent)
+        self._saved_changes = max(self._saved_changes, self._linked.changes_in(position.offset))
+        self._saved_position, self._discounted = position, 0
+        return f"linked {source}"
 
     # --- inside: loading ----------------------------------------------------------------------------------
     def _begin_loading(self, what: object, total_bytes: int) -> int:

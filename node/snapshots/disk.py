@@ -215,6 +215,11 @@ class FreshFile:
                 files.remove(self.beside)
             raise
 
+    @property
+    def descriptor(self) -> int:
+        """For a forked child that writes the file."""
+        return self._fd
+
     def write(self, pieces: Sequence[bytes]) -> None:
         """Appends the pieces."""
         self._files.write(self._fd, pieces)

@@ -1,5 +1,6 @@
 """The cluster's data as one file in Redis's form: for `redis-cli --rdb`, and as the dump of a drop-in.
 
+child       Runs a conversion in a child process.
 commands    SAVE, BGSAVE, LASTSAVE and the parts of INFO and CONFIG GET that speak of the dump.
 conversion  Makes the dump from the nodes' files.
 history     What tells the copies of the data apart at a start.

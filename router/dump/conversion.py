@@ -1,4 +1,4 @@
-"""Makes the dump from the snapshots in the nodes' directories, without a request to any node."""
+"""Makes the dump from the shards' snapshots, in a child process."""
 
 from __future__ import annotations
 
@@ -6,23 +6,59 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
+from typing import NamedTuple
 
 import trio
 
-from client.errors import Failed
+from client.errors import Failed, NotYet
 from node.backups.receiver import fresh_file
-from node.backups.redis_file import ShardReader, describe_left_out, merge, merged_position
-from node.snapshots.disk import Files
+from node.backups.redis_file import ShardReader, describe_left_out, merge
+from node.snapshots.disk import Files, FreshFile
+from router.dump.child import run_in_child
 from router.dump.history import read_history, write_history
 from router.dump.kept_copies import COPIED_SUFFIX, ORIGINAL_SUFFIX, next_name, prune
-from router.dump.node_files import NodeFile, latest_of_shards, latest_position, reading, stamps_of
+from router.dump.node_files import NodeFile, latest_of_shards, latest_position, opened, stamps_of
 from router.dump.record import DumpRecord, stamp_of, write_dump_record
 from router.dump.replacing import put_in_place, with_later_dump
-from router.dump.room import Room, check_crowding, measure_room
+from router.dump.room import Crowding, Room, check_crowding, measure_room
 
 
 class SlotsMoving(Failed):
     """Only the running cluster can make a dump of this data."""
+
+
+class Sources(NamedTuple):
+    """Snapshots. The child calls `readers`, whose results read `descriptors`, and then `check`."""
+
+    descriptors: Sequence[int]
+    readers: Callable[[], Sequence[ShardReader]]
+    check: Callable[[Sequence[ShardReader]], None] = lambda _: None
+
+
+async def fill_dump(
+    file: FreshFile, sources: Sources, directory: Path, record: DumpRecord, *, do_nodes_run: bool = True
+) -> str:
+    """Writes the content of a new dump. Returns a note for the owner, or ''.
+
+    Raises:
+        NotYet, Crowding, SlotsMoving, Failed, OSError: the file is incomplete.
+    """
+
+    async def write(piece: bytes) -> None:
+        if do_nodes_run:
+            check_crowding(directory, record, file.written_bytes)
+        file.write([piece])
+
+    async def work() -> str:
+        shards = sources.readers()
+        await merge(shards, write, replaces=read_history(directory).replaces)
+        sources.check(shards)
+        return describe_left_out(shards)
+
+    descriptors = [file.descriptor, *sources.descriptors]
+    return await run_in_child(
+        work, descriptors, failures=(NotYet, Crowding, SlotsMoving), is_urgent=not do_nodes_run
+    )
 
 
 async def convert_node_files(
@@ -33,12 +69,9 @@ async def convert_node_files(
     shard_count: int,
     *,
     do_nodes_run: bool = True,
-    check_wanted: Callable[[], None] = lambda: None,
 ) -> list[str]:
     """Replaces the dump of the cluster in `directory` with the data in `found`. Returns notes for the owner.
 
-    Args:
-        check_wanted: called between the pieces. It may raise.
     Raises:
         Failed, OSError: the old dump stays.
     """
@@ -57,26 +90,17 @@ async def convert_node_files(
     if not (room if do_nodes_run else replace(room, saves_bytes=())).is_enough:
         return await trio.to_thread.run_sync(_leave_out, directory, after, room)
 
-    def append(piece: bytes) -> None:
-        if do_nodes_run:
-            check_crowding(directory, record, file.written_bytes)
-        file.write([piece])
-
-    async def write(piece: bytes) -> None:
-        check_wanted()
-        await trio.to_thread.run_sync(append, piece)
-
     async with fresh_file(files, path) as file:
         with ExitStack() as stack:
-            shards = [stack.enter_context(reading(each.path, files)) for each in latest]
-            replaces = read_history(directory).replaces
-            await merge(shards, write, replaces=replaces)
-        _refuse_moving_slots(shards)
+            shards = [stack.enter_context(opened(each.path, files)) for each in latest]
+            descriptors = [each.descriptor for each in shards]
+            sources = Sources(descriptors, lambda: [each.reader() for each in shards], _refuse_moving_slots)
+            left_out = await fill_dump(file, sources, directory, record, do_nodes_run=do_nodes_run)
 
-        before = await with_later_dump(directory, record, files, merged_position(shards))
+        before = await with_later_dump(directory, record, files, latest_position(found))
         after = replace(after, took_s=int(trio.current_time() - began_s))
         notes = await trio.to_thread.run_sync(put_in_place, directory, file, before, after, found)
-    return [each for each in (*notes, describe_left_out(shards)) if each]
+    return [each for each in (*notes, left_out) if each]
 
 
 def _leave_out(directory: Path, record: DumpRecord, room: Room) -> list[str]:

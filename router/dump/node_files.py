@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+import os
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -11,12 +12,12 @@ from typing import Final
 
 import trio
 
-from client.errors import Failed
+from client.errors import Failed, NotYet
 from client.topology import parse_fields
 from gossip.slots import SLOT_COUNT
 from node.backups.dump_label import DumpLabel, Position
-from node.backups.primaries import Primary
-from node.backups.redis_file import ShardReader
+from node.backups.primaries import Primary, take_moment
+from node.backups.redis_file import ShardReader, check_undivided, position_of
 from node.backups.saved_layout import Aux
 from node.persistence.manager import IN_PROGRESS
 from node.replication.history import StreamPosition
@@ -24,7 +25,11 @@ from node.snapshots.disk import Files
 from router.dump.record import Stamp, stamp_of
 
 READ_BYTES: Final = 256 << 10
-POLL_INTERVAL_S: Final = 0.02
+HEAD_BYTES: Final = 4 << 10
+POLL_INTERVAL_S: Final = 0.005  # it doubles, because each request costs the clients time
+POLL_INTERVAL_S_MAX: Final = 0.16
+
+_last_read: Final[dict[Path, NodeFile]] = {}  # a save asks several times, and a head takes a millisecond
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,15 +67,17 @@ async def find_node_files(directory: Path, name: str, files: Files) -> list[Node
     found = []
     for path in snapshot_paths(directory, name):
         if (stamp := await trio.to_thread.run_sync(stamp_of, path)) is not None:
-            found.append(NodeFile(path, stamp, await read_aux(path, files)))
+            file = _last_read.get(path)
+            if file is None or file.stamp != stamp or file.aux is None:
+                file = _last_read[path] = NodeFile(path, stamp, await read_aux(path, files))
+            found.append(file)
     return found
 
 
 async def read_aux(path: Path, files: Files) -> Aux | None:
     """The fields before a snapshot's first key; None if it is unreadable."""
-    with suppress(Failed, OSError), reading(path, files) as reader:  # whoever loads it explains what is wrong
-        await reader.read_head()
-        return reader.copier.aux
+    with suppress(Failed, OSError), opened(path, files) as file:  # its loader explains what is wrong
+        return await file.read_aux()
     return None
 
 
@@ -90,15 +97,65 @@ def stamps_of(found: list[NodeFile]) -> dict[str, Stamp]:
     return {each.node: each.stamp for each in found}
 
 
+@dataclass(frozen=True, slots=True)
+class OpenFile:
+    """A snapshot that stays the same, even if its node saves again."""
+
+    path: Path
+    files: Files
+    descriptor: int
+
+    async def read_aux(self) -> Aux:
+        """The fields before the first key. Raises Failed or OSError."""
+        read = partial(trio.to_thread.run_sync, self.files.read, self.descriptor, HEAD_BYTES)
+        reader = ShardReader(str(self.path), read, None)
+        await reader.read_head()
+        return reader.copier.aux
+
+    def reader(self, slots: Collection[int] = range(SLOT_COUNT)) -> ShardReader:
+        """Reads from the start. It blocks, so use it in a child. Raises OSError."""
+
+        async def read() -> bytes:
+            return self.files.read(self.descriptor, READ_BYTES)
+
+        self.files.seek(self.descriptor, 0)
+        return ShardReader(str(self.path), read, slots)
+
+
 @contextmanager
-def reading(path: Path, files: Files) -> Iterator[ShardReader]:
-    """A reader of all keys in the file. Raises OSError."""
+def opened(path: Path, files: Files) -> Iterator[OpenFile]:
+    """Raises OSError."""
     descriptor = files.open(path)
     try:
-        read = partial(trio.to_thread.run_sync, files.read, descriptor, READ_BYTES)
-        yield ShardReader(str(path), read, range(SLOT_COUNT))
+        yield OpenFile(path, files, descriptor)
     finally:
         files.close(descriptor)
+
+
+async def begin_saves(primaries: Sequence[Primary], hold_ms: int) -> None:
+    """Like `take_moment`, but the snapshots become the nodes' own files."""
+    if len(primaries) > 1:  # a trial: attempts that fail half way must not keep restarting a node's save
+        await take_moment(primaries, hold_ms)
+        check_undivided(primaries)
+    await take_moment(primaries, hold_ms, "SAVE")
+    check_undivided(primaries)
+
+
+async def open_saved(node: Primary, directory: Path, name: str, files: Files, stack: ExitStack) -> OpenFile:
+    """Waits for the node's part of `begin_saves`, and opens its file until `stack` closes.
+
+    Raises:
+        NotYet: the node has failed, or has given that snapshot up.
+        Failed, OSError: it could not save, or the file cannot be read.
+    """
+    await wait_saved(node)
+    found = await find_node_files(directory, name, files)
+    for each in sorted(found, key=lambda each: -each.stamp.mtime_ns):
+        if DumpLabel.from_aux(each.aux or {}).position == position_of(node):
+            file = stack.enter_context(opened(each.path, files))
+            if os.fstat(file.descriptor).st_mtime_ns == each.stamp.mtime_ns:
+                return file
+    raise NotYet(f"{node.address} has no snapshot of the dump's moment")
 
 
 async def begin_save(node: Primary) -> None:
@@ -128,8 +185,10 @@ async def read_info(node: Primary, *sections: str) -> dict[str, str]:
 
 
 async def _until_idle(node: Primary) -> dict[str, str]:
+    interval_s = POLL_INTERVAL_S
     while True:
         fields = await read_info(node, "persistence")
         if fields["rdb_bgsave_in_progress"] == "0":
             return fields
-        await trio.sleep(POLL_INTERVAL_S)
+        await trio.sleep(interval_s)
+        interval_s = min(2 * interval_s, POLL_INTERVAL_S_MAX)

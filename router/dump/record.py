@@ -18,6 +18,7 @@ from typing import Final, NamedTuple
 
 from client.errors import Failed
 from gossip.state import replace_file
+from node.config.system_call_filter import chown
 from node.snapshots.disk import Files, FreshFile
 from router.dump.kept_copies import COPIED_SUFFIX, ORIGINAL_SUFFIX, next_name, prune
 
@@ -116,6 +117,10 @@ class DumpRecord:
         """Whether this file has the content of our dump."""
         return any(found.digest == each.digest for each in self.own)
 
+    def has_dumped(self, snapshot: Stamp) -> bool:
+        """Whether a node had this file when the dump was written. A replica may have linked it since."""
+        return snapshot in self.node_files.values()
+
     def is_original(self, found: Stamp) -> bool:
         """Whether this file in the dump's place is still Redis's own."""
         return self.keeps_path and self.original is not None and found.digest == self.original.digest
@@ -207,10 +212,10 @@ def install(directory: Path, file: FreshFile, before: DumpRecord, after: DumpRec
 
 def _grant(path: Path, access: Access) -> None:
     mode = access.mode | stat.S_IRUSR | stat.S_IWUSR
-    if not _if_allowed(lambda: os.chown(path, -1, access.group)):
+    if not _if_allowed(lambda: chown(path, -1, access.group)):
         mode = (mode & ~stat.S_IRWXG) | (mode & stat.S_IRWXO) << 3  # our own group was among the others
     _if_allowed(lambda: path.chmod(mode))
-    _if_allowed(lambda: os.chown(path, access.user, -1))
+    _if_allowed(lambda: chown(path, access.user, -1))
 
 
 def _if_allowed(change: Callable[[], None]) -> bool:

@@ -3,17 +3,18 @@
 The nodes apply the `save` rules, and save after FLUSHALL or a restore. The dump follows their files, so the
 rules exist once, and an idle router asks the nodes nothing.
 
-A restart loads the nodes' own files. So the primaries save with each dump, and LASTSAVE waits for both.
-On a tight disk they save first, and the dump is made from their files if it fits.
+A restart loads the nodes' own files. So the primaries save with each dump, all at one moment, and a child
+converts their files. Primaries whose files we cannot read that way send us a second snapshot.
 """
 
 from __future__ import annotations
 
 import logging
 import math
+import os
 import time
-from collections.abc import Callable, Sequence
-from contextlib import ExitStack, suppress
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import ExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -25,21 +26,25 @@ from client.errors import Failed, NotYet
 from client.login import acting_as
 from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
 from node.backups.attempts import with_snapshots
-from node.backups.primaries import Primary, close_all, open_all
+from node.backups.manifest import Ranges, slot_set
+from node.backups.primaries import Primary, close_all, first_failure, open_all
 from node.backups.receiver import fresh_file
-from node.backups.redis_file import describe_left_out, merge, merged_position, readers_of
+from node.backups.redis_file import position_of, readers_of
 from node.engine.sockets.pump import boottime_ms
 from node.lifecycle.stop_mark import is_stopping
 from node.network.endpoints import member_address
-from node.snapshots.disk import Files
-from node.snapshots.saving import SaveCancelled
-from router.dump.conversion import SlotsMoving, convert_node_files
-from router.dump.history import read_history
+from node.snapshots.disk import Files, FreshFile
+from node.version import is_at_least
+from router.dump.conversion import SlotsMoving, Sources, convert_node_files, fill_dump
+from router.dump.kept_copies import bytes_in
 from router.dump.locks import DumpLocks, Lock
 from router.dump.node_files import (
     NodeFile,
+    OpenFile,
     begin_save,
+    begin_saves,
     find_node_files,
+    open_saved,
     read_info,
     snapshot_paths,
     stamps_of,
@@ -47,7 +52,7 @@ from router.dump.node_files import (
 )
 from router.dump.record import DumpRecord, cannot_write_dump, read_dump_record, write_dump_record
 from router.dump.replacing import give_way, pass_other_file, put_in_place, with_later_dump
-from router.dump.room import Crowding, check_crowding, measure_room
+from router.dump.room import Crowding, Room, measure_room
 from router.dump.sync import connect_primaries, primary_addresses
 
 if TYPE_CHECKING:
@@ -57,6 +62,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("grapevine.router")
 
 TICK_MS: Final = 2 * IDLE_BEAT_MS  # between two checks of the nodes' files
+WANTED_INTERVAL_S: Final = 0.05  # between two checks for a cancellation, which any router may ask for
 RETRY_S: Final = 5  # for each failure in a row, because an attempt may fill the nodes' disk for a while
 RETRY_S_MAX: Final = 60
 SENT_TO_NODES: Final = ("backup|prepare", "backup|hold", "backup|begin", "backup|read", "bgsave", "info")
@@ -145,9 +151,13 @@ class Saver:
         """Returns when the dump has followed the primaries' files, or has failed to."""
         await self._locks.wait_free(Lock.WRITING)
         if self._is_due():
-            save = Save(is_requested=False)
-            self._start(self._save, save)
-            await save.ended.wait()
+            await self._save_if_due()
+
+    async def _save_if_due(self) -> None:
+        await self._locks.wait_free(Lock.WRITING)
+        save = Save(is_requested=False)
+        self._start(self._save, save)
+        await save.ended.wait()
 
     async def follow_nodes(self) -> None:
         """Runs until it is cancelled."""
@@ -156,8 +166,9 @@ class Saver:
             await trio.sleep((next_beat_ms(now_ms, TICK_MS) - now_ms) / 1000)
             try:
                 await self._make_room()
-                if self._is_due() and not is_stopping(self.directory):  # then the launcher writes it
-                    await self.catch_up()
+                is_due = self._is_due() or await self._should_join()
+                if is_due and not is_stopping(self.directory):  # then the launcher writes it
+                    await self._save_if_due()
             except (Failed, OSError) as error:
                 log.error("cannot tell whether the dump is current: %s", error)
                 await trio.sleep(RETRY_S_MAX)
@@ -224,7 +235,7 @@ class Saver:
             with save.locks:
                 await self._locks.take(Lock.WRITING, save.locks)
                 record = self.record()
-                if record is not None and (save.is_requested or self._is_due()):
+                if record is not None and (save.is_requested or self._is_due() or await self._should_join()):
                     self._running = save
                     save.trouble = await self._try(save, record)
         finally:
@@ -237,38 +248,60 @@ class Saver:
         path = record.path(self.directory)
         try:
             await pass_other_file(self.directory, record, self._files)
-            await self._write_any_way(save, record)
-        except SaveCancelled:
-            return f"{path} is not written: it was cancelled"
+            if not await self._write_while_wanted(save, record):
+                return f"{path} is not written: it was cancelled"
         except (Failed, OSError) as error:
             trouble = cannot_write_dump(path, error)
             await self._note_failure(trouble)
             return trouble
         return ""
 
+    async def _write_while_wanted(self, save: Save, record: DumpRecord) -> bool:
+        """False if the save was cancelled, or has given way."""
+
+        async def cancel_if_unwanted(scope: trio.CancelScope) -> None:
+            while self._is_wanted(save):  # noqa: ASYNC110 - another process may hold the locks
+                await trio.sleep(WANTED_INTERVAL_S)
+            scope.cancel()
+
+        with first_failure():
+            async with trio.open_nursery() as nursery:
+                with trio.CancelScope() as writing:
+                    nursery.start_soon(cancel_if_unwanted, writing)
+                    await self._write_any_way(save, record)
+                nursery.cancel_scope.cancel()
+        return not writing.cancelled_caught
+
     async def _write_any_way(self, save: Save, record: DumpRecord) -> None:
         """A lone shard's file is converted, so that the dump has no write which the next start would lack."""
         is_lone = len(primary_addresses(self._router)) == 1
         if is_lone and not save.is_requested and self._newer_files(record):
             with suppress(SlotsMoving):
-                await self._convert(save, record)
+                await self._convert(record)
                 return
 
         if self.may_ask_nodes:
             if await self._write_beside_nodes(save, record):
                 return
             await self._save_nodes(save, record)
-        await self._convert(save, record)
+        await self._convert(record)
 
     async def _write_beside_nodes(self, save: Save, record: DumpRecord) -> bool:
         """Writes the dump from new snapshots. False if the disk is too small for that."""
-        found = await find_node_files(self.directory, record.name, self._files)
-        if not measure_room(self.directory, record, found).is_ample:
+        if not (await self._room(record)).is_ample:
             return False
 
-        connect = partial(self._connect, save, record)
+        def on_retry(_reason: str) -> None:
+            save.begun.set()
+
+        do_nodes_save = save.is_requested or self._newer_files(record) or self._router.config.text("save")
         try:
-            await with_snapshots(connect, partial(self._write, save, record), lambda _: save.begun.set())
+            if do_nodes_save and self._can_save_together():
+                write = partial(self._write_from_files, save, record)
+                await with_snapshots(partial(connect_primaries, self._router), write, on_retry, begin_saves)
+            else:
+                write = partial(self._write_from_streams, save, record)
+                await with_snapshots(partial(self._connect, save, record), write, on_retry)
         except Crowding:
             return False
         return True
@@ -281,25 +314,46 @@ class Saver:
         finally:
             close_all(primaries)
 
-    async def _convert(self, save: Save, record: DumpRecord) -> None:
+    async def _convert(self, record: DumpRecord) -> None:
         found = await find_node_files(self.directory, record.name, self._files)
         shard_count = max(1, len(primary_addresses(self._router)))
         record = replace(record, saves=record.saves + 1)
-        check = partial(self._check_wanted, save)
-        _warn(
-            await convert_node_files(
-                self.directory, record, found, self._files, shard_count, check_wanted=check
-            )
+        _warn(await convert_node_files(self.directory, record, found, self._files, shard_count))
+
+    def _is_wanted(self, save: Save) -> bool:
+        gives_way = not save.is_requested and self._locks.is_held(Lock.REQUESTED)
+        return not (gives_way or self._locks.is_held(Lock.CANCELLING))
+
+    def _can_save_together(self) -> bool:
+        """Whether all nodes save into our directory, and know BACKUP BEGIN SAVE."""
+        assert self._router.cluster is not None
+        members = self._router.cluster.topology.members
+        own_host = members[self._router.cluster.id].host
+        return all(
+            is_at_least(each.version, (0, 12))
+            and (each.host == own_host or each.host.startswith("127."))
+            and (self.directory / _directory_name(member_address(each))).exists()
+            for each in members.values()
+            if each.kind == "node" and each.usable
         )
 
-    def _check_wanted(self, save: Save) -> None:
-        gives_way = not save.is_requested and self._locks.is_held(Lock.REQUESTED)
-        if gives_way or self._locks.is_held(Lock.CANCELLING):
-            raise SaveCancelled
+    async def _should_join(self) -> bool:
+        """Whether one of several primaries has begun a save. A later dump would make it save twice."""
+        record, primaries = self.record(), primary_addresses(self._router)
+        if record is None or record.loading or record.failures or len(primaries) < 2:
+            return False
+
+        unfinished = (self.directory / _directory_name(each) / f"{record.name}.new" for each in primaries)
+        if not (any(map(os.path.exists, unfinished)) and self._router.config.text("save")):
+            return False
+        return self.may_ask_nodes and self._can_save_together() and (await self._room(record)).is_ample
+
+    async def _room(self, record: DumpRecord) -> Room:
+        found = await find_node_files(self.directory, record.name, self._files)
+        return measure_room(self.directory, record, found)
 
     async def _connect(self, save: Save, record: DumpRecord) -> list[Primary]:
         """Also lets the other primaries save. Their rules then fall due together, for one dump."""
-        self._check_wanted(save)
         newer = self._newer_files(record)
         primaries = await connect_primaries(self._router)
         try:
@@ -313,33 +367,61 @@ class Saver:
             raise
         return primaries
 
-    async def _write(self, save: Save, record: DumpRecord, primaries: Sequence[Primary]) -> None:
+    async def _write_from_files(self, save: Save, record: DumpRecord, primaries: Sequence[Primary]) -> None:
         save.begun.set()
-        shards = readers_of(primaries)
-        path = record.path(self.directory)
+        save.saving.update(each.address for each in primaries)
+        shards: list[tuple[OpenFile, Ranges]] = []
 
-        def append(piece: bytes) -> None:
-            check_crowding(self.directory, record, file.written_bytes)
-            file.write([piece])
+        async def open_file(node: Primary) -> None:
+            shards.append(
+                (await open_saved(node, self.directory, record.name, self._files, stack), node.ranges)
+            )
 
-        async def write(piece: bytes) -> None:
-            self._check_wanted(save)
-            await trio.to_thread.run_sync(append, piece)
-
-        async with fresh_file(self._files, path) as file:
-            await merge(shards, write, replaces=read_history(self.directory).replaces)
-            await _wait_for_files(save, primaries)
+        with ExitStack() as stack:
+            with first_failure():
+                async with trio.open_nursery() as nursery:  # a small shard may soon save again
+                    for each in primaries:
+                        nursery.start_soon(open_file, each)
             close_all(primaries)
+            if not (await self._room(record)).is_enough:
+                raise Crowding("the nodes' snapshots have taken the disk's space")
+
+            descriptors = [file.descriptor for file, _ in shards]
+            sources = Sources(descriptors, lambda: [file.reader(slot_set(ranges)) for file, ranges in shards])
+            async with self._new_dump(save, record, primaries) as dump:
+                _warn([await fill_dump(dump, sources, self.directory, record)])
+
+    async def _write_from_streams(self, save: Save, record: DumpRecord, primaries: Sequence[Primary]) -> None:
+        save.begun.set()
+        sources = Sources([each.connection.descriptor for each in primaries], partial(readers_of, primaries))
+        async with self._new_dump(save, record, primaries) as dump:
+            _warn([await fill_dump(dump, sources, self.directory, record)])
+
+            close_all(primaries)  # only the child knew the state of their TLS
+            again = await connect_primaries(self._router)
+            try:
+                await _wait_for_files(save, again)
+            finally:
+                close_all(again)
+
+    @asynccontextmanager
+    async def _new_dump(
+        self, save: Save, record: DumpRecord, primaries: Sequence[Primary]
+    ) -> AsyncIterator[FreshFile]:
+        """A file for the snapshots that these primaries have begun. After the block, it is the dump."""
+        path = record.path(self.directory)
+        position = {shard: point for each in primaries for shard, point in position_of(each).items()}
+        async with fresh_file(self._files, path) as file:
+            yield file
 
             found = await find_node_files(self.directory, record.name, self._files)
             after = self._after(save, record, primaries, found)
-            before = await with_later_dump(self.directory, record, self._files, merged_position(shards))
+            before = await with_later_dump(self.directory, record, self._files, position)
             await self._locks.take(Lock.FINISHING, save.locks)
-            self._check_wanted(save)
             notes = await trio.to_thread.run_sync(put_in_place, self.directory, file, before, after, found)
 
-        log.info("saved %d bytes in Redis's form to %s", file.written_bytes, path)
-        _warn([*notes, describe_left_out(shards)])
+        log.info("saved %d bytes in Redis's form to %s", bytes_in(path), path)
+        _warn(notes)
 
     def _after(
         self, save: Save, record: DumpRecord, primaries: Sequence[Primary], found: list[NodeFile]
@@ -352,7 +434,7 @@ class Saver:
             if save.is_requested
             else max([record.saved_s, *self._newer_files(record).values()])
         )
-        changed = [each for each in found if each.stamp != record.node_files.get(each.node)]
+        changed = [each for each in found if not record.has_dumped(each.stamp)]
         return replace(
             record,
             node_files=stamps_of(found),

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import logging
 import secrets
-from collections.abc import Sequence
+import socket
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -16,13 +17,14 @@ import trio
 from client.errors import Failed
 from client.login import acting_as
 from node.backups.attempts import with_snapshots
-from node.backups.primaries import Primary, open_all
-from node.backups.redis_file import merge, readers_of
+from node.backups.primaries import Primary, first_failure, open_all
+from node.backups.redis_file import Write, check_undivided, merge, readers_of
 from node.commands.arguments import SYNTAX_ERROR, integer, shown
 from node.config.siblings import Siblings
 from node.context import ProcessContext, process_of
 from node.engine.requests.reply import CommandError
 from node.network.endpoints import member_address
+from router.dump.child import run_in_child
 from router.dump.history import read_history
 
 if TYPE_CHECKING:
@@ -34,7 +36,7 @@ log = logging.getLogger("grapevine.router")
 
 RDB_ONLY: Final = "rdb-only"
 FILTER: Final = "rdb-filter-only"
-PIECE_BYTES: Final = 256 << 10  # the most that waits in the client's output buffer
+PIECE_BYTES: Final = 128 << 10  # the most that waits in the client's output buffer
 NO_REPLICAS: Final = (
     "ERR the proxy has no replication stream, only a snapshot for redis-cli --rdb. A replica needs a primary"
     " (GRAPEVINE CLUSTER SLOTS names them)"
@@ -95,26 +97,48 @@ def _note_options(client: Session, words: list[bytes]) -> bytes:
 
 async def _send(client: Session, primaries: Sequence[Primary]) -> None:
     """Ends the connection. After a failure the end mark is missing, and redis-cli reports that."""
-    shards = readers_of(primaries)
+    check_undivided(primaries)
     local = Siblings.of(process_of(client).config)
     replaces = () if local is None else read_history(local.directory).replaces
     with_keys = not (client.notes or {}).get(FILTER)
 
+    async def convert(write: Write) -> None:
+        await merge(readers_of(primaries), write, with_keys=with_keys, replaces=replaces)
+
     mark = secrets.token_hex(20).encode()
     client.write(b"$EOF:%b\r\n" % mark)
     try:
-        await merge(shards, partial(_write, client), with_keys=with_keys, replaces=replaces)
-    except Failed as error:
+        await _relay(client, convert, [each.connection.descriptor for each in primaries])
+    except (Failed, OSError) as error:
         log.warning("the snapshot for %s is incomplete: %s", client.address, error)
     else:
         client.write(mark)
     client.close_after_reply("it asked for a snapshot only")
 
 
-async def _write(client: Session, data: bytes) -> None:
-    for start in range(0, len(data), PIECE_BYTES):
-        client.write(data[start : start + PIECE_BYTES])
-        await _drain(client)
+async def _relay(
+    client: Session, convert: Callable[[Write], Awaitable[None]], descriptors: list[int]
+) -> None:
+    """Runs `convert` in a child, and passes its output on. Raises Failed or OSError."""
+    ours, theirs = socket.socketpair()
+
+    async def write(piece: bytes) -> None:
+        theirs.sendall(piece)
+
+    async def work() -> str:
+        await convert(write)
+        return ""
+
+    async def run_child() -> None:
+        await run_in_child(work, [theirs.fileno(), *descriptors])
+        theirs.shutdown(socket.SHUT_WR)
+
+    with theirs, trio.socket.from_stdlib_socket(ours) as output, first_failure():
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(run_child)
+            while piece := await output.recv(PIECE_BYTES):
+                client.write(piece)
+                await _drain(client)
 
 
 async def _drain(client: Session) -> None:

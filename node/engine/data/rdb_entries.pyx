@@ -1,6 +1,6 @@
 """Copies the entries of a node's snapshot under the names that clients use, so that those of several shards can form one file.
 
-A router runs this between its clients' requests. So values pass through in pieces: only one element, a stream's consumer groups
+It must fit beside a full cache in a small container. So values pass through in pieces: only one element, a stream's consumer groups
 or the value of a module type is ever in memory. The snapshot's checksum is what finds damage.
 """
 
@@ -20,6 +20,7 @@ from node.engine.structures.tags cimport TAG_META_GONE, TAG_META_STALE, TagMetad
 
 cdef enum:
     KIND_STREAM_5 = 15  # has no counters after its last id
+    PACKED_LZF = 3
     NO_DATABASE = -1
 
 
@@ -163,11 +164,15 @@ cdef class EntryCopier(Decoder):
 
     cdef bint _pass_string(self) except -1:
         cdef uint64_t length
+        cdef uint64_t plain_bytes
         cdef bint is_packed
         if self._string_left_bytes == 0:
             if not self._length(&length, &is_packed):
                 return False
-            if is_packed:  # a node packs only short strings
+            if is_packed and length == PACKED_LZF:
+                if not (self._plain_length(&length) and self._plain_length(&plain_bytes)):
+                    return False
+            elif is_packed:  # an integer
                 self._cursor = self._at
                 return Decoder.value_piece(self)
             self._string_left_bytes = length

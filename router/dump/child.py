@@ -1,0 +1,137 @@
+"""Runs work in a forked child, so that the clients of this process do not wait for it.
+
+A thread would hold the interpreter's lock. A new interpreter would take 20 MB, and might find another version
+of our code on the disk. A router holds no data, so its fork takes about a millisecond.
+"""
+
+from __future__ import annotations
+
+import gc
+import json
+import os
+import signal
+import socket
+import threading
+import traceback
+import warnings
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from contextlib import suppress
+from typing import Final, NoReturn, TypeAlias
+
+import trio
+
+from client.errors import Failed
+from node.config.system_call_filter import is_permitted
+from node.memory.guests import become_guest
+
+NICENESS: Final = 10  # on a busy processor it still gets a tenth, so the work ends
+
+Work: TypeAlias = Callable[[], Awaitable[str]]
+
+
+async def run_in_child(
+    work: Work,
+    descriptors: Collection[int],
+    *,
+    failures: Sequence[type[Failed]] = (),
+    is_urgent: bool = False,
+) -> str:
+    """Returns what `work` returns. The child ends when this task is cancelled, or this process ends.
+
+    Args:
+        work: may block, and must not log or use threads. This process sees none of its changes in memory.
+        descriptors: those that it uses. The child closes all others.
+        failures: the subclasses of Failed that keep their type.
+        is_urgent: the child keeps our priority.
+    Raises:
+        Failed, OSError: `work` has raised it, or the child could not start or was killed.
+    """
+    kinds = (Failed, *failures)
+    keeps_priority = is_urgent or not await trio.to_thread.run_sync(is_permitted, "setpriority")
+
+    ours, theirs = socket.socketpair()
+    with ours:
+        with theirs, warnings.catch_warnings():
+            warnings.simplefilter("ignore", DeprecationWarning)  # it takes no lock of our other threads
+            if (pid := os.fork()) == 0:
+                ours.close()  # also makes sure that the child has a free descriptor
+                _live(work, theirs, descriptors, kinds, keeps_priority)
+        report = await _await_report(pid, trio.SocketStream(trio.socket.from_stdlib_socket(ours)))
+
+    match json.loads(report) if report.endswith(b"\n") else None:
+        case ["done", str(result)]:
+            return result
+        case ["failed", int(kind), message]:
+            raise kinds[kind](message)
+        case ["oserror", number, message]:
+            raise OSError(number, message)
+    raise Failed("the process that converts the data has ended early, perhaps for lack of memory")
+
+
+async def _await_report(pid: int, stream: trio.SocketStream) -> bytes:
+    try:
+        return b"".join([bytes(piece) async for piece in stream])
+    except BaseException:
+        with suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGKILL)
+        raise
+    finally:
+        with trio.CancelScope(shield=True), suppress(ChildProcessError):  # as process 1, we reap any child
+            await stream.aclose()
+            await trio.to_thread.run_sync(os.waitpid, pid, 0)
+
+
+# --- inside the child -------------------------------------------------------------------------------------
+
+
+def _live(
+    work: Work,
+    parent: socket.socket,
+    descriptors: Collection[int],
+    kinds: Sequence[type[Failed]],
+    keeps_priority: bool,
+) -> NoReturn:
+    try:
+        gc.freeze()  # the collector would copy the shared pages, and close descriptors that are reused
+        signal.set_wakeup_fd(-1)
+        _close_others({0, 1, 2, parent.fileno(), *descriptors})
+
+        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):  # the parent decides
+            signal.signal(number, signal.SIG_IGN)
+        become_guest()
+        if not keeps_priority:
+            with suppress(PermissionError):  # some sandboxes forbid even a lower priority
+                os.nice(NICENESS)
+
+        # This thread is inside the parent's event loop, so it cannot run another.
+        threading.Thread(target=_work, args=(work, parent, kinds)).start()
+        parent.recv(1)  # returns when the parent has ended
+    except Exception:  # noqa: BLE001 (the child must never return into the parent's code)
+        os.write(2, traceback.format_exc().encode())
+    finally:
+        os._exit(1)
+
+
+def _close_others(kept: set[int]) -> None:
+    for descriptor in set(map(int, os.listdir("/proc/self/fd"))) - kept:
+        with suppress(OSError):  # that of the listing itself
+            os.close(descriptor)
+
+
+def _work(work: Work, parent: socket.socket, kinds: Sequence[type[Failed]]) -> NoReturn:
+    try:
+        parent.sendall(json.dumps(_outcome(work, kinds)).encode() + b"\n")
+    finally:
+        os._exit(0)
+
+
+def _outcome(work: Work, kinds: Sequence[type[Failed]]) -> list[object]:
+    try:
+        return ["done", trio.run(work)]
+    except Failed as error:
+        return ["failed", kinds.index(type(error)) if type(error) in kinds else 0, str(error)]
+    except OSError as error:
+        return ["oserror", error.errno, error.strerror]
+    except Exception as error:  # noqa: BLE001 (a bug, which the parent reports)
+        os.write(2, traceback.format_exc().encode())
+        return ["failed", 0, f"the process that converts the data has crashed: {error!r}"]
