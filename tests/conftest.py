@@ -18,6 +18,8 @@ pytest_plugins = [
         "failures",
         "file_times",
         "gate",
+        "known_failures",
+        "resume",
         "seed",
         "skips",
         "time_limit",

@@ -1,21 +1,29 @@
-# Runs what is too long for the gate or depends on time, with new seeds. The run's page shows how to repeat each failure.
+# Searches for new failures with a new seed. The run's page shows how to repeat each one.
+# A run by hand can take parts of the release check instead.
 name: nightly
 
 on:
   schedule:
     - cron: "23 2 * * *"
   workflow_dispatch:
+    inputs:
+      parts:
+        description: Parts of the release check to run instead, such as "extended long timed"
+        type: string
 
 permissions:
   contents: read
 
 concurrency:
-  group: nightly-${{ github.ref }}
+  group: nightly-${{ github.ref }}-${{ inputs.parts }}
 
 jobs:
   nightly:
     runs-on: ubuntu-24.04
     timeout-minutes: 240
+    env:
+      RUN_TARGET: ${{ inputs.parts && 'release-check' || 'nightly' }}
+      RUN_PARTS: ${{ inputs.parts }}
     # Debian 12 with git. Every step runs as root, and the tests may create namespaces and mounts.
     container:
       image: buildpack-deps:bookworm
@@ -40,21 +48,21 @@ jobs:
           restore-keys: engine-nightly-
       - run: .ci/install --nightly
         timeout-minutes: 20
-      - run: make nightly
+      - run: make "$RUN_TARGET" ARGS="$RUN_PARTS"
         timeout-minutes: 210 # below the job's limit, so that a run that hangs leaves its logs
       - name: Put the summary on the run's page
         if: always()
         run: |
           {
             echo '~~~~'
-            cat build/nightly/summary.txt || echo 'The run ended without a summary.'
+            cat "build/$RUN_TARGET/summary.txt" || echo 'The run ended without a summary.'
             printf '\n~~~~\n'
           } >>"$GITHUB_STEP_SUMMARY"
       - if: always()
         uses: actions/upload-artifact@v7
         with:
           name: nightly-${{ github.run_attempt }}
-          path: build/nightly
+          path: build/${{ env.RUN_TARGET }}
       # A saved cache never changes, but a new compiler or an interrupted build gives the same sources other modules.
       # So the key ends with a digest of the modules' names. Restoring takes the newest key that begins alike.
       - name: Name the build cache

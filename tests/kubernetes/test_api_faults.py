@@ -188,7 +188,7 @@ CALLS = [
 DONE = {(account_create, "409"), (api_delete, "404")}
 
 
-# One of each kind is in every nightly run.
+# One of each kind also runs with `make long`.
 ALWAYS = ("401", "409", "429 with Retry-After", "502 from a proxy", "hang", "lose_response", "truncate")
 
 

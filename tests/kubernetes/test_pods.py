@@ -1,6 +1,6 @@
 """The manifests, applied with kubectl where processes in network namespaces are the pods.
 
-For the nightly run, and for volumes that are exchanged. The rest is in test_real.py and test_overlays.py.
+For `make long`, and for volumes that are exchanged. The rest is in test_real.py and test_overlays.py.
 """
 
 from __future__ import annotations

@@ -252,6 +252,10 @@ def test_one_address_and_its_certificates(site):
     station.run("scp -rq cluster/10.0.0.3 root@10.0.0.3: && ssh root@10.0.0.3 sh 10.0.0.3/provision")
     assert station.run("ssh root@10.0.0.3 REDISCLI_AUTH=$REDISCLI_AUTH redis-cli get greeting") == "hello\n"
 
+    station.run("grapevine setup --app-host 10.0.0.3")
+    station.run("scp -rq cluster/10.0.0.3 root@10.0.0.3: && ssh root@10.0.0.3 sh 10.0.0.3/provision")
+    assert station.run("ssh root@10.0.0.3 REDISCLI_AUTH=$REDISCLI_AUTH redis-cli get greeting") == "hello\n"
+
     with station.serving("haproxy -d -f page.haproxy", "polling mechanism"):
         assert is_served("local.hosts")
         hosts[1].power_off()

@@ -1,4 +1,4 @@
-"""`make nightly` leaves no test out, goes on after a failure, and says how to repeat it."""
+"""The release check leaves no test out and resumes. Both runs say how to repeat a failure."""
 
 import itertools
 import os
@@ -8,22 +8,26 @@ import sys
 
 import pytest
 import trio
-from _pytest.mark.expression import Expression
 
 from node.lifecycle.system_calls import pidfd_open
 from tests.nightly import runner
+from tests.nightly.__main__ import choose
+from tests.nightly.parts import IN_THE_GATE, nightly_parts, release_parts
+from tests.nightly.reach import gaps
+from tests.nightly.record import Record
 from tests.nightly.runner import Runner
 from tests.nightly.steps import (
+    FAILED_SEEDS,
     GRAPEVINE,
     HUNG_S,
     ROOT,
+    SEARCH_MIN_S,
     Command,
+    Part,
     Pytest,
     new_test_files,
-    stages,
-    stages_of_the_hour,
 )
-from tests.plugins.gate import NIGHTLY_MARKERS
+from tests.plugins.gate import BEYOND_THE_GATE
 from tests.support.waiting import until
 
 ODD_IDS = ("plain", "two words - more", "it's", '"$HOME" $(ARGS) `id` !x #y', "back\\slash;*")
@@ -36,13 +40,25 @@ def test_fails(case): assert one_seed(0) != 7
 @pytest.mark.long
 def test_passes(): pass
 """
+KNOWN_FAILURES = """
+import pytest
+ERRORS = dict(known="stuck", mended="", changed="lost", again="stuck", new="lost", sound="")
+@pytest.mark.known_failure("it sticks", match="stuck", case=["known", "mended", "changed"])
+@pytest.mark.parametrize("case", ERRORS)
+def test_it(case):
+    if ERRORS[case]: raise ValueError(ERRORS[case])
+"""
 
 
 @pytest.fixture
 def checkout(tmp_path, monkeypatch):
     """A small project, whose `make long` runs pytest with our plugins."""
-    plugins = " ".join(f"-p tests.plugins.{name}" for name in ("failures", "seed", "skips", "time_limit"))
+    names = ("failures", "known_failures", "resume", "seed", "skips", "time_limit")
+    plugins = " ".join(f"-p tests.plugins.{name}" for name in names)
     command = f"{sys.executable} -m pytest -W ignore -p xdist {plugins} -m extended"
+    (tmp_path / "conftest.py").write_text(
+        "def pytest_addoption(parser): parser.addoption('--hypothesis-profile')"
+    )
     (tmp_path / "Makefile").write_text(f"long:\n\t@{command} $(ARGS)\n")
 
     monkeypatch.setattr(runner, "ROOT", tmp_path)
@@ -51,38 +67,129 @@ def checkout(tmp_path, monkeypatch):
     return tmp_path
 
 
-async def run_steps(directory, *steps, budget_s=3600):
+async def run_steps(directory, *steps, record=None):
     """Returns whether the run has passed, and the lines of its summary."""
-    has_passed = await Runner("a run", directory, budget_s).run([[[step]] for step in steps])
+    has_passed = await Runner("a run", directory, 3600, record).run([Part("all", 1, [steps])])
     return has_passed, (directory / "summary.txt").read_text().splitlines()
 
 
-def selects(expression, markers):
-    return Expression.compile(expression).evaluate(lambda name: name in markers)
+@pytest.fixture
+def logs(checkout):
+    """Makes the checkout a repository, and returns its directory for the record."""
+    (checkout / "tests").mkdir()
+    (checkout / ".gitignore").write_text("build\n__pycache__\n")
+    git = "git init -q && git -c user.name=t -c user.email=t commit -q --allow-empty -m first"
+    subprocess.run(git, shell=True, cwd=checkout, check=True)
+    return checkout / "build"
 
 
-def test_each_test_outside_the_gate_and_each_seeded_one_runs_in_one_step():
+def steps_of(parts):
+    return [step for part in parts for step in part.steps]
+
+
+def test_each_test_has_one_step_in_the_release_check_and_each_seeded_one_at_night():
+    def count(steps, markers):
+        plain = [step for step in steps if isinstance(step, Pytest) and step.target != "jitter"]
+        return sum(step.selects("tests/test_a.py::test", markers) for step in plain)
+
     left_out = re.search(r"^LONG := (.*)", (ROOT / "Makefile").read_text(), re.MULTILINE)[1]
+    assert IN_THE_GATE.markers == f"gate or not ({left_out})"
     names = [*left_out.split(" or "), "gate", "seeded"]
-    steps = [step for stage in stages(1) for lane in stage for step in lane]
-    plain = [step for step in steps if isinstance(step, Pytest) and step.target == "long"]
+    release, nightly = [IN_THE_GATE, *steps_of(release_parts())], steps_of(nightly_parts(1))
 
     for chosen in itertools.product((False, True), repeat=len(names)):
         markers = set(itertools.compress(names, chosen))
-        if "gate" in markers and markers & NIGHTLY_MARKERS:
+        if "gate" in markers and markers & BEYOND_THE_GATE:
             continue  # the plugin gives no test both
-        is_wanted = selects(f"seeded or ({left_out}) and not gate", markers)
-        assert sum(selects(step.markers, markers) for step in plain) == is_wanted, markers
+        assert (count(release, markers), count(nightly, markers)) == (1, "seeded" in markers), markers
 
 
-def test_another_seed_changes_every_step_of_the_hour(tmp_path):
+def test_a_test_without_a_step_and_a_step_without_a_test_are_found():
+    steps = [Pytest("long", "long", "long"), Pytest("cuts", "partitions", "partitions", ("tests/cuts",))]
+    tests = {"tests/test_a.py::plain": {"long"}, "tests/test_a.py::astray": {"long", "partitions"}}
+
+    assert gaps(tests, steps) == ["no step runs tests/test_a.py::astray", "the step cuts has no test"]
+
+
+def test_no_two_steps_share_a_name():
+    names = [step.name for step in steps_of(release_parts())]
+    assert len(names) == len(set(names))
+
+
+def test_the_tests_of_the_failed_seeds_exist():
+    for file, name in re.findall(r"(tests/\S+)::(\w+)", (ROOT / FAILED_SEEDS).read_text()):
+        assert f"def {name}(" in (ROOT / file).read_text()
+
+
+def test_parts_and_steps_are_chosen_by_name():
+    chosen = choose(release_parts(), ["debian", "owner"], without=["debian-12"])
+
+    assert [step.name for step in steps_of(chosen)] == ["owner", "debian-13"]
+    with pytest.raises(SystemExit, match="no part or step debain"):
+        choose(release_parts(), [], without=["debain"])
+
+
+async def test_a_pass_holds_for_one_command_and_one_product_code(checkout, logs):
+    good, bad, gate = (
+        Command("good", "true"),
+        Command("bad", "false"),
+        Command("gate", "true", follows_tests=True),
+    )
+    await run_steps(logs, good, bad, gate, record=Record(logs, checkout))
+
+    def passed(**options):
+        steps = [good, bad, gate, Command("good", "true again")]
+        return list(filter(Record(logs, checkout, **options).has_passed, steps))
+
+    (checkout / "README.md").touch()
+    assert passed() == [good, gate]
+    (checkout / "tests/test_new.py").touch()
+    assert passed() == [good]
+    (checkout / "product.py").touch()
+    assert passed() == []
+    assert passed(keeps_older=True) == [good]
+
+
+@pytest.mark.extended
+async def test_a_step_resumes_with_the_files_that_have_not_passed(checkout, logs):
+    async def counts():
+        _, summary = await run_steps(logs, Pytest("tests", "long", ""), record=Record(logs, checkout))
+        return summary[1].partition(" s  ")[2]
+
+    (checkout / "tests/test_a.py").write_text("def test_a(): pass")
+    lacking = "def test_c(): os.path.exists('build/tool') or pytest.skip('no tool')"
+    (checkout / "tests/test_b.py").write_text(f"import os, pytest\ndef test_b(): pass\n{lacking}")
+    assert await counts() == "1 failed, 2 passed"
+
+    (logs / "tool").touch()
+    assert await counts() == "2 passed, 1 deselected"
+    (checkout / "tests/test_a.py").write_text("def test_a(): assert True")
+    assert await counts() == "1 passed, 2 deselected"
+    (checkout / "product.py").touch()
+    assert await counts() == "3 passed"
+
+
+async def test_a_step_that_went_on_without_a_tool_fails(checkout):
+    has_passed, summary = await run_steps(checkout, Command("frameworks", "echo 'rust: no cargo here'"))
+
+    assert not has_passed
+    assert summary[1].endswith("rust: no cargo here")
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(("seed", "unexcused"), [(7, set()), (None, {"again"})])
+async def test_only_a_new_failure_or_a_mended_one_fails(checkout, seed, unexcused):
+    (checkout / "test_a.py").write_text(KNOWN_FAILURES)
+
+    _, summary = await run_steps(checkout, Pytest("tests", "long", "", seed=seed))
+
+    assert set(re.findall(r"test_it\[(\w+)", str(summary))) == {"mended", "changed", "new"} | unexcused
+    assert FAILED_SEEDS in summary[3]
+
+
+def test_another_seed_changes_every_step_of_the_night():
     def commands(seed):
-        return {
-            step.command(tmp_path, 3600)
-            for stage in stages_of_the_hour(seed)
-            for lane in stage
-            for step in lane
-        }
+        return {step.line for step in steps_of(nightly_parts(seed))}
 
     assert commands(100) == commands(100)
     assert not commands(100) & commands(200)
@@ -107,7 +214,7 @@ async def test_a_run_without_a_failure_passes(checkout):
 def test_each_printed_command_repeats_one_failed_test(checkout):
     (checkout / "test_a.py").write_text(FAILING_TESTS)
 
-    has_passed, summary = trio.run(run_steps, checkout, Pytest("tests", "long", 7, "long"))
+    has_passed, summary = trio.run(run_steps, checkout, Pytest("tests", "long", "long", seed=7))
 
     assert not has_passed
     assert summary[1].endswith(f"{len(ODD_IDS)} failed, 1 passed")
@@ -123,23 +230,16 @@ async def test_a_step_whose_pytest_dies_is_repeated_whole(checkout):
     (checkout / "test_a.py").write_text("import os; os._exit(1)")
     (checkout / "tests.failures").write_text('{"test": "of an earlier run"}\n')
 
-    has_passed, summary = await run_steps(checkout, Pytest("tests", "long", 7, "long"))
+    has_passed, summary = await run_steps(checkout, Pytest("tests", "long", "long", seed=7))
 
     assert not has_passed
     assert summary[-1] == 'make long ARGS="--seed=7 --strict-skips -m long"'
 
 
-@pytest.mark.extended
-async def test_a_step_without_time_for_any_test_fails(checkout):
-    (checkout / "test_a.py").write_text(FAILING_TESTS)
+def test_a_search_gets_some_time_even_if_none_is_left(tmp_path):
+    step = Pytest("tests", "long", "long", seed=1, time_share=1)
 
-    has_passed, summary = await run_steps(
-        checkout, Pytest("tests", "long", 1, "long", time_share=1), budget_s=1
-    )
-
-    assert not has_passed
-    assert summary[1].endswith(f"not reached within --time-limit ({len(ODD_IDS) + 1})")
-    assert "Unfinished files: test_a.py" in (checkout / "tests.log").read_text()
+    assert f"--time-limit={SEARCH_MIN_S} " in step.command(tmp_path / "log", left_s=-1)
 
 
 async def test_a_crash_after_a_failure_gets_a_command_too(checkout):

@@ -1,4 +1,4 @@
-"""Gives the marker `gate` to the `extended` tests that .ci/run runs. `make nightly` runs all the others.
+"""Gives the marker `gate` to the `extended` tests that .ci/run runs. `make release-check` runs the rest.
 
 .ci/run runs `make test` with only the README's programs, and with `--record-ran FILE`. Its next step has all
 peers, and `--gate-rest FILE` gives the marker to the short tests that have not run yet.
@@ -39,7 +39,7 @@ GATE_PATHS = (
     "tests/test_docs.py",
     "tests/test_folder_order.py",
 )
-NIGHTLY_MARKERS = frozenset(("long", "alone", "failure_detection"))
+BEYOND_THE_GATE = frozenset(("long", "alone", "failure_detection"))
 _RAN = pytest.StashKey[set[str]]()
 
 
@@ -75,5 +75,5 @@ def pytest_itemcollected(item: pytest.Item) -> None:
     else:
         is_wanted = _RAN in item.config.stash and item.nodeid not in item.config.stash[_RAN]
 
-    if is_wanted and not markers & NIGHTLY_MARKERS:
+    if is_wanted and not markers & BEYOND_THE_GATE:
         item.add_marker("gate")

@@ -199,3 +199,27 @@ def test_the_gate_runs_with_the_peers_what_did_not_run_without_them(tmp_path: Pa
         "test_a.py::test_skipped",
         "test_a.py::test_each[new]",
     ]
+
+
+@pytest.mark.extended
+def test_a_run_without_time_for_any_test_fails(tmp_path: Path) -> None:
+    done = run(
+        tmp_path, {"test_a.py": "def test(): pass"}, "-p", "tests.plugins.time_limit", "--time-limit=0"
+    )
+
+    assert done.returncode == pytest.ExitCode.NO_TESTS_COLLECTED
+    assert "Unfinished files: test_a.py" in done.stdout
+
+
+@pytest.mark.extended
+def test_shares_add_up_to_a_whole_run_and_leave_nothing_to_resume(tmp_path: Path) -> None:
+    source = {f"test_{name}.py": "def test(): pass" for name in "abcd"}
+    words = ("-p", "xdist", "-n1", "-p", "tests.plugins.resume", "--resume=passed")
+
+    counts = []
+    for share in ("1/2", "2/2", "1/1"):
+        done = run(tmp_path, source, *words, f"--share={share}")
+        assert done.returncode == 0, done.stdout
+        counts.append(len((tmp_path / "passed").read_text().splitlines()))
+
+    assert 0 < counts[0] < counts[1] == counts[2] == len(source)

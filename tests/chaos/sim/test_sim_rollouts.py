@@ -19,7 +19,8 @@ def test_the_rest_serves_only_if_votes_are_handed_over(routine, shape) -> None:
         Rollouts(1, shape, keeps_votes=True).run([routine])
 
 
-@pytest.mark.parametrize("delay_ms", [0, 4, 16, 24])
+@pytest.mark.parametrize("delay_ms", [0, 4, 16, 24, 35, 40, 50])
+@pytest.mark.known_failure("the shard stays without a primary", match="^write-gap", delay_ms=[35, 40, 50])
 def test_another_replica_takes_over_if_the_successor_stops_before_the_vote(delay_ms) -> None:
     Rollouts(1, (1, 2, 2)).stop_primary_and_successor(delay_ms)
 
@@ -38,6 +39,7 @@ def test_a_part_of_a_stopped_cluster_returns(routine, routers) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", seeds(4))
+@pytest.mark.known_failure("no client writes to the shard", match="^write-gap", seed=[4, 17, 20, 10889049])
 def test_series_of_routines(seed: int) -> None:
     rollouts = Rollouts(seed)
     rollouts.run()

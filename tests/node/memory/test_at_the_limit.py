@@ -18,8 +18,14 @@ def test_random_requests(first):
 
 
 @pytest.mark.long
+@pytest.mark.known_failure(
+    "a large VADD is refused, though it fits",
+    match=r"^\[\('refused, though its result fits[^)]*vadd[^)]*\)\]",
+    run_seed=[151377],
+)
 def test_more_random_requests():
-    assert [each for seed in seeds(100, first=100) for each in problems(seed)] == []
+    found = [each for seed in seeds(100, first=100) for each in problems(seed)]
+    assert found == [], str(found)
 
 
 @pytest.mark.extended

@@ -1,0 +1,232 @@
+"""The one list of steps, from which `make release-check` and `make nightly` each take theirs."""
+
+import zlib
+from dataclasses import replace
+
+from chaos.lifecycle.events import OPERATIONS, WALKS
+from tests.frameworks.servers import MODES
+from tests.nightly.steps import (
+    FAILED_SEEDS,
+    GRAPEVINE,
+    LAST_RELEASE,
+    ON_REQUEST,
+    ROOT,
+    Command,
+    Part,
+    Pytest,
+    Run,
+    Step,
+    make,
+    only,
+)
+
+RELEASE_SEED = 1
+TIMED = "alone or failure_detection"
+IN_THE_GATE = Pytest("gate", "test", f"gate or not (extended or long or {TIMED})")  # what .ci/run runs
+
+# pytest finds these files only by their names.
+_API_SEQUENCES = "tests/manage/sequences/long_runs.py"
+_ENABLE_CLUSTER = "tests/cluster/walk_enable_cluster.py"
+
+
+def release_parts() -> list[Part]:
+    """Every test, with fixed seeds and those that have ever failed."""
+    return only(_parts(RELEASE_SEED), lambda step: Run.RELEASE in step.runs)
+
+
+def nightly_parts(seed: int) -> list[Part]:
+    """The steps that can find something new in unchanged code."""
+    return only(_parts(seed), lambda step: Run.NIGHTLY in step.runs)
+
+
+def _parts(seed: int) -> list[Part]:
+    return [
+        _part("reach", 1, _reach()),
+        _part("gate", 15, Command("gate", ".ci/run", follows_tests=True)),
+        _part("failed-seeds", 20, *_failed_seeds()),
+        *_tests_beyond_the_gate(),
+        *_random_runs(seed),
+        *_surroundings(),
+        *_frameworks(),
+        *_other_systems(),
+        *_kubernetes(),
+        *_interruptions(seed),
+        _searching_tests(seed),  # last, because it takes the remaining time
+    ]
+
+
+def _part(name: str, minutes: int, *steps: Step) -> Part:
+    return Part(name, minutes, [steps])
+
+
+def _shares(step: Pytest, count: int, minutes: int) -> list[Part]:
+    """`count` parts of `minutes` each, which share the step's files."""
+    steps = [replace(step, name=f"{step.name}-{at}", share=f"{at}/{count}") for at in range(1, count + 1)]
+    return [_part(each.name, minutes, each) for each in steps]
+
+
+def _reach() -> Command:
+    """Only `make console` installs what every test file imports."""
+    markers = " or ".join(["slow", "not slow", *ON_REQUEST])
+    files = f"python_files=test_*.py {_API_SEQUENCES} {_ENABLE_CLUSTER}"
+    options = ["--collect-only", "-qq", "--strict-skips", "-p", "tests.nightly.reach", "-o", files]
+    return Command("reach", make("console", *options, "-m", markers, "tests"), follows_tests=True)
+
+
+def _failed_seeds() -> list[Step]:
+    lines = dict.fromkeys(map(str.strip, (ROOT / FAILED_SEEDS).read_text().splitlines()))
+    return [
+        Command(f"seed-{zlib.crc32(line.encode()):08x}", line, follows_tests="tests/" in line)
+        for line in lines
+        if line and not line.startswith("#")
+    ]
+
+
+def _tests_beyond_the_gate() -> list[Part]:
+    own_kernel = make("long", "-q", "--strict-skips", "tests/cluster/test_group_in_a_cut.py")
+    return [
+        _part("extended", 20, Pytest("extended", "long", f"extended and not (gate or long or {TIMED})")),
+        *_shares(Pytest("long", "long", f"long and not ({TIMED})"), count=4, minutes=20),
+        _part(
+            "timed",
+            15,
+            Pytest("timed-plain", "long", TIMED),
+            Command("own-kernel", f"GRAPEVINE_OWN_KERNEL=1 {own_kernel}"),
+        ),
+        _part(
+            "sanitizers",
+            20,
+            Pytest("engine-sanitized", "sanitize", "not oracle", ("tests/node/engine", "tests/fuzz")),
+            Pytest("timed-sanitized", "sanitize", "alone", ("tests/node/commands",)),
+        ),
+    ]
+
+
+def _random_runs(seed: int) -> list[Part]:
+    things = ("keys,blocked,watching", "keys-elsewhere,subscribed,databases", "idle,tracking", "shards")
+    growth = [
+        Command(f"growth-{each.partition(',')[0]}", f"{GRAPEVINE} bench growth --seed {seed} --things {each}")
+        for each in things
+    ]
+    lifecycle = f"{GRAPEVINE} chaos lifecycle --seed {seed} --shrink-minutes 0"
+    scripts = [Command(who, f"{lifecycle} --{who} --minutes 5", Run.BOTH) for who in ("owner", "operator")]
+
+    return [
+        # The lifecycle test mostly waits, and has ports of its own.
+        Part("random", 20, [_lifecycle_runs(seed), _searches_on_one_core(seed)]),
+        _part("scripts", 12, *scripts),
+        _part("growth", 20, *growth),
+    ]
+
+
+def _lifecycle_runs(seed: int) -> list[Step]:
+    # A seed's parity chooses the durability mode, so each run has both.
+    every_event = f"--seed {seed} --shrink-minutes 0 --restarts 8 --set debug-compaction=1000"
+    short = f"{GRAPEVINE} chaos lifecycle --seed {seed + 1} --shrink-minutes 0 --restarts 0"
+    compressed = "--set debug-compression=yes --events failover,restart-snapshot,scale-out"
+    return [
+        Command("lifecycle", make("lifecycle", *every_event.split()), Run.BOTH),
+        Command("lifecycle-halts", f"{short} --set debug-halts=1 --events long-request:1", Run.BOTH),
+        Command("lifecycle-compressed", f"{short} {compressed}", Run.BOTH),
+    ]
+
+
+def _searches_on_one_core(seed: int) -> list[Step]:
+    def mutants(name: str, choice: str) -> Command:
+        """It lists the survivors in the log, and fails only if mutmut does."""
+        line = make("mutants", f"--seed={seed}", choice, "--seconds=90")
+        return Command(name, line, Run.NIGHTLY, is_repeatable=False)
+
+    simulator = f"{GRAPEVINE} chaos sim --seed {seed} --scenario"
+    oracle = f"sh deploy/sanitize.sh python -m tests.support.collections_oracle --sequences 2 --seed {seed}"
+    return [
+        Command("swarm", f"{simulator} swarm --count 30 --safety-ms 10000", Run.BOTH),
+        Command("swarm-hiccups", f"{simulator} swarm-hiccups --count 50 --safety-ms 15000", Run.BOTH),
+        Pytest("fuzz", "sanitize", "seeded", ("tests/fuzz",), Run.NIGHTLY, seed),
+        Command("sequences-halts", f"GRAPEVINE_DEBUG_HALTS=1 GRAPEVINE_DEBUG_TIERING=1 {oracle}", Run.BOTH),
+        Command("sequences-compressed", f"GRAPEVINE_DEBUG_COMPRESSION=1 {oracle}", Run.BOTH),
+        mutants("mutants-changed", f"--since={LAST_RELEASE}"),
+        mutants("mutants-sample", "--sample=10"),
+    ]
+
+
+def _surroundings() -> list[Part]:
+    return [
+        _part("partitions", 15, Pytest("partitions", "partitions", "partitions", ("tests/partitions",))),
+        *_shares(Pytest("machines", "machines", "machines", ("tests/machines",)), count=2, minutes=20),
+        _part("console", 10, Pytest("console", "console", "browser", ("tests/console",))),
+        _part(
+            "clients",
+            20,
+            Pytest("postgresql", "long", "postgresql", ("tests/examples",)),
+            Pytest("aws-clients", "awsclients", "aws_clients", ("tests/manage/clients",)),
+            Pytest("api-sequences", "sequences", "", (_API_SEQUENCES,)),
+        ),
+    ]
+
+
+def _frameworks() -> list[Part]:
+    jobs = [
+        Command(f"frameworks-{mode}", make("frameworks", "--on", mode))
+        for mode in MODES
+        if "peer" not in mode
+    ]
+    hiccups = [
+        Command(f"hiccups-{group}", make("frameworks", "hiccups", "--kinds", group))
+        for group in ("short", "outages", "long", "machines")
+    ]
+    groups = [jobs[0::3], jobs[1::3], jobs[2::3], hiccups[:2], hiccups[2:]]
+    return [_part(f"frameworks-{at}", 20, *steps) for at, steps in enumerate(groups, 1)]
+
+
+def _other_systems() -> list[Part]:
+    """Each may have to compile the engine."""
+    readme = ("tests/systems/test_readme.py",)
+    steps: list[Step] = [
+        *(Pytest(name, "systems", "systems", readme, keyword=name) for name in ("debian-12", "debian-13")),
+        Pytest("arm64", "arm64", "systems", ("tests/systems/test_arm64.py",)),
+        Pytest("image", "kubernetes", "kubernetes", ("tests/kubernetes/test_image.py",)),
+        Command("peer-versions", make("peerversions")),
+    ]
+    return [
+        *(_part(step.name, 20, step) for step in steps),
+        _part("python", 20, Command("lowest", make("lowest")), Command("pythons", make("pythons"))),
+    ]
+
+
+def _kubernetes() -> list[Part]:
+    whole = Pytest("kubernetes", "kubernetes", "kubernetes", ("tests/kubernetes", "tests/manage"))
+    routines = [
+        replace(whole, name=f"routines-{at}", paths=("tests/kubernetes/test_routines.py",), keyword=keyword)
+        for at, keyword in enumerate(("one_zone", "not one_zone"), 1)
+    ]
+    return [
+        *_shares(replace(whole, keyword="not (test_image.py or test_routines.py)"), count=4, minutes=20),
+        *(_part(step.name, 25, step) for step in routines),
+    ]
+
+
+def _interruptions(seed: int) -> list[Part]:
+    """`make interruptions`, with a part for each operation and a step for each fault."""
+    lifecycle = f"{GRAPEVINE} chaos lifecycle --seed {seed} --shrink-minutes 0 --events"
+    groups: dict[str, list[Step]] = {operation: [] for operation in OPERATIONS}
+    for at, walk in enumerate(WALKS):
+        operation, fault = walk.split("/")
+        groups[operation].append(Command(f"walk-{operation}-{fault}", f"{lifecycle} {walk}:{at}"))
+
+    patient = ("-n0", "-o", "faulthandler_timeout=3600")
+    groups["enable-cluster"] = [
+        Pytest("walk-enable-cluster", "long", "", (_ENABLE_CLUSTER,), options=patient)
+    ]
+    return [_part(f"interruptions-{at}", 20, *steps) for at, steps in enumerate(groups.values(), 1)]
+
+
+def _searching_tests(seed: int) -> Part:
+    calm = "not (long or alone or gate or seeded)"
+    return _part(
+        "search",
+        30,
+        Pytest("seeded", "long", "seeded and not long", runs=Run.NIGHTLY, seed=seed),
+        Pytest("seeded-long", "long", "seeded and long", runs=Run.NIGHTLY, seed=seed, time_share=0.7),
+        Pytest("jitter", "jitter", calm, runs=Run.NIGHTLY, seed=seed, time_share=1, is_repeatable=False),
+    )
