@@ -42,7 +42,7 @@ _MEMORY: Final = "each router's memory, MB"
 
 _GET: Final = load.Case("get", 50, 1, len(VALUE), KEYS, login=("default", PASSWORD))
 _CROWD: Final = replace(_GET, connections=200)
-_INFO: Final = Exchange("INFO at a node", (Step("INFO", "# Server"),), SPREAD)
+_INFO: Final = Exchange("INFO at a cluster's node, without a pipeline", (Step("INFO", "# Server"),), SPREAD)
 
 Figures = dict[str, Any]
 
@@ -228,7 +228,8 @@ def page_lines(data: Figures) -> list[str]:
         "Processor time without a quota, divided by that of one Redis. The cluster has one router, a password"
         f" and no replicas, and {exchanges.SHARDS} shards unless the row says otherwise. The nodes' time"
         f" includes what they would use at rest meanwhile. A Celery result is `{EXCHANGES['result'].title}`,"
-        " each with its own name. It uses a whole database unless the row says otherwise, and GET and SCAN a"
+        " with a new key and channel each time. That is only the last step of a Celery job."
+        " It uses a whole database unless the row says otherwise, and GET and SCAN a"
         " spread one. With 3 shards, the owner of slot 0 has that whole database, so a result concerns one"
         f" node instead of two. Values have {len(VALUE)} bytes.",
         "",

@@ -140,9 +140,14 @@ def test_a_row_keeps_its_version_when_another_is_measured_again(tmp_path):
 def test_the_readme_has_plain_ratios_and_leaves_out_no_row():
     costs = [asdict(Cost(name, "", {"grapevine": [1.38], "redis": [1]})) for name in readme_table.SHAPES]
     exchanges = {"rows": {name: {"ratios": {"both": {"value": 3.59}}} for name in readme_table.EXCHANGES}}
-    lines = readme_table.lines({"costs": costs, "versions": {}}, exchanges)
-    assert {"| INFO | 1.4 |", "| GET through the proxy | 3.6 |"} <= set(lines)
+    cores = {"rows": {name: {"ratios": {"both": {"value": 2.04}}} for name in readme_table.CORES}}
+    lines = readme_table.lines({"costs": costs, "versions": {}}, cores, exchanges)
+    assert {"| GET, 50 clients | 1.4 |", "| GET through the proxy, 1 client | 2.0 |"} <= set(lines)
+    assert f"| {readme_table.EXCHANGES['celery']} | 3.6 |" in lines
+
     with pytest.raises(ValueError, match="shard/get/fifty"):
-        readme_table.lines({"costs": costs[1:], "versions": {}}, exchanges)
-    with pytest.raises(ValueError, match="get of grapevine bench exchanges"):
-        readme_table.lines({"costs": costs, "versions": {}}, {"rows": {}})
+        readme_table.lines({"costs": costs[1:], "versions": {}}, cores, exchanges)
+    with pytest.raises(ValueError, match="get-50 of grapevine bench cores"):
+        readme_table.lines({"costs": costs, "versions": {}}, {"rows": {}}, exchanges)
+    with pytest.raises(ValueError, match="celery of grapevine bench exchanges"):
+        readme_table.lines({"costs": costs, "versions": {}}, cores, {"rows": {}})

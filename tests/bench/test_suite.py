@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 import xml.etree.ElementTree
 from pathlib import Path
 
 import pytest
 
-from bench import commands, compare, failover, results_page, slot_migration
+from bench import commands, compare, cores, exchanges, failover, results_page, slot_migration
 from bench.commands import LIST
 from bench.harness import plots
 from bench.harness.load import Case, Sample
@@ -130,8 +131,23 @@ def test_the_page_is_what_the_kept_figures_say(tmp_path: Path) -> None:
 
 def test_the_readme_is_what_the_kept_figures_say() -> None:
     readme = results_page.README.read_text()
-    assert "| SET, pipelined |" in readme
-    assert results_page.with_figures(readme.replace("| SET, pipelined", "|"), results_page.KEPT) == readme
+    assert "| SET, 50 clients |" in readme
+    assert results_page.with_figures(readme.replace("| SET, 50 clients", "|"), results_page.KEPT) == readme
+
+
+def test_each_row_of_the_readme_names_its_number_of_clients() -> None:
+    table = results_page.README.read_text().partition(results_page.BEGIN)[2].partition(results_page.END)[0]
+    rows = table.strip().splitlines()[2:]
+    assert rows
+    assert [row for row in rows if not re.search(r", \d+ clients?\b", row)] == []
+
+
+def test_an_exchange_that_two_sections_measure_has_one_row_on_the_page() -> None:
+    rows = [line.split("|")[1].strip() for line in results_page.PAGE.read_text().splitlines() if "|" in line]
+    in_cores = {"get": "get-1"} | {name: name for name in exchanges.TITLES if name in cores.ROWS}
+    for name, other in in_cores.items():
+        titles = {exchanges.TITLES[name], cores.ROWS[other].title}
+        assert sum(row in titles for row in rows) == 1, name
 
 
 def test_bars_are_as_long_as_their_figures() -> None:
