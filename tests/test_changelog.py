@@ -1,4 +1,4 @@
-"""The form of the changelog: an operator finds a version's date, urgency and risks at its top."""
+"""The form of the changelog: an operator finds a version's date, urgency and upgrade steps at its top."""
 
 import re
 from datetime import date
@@ -12,9 +12,10 @@ ROOT = Path(__file__).resolve().parents[1]
 SECTIONS = (ROOT / "CHANGELOG.md").read_text().split("\n## ")[1:]
 RELEASED = re.compile(r"(?P<version>[\d.]+) \((?P<date>[\d-]{10}), commit (?P<commit>[0-9a-f]{8})\)")
 LEAD = re.compile(
-    r".+\n\n\*\*Upgrade urgency: (?P<urgency>high|moderate|low)\.\*\* (?:.+\n)+\n"
-    r"\*\*Fixes for lost or damaged data:\*\*(?: none\.\n|\n\n(?P<risk>- .+))"
+    r".+\n\n### Before you upgrade\n\n\*\*Upgrade urgency: (?P<urgency>high|moderate|low)\.\*\* \w"
 )
+DATA_FIXES = "Fixes for lost or damaged data"
+HEADINGS = ["Before you upgrade", DATA_FIXES, "Security", "Changed", "Added", "Fixed"]
 
 
 def test_released_versions_have_a_date_and_a_commit_and_the_newest_comes_first() -> None:
@@ -31,7 +32,16 @@ def test_released_versions_have_a_date_and_a_commit_and_the_newest_comes_first()
 
 
 @pytest.mark.parametrize("section", SECTIONS, ids=lambda section: section.split()[0])
-def test_a_version_leads_with_who_should_upgrade_and_what_could_lose_data(section: str) -> None:
+def test_a_version_leads_with_who_should_upgrade_and_how_urgently(section: str) -> None:
     lead = LEAD.match(section)
     assert lead
-    assert lead["urgency"] == "high" or not lead["risk"]
+
+    is_harmless = f"### {DATA_FIXES}\n\nNone.\n" in section and "### Security" not in section
+    assert lead["urgency"] == "high" or is_harmless
+
+
+@pytest.mark.parametrize("section", SECTIONS, ids=lambda section: section.split()[0])
+def test_a_version_has_the_usual_headings_in_their_order(section: str) -> None:
+    headings = re.findall(r"^### (.+)", section, re.MULTILINE)
+    assert headings[:2] == HEADINGS[:2]
+    assert headings == [each for each in HEADINGS if each in headings]
