@@ -2,16 +2,17 @@
 
 from collections import Counter
 from collections.abc import Mapping, Sequence, Set
+from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.nightly.parts import IN_THE_GATE, release_parts
-from tests.nightly.steps import Pytest
+if TYPE_CHECKING:
+    from tests.nightly.steps import Pytest
 
 _collected: list[pytest.Item] = []
 
 
-def gaps(tests: Mapping[str, Set[str]], steps: Sequence[Pytest]) -> list[str]:
+def gaps(tests: Mapping[str, Set[str]], steps: Sequence["Pytest"]) -> list[str]:
     """Names the tests without a step, and the steps without a test. `tests` has the markers of each id."""
     found = []
     counts: Counter[str] = Counter()
@@ -28,6 +29,10 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:
+    # pytest loads this plugin before tests/conftest.py, which must be the first to import the helpers.
+    from tests.nightly.parts import IN_THE_GATE, release_parts
+    from tests.nightly.steps import Pytest
+
     tests = {item.nodeid: {mark.name for mark in item.iter_markers()} for item in session.items}
     steps = [step for part in release_parts() for step in part.steps if isinstance(step, Pytest)]
 
