@@ -62,7 +62,9 @@ BENCHMARKS: Final = {
         "scripts and functions", 50, partial(sections.command_list, named_cases=scripts.cases)
     ),
     "messages": _section("pub/sub, client tracking and blocking commands", 60, sections.message_rates),
-    "pauses": _section("snapshots, logs and full syncs of 1 GB", 150, sections.save_pauses),
+    "pauses": _section(
+        "saves and full syncs of a node, and a drop-in beside routine work", 750, sections.save_pauses
+    ),
     "storm": _section("a million keys expire in one second", 60, sections.expiry_storm),
     "memory": _section("resident bytes per entry", 110, sections.bytes_per_entry, "bench.memory"),
     "peers": _section("Redis, memcached and Grapevine under one client loop", 25, sections.peer_costs),

@@ -25,6 +25,7 @@ from bench import (
 from bench.harness import plots
 from bench.harness.markdown import table
 from bench.harness.paired import Ratio
+from bench.neighbour_tables import neighbour_tables
 
 PAGE: Final = Path(__file__).resolve().parent.parent / "docs/reference/results.md"
 KEPT: Final = PAGE.with_suffix("")
@@ -247,6 +248,15 @@ def _stall_note(runs: list[Data]) -> list[str]:
     ]
 
 
+DROP_IN_PAUSES: Final = """### A drop-in beside routine work
+
+Each cell shows the drop-in, and then Redis {}. Both have a replica and 500 idle clients. The clients send
+2,000 GETs a second on a schedule. A report is asked for once a second, and its first call counts. The backup
+is `redis-cli --rdb`. The 2,000 returning workers connect at once, and each sends `INFO`. In place of the
+console, Redis answers `INFO ALL`. The costs count all processes of the drop-in, but only Redis's primary.
+"""
+
+
 def pauses_part(data: Data) -> Part:
     rows = []
     series: dict[str, dict[str, list[float]]] = {}
@@ -272,6 +282,12 @@ def pauses_part(data: Data) -> Part:
             f"Latency of GET during a {what} of 1 GB, by percentile", PERCENTILES, lines, "us"
         )
         text += [f"![latency during a {what}](results/{name})", ""]
+
+    if drop_in := data.get("drop_in"):
+        text += [
+            DROP_IN_PAUSES.format(drop_in["versions"].get("redis", "")),
+            *neighbour_tables(drop_in["runs"]),
+        ]
     return text, pictures
 
 

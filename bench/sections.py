@@ -6,6 +6,7 @@ from dataclasses import asdict, dataclass, field
 from importlib.util import find_spec
 from pathlib import Path
 from statistics import fmean
+from tempfile import TemporaryDirectory
 from typing import Final
 
 from bench import (
@@ -20,6 +21,7 @@ from bench import (
     memcached,
     memory,
     messages,
+    neighbours,
     pauses,
     peers,
     proxies,
@@ -32,6 +34,7 @@ from bench.harness.cluster import grapevine_cluster
 from bench.harness.load import LoadFailed
 from bench.harness.probe import Probe
 from bench.harness.servers import Kind, Server, floor_kind, memcached_kind, newest_kinds, running
+from bench.neighbour_tables import neighbour_tables
 from bench.shape_rows import PUBLISHED
 from chaos.launching import ServerFailed
 
@@ -163,7 +166,20 @@ def save_pauses(place: Workspace) -> Figures:
         for what in missing[kind.name]:
             say(f"{kind.name:10}{what:10} is not there")
         found += measured
-    return pauses.as_json(found, missing)
+    return {**pauses.as_json(found, missing), "drop_in": _drop_in_pauses(place, probe)}
+
+
+def _drop_in_pauses(place: Workspace, probe: Probe) -> Figures:
+    plan, kinds = neighbours.QUICK if place.quick else neighbours.Plan(), exchanges.compared_kinds()
+    say(f"\nthe drop-in, and Redis with a replica: {' / '.join(kind.name for kind in kinds)}")
+    runs = []
+    for size_mb in plan.sizes_mb:
+        for kind in kinds:
+            with TemporaryDirectory(dir=place.directory) as home:
+                runs.append(neighbours.measure(kind, probe, Path(home), size_mb, plan))
+
+    say("\n".join(neighbour_tables(runs)))
+    return {"versions": {kind.name: kind.version for kind in kinds}, "runs": runs}
 
 
 def expiry_storm(place: Workspace) -> Figures:

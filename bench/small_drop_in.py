@@ -26,9 +26,11 @@ REFUSED_BATCHES: Final = 5  # in a row. The ceiling may rise again after the fir
 PORTS: Final = 8
 
 
-def _drop_in(
+def drop_in(
     directory: Path, ports: range, options: Sequence[str], group: Path | None = None
 ) -> AbstractContextManager[ClusterRecord]:
+    """A new drop-in for clients at the first of `ports`, optionally in a cgroup. Raises ServerFailed."""
+
     def run(words: Sequence[str]) -> None:
         if group is None or words[0] != "up":
             grapevine(words)
@@ -46,24 +48,25 @@ def _drop_in(
     return launched(directory / "cluster", words, run)
 
 
-def _family(pid: int) -> Iterator[int]:
+def family(pid: int) -> Iterator[int]:
+    """The process and all its descendants."""
     yield pid
     for children in Path(f"/proc/{pid}/task").glob("*/children"):
         for child in children.read_text().split():
-            yield from _family(int(child))
+            yield from family(int(child))
 
 
 def proportional_bytes(record: ClusterRecord, field: str = "Pss") -> int:
     """The sum of a field of smaps_rollup, over the launcher and all that it has started."""
     assert record.launcher is not None
-    texts = [Path(f"/proc/{pid}/smaps_rollup").read_text().split() for pid in _family(record.launcher.pid)]
+    texts = [Path(f"/proc/{pid}/smaps_rollup").read_text().split() for pid in family(record.launcher.pid)]
     return sum(int(words[words.index(f"{field}:") + 1]) << 10 for words in texts)
 
 
 def empty_bytes(directory: Path, field: str = "Pss") -> int:
     """`proportional_bytes` of a drop-in with a replica, after its first write."""
     ports = free_ports(PORTS)
-    with _drop_in(directory, ports, ["--replicas", "1"]) as record, Client(ports[0]) as client:
+    with drop_in(directory, ports, ["--replicas", "1"]) as record, Client(ports[0]) as client:
         client.ask([encode_command("SET", "first", "1"), encode_command("WAIT", 1, 10_000)])
         return proportional_bytes(record, field)
 
@@ -90,7 +93,7 @@ def routine(parent: Path, directory: Path, limit_bytes: int, *settings: str) -> 
     ports = free_ports(PORTS)
     options = ["--replicas", "0", *(f"--set={each}" for each in settings)]
     with memory_cgroup(parent, limit_bytes) as group:
-        with _drop_in(directory, ports, options, group) as record, Client(ports[0]) as client:
+        with drop_in(directory, ports, options, group) as record, Client(ports[0]) as client:
             _fill(client)
             figures: dict[str, object] = {
                 "data, MB": int(client.info("memory")["used_memory"]) // MB,
@@ -101,6 +104,6 @@ def routine(parent: Path, directory: Path, limit_bytes: int, *settings: str) -> 
             os.kill(next(each.key.pid for each in record.started if each.kind == "node"), signal.SIGKILL)
             figures["keys after a crash"] = client.integer(b"DBSIZE")
 
-        with _drop_in(directory, ports, options, group), Client(ports[0]) as client:
+        with drop_in(directory, ports, options, group), Client(ports[0]) as client:
             figures["keys after a restart"] = client.integer(b"DBSIZE")
         return figures | {"killed by the kernel": kill_count(group)}

@@ -25,6 +25,18 @@ def cpu_ns(pid: int) -> int:
     return time.clock_gettime_ns(~pid << 3 | 2)  # the clock that clock_getcpuclockid(3) returns
 
 
+def family_cpu_ns(pid: int) -> int:
+    """Like `cpu_ns`, with the children that have ended."""
+    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split()
+    return cpu_ns(pid) + (int(fields[13]) + int(fields[14])) * 1_000_000_000 // os.sysconf("SC_CLK_TCK")
+
+
+def written_bytes(pid: int) -> int:
+    """What a process and its ended children have written to disks. Raises OSError."""
+    words = Path(f"/proc/{pid}/io").read_text().split()
+    return int(words[words.index("write_bytes:") + 1])
+
+
 def resting_cpu_ns(pids: Sequence[int]) -> int:
     """The CPU time of processes, once their main threads sleep, or after REST_S_MAX.
 

@@ -8,7 +8,7 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
-# Calls that change nothing. Debian's redis-server.service forbids both.
+# Calls that change only the probe. Debian's redis-server.service forbids them all.
 _PROBES: Final = {
     "sched_setaffinity": "os.sched_setaffinity(0, os.sched_getaffinity(0))",
     "setpriority": "os.nice(1)",
