@@ -10,8 +10,9 @@ node_files  The snapshots in the nodes' directories.
 record      Where the dump is, and whether we wrote the file that is there.
 replacing   What a save does with the file in the dump's place.
 room        Whether the disk has space for the dump.
-saver       Writes the dump while the cluster runs.
+saver       When the running cluster writes the dump.
 sync        SYNC and REPLCONF.
+writer      How it gets the snapshots for that.
 
 deploy/backups/dump_at_start.py and dump_at_stop.py are the launcher's part.
 """
