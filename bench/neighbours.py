@@ -119,6 +119,7 @@ def _save(site: Site, line: str) -> None:
 
 
 def _rewrite(site: Site) -> None:
+    """Without writes, a rewrite does the same work whether the log is on or off."""
     site.ask("BGREWRITEAOF")
     site.wait_for("persistence", lambda info: info["aof_rewrite_in_progress"] == "0")
 
@@ -224,7 +225,7 @@ def measure(kind: Kind, probe: Probe, directory: Path, size_mb: int, plan: Plan)
         with probe.start(site.port, connections=1, sets=0, **load) as waiting:
             time.sleep(plan.phase_s)
             quiet = waiting.end_phase("quiet")
-            neighbours["a save by the rules"]()
+            neighbours["BGSAVE"]()  # it begins at once, so no quiet time flatters the rate
             saving = waiting.end_phase("save")
 
         save_cpu_s, save_bytes = _cost(site, neighbours["a save by the rules"])

@@ -250,8 +250,9 @@ def _stall_note(runs: list[Data]) -> list[str]:
 
 DROP_IN_PAUSES: Final = """### A drop-in beside routine work
 
-Each cell shows the drop-in, and then Redis {}. Both have a replica and 500 idle clients. The clients send
-2,000 GETs a second on a schedule. A report is asked for once a second, and its first call counts. The backup
+Each cell shows the drop-in, and then Redis {}. Both have one shard, a replica and 500 idle clients.
+The clients send 2,000 GETs a second on a schedule, and no writes.
+A report is asked for once a second, and its first call counts. The backup
 is `redis-cli --rdb`. The 2,000 returning workers connect at once, and each sends `INFO`. In place of the
 console, Redis answers `INFO ALL`. The costs count all processes of the drop-in, but only Redis's primary.
 """

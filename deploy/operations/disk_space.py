@@ -111,6 +111,7 @@ async def check_disk(plan: ClusterPlan, nodes: Mapping[ProcessPlan, NodeView], *
         Failed: a node's snapshot does not fit. It would stay, and as a primary refuse writes from then on.
         OSError: a directory cannot be read.
     """
+    linked_bytes: dict[int, list[int]] = {}  # by inode: a save frees no file that another node still has
     for process, view in nodes.items():
         values = await own_parameters(view)
         if not needs_snapshot(values):
@@ -118,6 +119,10 @@ async def check_disk(plan: ClusterPlan, nodes: Mapping[ProcessPlan, NodeView], *
 
         path = plan.process_directory(process) / values["dbfilename"]
         needed_bytes = await _snapshot_bytes(plan, path, view)
+        if path.exists():
+            linked_bytes.setdefault(path.stat().st_ino, []).append(bytes_in(path))
+        needed_bytes += sum(sum(sizes[1:]) for sizes in linked_bytes.values())
+
         free_bytes = free_bytes_at(path.parent) + _unfinished_bytes(plan)
         if free_bytes >= needed_bytes:
             continue

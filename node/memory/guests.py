@@ -18,11 +18,11 @@ from typing import Final
 
 PROC: Final = Path("/proc")
 ROOM_BYTES: Final = 48 << 20  # the largest commands take about 42 MB
+FORK_BYTES: Final = 8 << 20  # the shared pages that a server and its converting child copy
 STRANGER_S: Final = 2.0
 REVIEW_BYTES: Final = 256 << 10  # after this much growth, a known process may have become a command
 REVIEWED_MAX: Final = 32  # of the latest arrivals, because a large cgroup may have thousands
 _FIRST_VICTIM: Final = b"1000\n"
-_FORKED_WITHOUT_EXEC: Final = 0x40  # among the flags in /proc/PID/stat
 _PROGRAMS: Final = (b"grapevine", b"grapevine.py")
 _SERVERS: Final = (b"up", b"node", b"router", b"pod", b"manage", b"chaos", b"bench", b"-m")
 
@@ -44,13 +44,13 @@ def private_bytes(pid: str = "self") -> int:
     return (int(pages[1]) - int(pages[2])) * resource.getpagesize() if pages else 0
 
 
-def _added_bytes(pid: str) -> int:
-    """Like `private_bytes`, without the pages that a fork shares with its parent. They are slow to count."""
-    fields = _read(pid, "stat").rpartition(b") ")[2].split()
-    is_fork = len(fields) > 6 and int(fields[6]) & _FORKED_WITHOUT_EXEC
-    if is_fork and (rest := _read(pid, "smaps_rollup").partition(b"Private_Dirty:")[2]):
-        return int(rest.split()[0]) << 10
-    return private_bytes(pid)
+def added_bytes(pid: str) -> int:
+    """Like `private_bytes`, but estimates what a fork adds to its parent. The true count takes 2 ms."""
+    own_bytes = private_bytes(pid)
+    parent = b"".join(_read(pid, "stat").rpartition(b") ")[2].split()[1:2]).decode()
+    if not parent or _read(parent, "cmdline") != _read(pid, "cmdline"):
+        return own_bytes
+    return min(own_bytes, FORK_BYTES + max(0, own_bytes - private_bytes(parent)))
 
 
 def is_command(pid: str) -> bool:
@@ -92,7 +92,7 @@ class Guests:
         with suppress(OSError):  # clients may have used up the descriptors
             self._sort(set((cgroup / "cgroup.procs").read_text().split()), total_bytes, now_s)
         strangers = [pid for pid, until_s in self._others.items() if now_s < until_s]
-        sizes = {pid: _added_bytes(pid) for pid in (*self._commands, *strangers)}
+        sizes = {pid: added_bytes(pid) for pid in (*self._commands, *strangers)}
         for pid in (self._sizes.keys() - sizes.keys()) & self._others.keys():  # it has come to stay
             self._last_bytes -= self._sizes.pop(pid)
 

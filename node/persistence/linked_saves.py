@@ -16,7 +16,7 @@ from typing import Final, TypeAlias
 from node.replication.history import StreamPosition
 
 LOOK_INTERVAL_MS: Final = 500
-PATIENCE_LOOKS: Final = 4  # the primary's rule falls due at about the same time as ours
+PATIENCE_LOOKS: Final = 6  # the primary's rule falls due at about the same time as ours
 SAMPLES_MAX: Final = 1024
 
 Stamps: TypeAlias = dict[Path, tuple[int, int, int]]  # of each file: its inode, time and size
@@ -38,7 +38,7 @@ class LinkedSaves:
     next_look_ms: int = 0
     is_looking: bool = False
     _seen: Stamps = field(default_factory=dict)
-    _vain_looks: int = 0  # since a rule fell due, or a node last wrote
+    _vain_looks: int = 0  # since a rule fell due: those that saw no node write
     _is_due: bool = False
     _samples: deque[tuple[int, int]] = field(default_factory=lambda: deque(maxlen=SAMPLES_MAX))
 
@@ -52,9 +52,13 @@ class LinkedSaves:
     def note_look(self, stamps: Stamps, name: str) -> list[Path]:
         """Returns the complete files, which have this name, that are new since the last look."""
         changed = [path for path, stamp in stamps.items() if self._seen.get(path) != stamp]
-        self._seen = dict(stamps)
+        # Only growth counts, so that a node whose saves keep failing uses up the patience.
+        is_writing = any(
+            path.name != name and path in self._seen and stamps[path][2] > self._seen[path][2]
+            for path in changed
+        )
 
-        is_writing = any(path.name != name for path in changed)
+        self._seen = stamps
         self._vain_looks += self._is_due and not is_writing
         return [path for path in changed if path.name == name]
 

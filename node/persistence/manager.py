@@ -923,18 +923,22 @@ class Persistence(DataFiles):
         return theirs if fits and self._leaves_saves_to_primary else None
 
     async def _link(self, save: _Save) -> str | None:
-        """Like `_write_once`. After None, the node writes a snapshot of its own."""
+        """Like `_write_once`. Raises SaveCancelled if no link is possible: the rules decide then."""
         source, save.source = save.source, None
         try:
             link = await self._blocking(link_beside, source, self.path)
             try:
-                if (position := await self._linkable_position(link)) is None:
-                    return None
-                await self._blocking(self._files.replace, link, self.path)
+                if position := await self._linkable_position(link):
+                    await self._blocking(self._files.replace, link, self.path)
             finally:
                 await self._blocking(self._files.remove, link)
         except (LoadError, OSError) as error:  # not every disk has hard links
             log.info("cannot link %s: %s", source, error)
+            position = None
+
+        if position is None and save.later is None:
+            raise SaveCancelled
+        if position is None:
             return None
 
         await self._blocking(self._files.sync_directory, self.path.parent)

@@ -84,8 +84,8 @@ async def convert_node_files(
     after = replace(record, node_files=stamps_of(found), is_outdated=False, loading="")
     after = replace(after, saved_s=max(record.saved_s, oldest_s))
 
-    path = record.path(directory)
-    before = await with_later_dump(directory, record, files, latest_position(found))
+    path, position = record.path(directory), latest_position(found)
+    before = await with_later_dump(directory, record, files, position)
     room = measure_room(directory, before, found)
     if not (room if do_nodes_run else replace(room, saves_bytes=())).is_enough:
         return await trio.to_thread.run_sync(_leave_out, directory, after, room)
@@ -97,9 +97,9 @@ async def convert_node_files(
             sources = Sources(descriptors, lambda: [each.reader() for each in shards], _refuse_moving_slots)
             left_out = await fill_dump(file, sources, directory, record, do_nodes_run=do_nodes_run)
 
-        before = await with_later_dump(directory, record, files, latest_position(found))
+        before = await with_later_dump(directory, record, files, position)
         after = replace(after, took_s=int(trio.current_time() - began_s))
-        notes = await trio.to_thread.run_sync(put_in_place, directory, file, before, after, found)
+        notes = await trio.to_thread.run_sync(put_in_place, directory, file, before, after, position)
     return [each for each in (*notes, left_out) if each]
 
 

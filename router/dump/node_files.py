@@ -166,14 +166,14 @@ async def begin_save(node: Primary) -> None:
         except Failed as error:
             if not str(error).endswith(IN_PROGRESS.removeprefix("ERR ")):
                 raise
-            await _until_idle(node)
+            await _until_save_ends(node)
         else:
             return
 
 
 async def wait_saved(node: Primary) -> None:
     """Waits for the end of `begin_save`. Raises Failed if the node could not save."""
-    if (await _until_idle(node))["rdb_last_bgsave_status"] != "ok":
+    if (await _until_save_ends(node))["rdb_last_bgsave_status"] != "ok":
         raise Failed(f"{node.address} cannot write its own snapshot: see its log")
 
 
@@ -184,11 +184,13 @@ async def read_info(node: Primary, *sections: str) -> dict[str, str]:
     return parse_fields(reply)
 
 
-async def _until_idle(node: Primary) -> dict[str, str]:
-    interval_s = POLL_INTERVAL_S
+async def _until_save_ends(node: Primary) -> dict[str, str]:
+    """The next save may have begun by then."""
+    interval_s, saves = POLL_INTERVAL_S, ""
     while True:
         fields = await read_info(node, "persistence")
-        if fields["rdb_bgsave_in_progress"] == "0":
+        saves = saves or fields["rdb_saves"]
+        if fields["rdb_bgsave_in_progress"] == "0" or fields["rdb_saves"] != saves:
             return fields
         await trio.sleep(interval_s)
         interval_s = min(2 * interval_s, POLL_INTERVAL_S_MAX)

@@ -14,7 +14,7 @@ import trio
 from node.backups.dump_label import DumpLabel, Position, reaches
 from node.snapshots.disk import Files, FreshFile
 from router.dump.history import read_history, write_history
-from router.dump.node_files import NodeFile, find_node_files, latest_position, read_aux
+from router.dump.node_files import find_node_files, latest_position, read_aux
 from router.dump.record import DumpRecord, install, stamp_of, write_dump_record
 from router.dump.room import measure_room
 
@@ -47,11 +47,11 @@ async def _later_position(directory: Path, record: DumpRecord, files: Files) -> 
 
 
 def put_in_place(
-    directory: Path, file: FreshFile, before: DumpRecord, after: DumpRecord, found: list[NodeFile]
+    directory: Path, file: FreshFile, before: DumpRecord, after: DumpRecord, dumped: Position
 ) -> list[str]:
-    """`install`, for a dump that has all data of the snapshots `found`. It blocks."""
+    """`install`, for a dump that has all data that the nodes have saved up to `dumped`. It blocks."""
     notes = install(directory, file, before, after)
-    write_history(directory, replace(read_history(directory), dumped=latest_position(found), passed=""))
+    write_history(directory, replace(read_history(directory), dumped=dumped, passed=""))
     return notes
 
 

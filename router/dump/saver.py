@@ -25,6 +25,7 @@ from node.engine.sockets.pump import boottime_ms
 from node.lifecycle.stop_mark import is_stopping
 from node.network.endpoints import member_address
 from node.snapshots.disk import Files
+from node.snapshots.saving import SaveCancelled
 from router.dump.locks import DumpLocks, Lock
 from router.dump.node_files import (
     read_info,
@@ -208,21 +209,19 @@ class Saver:
         """False if the save was cancelled, or has given way."""
 
         async def cancel_if_unwanted(scope: trio.CancelScope) -> None:
-            while self._is_wanted(save):  # noqa: ASYNC110 - another process may hold the locks
+            while self._writer.is_wanted(save):  # noqa: ASYNC110 - another process may hold the locks
                 await trio.sleep(WANTED_INTERVAL_S)
             scope.cancel()
 
+        is_written = False
         with first_failure():
             async with trio.open_nursery() as nursery:
-                with trio.CancelScope() as writing:
+                with trio.CancelScope() as writing, suppress(SaveCancelled):
                     nursery.start_soon(cancel_if_unwanted, writing)
                     await self._writer.write(save, record)
+                    is_written = True
                 nursery.cancel_scope.cancel()
-        return not writing.cancelled_caught
-
-    def _is_wanted(self, save: Save) -> bool:
-        gives_way = not save.is_requested and self._locks.is_held(Lock.REQUESTED)
-        return not (gives_way or self._locks.is_held(Lock.CANCELLING))
+        return is_written
 
     async def _note_failure(self, trouble: str) -> None:
         log.error("%s", trouble)

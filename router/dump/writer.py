@@ -25,6 +25,7 @@ from node.backups.receiver import fresh_file
 from node.backups.redis_file import position_of, readers_of
 from node.network.endpoints import member_address
 from node.snapshots.disk import Files, FreshFile
+from node.snapshots.saving import SaveCancelled
 from node.version import is_at_least
 from router.dump.conversion import SlotsMoving, Sources, convert_node_files, fill_dump
 from router.dump.kept_copies import bytes_in
@@ -35,6 +36,7 @@ from router.dump.node_files import (
     begin_save,
     begin_saves,
     find_node_files,
+    latest_position,
     open_saved,
     snapshot_paths,
     stamps_of,
@@ -88,15 +90,21 @@ class DumpWriter:
         """False for a restricted `masteruser`. The dump is then made from the files that the nodes write."""
         return self._router.users.member_may_run(SENT_TO_NODES)
 
+    def is_wanted(self, save: Save) -> bool:
+        """False if the save is being cancelled, or must give way to a client's."""
+        gives_way = not save.is_requested and self._locks.is_held(Lock.REQUESTED)
+        return not (gives_way or self._locks.is_held(Lock.CANCELLING))
+
     def newer_files(self, record: DumpRecord) -> dict[str, int]:
         """The primaries that have saved since the dump: the Unix time of that, by their directory's name."""
         paths = {each.parent.name: each for each in snapshot_paths(self.directory, record.name)}
         primaries = set(map(_directory_name, primary_addresses(self._router)))
+        known_ns = {each.mtime_ns for each in record.node_files.values()}  # a link has its file's time
         newer = {}
         for name in primaries if primaries <= paths.keys() else paths:  # with --host, no port names a node
             with suppress(FileNotFoundError):  # it has never saved
                 mtime_ns = paths[name].stat().st_mtime_ns
-                if name not in record.node_files or record.node_files[name].mtime_ns != mtime_ns:
+                if mtime_ns not in known_ns:
                     newer[name] = mtime_ns // 1_000_000_000
         return newer
 
@@ -122,9 +130,10 @@ class DumpWriter:
         def on_retry(_reason: str) -> None:
             save.begun.set()
 
-        do_nodes_save = save.is_requested or self.newer_files(record) or self._router.config.text("save")
+        # A dump that keeps failing must not make the nodes save at each retry.
+        follows_saves = (self.newer_files(record) or self._router.config.text("save")) and not record.failures
         try:
-            if do_nodes_save and self._can_save_together():
+            if (save.is_requested or follows_saves) and self._can_save_together():
                 write = partial(self._write_from_files, save, record)
                 await with_snapshots(partial(connect_primaries, self._router), write, on_retry, begin_saves)
             else:
@@ -241,8 +250,15 @@ class DumpWriter:
             found = await find_node_files(self.directory, record.name, self._files)
             after = self._after(save, record, primaries, found)
             before = await with_later_dump(self.directory, record, self._files, position)
+            dumped = {
+                shard: min(point, position.get(shard, point))
+                for shard, point in latest_position(found).items()
+            }
+
             await self._locks.take(Lock.FINISHING, save.locks)
-            notes = await trio.to_thread.run_sync(put_in_place, self.directory, file, before, after, found)
+            if not self.is_wanted(save):
+                raise SaveCancelled
+            notes = await trio.to_thread.run_sync(put_in_place, self.directory, file, before, after, dumped)
 
         log.info("saved %d bytes in Redis's form to %s", bytes_in(path), path)
         _warn(notes)
@@ -258,11 +274,16 @@ class DumpWriter:
             if save.is_requested
             else max([record.saved_s, *self.newer_files(record).values()])
         )
-        changed = [each for each in found if not record.has_dumped(each.stamp)]
+        # A node may have saved again meanwhile. That file makes the next dump due, also at a stop.
+        covered = [
+            each
+            for each in found
+            if record.has_dumped(each.stamp) or each.position <= moments.get(each.shard, each.position)
+        ]
         return replace(
             record,
-            node_files=stamps_of(found),
-            is_outdated=any(each.position > moments.get(each.shard, each.position) for each in changed),
+            node_files=stamps_of(covered),
+            is_outdated=False,
             saved_s=saved_s,
             saves=record.saves + 1,
             took_s=int(time.monotonic() - save.began_s),

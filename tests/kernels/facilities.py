@@ -49,7 +49,7 @@ OPTIONAL = {
     "SO_DETACH_FILTER": unknown_option(SOCKET, 27),
     **_files("/proc/locks /proc/meminfo /proc/net* /proc/sys/* /sys/*"),
     **_files("/proc/*/fdinfo* /proc/*/io /proc/*/comm /proc/*/status /proc/*/oom_score_adj"),
-    **_files("/proc/*/cgroup /proc/*/mountinfo /proc/*/cmdline /proc/*/cwd /proc/*/smaps_rollup"),
+    **_files("/proc/*/cgroup /proc/*/mountinfo /proc/*/cmdline /proc/*/cwd"),
 }
 
 # Without one of these, a start is refused.

@@ -26,9 +26,10 @@ def test_a_later_moment_of_our_data_is_linked(own):
     assert not may_link(None, own, NOW)
 
 
-def test_it_waits_while_a_node_writes_and_not_for_a_file_that_was_left_behind():
+@pytest.mark.parametrize("stuck", [[99], [100, 0]], ids=["left behind", "failing"])
+def test_it_waits_only_while_a_node_makes_progress(stuck):
     linked = LinkedSaves()
-    for size_bytes in (*range(100), *[99] * PATIENCE_LOOKS):
+    for size_bytes in (*range(100), *stuck * (PATIENCE_LOOKS - 1)):
         assert linked.waits(is_due=True)
         assert not linked.note_look({Path("node-1/dump.rdb.new"): (1, 1, size_bytes)}, "dump.rdb")
     assert not linked.waits(is_due=True)
