@@ -99,6 +99,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("grapevine.router")
 
 PROXY_PORT: Final = "router-proxy-port"
+REFUSAL_S: Final = 1  # to deliver the error of a SHUTDOWN, while no other client is served
 FREED_PER_STEP: Final = 2_000  # in entries: about 0.7 MB of pages
 DESCRIPTORS_MAX: Final = 1_000_000  # a client can need a connection to each primary
 CUT_OFF_LOOKS: Final = 5  # in a row: a router that has stood still needs a moment to hear the others again
@@ -387,7 +388,8 @@ class Router:
                 with self._draining:
                     await self.before_drain()
                     await self._depart()
-                    await self._whole_server.outlast_nodes()
+                    if await self._whole_server.outlast_nodes():
+                        await Drain(self.pump, self.endpoints).run(REFUSAL_S)
 
                 self.ports.close()
                 memcached.close()

@@ -45,17 +45,26 @@ class WholeServer:
         self._jobs = jobs
         self._stop = stop
         self._link: LauncherLink | None = None  # of the SHUTDOWN that the launcher has accepted
+        self._sender: Session | None = None
 
     def extend(self, spec: CommandSpec) -> CommandSpec:
         """A router's row for this command."""
         return replace(spec, handler=self._shutdown) if spec.name == "shutdown" else spec
 
-    async def outlast_nodes(self) -> None:
-        """After a SHUTDOWN, waits until all is saved. Its sender goes on when its connection closes."""
-        if self._link is not None:
-            with suppress(OSError):  # the launcher closes the link when it is done
-                await self._link.send()
-                await self._link.receive()
+    async def outlast_nodes(self) -> bool:
+        """After a SHUTDOWN, waits until all is saved. Its sender goes on when its connection closes.
+
+        Returns whether the sender has got an error instead, which is still to be delivered.
+        """
+        if self._link is None or self._sender is None:
+            return False
+
+        with suppress(OSError):  # the launcher closes the link when it is done
+            await self._link.send()
+            if (refusal := await self._link.receive()) and self._sender.blocked:
+                self._sender.unblock(Failure(refusal[0].encode()))
+                return True
+        return False
 
     def _shutdown(self, session: Session, args: list[bytes]) -> Reply:
         words = shutdown_options(args)
@@ -70,9 +79,9 @@ class WholeServer:
         if b"failover" in words:
             raise CommandError(NO_FAILOVER)
         options = sorted({word.decode() for word in words} - {"safe"})
-        return self._jobs.start(session, partial(self._ask_launcher, self._siblings, options))
+        return self._jobs.start(session, partial(self._ask_launcher, session, self._siblings, options))
 
-    async def _ask_launcher(self, siblings: Siblings, options: list[str]) -> Reply:
+    async def _ask_launcher(self, session: Session, siblings: Siblings, options: list[str]) -> Reply:
         """Returns only with an error."""
         try:
             with closing(LauncherLink.connect(siblings.directory)) as link:
@@ -80,7 +89,7 @@ class WholeServer:
                 if refusal := await link.ask(login, "shutdown", siblings.own_name, *options):
                     return Failure(refusal[0].encode())
 
-                self._link = link
+                self._link, self._sender = link, session
                 self._stop()
                 await trio.sleep_forever()
         except OSError:

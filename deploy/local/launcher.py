@@ -107,8 +107,6 @@ class Launcher:
 
                 if cluster.stage is Stage.LEAVING:
                     cluster.reporter.note("interrupted: the processes keep running without supervision")
-                elif cluster.stage.is_ending:
-                    await self._stop(may_refuse=False)
                 else:
                     await self._serve(nursery)
                 nursery.cancel_scope.cancel("the launcher ends")
@@ -153,7 +151,7 @@ class Launcher:
             nursery.start_soon(child.keep)
 
     async def _serve(self, nursery: trio.Nursery) -> None:
-        """Returns when a ready cluster has stopped."""
+        """Returns when the cluster has stopped. Any stop can be called off, if there are clients to serve."""
         cluster = self.cluster
         directory = cluster.plan.directory
         unsupervised: list[Child] = []
@@ -161,7 +159,10 @@ class Launcher:
             with mark_attempt(directory, attempt):
                 for child in unsupervised:
                     await self._supervise_again(child, nursery)
+                await cluster.run_until(lambda stage: stage.is_ending, self._startup.resume)
                 await cluster.wait_for(lambda stage: stage.is_ending)
+                if cluster.failure or not self._startup.has_admitted_clients:
+                    break
                 # On a file system without these locks, `down --force` could not prevent a refusal.
                 stop = await self._stop(may_refuse=present_attempt(directory) == attempt)
             if not stop.refused_by:
@@ -170,6 +171,8 @@ class Launcher:
             cluster.reporter.note(f"the stop is called off: {describe_refusal(directory, stop.refused_by)}")
             cluster.handle(LifeEvent.REFUSED)
             unsupervised = [each for each in cluster.children if self._has_stop_ended(each, stop)]
+
+        await self._stop(may_refuse=False)
 
     def _has_stop_ended(self, child: Child, stop: OrderlyStop) -> bool:
         """A process may have got its own SIGTERM. One that a scaling removes is left to that."""

@@ -46,7 +46,7 @@ class LifeEvent(Enum):
     READY = "the start is complete"
     STOP = "SIGTERM, SHUTDOWN, or a failed start"
     INTERRUPT = "Ctrl-C"
-    REFUSED = "the stop of a ready cluster is called off"
+    REFUSED = "the stop is called off"
 
 
 # Any other pair changes nothing. So SIGTERM may be repeated, as with Redis.

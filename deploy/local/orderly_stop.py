@@ -71,9 +71,9 @@ class OrderlyStop:
         self._cluster = cluster
         self._companions = companions
         self._shutdown = shutdown
+        self._options = None if shutdown is None else shutdown.options
         self._discards = discards
-        # The sender of an accepted SHUTDOWN would take the end of its router for a success.
-        self._may_refuse = may_refuse and shutdown is None and cluster.plan.engine != MEMCACHED
+        self._may_refuse = may_refuse and cluster.plan.engine != MEMCACHED
         self._steps = trio.CancelScope()
 
     async def run(self) -> None:
@@ -83,8 +83,7 @@ class OrderlyStop:
             await trio.lowlevel.checkpoint_if_cancelled()
             await self._end_clients()
 
-            options = None if self._shutdown is None else self._shutdown.options
-            self.last_save = await LastSave.ask(cluster.plan, ("nosave",) if self._discards else options)
+            self.last_save = await LastSave.ask(cluster.plan, ("nosave",) if self._discards else self._options)
             await cluster.run_until(_is_killing, self._save)
 
             nodes = cluster.children_of("node")
@@ -97,8 +96,13 @@ class OrderlyStop:
                 self._shutdown.finish()
                 await end_children(cluster, cluster.children_of("router"))
 
+        if self.refused_by and self._shutdown is not None:
+            await cluster.run_until(_is_killing, self._shutdown.refuse)
+            if self._shutdown.has_ended_clients:
+                await self._end("router", cluster.children_of("router"))
+
     async def _check_primaries(self) -> None:
-        if self._may_refuse and (name := await find_unable_primary(self._cluster.plan)):
+        if self._may_refuse and (name := await find_unable_primary(self._cluster.plan, self._options)):
             self._refuse(name)
 
     def _refuse(self, name: str) -> None:

@@ -8,6 +8,7 @@
            <-- an error, or nothing ----             after an error all goes on, as with Redis
            --- nothing ---------------->             its other clients have ended
            <-- closes ------------------             the nodes have ended
+           <-- or an error -------------             a last save has failed; the router is started again
 
 launcher_link.py has the form of the messages.
 """
@@ -43,13 +44,23 @@ class Shutdown:
     def __init__(self, link: LauncherLink, router: str, options: Sequence[str]) -> None:
         self.router = router
         self.options = tuple(options)
+        self.has_ended_clients = False
+        self.refused = trio.Event()
         self._link = link
 
     async def end_clients(self) -> None:
         """Returns when that router serves nobody."""
+        self.has_ended_clients = True
         with suppress(OSError):  # it has died, and its clients with it
             await self._link.send()
             await self._link.receive()
+
+    async def refuse(self) -> None:
+        """Returns when that router has taken the error for the sender."""
+        with suppress(OSError):  # it closes the link then
+            await self._link.send(NOT_SAVED)
+            await self._link.receive()
+        self.refused.set()
 
     def finish(self) -> None:
         """Lets that router exit."""
@@ -59,7 +70,7 @@ class Shutdown:
 class OwnerRequests:
     """
     Attributes:
-        shutdown: the request that stops the cluster, once there is one.
+        shutdown: the request that stops the cluster, while there is one.
     """
 
     def __init__(self, cluster: Launched) -> None:
@@ -143,7 +154,8 @@ class OwnerRequests:
         cluster.reporter.note(f"a client has sent {' '.join(['shutdown', *options]).upper()}")
         self.shutdown = Shutdown(link, router, options)
         cluster.handle(LifeEvent.STOP)
-        await trio.sleep_forever()
+        await self.shutdown.refused.wait()
+        self.shutdown = None
 
     async def _try_to_save(self, options: Sequence[str]) -> str:
         """The client's error if the cluster must go on; else ''."""

@@ -30,20 +30,21 @@ _FLOCK: Final = struct.Struct("hhqqi4x")  # struct flock: type, whence, start, l
 _TO_THE_END: Final = 0
 
 
-async def find_unable_primary(plan: ClusterPlan, shutdown: Sequence[str] | None = None) -> str:
+async def find_unable_primary(plan: ClusterPlan, shutdown: Sequence[str] | None = None, *, doubts_all: bool = False) -> str:
     """The name of a primary that would refuse to end; '' if none is known.
 
     Only after a failed save, or on a full disk, does a primary try a snapshot for this.
 
     Args:
         shutdown: the options, if the nodes will get SHUTDOWN in place of SIGTERM.
+        doubts_all: each primary tries one. For a caller that cannot start again what it has ended.
     """
-    is_full = _is_full(plan.directory)
+    doubts_all = doubts_all or _is_full(plan.directory)
     names = {plan.address_of(each.port): each.name for each in plan.nodes()}
     for address, view in (await observe_all(names, ASK_MS)).items():
         if not isinstance(view, NodeView) or not view.owned:
             continue
-        is_doubted = is_full or view.info.get("rdb_last_bgsave_status") == "err"
+        is_doubted = doubts_all or view.info.get("rdb_last_bgsave_status") == "err"
         if is_doubted and await fails_last_snapshot(address, shutdown):
             return names[address]
     return ""

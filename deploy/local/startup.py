@@ -56,6 +56,7 @@ class Startup:
         self._confirm = confirm
         self._origin = cluster.stage  # the stage in which the launcher began
         self._holders = [each for each in companions if each.holds_clients]  # these act before any client may
+        self._has_reported = False  # that the cluster is ready
         # Whether clients may have written since this start began.
         self.has_admitted_clients = self._origin is not Stage.CREATING and not self._holders
 
@@ -63,6 +64,18 @@ class Startup:
         """Returns in the stage SERVING, or after the start has failed."""
         try:
             await self._start()
+        except Failed as error:
+            self._cluster.fail(str(error))
+
+    async def resume(self) -> None:
+        """Completes the start, if a stop has interrupted it and was called off."""
+        if self._has_reported:
+            return
+
+        forming = Forming(self._cluster, self._cluster.plan)
+        try:
+            await forming.run()
+            await self._conclude(forming, is_taken_over=True)
         except Failed as error:
             self._cluster.fail(str(error))
 
@@ -98,12 +111,17 @@ class Startup:
             await self._start_processes(cluster.children)
 
         forming = await self._form(Forming(cluster, cluster.plan, self._open, self._keep_for_clients))
-        if forming.waiting_for and cluster.stage is Stage.ADOPTING:
+        await self._conclude(forming, is_taken_over=cluster.stage is Stage.ADOPTING)
+
+    async def _conclude(self, forming: Forming, *, is_taken_over: bool) -> None:
+        cluster = self._cluster
+        if forming.waiting_for and is_taken_over:
             cluster.reporter.note(
                 f"the cluster is supervised again, but is still waiting for {forming.waiting_for}"
             )
             cluster.handle(LifeEvent.READY)
             report_ready(cluster, forming.seen)
+            self._has_reported = True
             if not cluster.record.formed:
                 await self._finish_first_start()
         else:
@@ -184,6 +202,7 @@ class Startup:
             for text in forming.warnings():
                 cluster.reporter.note(f"warning: {text}")
         report_ready(cluster, members, hints)
+        self._has_reported = True
 
     async def _start_processes(self, children: Sequence[Child]) -> None:
         cluster = self._cluster

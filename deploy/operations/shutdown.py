@@ -10,6 +10,7 @@ import contextlib
 import signal
 import time
 from collections.abc import Awaitable, Callable
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -28,7 +29,7 @@ from deploy.local.life import Stage
 from deploy.local.plan import ProcessPlan
 from deploy.local.processes import ProcessKey, is_alive, send_signal
 from deploy.local.record import DirectoryLock, RecordError, existing_record, read_record
-from deploy.local.refused_stop import describe_refusal, mark_forced, present_attempt
+from deploy.local.refused_stop import describe_refusal, find_unable_primary, mark_forced, present_attempt
 from deploy.local.report import Reporter
 from deploy.local.supervision import TERMINATE_MS
 from deploy.operations.stopping import SaveProgress, Unsaved, stop_again
@@ -82,6 +83,11 @@ def down(directory: Path, reporter: Reporter, *, force: bool = False, dry_run: b
         if lock is None:
             reporter.failed(f"the cluster in {directory} is being started or stopped: try again")
             return 1
+        if not force and (name := trio.run(partial(find_unable_primary, plan, doubts_all=True))):
+            lock.release()
+            reporter.failed(describe_refusal(directory, name))
+            return 1
+
         reporter.note(f"{len(left)} processes of this cluster have no launcher; stopping them one by one")
         cluster = Launched(plan, record, reporter, Stage.STOPPING)
         ended = trio.run(watch.during, Launcher(cluster, Spawner(), companions=[DumpAtStop()]).end)

@@ -7,8 +7,10 @@ from contextlib import closing
 import pytest
 import redis
 
+from chaos.launching import ServerProcess
 from deploy.local.processes import is_alive, send_signal
 from deploy.local.refused_stop import present_attempt
+from deploy.local.spawn import grapevine_argv
 from tests.cluster.asking import ask, until
 from tests.cluster.local import grapevine
 from tests.cluster.owned_drop_in import DropIn
@@ -134,14 +136,76 @@ def test_it_serves_again_if_only_the_last_save_finds_too_little_room(server, dis
     lines = ("rdbcompression no", f"appendonly {log}")
     server.up(*lines, options=shape)
     server.ask("SETRANGE a 3000000 x")
-    with (ballast := fill(disk)).open("ab") as file:
-        file.truncate(file.tell() - 1_000_000)
+    ballast = leave_room(disk, 1_000_000)
     refuse_stop(server, signal.SIGTERM)
     until(server.port, "STRLEN a", [3_000_001])
 
     ballast.unlink()
     server.restart(*lines)
     assert server.ask("STRLEN a") == "3000001"
+
+
+def leave_room(disk, room_bytes):
+    with (ballast := fill(disk)).open("ab") as file:
+        file.truncate(file.tell() - room_bytes)
+    return ballast
+
+
+def test_a_shutdown_that_fails_after_it_was_accepted_gets_an_error(server, disk):
+    server.up("rdbcompression no", "appendonly yes")  # with a log, no snapshot is tried beforehand
+    server.ask("SETRANGE a 3000000 x")
+    launcher = server.processes()["launcher"]
+    ballast = leave_room(disk, 1_000_000)
+
+    assert "Errors trying to SHUTDOWN" in server.ask("SHUTDOWN")
+    until(server.port, "STRLEN a", [3_000_001])
+    assert present_attempt(server.home) == 2
+
+    ballast.unlink()
+    with pytest.raises(ConnectionError):
+        server.ask("SHUTDOWN")
+    wait_until(lambda: not is_alive(launcher))
+
+
+def test_down_without_a_launcher_ends_nothing_if_a_primary_cannot_save(server, disk):
+    server.up("rdbcompression no")
+    server.ask("SETRANGE a 3000000 x")
+    processes = server.processes()
+    send_signal(processes.pop("launcher"), signal.SIGKILL)
+    ballast = leave_room(disk, 1_000_000)
+
+    assert grapevine("down", "--dir", str(server.home)).returncode == 1
+    assert all(map(is_alive, processes.values()))
+    assert server.ask("STRLEN a") == "3000001"
+
+    ballast.unlink()
+    assert grapevine("down", "--dir", str(server.home)).returncode == 0
+
+
+def test_a_stop_before_the_cluster_is_ready_is_called_off(server, tmp_path):
+    server.up()
+    server.ask("SET a 1")
+    processes = server.processes()
+    send_signal(processes["launcher"], signal.SIGKILL)
+    send_signal(replica := processes[f"node-{server.ports[1]}"], signal.SIGSTOP)  # the start waits for it
+    (obstacle := server.home / f"node-{server.ports[0]}" / "dump.rdb").unlink(missing_ok=True)
+    obstacle.mkdir()
+    ask(server.ports[0], "BGSAVE")
+
+    log = tmp_path / "up.log"
+    launcher = ServerProcess("up", grapevine_argv(["up", "--dir", str(server.home)]), log)
+    try:
+        wait_until(lambda: "waiting for" in log.read_text(), within_s=60, describe=log.read_text)
+        assert not present_attempt(server.home)
+        launcher.terminate()
+        wait_until(lambda: present_attempt(server.home) == 2, within_s=60, describe=log.read_text)
+        send_signal(replica, signal.SIGCONT)
+        wait_until(lambda: "stop it" in log.read_text(), within_s=60, describe=log.read_text)
+        until(server.port, "GET a", ["1"])
+    finally:
+        send_signal(replica, signal.SIGCONT)
+        obstacle.rmdir()
+        launcher.stop(60)
 
 
 def test_a_log_that_cannot_be_written(server, disk):

@@ -22,6 +22,7 @@ from chaos.lifecycle.machine import full, mount_disk
 from chaos.lifecycle.model import Failure
 from chaos.lifecycle.operator.owned import NoStart, Owned
 from chaos.lifecycle.operator.owner_steps import BALLAST_DATABASE, dump_of, fetch_dump, shown, write
+from client.resp import ErrorReply
 
 NEIGHBOUR_PORT_OFFSET: Final = 400
 DISK_BYTES: Final = 64_000_000
@@ -273,7 +274,7 @@ def _move_to_small_disk(server: Owned, rng: Random) -> Path:
 
 
 async def full_disk(server: Owned, rng: Random) -> object:
-    """A save and a stop fail, and the data can still be read. With room, all works again."""
+    """A save, each stop and PING fail, and the data can still be read. With room, all works again."""
     await server.stop()
     disk = _move_to_small_disk(server, rng)
     await server.start()
@@ -281,8 +282,39 @@ async def full_disk(server: Owned, rng: Random) -> object:
     await write(server, rng)
 
     with full(disk):
-        seen = [await server.cli(["save"]), await server.cli(["shutdown", "save"]), await server.read()]
-    return seen, shown(await server.ask("SAVE"))
+        seen: list[object] = [await server.cli(["save"]), await server.cli(["shutdown", "save"])]
+        if await server.parameter("save"):  # otherwise these stops need no room
+            seen.append(await server.cli(["shutdown"]))
+            await _terminate_in_vain(server)
+            await server.ask("BGSAVE")  # Redis refuses writes only after this kind of save
+            if await server.parameter("stop-writes-on-bgsave-error") == "yes":
+                await _until_ping(server, fails=True)
+        seen.append(await server.read())
+
+    seen.append(shown(await server.ask("SAVE")))
+    await _until_ping(server, fails=False)
+    return seen
+
+
+async def _terminate_in_vain(server: Owned) -> None:
+    def count_refusals() -> int:
+        log = server.line("logfile")
+        text = server.output + ((server.data / log).read_text(errors="replace") if log else "")
+        return len(re.findall("Errors trying to shut down|the stop is called off", text))
+
+    async def has_refused() -> bool:
+        return count_refusals() > before
+
+    before = count_refusals()
+    server.process.terminate()
+    await server.until(has_refused, "call its stop off")
+
+
+async def _until_ping(server: Owned, *, fails: bool) -> None:
+    async def holds() -> bool:
+        return isinstance(await server.ask("PING"), ErrorReply) == fails
+
+    await server.until(holds, "refuse PING" if fails else "answer PING")
 
 
 async def small_disk(server: Owned, rng: Random) -> object:
