@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     import trio
@@ -18,10 +18,17 @@ if TYPE_CHECKING:
     from node.monitoring.http import Page
     from node.recorders.audit_log import AuditLog
 
+LEAN_COMMANDS: Final = ("up", "node", "router", "restart", "down")  # they share a container with the data
+
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Runs one command; returns its exit status."""
     words = list(sys.argv[1:] if argv is None else argv)
+    if argv is None and words and words[0] in LEAN_COMMANDS:  # the command has its own process
+        from node.lifecycle.lean_imports import import_leanly
+
+        import_leanly()
+
     match words:
         case [("node" | "router" | "pod") as name, *rest]:
             return _process(name, rest)

@@ -6,7 +6,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from statistics import median_low
 from typing import Final
 from urllib.parse import unquote
 
@@ -249,7 +248,7 @@ def _clocks(views: Sequence[NodeView]) -> Iterator[Finding]:
     timed = [(each, each.clock) for each in views if each.clock is not None]
     if not timed:
         return
-    usual = median_low(clock for _, clock in timed)
+    usual = sorted(clock for _, clock in timed)[(len(timed) - 1) // 2]  # statistics would load decimal
     for view, clock in timed:
         apart_s = clock.ahead_s - usual.ahead_s
         if abs(apart_s) > CLOCKS_APART_S + clock.error_s + usual.error_s:

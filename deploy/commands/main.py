@@ -68,10 +68,16 @@ def _run(words: Sequence[str]) -> int:
 def _on_screen(options: argparse.Namespace) -> int:
     """Runs the command, and always clears the progress line afterwards."""
     # --help and --version do without these.
-    from deploy.commands.screen import Screen  # noqa: PLC0415
+    from deploy.commands.plain_screen import PlainScreen  # noqa: PLC0415
     from deploy.commands.target import keep_typed_password  # noqa: PLC0415
 
-    screen = Screen()
+    if options.command == "up" and not os.isatty(1):
+        screen = PlainScreen()
+    else:
+        from deploy.commands.screen import Screen  # noqa: PLC0415
+
+        screen = Screen()
+
     screen.asks = not (options.yes or options.dry_run)
     try:
         keep_typed_password(options)

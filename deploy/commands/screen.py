@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import json
-import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from rich.box import SIMPLE_HEAD
@@ -20,23 +18,17 @@ from rich.table import Table
 from client.inspection.cluster_view import Row
 from client.inspection.databases import Database
 from client.inspection.failover_history import ElectionReport
-from client.inspection.finding import Finding
 from client.inspection.machine_loss import MachineLoss
 from client.inspection.namespace_usage import Usage
 from client.inspection.node_view import ShapeView
-from client.ports import BUS_OFFSET
 from client.topology import Address, EndpointPorts
 from deploy.commands.board import Board
-from deploy.local.access.client_options import ClientOptions
-from deploy.local.plan import at_host
+from deploy.commands.plain_screen import PlainScreen, member_cells, unusual_states
 
 if TYPE_CHECKING:
     from rich.progress import Progress
     from rich.status import Status
 
-# Without a terminal, progress is printed at most this often. An unchanged line is repeated less often.
-PLAIN_PROGRESS_S: Final = 1.0
-PLAIN_REPEAT_S: Final = 15.0
 RANGE_WIDTH: Final = len("10922-16383")
 STATE_WIDTH: Final = 10
 WIDTH_MAX: Final = 400  # of a table; longer slots and states wrap
@@ -55,19 +47,15 @@ class _Console(Console):
             self.quiet = True
 
 
-class Screen:
+class Screen(PlainScreen):
     """Prints progress, tables and text. Progress updates one line, or prints a few without a terminal."""
 
     def __init__(self) -> None:
-        self.asks = False
-        self.farewell = ""  # the line after the table of a cluster that has become ready
-        self.directory: Path | None = None  # that cluster's
+        super().__init__()
         self._console = _Console(highlight=False, soft_wrap=True, emoji=False)  # a key may contain :smile:
         self._errors = _Console(stderr=True, highlight=False, soft_wrap=True, emoji=False)
         self._status: Status | None = None
         self._bar: Progress | None = None
-        self._plain_at = -PLAIN_PROGRESS_S
-        self._plain_text = ""
 
     def progress(self, text: str, part: float | None = None) -> None:
         if part is not None and self._console.is_terminal:
@@ -80,11 +68,7 @@ class Screen:
             else:
                 self._status.update(escape(text))
         else:
-            text += "" if part is None else f" ({part:.0%})"
-            now = time.monotonic()
-            if now - self._plain_at >= (PLAIN_REPEAT_S if text == self._plain_text else PLAIN_PROGRESS_S):
-                self._plain_at, self._plain_text = now, text
-                self._console.say(escape(text))
+            super().progress(text, part)
 
     def _show_part(self, text: str, part: float) -> None:
         # Only a terminal needs these modules, and a launcher's memory counts against its container.
@@ -110,27 +94,7 @@ class Screen:
             self._bar = None
 
     def note(self, text: str) -> None:
-        self._console.say(escape(text))
-
-    def ready(self, rows: Sequence[Row], hints: Sequence[str], *, plain: bool = False) -> None:
-        self.quiet()
-        self.table(rows, plain=plain)
-        entry = next((row for row in rows if row.role == "router"), rows[0])
-        host, _, port = entry.address.rpartition(":")
-        needs = ClientOptions()
-        if self.directory is not None:
-            needs = ClientOptions.of(self.directory)
-            for line in needs.exports(self.directory):
-                if not any(hint.split()[0] == line.split()[0] for hint in hints):  # the launcher knows better
-                    self._console.say(line, markup=False)
-        for line in hints:
-            self._console.say(line, markup=False)
-        if entry.role == "node":  # a memcached node: the console needs its Redis port
-            port = str(int(port) + BUS_OFFSET)
-        where = at_host(host).replace("-h", "--host")
-        access = f"--dir {self.directory}" if needs.is_owners else f"{where}--port {port}{needs.shell}"
-        self._console.say(f"browser  grapevine console {access}", markup=False)
-        self._console.say(self.farewell, markup=False)
+        self._console.say(text, markup=False)
 
     def failed(self, text: str) -> None:
         self.quiet()
@@ -139,29 +103,6 @@ class Screen:
     def warn(self, text: str) -> None:
         """Prints a warning on standard error, so that it cannot get into a script's input."""
         self._errors.say(f"[yellow]warning:[/yellow] {escape(text)}")
-
-    def accepts(self, findings: Sequence[Finding]) -> bool:
-        """Warns of what a change will do, and then calls `goes_on`."""
-        for each in findings:
-            self.warn(str(each))
-        return not findings or self.goes_on()
-
-    def goes_on(self) -> bool:
-        """After a warning: asks a person at a terminal, if `asks` is set. A script always goes on."""
-        self.quiet()
-        is_seen = sys.stdin is not None and sys.stdin.isatty() and sys.stdout.isatty()
-        return not (self.asks and is_seen) or self.confirm("go on")
-
-    def confirm(self, verb: str) -> bool:
-        """Asks whether to do something, such as `delete`. Reports a failure unless the user types yes."""
-        try:
-            answer = input(f"{verb.capitalize()}? Type yes: ")
-        except EOFError:
-            answer = ""
-        if answer.strip().lower() == "yes":
-            return True
-        self.failed("nothing was changed" + ("" if sys.stdin.isatty() else f". To {verb}, add --yes"))
-        return False
 
     def quiet(self) -> None:
         """Ends the progress line."""
@@ -223,20 +164,17 @@ class Screen:
     def table(self, rows: Sequence[Row], *, plain: bool = False) -> None:
         """Prints the members. `plain`: cluster mode is disabled, so shards and slots are omitted."""
         table = Table(box=SIMPLE_HEAD, pad_edge=False, padding=(0, 1, 0, 0))
-        named = any(row.node != row.address for row in rows)  # on several machines, the address is the name
-        place_names = () if plain else ("shard", "slots")
-        for name in ("node", "role", *place_names, *(("address",) if named else ())):
+        headings, lines = member_cells(rows, plain=plain)
+        for name in headings[:-1]:
             least = RANGE_WIDTH if name == "slots" and any(row.slots for row in rows) else None
             table.add_column(name, no_wrap=name != "slots", overflow="fold", min_width=least)
         table.add_column("pid", justify="right", no_wrap=True)
-        states = {row: row.state.removeprefix(f"{row.address}: ") for row in rows if row.state != "ok"}
+        states = unusual_states(rows)
         # A terminal is too narrow for another column, so there the states are printed below the table.
         in_column = bool(states) and not self._console.is_terminal
         if in_column:
             table.add_column("state", overflow="fold", min_width=STATE_WIDTH)
-        for row in rows:
-            place = [] if plain else [str(row.shard or ""), row.slots]
-            cells = [row.node, row.role, *place, *([row.address] if named else []), str(row.pid or "")]
+        for row, cells in zip(rows, lines, strict=True):
             if in_column:
                 cells.append(states.get(row, "ok"))
             table.add_row(*map(escape, cells), style="red" if row in states else None)

@@ -13,7 +13,7 @@ from deploy.commands.backup_options import location
 from deploy.commands.common_options import DIRECTORY, BadOptions, whole_number
 
 if TYPE_CHECKING:
-    from deploy.commands.screen import Screen
+    from deploy.commands.plain_screen import PlainScreen
     from node.config.config import Config
 
 
@@ -160,7 +160,7 @@ def _zones(text: str) -> tuple[str, ...]:
     return tuple(zone.strip() for zone in text.split(","))
 
 
-def run(options: argparse.Namespace, screen: Screen) -> int:
+def run(options: argparse.Namespace, screen: PlainScreen) -> int:
     # The launcher takes much longer to import than all that --help needs.
     from client.topology import EndpointPorts
     from deploy.local.shared_settings import by_key, key_of

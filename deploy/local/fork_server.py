@@ -30,6 +30,7 @@ from typing import Any, Final, Self
 import trio
 
 from deploy.local.adoption import Adopted
+from deploy.local.heap_gaps import fill_gaps
 from deploy.local.loaded_files import LoadedFiles
 from deploy.local.processes import identify, send_signal, show_own_arguments
 from deploy.local.spawn import grapevine_argv
@@ -104,6 +105,7 @@ class ForkServer:
             import_module(module)
         kept = preload()
         files = None if outlives_upgrade else LoadedFiles(each.path for each in kept.values())
+        fill_gaps()
         trim_malloc()  # the server would keep the pages that the imports have freed
         gc.freeze()  # otherwise the collector would write to shared pages
 

@@ -83,7 +83,9 @@ class OrderlyStop:
             await trio.lowlevel.checkpoint_if_cancelled()
             await self._end_clients()
 
-            self.last_save = await LastSave.ask(cluster.plan, ("nosave",) if self._discards else self._options)
+            self.last_save = await LastSave.ask(
+                cluster.plan, ("nosave",) if self._discards else self._options
+            )
             await cluster.run_until(_is_killing, self._save)
 
             nodes = cluster.children_of("node")

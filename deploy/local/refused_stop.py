@@ -30,7 +30,9 @@ _FLOCK: Final = struct.Struct("hhqqi4x")  # struct flock: type, whence, start, l
 _TO_THE_END: Final = 0
 
 
-async def find_unable_primary(plan: ClusterPlan, shutdown: Sequence[str] | None = None, *, doubts_all: bool = False) -> str:
+async def find_unable_primary(
+    plan: ClusterPlan, shutdown: Sequence[str] | None = None, *, doubts_all: bool = False
+) -> str:
     """The name of a primary that would refuse to end; '' if none is known.
 
     Only after a failed save, or on a full disk, does a primary try a snapshot for this.

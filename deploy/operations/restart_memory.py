@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from client.inspection.node_view import NodeView
     from node.config.config import Config
 
-VERSION_BYTES: Final = 3 << 19  # by which a process of a new version is larger
+VERSION_BYTES: Final = 3 << 19  # by which a process of a new version may be larger
 SAVE_BYTES: Final = 4 << 20  # for a while, as a node stops and loads
 GUEST_ROOM_SINCE: Final = (0, 11)
 
@@ -74,9 +74,9 @@ class Situation:
         more_bytes = member_bytes(count, count) - member_bytes(count, self.forked_count)
         if self.forking is Forking.NONE:
             more_bytes += LAUNCHER_BYTES - LONE_LAUNCHER_BYTES
-        more_bytes += (self._old_count() + 2) * VERSION_BYTES  # the launcher and its fork server, too
-        if not self.has_guest_room():  # nor has that version a dump, so the start writes the first
-            more_bytes += SLACK_BYTES_MAX
+        if not self.has_guest_room():  # the processes of later versions are no smaller than ours
+            more_bytes += (self._old_count() + 2) * VERSION_BYTES  # the launcher and its fork server, too
+            more_bytes += SLACK_BYTES_MAX  # that version has no dump, so the start writes the first
         return self.now.plus(more_bytes).fits(self.limit_bytes)
 
     def enough_bytes(self) -> int:
@@ -104,7 +104,8 @@ class Situation:
 
     def _rolling_growth_bytes(self) -> int:
         if self.forking is Forking.CURRENT:
-            return 0
+            # The old code comes back, and a full cache of 0.11 evicts for the saves of its own restart.
+            return SLACK_BYTES_MAX if self.evicts and self._old_count() and self.has_guest_room() else 0
 
         count = len(self.versions)
         unshared_bytes = member_bytes(count, 0) - member_bytes(count, self.forked_count)

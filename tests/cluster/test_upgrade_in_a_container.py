@@ -19,8 +19,8 @@ CACHE = ("maxmemory 1gb", "maxmemory-policy allkeys-lru")
 class Contained(DropIn):
     """Its commands run in its container, and all versions are installed in one place."""
 
-    def __init__(self, stack, folder, replicas):
-        self.group = stack.enter_context(real_container(320))
+    def __init__(self, stack, folder, replicas, limit_mb=320):
+        self.group = stack.enter_context(real_container(limit_mb))
         super().__init__(stack, folder, replicas)
         self.code = folder / "code"
 
@@ -75,6 +75,21 @@ def test_a_full_container_refuses_and_each_remedy_works(stack, tmp_path, replica
         limit = next(cluster.group.glob("memory.max"), cluster.group / "memory.limit_in_bytes")
         limit.write_text(re.search(r"limit to (\d+) MB", refusal)[1] + "M")
         cluster.run(new, "restart")
+    cluster.check_unharmed(NEW)
+
+
+@pytest.mark.parametrize(
+    ("replicas", "limit_mb", "options"), [(0, 192, ()), (1, 256, ("--fork",))], ids=["plain", "fork"]
+)
+def test_a_full_cache_keeps_its_keys_in_a_cold_upgrade(stack, tmp_path, replicas, limit_mb, options):
+    cluster = Contained(stack, tmp_path / "a", replicas, limit_mb)
+    cluster.create(OLD.install(cluster.code), *CACHE, options=options)
+    cluster.fill(1)
+    new = NEW.install(cluster.code)
+
+    assert "grapevine down" in cluster.run(new, "restart", status=1)
+    cluster.run(new, "down")
+    cluster.up(new)
     cluster.check_unharmed(NEW)
 
 

@@ -26,8 +26,11 @@ def drop_in(limit_mb, data_mb, version="0.11.0", forking=Forking.OUTDATED, *, ev
         (drop_in(320, 20), True, True),
         (drop_in(320, 42), False, True),
         (drop_in(320, 52), False, True),
-        (drop_in(320, 60, evicts=False), False, False),
+        (drop_in(320, 60, evicts=False), False, True),
+        (drop_in(320, 64, evicts=False), False, False),
         (drop_in(320, 52, GRAPEVINE_VERSION), False, True),  # a library was upgraded
+        (drop_in(256, 24, forking=Forking.CURRENT), False, True),
+        (drop_in(256, 12, forking=Forking.CURRENT), True, True),
         (drop_in(256, 1), True, True),
         (drop_in(200, 1), False, True),  # the kernel would kill a process
         (drop_in(256, 12, "0.10.0", Forking.NONE, evicts=False), False, True),
@@ -40,7 +43,8 @@ def test_the_ways_that_fit(found, rolling, cold):
 
 
 def test_a_restart_that_adds_nothing_passes_in_an_overfull_container():
-    assert drop_in(256, 60, forking=Forking.CURRENT).fits_rolling()
+    assert drop_in(256, 60, GRAPEVINE_VERSION, Forking.CURRENT).fits_rolling()
+    assert drop_in(256, 60, forking=Forking.CURRENT, evicts=False).fits_rolling()
     assert replace(drop_in(256, 60, GRAPEVINE_VERSION), forked_count=0).fits_rolling()
 
 

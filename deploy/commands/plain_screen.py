@@ -1,0 +1,126 @@
+"""The output that needs no terminal. A launcher that writes to a log saves the megabytes of rich with it."""
+
+import sys
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, TextIO
+
+from client.inspection.cluster_view import Row
+from client.inspection.finding import Finding
+from client.ports import BUS_OFFSET
+from deploy.local.access.client_options import ClientOptions
+from deploy.local.plan import at_host
+
+# Without a terminal, progress is printed at most this often. An unchanged line is repeated less often.
+PLAIN_PROGRESS_S: Final = 1.0
+PLAIN_REPEAT_S: Final = 15.0
+
+
+class PlainScreen:
+    """Prints what `grapevine up` has to say, as plain lines. `Screen` adds all that a terminal can show."""
+
+    def __init__(self) -> None:
+        self.asks = False
+        self.farewell = ""  # the line after the table of a cluster that has become ready
+        self.directory: Path | None = None  # that cluster's
+        self._plain_at = -PLAIN_PROGRESS_S
+        self._plain_text = ""
+
+    def progress(self, text: str, part: float | None = None) -> None:
+        text += "" if part is None else f" ({part:.0%})"
+        now = time.monotonic()
+        if now - self._plain_at >= (PLAIN_REPEAT_S if text == self._plain_text else PLAIN_PROGRESS_S):
+            self._plain_at, self._plain_text = now, text
+            self.note(text)
+
+    def note(self, text: str) -> None:
+        _say(text, sys.stdout)
+
+    def ready(self, rows: Sequence[Row], hints: Sequence[str], *, plain: bool = False) -> None:
+        self.quiet()
+        self.table(rows, plain=plain)
+        entry = next((row for row in rows if row.role == "router"), rows[0])
+        host, _, port = entry.address.rpartition(":")
+        needs = ClientOptions()
+        if self.directory is not None:
+            needs = ClientOptions.of(self.directory)
+            for line in needs.exports(self.directory):
+                if not any(hint.split()[0] == line.split()[0] for hint in hints):  # the launcher knows better
+                    self.note(line)
+        for line in hints:
+            self.note(line)
+        if entry.role == "node":  # a memcached node: the console needs its Redis port
+            port = str(int(port) + BUS_OFFSET)
+        where = at_host(host).replace("-h", "--host")
+        access = f"--dir {self.directory}" if needs.is_owners else f"{where}--port {port}{needs.shell}"
+        self.note(f"browser  grapevine console {access}")
+        self.note(self.farewell)
+
+    def failed(self, text: str) -> None:
+        _say(f"grapevine: {text}", sys.stderr)
+
+    def warn(self, text: str) -> None:
+        """Prints a warning on standard error, so that it cannot get into a script's input."""
+        _say(f"warning: {text}", sys.stderr)
+
+    def accepts(self, findings: Sequence[Finding]) -> bool:
+        """Warns of what a change will do, and then calls `goes_on`."""
+        for each in findings:
+            self.warn(str(each))
+        return not findings or self.goes_on()
+
+    def goes_on(self) -> bool:
+        """After a warning: asks a person at a terminal, if `asks` is set. A script always goes on."""
+        self.quiet()
+        is_seen = sys.stdin is not None and sys.stdin.isatty() and sys.stdout.isatty()
+        return not (self.asks and is_seen) or self.confirm("go on")
+
+    def confirm(self, verb: str) -> bool:
+        """Asks whether to do something, such as `delete`. Reports a failure unless the user types yes."""
+        try:
+            answer = input(f"{verb.capitalize()}? Type yes: ")
+        except EOFError:
+            answer = ""
+        if answer.strip().lower() == "yes":
+            return True
+        self.failed("nothing was changed" + ("" if sys.stdin.isatty() else f". To {verb}, add --yes"))
+        return False
+
+    def quiet(self) -> None:
+        """Ends the progress line, which only a terminal has."""
+
+    def table(self, rows: Sequence[Row], *, plain: bool = False) -> None:
+        """Prints the members. `plain`: cluster mode is disabled, so shards and slots are omitted."""
+        headings, lines = member_cells(rows, plain=plain)
+        if states := unusual_states(rows):
+            headings.append("state")
+            for row, cells in zip(rows, lines, strict=True):
+                cells.append(states.get(row, "ok"))
+
+        widths = [max(map(len, column)) for column in zip(headings, *lines, strict=True)]
+        texts = [" " + "  ".join(map(str.ljust, cells, widths)).rstrip() for cells in (headings, *lines)]
+        self.note("\n".join(["", *texts, ""]))
+
+
+def member_cells(rows: Sequence[Row], *, plain: bool) -> tuple[list[str], list[list[str]]]:
+    """The headings and the lines of the members' table. The last column has the pid."""
+    named = any(row.node != row.address for row in rows)  # on several machines, the address is the name
+    headings = ["node", "role", *([] if plain else ["shard", "slots"]), *["address"] * named, "pid"]
+
+    lines = []
+    for row in rows:
+        place = [] if plain else [str(row.shard or ""), row.slots]
+        lines.append([row.node, row.role, *place, *[row.address] * named, str(row.pid or "")])
+    return headings, lines
+
+
+def unusual_states(rows: Sequence[Row]) -> dict[Row, str]:
+    """The states of the members that are not ok."""
+    return {row: row.state.removeprefix(f"{row.address}: ") for row in rows if row.state != "ok"}
+
+
+def _say(text: str, stream: TextIO) -> None:
+    with suppress(OSError):  # the reader has gone, or the output's disk is full; the work continues
+        print(text, file=stream, flush=True)
