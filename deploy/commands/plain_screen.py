@@ -98,9 +98,12 @@ class PlainScreen:
             headings.append("state")
             for row, cells in zip(rows, lines, strict=True):
                 cells.append(states.get(row, "ok"))
+        self.rows(headings, lines)
 
-        widths = [max(map(len, column)) for column in zip(headings, *lines, strict=True)]
-        texts = [" " + "  ".join(map(str.ljust, cells, widths)).rstrip() for cells in (headings, *lines)]
+    def rows(self, headings: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
+        """Prints a table of texts."""
+        widths = [max(map(len, column)) for column in zip(headings, *rows, strict=True)]
+        texts = [" " + "  ".join(map(str.ljust, cells, widths)).rstrip() for cells in (headings, *rows)]
         self.note("\n".join(["", *texts, ""]))
 
 
