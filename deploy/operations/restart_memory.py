@@ -26,7 +26,7 @@ from deploy.operations.footprint import (
 from deploy.operations.stopping import finds_data_again
 from node.memory.budget import SLACK_BYTES_MAX
 from node.memory.cgroup import Cgroup
-from node.memory.guests import is_command, private_bytes
+from node.memory.guests import added_bytes, is_command, private_bytes
 from node.version import GRAPEVINE_VERSION, is_at_least
 
 if TYPE_CHECKING:
@@ -187,7 +187,7 @@ def _count_container(node: NodeView) -> tuple[int, int, int]:
         if own is not None and str(node.pid) in pids and _sees(node.pid, own.directory):
             # The node's own figures can be older than this command, or than a new limit.
             code_bytes = node.number("used_memory_rss") - private_bytes(str(node.pid))
-            command_bytes = sum(map(private_bytes, filter(is_command, pids)))
+            command_bytes = sum(map(added_bytes, filter(is_command, pids)))
             return own.limit_bytes, own.used_bytes() + code_bytes, command_bytes
     return limit_bytes, total_bytes, 0
 
