@@ -919,6 +919,9 @@ class Election:
         if self.copy.freshness is Freshness.EMPTY:
             return "" if self.slotless else "all earlier writes: this node had no copy of the shard"
         behind = f"any writes after offset {self.copy.offset}, acknowledged ones too"
+        if generation(self.copy.epoch) < generation(record.new_epoch):
+            # The lost majority may have changed the in-sync set or the primary, unknown to all survivors.
+            return f"{behind}: the lost members may have gone on without this copy"
         if self.copy.has_acknowledged(self.shard, self.member_id) or self._has_served_last:
             return ""
         if not self.copy.is_current:

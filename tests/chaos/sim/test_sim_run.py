@@ -25,12 +25,6 @@ def outcome(scenario: str, seed: int, *bugs: str) -> Outcome:
     "scenario",
     [pytest.param(name, marks=[pytest.mark.long] * (at % 5 > 0)) for at, name in enumerate(names())],
 )
-@pytest.mark.known_failure(
-    "after a recovery, the failover log denies a loss",
-    match=r"in epoch \d{7}, and reports as lost: nothing acknowledged",
-    scenario=["recovery"],
-    run_seed=[546582, 5000123],
-)
 def test_no_invariant_breaks_under_faults(scenario: str) -> None:
     seed = one_seed(1)
     found = outcome(scenario, seed)
