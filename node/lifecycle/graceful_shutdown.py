@@ -10,7 +10,8 @@
 
 The primary writes the successor into the shard's register. Its normal duties (primary_duties.py,
 planned_failover.py) do the rest, so all handovers take the same path. A replica that is shutting down leaves
-its primary before its last save (ReplicationManager.freeze), so a handover to it is called off.
+its primary before its last save (ReplicationManager.freeze), so a handover to it is called off. If the vote
+is too far along for that, it leads, and hands the shard on.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from typing import TYPE_CHECKING, Final
 
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import MemberView, ShardView, best_successor
+from node.cluster.election import ElectionState
 from node.cluster.time_limits import SEEN_MS
 from node.engine.requests.rate_limits import suspend_limits
 from node.network.background_jobs import pause
@@ -44,6 +46,7 @@ PROGRESS_MS: Final = 20_000  # later steps of a handover do not prolong the shut
 REDIRECT_MS: Final = 100
 NEAR_MS: Final = 250  # a replica that catches up in this time gets the shard without an earlier pause
 LAGGING_MS: Final = 1000  # one that disconnects sooner is shutting down with us
+FOLLOW_MS: Final = 1000  # for the replicas to connect to a new primary
 CONFIRM_MS: Final = 1000  # for the primary to let a replica go. One before 0.12 never does
 
 
@@ -86,13 +89,39 @@ class Departure:
         service = self._shard_role.service
         service.set_stopping(True)
         await self._leave_data()
+        is_replica = not self._shard_role.election.leads
         try:
             await self._shard_role.background_jobs.within(CONFIRM_MS, self._confirm_writes(self._shard_role))
         finally:
             self._replication.freeze()  # or our primary could hand the shard to us while we wait
+
+        if is_replica:
+            await self._shard_role.background_jobs.within(GIVE_AWAY_MS, self._until_voted(self._shard_role))
+            if self._shard_role.election.leads:
+                await self._leave_data()
+
         progress = _VotingProgress(self._shard_role, self._on_progress)
         while not service.may_stop:
             progress.check()
+            await self._pause(POLL_INTERVAL_MS)
+
+    async def _until_voted(self, role: ShardRole) -> None:
+        """Waits while a vote may still make us the primary of an epoch that the other replicas miss."""
+        while _other_copies(role, role.election.shard.primary):
+            shard = role.topology.shards.get(role.election.shard.id, role.election.shard)
+            is_named = role.id in (shard.successor, shard.primary) and role.election.follows
+            if not (is_named or role.election.state is ElectionState.STANDING):
+                return
+            await self._pause(POLL_INTERVAL_MS)
+
+    async def _until_followed(self, role: ShardRole) -> None:
+        """Right after a promotion, waits for a replica. Only a copy of our epoch can be elected after us."""
+        record = next((each for each in reversed(role.election.failover_records) if each.won), None)
+        while record is not None and role.service.now_ms() < record.decided_ms + FOLLOW_MS:
+            others = _other_copies(role, record.old_primary)
+            online = {each.member_id for each in self._heirs() if each.stage is SyncStage.ONLINE}
+            if not others or others & online:
+                return
             await self._pause(POLL_INTERVAL_MS)
 
     async def _confirm_writes(self, role: ShardRole) -> None:
@@ -107,6 +136,7 @@ class Departure:
         replication, role = self._replication, self._shard_role
         replication.ending = True
         if role is not None and role.election.leads:
+            await self._until_followed(role)
             is_near = await role.background_jobs.within(NEAR_MS, self._until_safe(self._last_writes()))
             if not is_near or self._expected():
                 log.info("no replica has the last writes: new ones wait until one has caught up")
@@ -211,6 +241,15 @@ class Departure:
             for replica in source.behind(offset):
                 where, lacks = f"{replica.address}:{replica.port}", offset - replica.ack_offset
                 log.warning("replica %s has not confirmed the last %d bytes", where, lacks)
+
+
+def _other_copies(role: ShardRole, predecessor: str) -> set[str]:
+    """The running replicas that could lead our shard, apart from us and the primary that is leaving."""
+    replicas = role.topology.replicas_of(role.election.shard.id)
+    return {each.id for each in replicas if each.status == "alive" and each.promotable} - {
+        role.id,
+        predecessor,
+    }
 
 
 async def hand_over(shard_role: ShardRole) -> None:

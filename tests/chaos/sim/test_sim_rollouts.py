@@ -20,9 +20,15 @@ def test_the_rest_serves_only_if_votes_are_handed_over(routine, shape) -> None:
 
 
 @pytest.mark.parametrize("delay_ms", [0, 4, 16, 24, 35, 40, 50])
-@pytest.mark.known_failure("the shard stays without a primary", match="^write-gap", delay_ms=[35, 40, 50])
 def test_another_replica_takes_over_if_the_successor_stops_before_the_vote(delay_ms) -> None:
     Rollouts(1, (1, 2, 2)).stop_primary_and_successor(delay_ms)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", seeds(3))
+def test_the_successor_may_stop_at_any_moment(seed) -> None:
+    for delay_ms in (*range(seed % 4, 80, 4), 100, 130, 160):
+        Rollouts(seed, (1, 2, 2)).stop_primary_and_successor(delay_ms)
 
 
 @pytest.mark.extended
