@@ -43,7 +43,8 @@ def neighbour_tables(runs: Sequence[Run]) -> list[str]:
 
 
 def _row(run: Run, name: str, count: int) -> Run:
-    return next(row for row in run["rows"] if (row["beside"], row["connections"]) == (name, count))
+    rows: Sequence[Run] = run["rows"]
+    return next(row for row in rows if (row["beside"], row["connections"]) == (name, count))
 
 
 def _tail_ms(run: Run, name: str, count: int) -> float:

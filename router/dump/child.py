@@ -46,7 +46,7 @@ async def run_in_child(
     Raises:
         Failed, OSError: `work` has raised it, or the child could not start or was killed.
     """
-    kinds = (Failed, *failures)
+    kinds: list[type[Failed]] = [Failed, *failures]
     keeps_priority = is_urgent or not await trio.to_thread.run_sync(is_permitted, "setpriority")
 
     ours, theirs = socket.socketpair()
