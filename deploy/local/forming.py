@@ -44,6 +44,7 @@ class Forming:
     Args:
         before_serving: called before any command that could let clients write, and when all is ready.
         on_writable: called after each poll in which all answer and clients can write, until it is ready.
+        adopts: the processes ran before this launcher, so a replica may hold the only copy of some data.
     Attributes:
         seen: the last poll.
         waiting_for: what was missing in it; '' if nothing.
@@ -55,12 +56,14 @@ class Forming:
         plan: ClusterPlan,
         before_serving: Callable[[], None] = lambda: None,
         on_writable: Callable[[], None] = lambda: None,
+        *,
+        adopts: bool = False,
     ) -> None:
         self._cluster = cluster
         self._plan = plan
         self._before_serving = before_serving
         self._on_writable = on_writable
-        self._adopts = cluster.stage is Stage.ADOPTING
+        self._adopts = adopts
         self._formation = Formation(plan, assign=not cluster.record.formed, empty=not self._adopts)
         # The plan's port, by address.
         self._ports = {plan.address_of(each.port): each.port for each in plan.processes()}

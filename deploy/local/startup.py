@@ -55,6 +55,7 @@ class Startup:
         self._restored = restored
         self._confirm = confirm
         self._origin = cluster.stage  # the stage in which the launcher began
+        self._adopts = self._origin is Stage.ADOPTING
         self._holders = [each for each in companions if each.holds_clients]  # these act before any client may
         self._has_reported = False  # that the cluster is ready
         # Whether clients may have written since this start began.
@@ -72,7 +73,7 @@ class Startup:
         if self._has_reported:
             return
 
-        forming = Forming(self._cluster, self._cluster.plan)
+        forming = Forming(self._cluster, self._cluster.plan, adopts=self._adopts)
         try:
             await forming.run()
             await self._conclude(forming, is_taken_over=True)
@@ -110,8 +111,8 @@ class Startup:
         else:
             await self._start_processes(cluster.children)
 
-        forming = await self._form(Forming(cluster, cluster.plan, self._open, self._keep_for_clients))
-        await self._conclude(forming, is_taken_over=cluster.stage is Stage.ADOPTING)
+        forming = Forming(cluster, cluster.plan, self._open, self._keep_for_clients, adopts=self._adopts)
+        await self._conclude(await self._form(forming), is_taken_over=cluster.stage is Stage.ADOPTING)
 
     async def _conclude(self, forming: Forming, *, is_taken_over: bool) -> None:
         cluster = self._cluster
@@ -141,7 +142,7 @@ class Startup:
             await nursery.start(run_witness, cluster, self._spawner)
             try:
                 await self._start_processes([each for each in cluster.children if each.plan in plan.nodes()])
-                await self._form(Forming(cluster, plan))
+                await self._form(Forming(cluster, plan, adopts=self._adopts))
                 for companion in self._holders:
                     await companion.before_clients(cluster)
             except Failed as error:  # the nursery would wrap it
