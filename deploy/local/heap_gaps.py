@@ -10,7 +10,7 @@ import sys
 from collections import Counter
 from typing import Final
 
-BLOCK_SIZES: Final = range(512, 32, -16)  # of Python's own allocator
+BLOCK_SIZES: Final = range(512, sys.getsizeof(b""), -16)  # of Python's own allocator
 TRIED_BYTES: Final = 128 << 10  # of each size; more than its gaps
 
 _fillers: Final[list[bytes]] = []
