@@ -24,9 +24,8 @@ class ServiceManager(Companion):
         if not self._socket_path:
             return
 
-        await cluster.wait_for(lambda stage: stage is Stage.SERVING or stage.is_ending)
-        if cluster.stage is Stage.SERVING:
-            notify(self._socket_path, READY)
+        await cluster.wait_for(lambda stage: stage is Stage.SERVING)  # also after a stop that is called off
+        notify(self._socket_path, READY)
 
     async def after_nodes_end(self, cluster: Launched, last_save: LastSave) -> None:
         """Until now the stop could be called off, and systemd would still wait for it."""
