@@ -14,7 +14,6 @@ that the clients keep their connections, and otherwise when it shows.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -23,11 +22,12 @@ import trio
 from client.call import call
 from client.connection import NoAnswer
 from client.errors import Failed
+from client.resp import ErrorReply
 from deploy.local.child import EXIT_S, Child
 from deploy.local.last_save import LastSave
 from deploy.local.life import Stage
 from deploy.local.plan import MEMCACHED
-from deploy.local.refused_stop import find_unable_primary, is_forced
+from deploy.local.refused_stop import NOT_SAVED, find_unable_primary, is_forced
 from deploy.local.supervision import TERMINATE_MS
 from deploy.operations.stopping import SaveProgress, Unsaved, stop_again
 from node.lifecycle.stop_mark import mark_stopping
@@ -198,10 +198,9 @@ async def _ask_to_end(
     """Returns when the process has had its time, and a kill would lose nothing."""
     address = cluster.plan.address_of(plan.port)
     options = last_save.shutdown if last_save is not None else None
-    if options is not None:
-        with suppress(NoAnswer):  # it exits without a reply
-            await call(address, "SHUTDOWN", *options)
-    process.terminate()
+    # SIGTERM lacks the options, so after a failed SHUTDOWN SAVE it could end the node without a save.
+    if last_save is None or not await _refuses_shutdown(plan, last_save):
+        process.terminate()
     with trio.move_on_after(TERMINATE_MS / 1000):
         await trio.sleep(SAVE_RETRY_S)
         while last_save is None or await last_save.unsaved(plan) is not Unsaved.REFUSED:  # noqa: ASYNC110
@@ -228,6 +227,19 @@ async def _ask_to_end(
             cluster.reporter.note(last_save.describe_wait(plan, unsaved))
             reported.add(unsaved)
     await trio.sleep(EXIT_S)  # it may have just saved
+
+
+async def _refuses_shutdown(plan: ProcessPlan, last_save: LastSave) -> bool:
+    """Passes a client's SHUTDOWN on, if there is one. True if the node has failed to save the only copy."""
+    if last_save.shutdown is None:
+        return False
+
+    try:
+        reply = await call(last_save.plan.address_of(plan.port), "SHUTDOWN", *last_save.shutdown)
+    except NoAnswer:  # it exits without a reply
+        return False
+    has_failed = isinstance(reply, ErrorReply) and reply.text == NOT_SAVED
+    return has_failed and await last_save.unsaved(plan) is Unsaved.REFUSED
 
 
 def _is_killing(stage: Stage) -> bool:

@@ -18,7 +18,6 @@ from __future__ import annotations
 import socket
 from collections.abc import Sequence
 from contextlib import closing, suppress
-from typing import Final
 
 import trio
 
@@ -29,13 +28,11 @@ from deploy.local.last_save import LastSave
 from deploy.local.launched import Launched
 from deploy.local.life import LifeEvent
 from deploy.local.owner.rewrite import rewrite_conf
-from deploy.local.refused_stop import describe_refusal, find_unable_primary
+from deploy.local.refused_stop import NOT_SAVED, describe_refusal, find_unable_primary
 from deploy.local.shared_settings import by_key, key_of
 from deploy.operations.stopping import busy_error, refuses_login
 from node.acl.users import DEFAULT
 from node.lifecycle.launcher_link import LauncherLink, launcher_address
-
-NOT_SAVED: Final = "ERR Errors trying to SHUTDOWN. Check logs."
 
 
 class Shutdown:

@@ -25,6 +25,7 @@ from router.dump.room import free_bytes_at
 if TYPE_CHECKING:
     from deploy.local.plan import ClusterPlan
 
+NOT_SAVED: Final = "ERR Errors trying to SHUTDOWN. Check logs."
 ASK_MS: Final = 500  # short, because the stop itself finds a failure that is missed here
 _FLOCK: Final = struct.Struct("hhqqi4x")  # struct flock: type, whence, start, length, pid
 _TO_THE_END: Final = 0
