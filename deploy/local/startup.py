@@ -76,6 +76,8 @@ class Startup:
         forming = Forming(self._cluster, self._cluster.plan, adopts=self._adopts)
         try:
             await forming.run()
+            if forming.waiting_for and self._confirm is not None and self._cluster.plan.engine != MEMCACHED:
+                await self._confirm(list(forming.seen))  # it must not serve without the given password
             await self._conclude(forming, is_taken_over=True)
         except Failed as error:
             self._cluster.fail(str(error))

@@ -86,10 +86,14 @@ class Situation:
     def shortage(self) -> str:
         """The figures of a rolling restart that does not fit."""
         lack_bytes = max(-each.free_bytes(self.limit_bytes) for each in self._rolling())
+        is_same_code = self.forking is Forking.CURRENT
+        cause = (
+            "the old version, which --fork brings back, takes" if is_same_code else "the new processes take"
+        )
         return (
             f"the restart lacks about {max(1, lack_bytes >> 20)} MB: the container's memory limit of"
             f" {self.limit_bytes >> 20} MB holds {sum(self.now.data_bytes) >> 20} MB of data and copies, and"
-            f" the new processes take {max(0, self._rolling_growth_bytes()) >> 20} MB more, beside the room"
+            f" {cause} {max(0, self._rolling_growth_bytes()) >> 20} MB more, beside the room"
             f" for a command. The nodes would {harm(evicts=self.evicts)}"
         )
 

@@ -83,6 +83,8 @@ def down(directory: Path, reporter: Reporter, *, force: bool = False, dry_run: b
         if lock is None:
             reporter.failed(f"the cluster in {directory} is being started or stopped: try again")
             return 1
+
+        reporter.progress("checking that the primaries can save")
         if not force and (name := trio.run(partial(find_unable_primary, plan, doubts_all=True))):
             lock.release()
             reporter.failed(describe_refusal(directory, name))
