@@ -157,6 +157,12 @@ def test_a_silent_primary_is_suspect_and_then_the_others_tell_of_its_successor(c
         wait_until(lambda: isinstance(watcher(read + "5"), ErrorReply), "the node gives another sign")
         assert [each(read + "3") for each in pool] == [0] * len(pool)
         assert pool[0](read + "6").text == moved
+
+        # A named library's request may come back late, behind another caller's.
+        for number in "78":
+            wait_until(lambda last=number: isinstance(watcher(read + last), ErrorReply), "a further sign")
+            assert replies_to("ioredis", read + "4") == [0]
+        assert replies_to("ioredis", read + "9") == [moved]
     assert flags_seen == {b"cluster_state:ok", b"master", b"fail?"}
 
 

@@ -9,9 +9,8 @@ A redirect has side effects, which these rules keep small:
 - A request that comes back has lost its place. So a read is preferred, and on a shared connection the requests that are already on
   their way get MOVED too.
 - Libraries limit their redirects. So a request that comes back is served, also on another connection of a pool. It cannot be told
-  from another caller's request with the same bytes, so all those of its host and library are *spared*. Redisson fails at a second
-  redirect and gives no name, so a nameless client's are spared beyond the last reminder. A named library may need another reminder
-  and send nothing else, so its are spared until one has come back and RETURN_MS have passed.
+  from another caller's request with the same bytes, so all those of its host and library are *spared*, beyond the last reminder.
+  A further reminder reaches a client with its next different request.
 """
 
 from cpython.object cimport PyObject
@@ -46,12 +45,7 @@ cdef tuple SHARE_CONNECTIONS = (*REPEAT_PIPELINES, b"node-redis", b"Lettuce")
 # By default these keep their map for a minute or more. The other libraries that name themselves time out, and reload the map then.
 cdef tuple WAIT_LONG = (*SHARE_CONNECTIONS, b"go-redis")
 
-cdef dict redirects = {}  # the last Redirect, by the hash of a request with its host and library
-
-
-cdef class Redirect:
-    cdef int64_t at_ms
-    cdef bint has_returned
+cdef dict redirects = {}  # the time of the redirect, by the hash of a request with its host and library
 
 
 cdef class Mark:
@@ -70,7 +64,7 @@ cdef class Batch:
 def mark_stale(sessions, int64_t now_ms):
     """Arranges the MOVED for the applications among these sessions that may need it."""
     cdef Session session
-    for request in [each for each, last in redirects.items() if now_ms - (<Redirect> last).at_ms >= SPARED_MS]:
+    for request in [each for each, at_ms in redirects.items() if now_ms - at_ms >= SPARED_MS]:
         del redirects[request]
 
     for session in sessions:
@@ -117,36 +111,16 @@ cdef bint redirects_once(Session session, Span received) except -1:
         mark.since_ms = session.engine.monotonic_ms
     output = b"".join([reply or mark.moved for reply in batch.replies])
     buf_append(&session.out, <const char *> output, len(output))
-    _spare(session, batch)
+    redirects.update(dict.fromkeys(batch.hashes, session.engine.monotonic_ms))
 
     if not session.library_name.startswith(SHARE_CONNECTIONS):
         unmark([session])
     return True
 
 
-cdef int _spare(Session session, Batch batch) except -1:
-    cdef Redirect redirect
-    for request in batch.hashes:
-        redirects[request] = redirect = Redirect()
-        redirect.at_ms = session.engine.monotonic_ms
-    return 0
-
-
-# Whether one of these requests may be following a redirect.
-cdef bint _note_returns(Session session, Batch batch) except -1:
-    cdef bint is_spared = False
-    cdef Redirect last
-    for request in batch.hashes:
-        last = redirects.get(request)
-        if last is not None:
-            is_spared |= not session.library_name or not last.has_returned or session.engine.monotonic_ms - last.at_ms < RETURN_MS
-            last.has_returned = True
-    return is_spared
-
-
 cdef bint _is_due(Session session, Mark mark, Batch batch) except -1:
     cdef int64_t now_ms = session.engine.monotonic_ms
-    if _note_returns(session, batch) or len(redirects) >= SPARED_MAX:
+    if not redirects.keys().isdisjoint(batch.hashes) or len(redirects) >= SPARED_MAX:
         return False
     if mark.moved is not None:
         return now_ms - mark.since_ms < RETURN_MS
