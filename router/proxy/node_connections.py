@@ -28,7 +28,7 @@ from client.resp import encode_command
 from client.topology import Address, parse_address
 from node.cluster.time_limits import DIAL_S
 from node.context import process_with
-from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT, Backend, Pool
+from node.engine.proxy.backends import CRASH_NOTE, SILENT, UNKNOWN, UNSENT, Backend, Pool
 from node.engine.proxy.messages import ListeningBackend
 from node.engine.proxy.pipeline import INVALIDATE_ALL
 from node.engine.sockets.tls import TlsStream
@@ -202,7 +202,7 @@ class NodeConnections:
             further = (each for lanes in self._lanes.values() for each in lanes.backends)
             for backend in (*self._shared.values(), *further):
                 self._let_messages_follow(backend)
-        self.spares.apply_owners(routes.owners)
+        self.spares.apply_owners(routes.owners, routes.unheard)
         if self.identity.connects_on_demand:
             self._keep_demanded()
 
@@ -724,6 +724,8 @@ class NodeConnections:
             self.forget_copies()
             self.apply_routes(self._routes)
 
+        if session.notes and CRASH_NOTE in session.notes and self.pool.scripts is not None:
+            self.pool.scripts.proven.note_crash(self.pool.engine.monotonic_now_ms)
         session.fail(SILENT if session.close_reason == TOO_LONG else UNKNOWN)
 
     def wake(self) -> None:

@@ -4,8 +4,9 @@ Most calls that are in flight at a failure have nothing to do with it. So a scri
 succeeded through this router is *proven*, and its loss is handled like that of INCR: the client is closed,
 and its library sends the call again.
 
-Other arguments or data can still turn a proven script against its node. Two facts make it a suspect again
-(suspect_requests.py): a primary has just reported a long request, or the same call is lost a second time.
+Other arguments or data can still turn a proven script against its node. Three facts make it a suspect again
+(suspect_requests.py): a node has just crashed in a request of this router, a primary has just reported a long
+request, or the same call is lost a second time.
 """
 
 from __future__ import annotations
@@ -51,6 +52,7 @@ class ProvenScripts:
         self.names: dict[int, bool] = {}
         self.lost: dict[int, bool] = {}
         self._lost_ms = 0
+        self._crashed_ms = 0
 
     def note_sent(self, words: Words, now_ms: int) -> bool:
         """A call goes to a node. Returns whether its success would be news."""
@@ -72,6 +74,10 @@ class ProvenScripts:
         while len(self.names) > PROVEN_MAX:
             del self.names[next(iter(self.names))]
 
+    def note_crash(self, now_ms: int) -> None:
+        """A node's last words were that it crashes in a request of this router."""
+        self._crashed_ms = now_ms
+
     def forget_functions(self) -> None:
         """A library is loaded, so a function's name may stand for other code."""
         self.names = {name: False for name, is_function in self.names.items() if not is_function}
@@ -87,7 +93,8 @@ class ProvenScripts:
         Args:
             busy_ms: when a primary last ran a long request; 0 if none has.
         """
-        if busy_ms and now_ms - busy_ms <= LONG_REQUEST_KEPT_MS:
+        warned_ms = max(busy_ms, self._crashed_ms)
+        if warned_ms and now_ms - warned_ms <= LONG_REQUEST_KEPT_MS:
             return list(commands)
 
         others = []

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from router.time_limits import IDLE_MS, REPLACED_MS
+from router.time_limits import IDLE_MS, REPLACED_MS, RETIRED_MS
 
 if TYPE_CHECKING:
     from client.topology import Address
@@ -41,6 +41,7 @@ class _Node:
         backends: all its connections, lent or idle.
         served_ms: when a client last left `turns` with a connection.
         replaced_ms: when it lost its last slot; None if it has slots, or is the target of a migration.
+        is_unheard: gossip suspected it when it last had slots, so it will not redirect what waits there.
     """
 
     backends: set[Backend] = field(default_factory=set)
@@ -48,6 +49,7 @@ class _Node:
     turns: trio.Semaphore = field(default_factory=partial(trio.Semaphore, DIALS_MAX))
     served_ms: int = 0
     replaced_ms: int | None = None
+    is_unheard: bool = False
 
 
 class SpareConnections:
@@ -142,12 +144,13 @@ class SpareConnections:
 
     # --- upkeep ---------------------------------------------------------------------------------------
 
-    def apply_owners(self, owners: tuple[Address, ...]) -> None:
-        """Adopts the primaries of a new slot map."""
+    def apply_owners(self, owners: tuple[Address, ...], unheard: frozenset[Address]) -> None:
+        """Adopts the primaries of a new slot map. `unheard`: as in SlotOwners."""
         for address in set(self._owners).difference(owners):
             self._nodes[address].replaced_ms = self._engine.monotonic_now_ms
         for address in owners:
             self._nodes[address].replaced_ms = None
+            self._nodes[address].is_unheard = address in unheard
         self._owners = owners
         if not self._links.identity.tracking:  # Python keeps invalidations and replies in order
             self._links.pool.idle = [self._nodes[address].idle for address in owners]
@@ -156,7 +159,8 @@ class SpareConnections:
         """Closes the connections that are idle for too long, and those to a primary that was replaced."""
         idle_ms = IDLE_MS if self._pump.spare_descriptors > 0 else 0
         for address, node in list(self._nodes.items()):
-            if node.replaced_ms is not None and now_ms - node.replaced_ms > REPLACED_MS:
+            patience_ms = RETIRED_MS if node.is_unheard else REPLACED_MS
+            if node.replaced_ms is not None and now_ms - node.replaced_ms > patience_ms:
                 del self._nodes[address]
                 for backend in node.backends:
                     self.close_soon(backend, REPLACED)

@@ -3,6 +3,7 @@
 import os
 import signal
 from contextlib import ExitStack, closing
+from pathlib import Path
 
 import pytest
 from redis.exceptions import NoPermissionError, ResponseError
@@ -101,6 +102,26 @@ def test_a_proven_script_that_hangs_its_node_gets_an_error(cluster):
             os.kill(pid, signal.SIGKILL)
         assert b"may have been the cause" in link.recv(4096)
     cluster.whole()
+
+
+@pytest.mark.parametrize("secured", [False, True])
+def test_a_proven_script_that_crashes_its_node_at_once_reaches_no_other_copy(tmp_path, secured):
+    script = b"redis.call('incr', KEYS[1]) if ARGV[1] then redis.log(3, ARGV[1]) while true do end end"
+    call = [b"EVAL", script, b"1", b"k"]
+    settings = ("router-mode=proxy", "router-timeout-ms=30000")
+    with running_cluster(tmp_path, shards=1, settings=settings, secured=secured) as cluster:
+        cluster.whole()
+        pid = cluster.pid(cluster.primaries()[0].port)
+        log = Path(f"/proc/{pid}/fd/2").resolve()
+        with open_socket(cluster.router_port, 60) as link, closing(Wire(link)) as wire:
+            assert wire.call(*call) == b"$-1\r\n"
+            link.sendall(request([*call, b"the fatal call"]))
+            wait_until(lambda: "the fatal call" in log.read_text(), "the script runs")
+            os.kill(pid, signal.SIGSEGV)  # long before the router would ask whether the node is busy
+
+            assert b"may have been the cause" in link.recv(4096)
+            assert wire.call(*call) == b"$-1\r\n"
+            assert wire.call(b"GET", b"k") == b"$1\r\n2\r\n"
 
 
 def unread_requests(port):

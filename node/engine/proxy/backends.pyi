@@ -11,6 +11,7 @@ from node.engine.sockets.pump import Pump
 UNSENT: bytes
 UNKNOWN: bytes
 SILENT: bytes
+CRASH_NOTE: str
 
 class Backend(Session):
     """A connection to a node, either shared or dedicated to one client. See backends.pyx."""

@@ -27,7 +27,7 @@ from node.engine.requests.session cimport Session
 from node.engine.sockets.channels cimport socket_end
 from node.engine.sockets.pump cimport Pump
 
-from node.engine.requests.routers import AUDIT_NOTICE, FLUSH_NOTICE, NO_LEASE_NOTICE, NOTICE, THROTTLE_NOTICE
+from node.engine.requests.routers import AUDIT_NOTICE, CRASH_NOTICE, FLUSH_NOTICE, NO_LEASE_NOTICE, NOTICE, THROTTLE_NOTICE
 
 cdef enum:
     QUEUE_BYTES_MAX = 8 * 1024 * 1024  # the limit on one backend's unsent requests
@@ -36,6 +36,7 @@ cdef enum:
 UNSENT = b"UNSENT"  # in place of a reply: the connection broke before the whole request was sent
 UNKNOWN = b"UNKNOWN"  # the connection broke, and the node may have executed the request
 SILENT = b"SILENT"  # like UNKNOWN, but we closed the connection after a timeout
+CRASH_NOTE = "crash"  # in Session.notes: the node has crashed in a request of this connection
 
 cdef bytes RESUME = b"*3\r\n$5\r\nHELLO\r\n$6\r\nROUTER\r\n$6\r\nRESUME\r\n"
 
@@ -250,6 +251,10 @@ cdef class Backend(Session):
             elif self.fences and begins(reply, FLUSH_NOTICE, len(FLUSH_NOTICE)):
                 if self.pool is not None:
                     self.pool.scripts.on_flush_mark(self.address, int(span_bytes(reply)[len(FLUSH_NOTICE):]))
+            elif self.fences and begins(reply, CRASH_NOTICE, len(CRASH_NOTICE)):
+                self.notes = {**(self.notes or {}), CRASH_NOTE: True}
+                self.closing = True  # the node waits for that
+                self.close_reason = "its node has crashed"
             elif self.on_push is not None:
                 self.engine.python_calls += 1
                 self.on_push(span_bytes(reply))

@@ -9,6 +9,7 @@ AUDIT_NOTICE: bytes
 THROTTLE_NOTICE: bytes
 FLUSH_NOTICE: bytes
 NO_LEASE_NOTICE: bytes
+CRASH_NOTICE: bytes
 
 def arm_fence(session: Session) -> None: ...
 def withdraw_pops(session: Session) -> None: ...

@@ -34,6 +34,7 @@ AUDIT_NOTICE = b">5\r\n+audited\r\n"  # followed by the command's name, the user
 THROTTLE_NOTICE = b">1\r\n+throttles\r\n"
 FLUSH_NOTICE = b">2\r\n+flushed\r\n:"  # followed by the flush mark (scripts/shard_scripts.pyx)
 NO_LEASE_NOTICE = b">1\r\n+no lease\r\n"
+CRASH_NOTICE = b">1\r\n+crashes\r\n"  # in a request of this connection (sockets/fatal_signals.pyx)
 
 FENCE_NOTE = "fence"  # in Session.notes. dispatch.pyx reads it, and cannot import this module
 cdef bytes LATE = b"TRYAGAIN The request may be late: this node was out of reach"

@@ -1,23 +1,50 @@
 """Writes a report when a fatal signal ends the process. node/lifecycle/crash_report.py sets it up.
 
-The handler allocates nothing and takes no lock. It finds the running command by scanning the sessions, so commands pay nothing.
+For the report, the handler allocates nothing and takes no lock. It finds the running command by scanning the sessions, so commands
+pay nothing.
+
+If that command came from a proxy, the handler then tells the proxy, which keeps it from the next copy (router/proxy/proven_scripts.py).
+That comes last, because TLS may allocate.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING
 from cpython.dict cimport PyDict_Next
 from cpython.object cimport PyObject
+from libc.errno cimport EAGAIN, EINTR, errno
 from libc.signal cimport SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV
 from libc.stdint cimport int64_t
 from libc.stdlib cimport malloc
-from libc.string cimport memset, strlen
+from libc.string cimport memset, strcmp, strlen
 from posix.fcntl cimport O_APPEND, O_CLOEXEC, O_CREAT, O_TRUNC, O_WRONLY, open as open_file
 from posix.signal cimport SA_ONSTACK, SA_RESETHAND, sigaction, sigaction_t, sigaltstack, stack_t
 from posix.time cimport CLOCK_REALTIME, clock_gettime, timespec
 from posix.unistd cimport alarm, close, pread, write
 
+from node.engine.memory.span cimport Span, span_of
 from node.engine.requests.call cimport NOTHING_RUNS
+from node.engine.requests.replies cimport GATHERED
 from node.engine.requests.session cimport Session
+from node.engine.sockets.channels cimport is_channel, socket_send
 from node.engine.sockets.pump cimport Pump
+from node.engine.sockets.tls cimport tls_send_pieces
+
+from node.engine.requests.reply import ROUTER_NAME
+from node.engine.requests.routers import CRASH_NOTICE
+
+cdef extern from "poll.h" nogil:
+    struct pollfd:
+        int fd
+        short events
+        short revents
+    int poll(pollfd *watched, unsigned long count, int timeout_ms)
+    enum:
+        POLLOUT
+        POLLRDHUP
+
+cdef extern from "sys/syscall.h" nogil:
+    long syscall(long number, ...)
+    enum:
+        SYS_gettid
 
 cdef extern from *:
     """
@@ -65,6 +92,7 @@ cdef enum:
     FRAMES_MAX = 64
     NAME_BYTES_MAX = 64
     PATIENCE_S = 5  # then SIGALRM ends a handler that hangs
+    ROUTER_WAIT_MS = 500  # for a router to read; the failover waits as long
 
 cdef struct Writer:
     char *at
@@ -81,6 +109,9 @@ cdef bytes log_after_time = b" "
 cdef bytes log_end = b""
 cdef bint log_quoted = False
 cdef dict sessions = None
+cdef long serving_thread = 0  # no other thread, and no forked child, may write to the sessions
+cdef bytes router_name = ROUTER_NAME
+cdef bytes crash_notice = CRASH_NOTICE
 cdef bint reporting = False
 
 
@@ -132,13 +163,17 @@ cdef void _put_time(Writer *writer, int64_t now_s) noexcept:
     _put(writer, b"+00:00")
 
 
+cdef inline bint _runs_command(Session session) noexcept:
+    return session.changes_mark != NOTHING_RUNS and session.command is not None
+
+
 cdef void _put_commands(Writer *writer) noexcept:
     cdef Py_ssize_t position = 0
     cdef PyObject *session = NULL
     cdef const char *name
     cdef size_t index
     while sessions is not None and PyDict_Next(sessions, &position, NULL, &session):
-        if (<Session> session).changes_mark == NOTHING_RUNS or (<Session> session).command is None:
+        if not _runs_command(<Session> session):
             continue
         _put(writer, b"command: ")
         _put(writer, ascii_of(<PyObject *> (<Session> session).command.name))
@@ -182,6 +217,57 @@ cdef void _write_log(const char *end, int64_t now_s) noexcept:
     _write_file(PyBytes_AS_STRING(log_path), O_APPEND, line, writer.at)
 
 
+cdef bint _await_socket(Session session, short events) noexcept:
+    cdef pollfd watched = pollfd(session.fd, events, 0)
+    return poll(&watched, 1, ROUTER_WAIT_MS) > 0
+
+
+cdef ssize_t _send_some(Session session, const Span *pieces, int count) noexcept:
+    """Waits for room in the socket. Returns the bytes that were sent, or -1."""
+    cdef ssize_t sent
+    while True:
+        if session.tls == NULL:
+            sent = socket_send(session.fd, pieces[0].at, <size_t> pieces[0].len_bytes)
+        else:
+            sent = tls_send_pieces(session.tls, pieces, count)
+        if sent >= 0 or errno not in (EAGAIN, EINTR) or not _await_socket(session, POLLOUT):
+            return sent
+
+
+cdef void _send_crash_notice(Session session) noexcept:
+    cdef Span pieces[GATHERED]
+    cdef int count
+    cdef ssize_t sent
+
+    # Finish the reply that is under way. The later ones must stay, because no replica has their writes.
+    while session.boundary_bytes > 0:
+        count = session.gather(session.out.used_bytes, session.boundary_bytes, pieces, GATHERED)
+        sent = _send_some(session, pieces, count) if count else 0
+        if sent <= 0:
+            return
+        session.advance(sent)
+        session.boundary_bytes -= sent
+
+    pieces[0] = span_of(PyBytes_AS_STRING(crash_notice), len(crash_notice))
+    if _send_some(session, pieces, 1) > 0:
+        _await_socket(session, POLLRDHUP)  # our exit could reset the connection before the router has read
+
+
+cdef void _tell_routers() noexcept:
+    cdef Py_ssize_t position = 0
+    cdef PyObject *found = NULL
+    cdef Session session
+    if sessions is None or syscall(SYS_gettid) != serving_thread:
+        return
+
+    while PyDict_Next(sessions, &position, NULL, &found):
+        session = <Session> found
+        if not _runs_command(session) or session.fd < 0 or is_channel(session.fd) or session.library_name is None:
+            continue
+        if strcmp(PyBytes_AS_STRING(session.library_name), PyBytes_AS_STRING(router_name)) == 0:
+            _send_crash_notice(session)
+
+
 cdef const char *_signal_name(int number) noexcept:
     if number == SIGSEGV:
         return b"SIGSEGV"
@@ -219,6 +305,7 @@ cdef void _on_signal(int number) noexcept:
         writer.at += max(pread(scratch, writer.at, <size_t> (writer.end - writer.at), 0), 0)
         _write_log(writer.at, now.tv_sec)
         _write_file(PyBytes_AS_STRING(report_path), O_TRUNC, report, writer.at)
+        _tell_routers()
     raise_signal(number)  # the default action is restored, so the signal sets the exit status and dumps core
 
 
@@ -262,5 +349,6 @@ def set_crash_log(bytes path not None, bytes before_time not None, bytes after_t
 
 def report_clients_of(Pump pump):
     """Makes the report name the command that a client of this pump is running."""
-    global sessions
+    global sessions, serving_thread
+    serving_thread = syscall(SYS_gettid)
     sessions = None if pump is None else pump.sessions

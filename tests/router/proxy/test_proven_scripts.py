@@ -5,6 +5,7 @@ import hashlib
 import pytest
 import trio
 
+from node.engine.requests.routers import CRASH_NOTICE
 from router.proxy.proven_scripts import LONG_REQUEST_KEPT_MS, LOST_KEPT_MS, PROVEN_MAX, ProvenScripts
 from tests.node.replication.parts import Client
 from tests.router.proxy.scripted_nodes import CLOSED, Cluster
@@ -17,6 +18,7 @@ CALLS = ["EVAL a 1 KEY", "EVALSHA a 1 KEY", "FCALL a 1 KEY", "MULTI|EVAL a 1 KEY
 @pytest.fixture
 async def cluster(nursery, tmp_path, monkeypatch):
     monkeypatch.setattr("node.acl.cluster_users.CONFIRM_S", 0)
+    monkeypatch.setattr("router.proxy.node_connections.FENCES_FIELD", b"+OK")  # the nodes send notices
     made = Cluster()
     await made.start(nursery, tmp_path)
     yield made
@@ -31,6 +33,12 @@ async def call(cluster, lines, key, *replies):
     cluster.replies["a"] = list(replies)
     await cluster.send(lines.replace("KEY", key))
     return str(await cluster.outcome(lines.count("|") + 1))
+
+
+@pytest.mark.parametrize("lines", CALLS)
+async def test_a_nodes_last_words_outweigh_a_success(cluster, lines):
+    await call(cluster, lines, "k", SUCCESS)
+    assert BLAMED in await call(cluster, lines, "bad", CRASH_NOTICE)
 
 
 @pytest.mark.parametrize("lines", CALLS)

@@ -113,6 +113,17 @@ async def test_only_a_waiting_write_moves_to_the_successor(cluster, monkeypatch,
     assert cluster.received.count("b") == was_waiting
 
 
+async def test_a_worker_awaits_no_redirect_from_a_primary_that_was_suspect(cluster, monkeypatch):
+    monkeypatch.setattr("router.proxy.spare_connections.REPLACED_MS", 600_000)
+    cluster.replies["a"] = [b""]
+    await cluster.send("BLPOP k 0")
+    await until(lambda: cluster.received, "the node has the command")
+    cluster.frozen = {"a"}
+    cluster.promote("a", status="suspect")
+    cluster.promote("b")
+    assert (await cluster.outcome(), cluster.received) == (1, ["a", "b"])
+
+
 @pytest.mark.parametrize(
     "lines", ["SET k v", "MULTI|SET k v|EXEC", "SCRIPT FLUSH", "GET k", "MULTI|GET k|EXEC"]
 )
