@@ -11,6 +11,7 @@ import trio
 
 from client.call import POLL_INTERVAL_S
 from client.errors import Failed
+from client.inspection.app_hosts import app_routers
 from client.inspection.finding import Finding
 from client.inspection.node_view import NodeView, Views
 from client.login import MEMBER_USER, WAY_BACK_PREFIX, Login
@@ -201,7 +202,9 @@ async def restore_login(server: Layout, cluster: Layout) -> None:
 async def _stable_address(new: Layout) -> Address:
     """The primary endpoint if there is one, because it survives a failover."""
     primary = new.primaries[0]
-    for address, router in (await new.side.observe(primary.routers)).items():
+    of_apps = app_routers({primary.address: primary})  # their hosts may be switched off
+    routers = [each for each in primary.routers if each not in of_apps]
+    for address, router in (await new.side.observe(routers)).items():
         if not isinstance(router, str) and router.endpoints.primary:
             return Address(address.host, router.endpoints.primary)
     return primary.address

@@ -104,7 +104,9 @@ def divide(seen: Views, names: Collection[str]) -> Survey:
     unheard = app_routers(seen) & {at for each in views for at in each.routers} - seen.keys()
     silent += sorted(at for at in unheard if at.host in hosts)
 
-    obstacles = [trouble] if (trouble := majority_trouble(seen)) else []
+    optional = app_routers(seen)
+    servers = {at: each for at, each in seen.items() if at not in optional}
+    obstacles = [trouble] if (trouble := majority_trouble(servers)) else []
     obstacles += [
         f"{at} does not answer here, but the members have not declared it dead"
         for at in silent
@@ -116,9 +118,11 @@ def divide(seen: Views, names: Collection[str]) -> Survey:
         if line.slots
     ]
     if here:  # a dead machine helps nobody, however ill the others are
-        own = {str(at) for at in (*silent, *(each.address for each in here))}
-        problems = [each for each in judge(seen, HEALTH) if each.row is None or each.row.address not in own]
-        obstacles += summarize(problems, len(seen))
+        own = {str(at) for at in (*silent, *optional, *(each.address for each in here))}
+        problems = [
+            each for each in judge(servers, HEALTH) if each.row is None or each.row.address not in own
+        ]
+        obstacles += summarize(problems, len(servers))
     return Survey(here, elsewhere, dead, lost, obstacles)
 
 

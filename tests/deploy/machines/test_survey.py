@@ -73,3 +73,11 @@ async def test_a_name_leads_to_the_rest_of_a_machine_that_is_partly_removed(fiel
     seen = telling(C, grapevine_removed_from="127.0.0.1,localhost", **{field: "r@127.0.0.1:1"})
     found = divide(seen, await _names_of("localhost", seen, even_former=True))
     assert list(found.dead | found.lost) == ["r"]
+
+
+@pytest.mark.parametrize("is_of_app", [False, True])
+def test_an_ill_router_is_no_obstacle_on_an_applications_host(is_of_app):
+    at = Address("10.0.0.9", 6379)
+    seen = telling(A, grapevine_app_routers=str(at) * is_of_app)
+    seen[at] = replace(HEALTHY[D], id="", address=at, role="router", info={"grapevine_disk_failure": "full"})
+    assert bool(divide(seen, {C.host}).obstacles) != is_of_app
