@@ -12,7 +12,14 @@ from client.ports import BUS_OFFSET, LOCAL_HOST, can_bind, is_free
 from client.topology import Address
 from deploy.local.access.password import shared_config
 from deploy.local.access.users import config_of_members
-from deploy.local.plan import ENDPOINT_PARAMETERS, PROXY_PORT, ClusterPlan, is_beside_bus
+from deploy.local.plan import (
+    ENDPOINT_PARAMETERS,
+    PORT_MAX,
+    PROXY_PORT,
+    ClusterPlan,
+    is_beside_bus,
+    last_settings,
+)
 from deploy.local.processes import PROC, command_line
 from node.slots.shape_planner import some
 
@@ -71,6 +78,7 @@ async def check_ports(plan: ClusterPlan, running: Container[str] = ()) -> None:
         places.insert(0, ("router", plan.router_address(plan.router_port)))
     taken = [(kind, address) for kind, address in places if not is_free(address.port, address.host)]
     if not taken:
+        _check_sentinel_port(plan, running)
         return
 
     # Say who has the first of them, because the remedy depends on that.
@@ -101,6 +109,21 @@ async def check_ports(plan: ClusterPlan, running: Container[str] = ()) -> None:
         raise PortTaken(f"port {address.port}, a router's own port, is taken by {who}: stop it")
     where = "" if address.host == LOCAL_HOST else f" of {address.host}"
     raise PortTaken(f"port {address.port}{where} is taken by {who}: stop it or choose another {option}")
+
+
+def _check_sentinel_port(plan: ClusterPlan, running: Container[str]) -> None:
+    """A drop-in's router opens it only after the restore, which can take minutes."""
+    router = plan.router()
+    if router is None or router.name in running:
+        return
+
+    port = last_settings(plan.settings).get("sentinel-port", "")
+    is_port = port.isdecimal() and 0 < int(port) <= PORT_MAX
+    if is_port and not can_bind(int(port), socket.SOCK_STREAM, plan.client_address_of(router.port).host):
+        raise PortTaken(
+            f"port {port}, for Sentinel clients, is taken by another program: stop it or choose another"
+            " --sentinel-port"
+        )
 
 
 def has_running_router(plan: ClusterPlan, running: Container[str]) -> bool:

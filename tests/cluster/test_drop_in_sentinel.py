@@ -14,7 +14,7 @@ from deploy.local.adoption import find_running
 from deploy.local.drop_in import preset_beside
 from deploy.local.record import existing_record
 from deploy.local.spawn import grapevine_argv
-from tests.cluster.asking import last, until
+from tests.cluster.asking import until
 from tests.support.certificates import Authority
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended]
@@ -52,22 +52,26 @@ def test_sentinel_clients_see_the_keys_of_plain_clients(tmp_path, has_tls):
 
 @pytest.mark.long
 @pytest.mark.failure_detection
-def test_all_ports_name_the_next_voting_router_and_stay_with_it(tmp_path):
+@pytest.mark.parametrize("password", ["", "secret"])
+def test_all_ports_name_the_next_voting_router_and_stay_with_it(tmp_path, password):
     first, *_, own, without_vote, second, at_own, at_without_vote, at_second = free_ports(9)
     options = f"--drop-in --fork --port {first} --replicas 2 --router-port {own} --sentinel-port {at_own}"
+    login = [f"requirepass={password}", f"masterauth={password}"] if password else []
+    options += "".join(f" --set {each}" for each in login[:1])
 
     def until_all_name(port):
         for each in (at_own, at_without_vote, at_second):
             until(each, WHERE, [[HOST, str(port)]])
 
     with launched(tmp_path / "cluster", options.split(), force=True), ExitStack() as stack:
+        login += [f"gossip-key-file={each}" for each in tmp_path.rglob("gossip.keys")]
         for port, sentinel_port, votes in ((without_vote, at_without_vote, "no"), (second, at_second, "yes")):
             (tmp_path / votes).mkdir()
-            settings = (*preset_beside(()), f"sentinel-port={sentinel_port}", f"router-votes={votes}")
+            settings = (*preset_beside(()), *login, f"sentinel-port={sentinel_port}", f"router-votes={votes}")
             words = f"router --port {port} --join {HOST}:{first} --dir {tmp_path / votes}".split()
             argv = grapevine_argv([*words, *(f"--set={each}" for each in settings)])
             router = stack.enter_context(ServerProcess("router", argv, tmp_path / votes / "log"))
-            router.wait_ready(partial(answers, port))
+            router.wait_ready(partial(answers, port, welcome=b"-NOAUTH" if password else b"+"))
         until_all_name(own)
 
         events = stack.enter_context(closing(stack.enter_context(redis.Redis(HOST, at_second)).pubsub()))
@@ -83,6 +87,11 @@ def test_all_ports_name_the_next_voting_router_and_stay_with_it(tmp_path):
             os.kill(pid, signal.SIGCONT)
         until_all_name(second)
 
-        assert last(own, "CONFIG SET failover-patience-ms 600000") == "OK"
+        finder = redis.Sentinel([(HOST, at_without_vote)], password=password or None)
+        with finder.sentinels[0], finder.master_for("mymaster") as client:
+            assert client.set("greeting", "hello")
+
+        with redis.Redis(HOST, own, password=password or None, socket_timeout=30) as client:
+            assert client.config_set("failover-patience-ms", 600000)
         router.kill_and_wait()
         until(at_own, WHERE, [[HOST, str(own)]])

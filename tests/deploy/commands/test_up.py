@@ -92,6 +92,15 @@ async def test_a_taken_port_is_named(kind: socket.SocketKind, offset: int, who: 
             await check_ports(ClusterPlan(1, 1, base, 0, HERE))
 
 
+async def test_a_taken_sentinel_port_is_named_before_anything_starts() -> None:
+    node, router, sentinel = free_ports(3)
+    plan = ClusterPlan(1, 0, node, router, HERE, settings=(f"sentinel-port={sentinel}",))
+    with socket.create_server(("127.0.0.1", sentinel)):
+        await check_ports(plan, running={f"router-{router}"})
+        with pytest.raises(PortTaken, match=f"^port {sentinel}, for Sentinel clients"):
+            await check_ports(plan)
+
+
 def test_the_router_gets_no_port_whose_bus_is_a_nodes_port() -> None:
     # Whatever is taken on this machine: with the bus on port + 10000 none of these is possible.
     assert choose_router_port(range(16_379, 16_385)) not in range(6_379, 6_385)
