@@ -217,7 +217,7 @@ class Router:
         self._tags.on_invalidated = self.proxy.hot.forget
         self.pump.on_close = self._on_close
         self.ports = ClientPorts(config, self.pump)
-        self._local_port = LocalPort(config)
+        self._local_port = LocalPort(config, self.pump)
         self._cut_off = CutOff(self.pump, self.ports, self.endpoints)
         self.proxy.on_client = self._cut_off.on_client
 
@@ -372,7 +372,8 @@ class Router:
                 self.ports.open()
                 for listener, protocol in beside:
                     self.ports.open_beside(self.pump, listener, protocol)
-                await nursery.start(self._local_port.open, self._serve_locally, stack, self._stop)
+                local_protocol = self.ports.protocol or ProxyPort(self.proxy, isolated=True)
+                await nursery.start(self._local_port.run, local_protocol, stack, self._stop)
                 if memcached.wanted:
                     memcached.open(MemcachedProxyPort(self.proxy, self.engine, self.config, self.users))
                 nursery.start_soon(self._watch_ports)
@@ -395,10 +396,6 @@ class Router:
                 memcached.close()
                 self.pump.close_all()
                 nursery.cancel_scope.cancel("stopped")
-
-    def _serve_locally(self, listener: socket.socket) -> None:
-        protocol = self.ports.protocol or ProxyPort(self.proxy, isolated=True)
-        self.ports.open_beside(self.pump, listener, protocol, secure=False)
 
     async def _meet_siblings(self, siblings: SiblingLinks, nursery: trio.Nursery, stack: ExitStack) -> None:
         """Opens the router's own port, and returns when the siblings know it. Raises StartError."""

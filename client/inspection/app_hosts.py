@@ -37,9 +37,9 @@ def app_host_warnings(members: Views) -> Iterator[Finding]:
         )
 
     for view in views:
-        if view.number("grapevine_local_port_taken"):
+        if taken := view.info.get("grapevine_local_taken"):
             yield Finding(
-                f"another server has 127.0.0.1:{view.number('grapevine_local_port')} on the host of"
+                f"another server has {taken.replace(',', ', ')} on the host of"
                 f" {view.address}, so the applications there do not use this cluster",
-                "Stop that server when its data has moved. The router then takes the port.",
+                "Stop that server when its data has moved. The router then takes its place.",
             )

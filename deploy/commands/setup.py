@@ -45,6 +45,11 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     )  # fmt: skip
     parser.add_argument("--app-port", type=port, metavar="P", help="the port at 127.0.0.1 (default: 6379)")
     parser.add_argument(
+        "--app-config", type=Path, metavar="FILE",
+        help="a redis.conf: this command's --app-host serves its port, its unixsocket, and its tls-port with"
+        " a copy of its certificate",
+    )  # fmt: skip
+    parser.add_argument(
         "--witness", action="append", default=[], metavar="HOST[=ZONE]", dest="witnesses",
         help="add a small host with only a router, which votes: the third beside two machines",
     )  # fmt: skip

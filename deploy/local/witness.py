@@ -22,10 +22,12 @@ from deploy.local.record import Started
 from deploy.local.spawn import last_line
 from deploy.local.supervision import TERMINATE_MS
 from gossip.saved_state import SavedState
-from node.config.service_parameters import LOCAL_PORT, UNIX_SOCKETS
+from node.config.service_parameters import LOCAL_CONFIG, LOCAL_PORT, UNIX_SOCKETS
 
 WITNESS: Final = "witness"  # its role in cluster.json
-_FOR_CLIENTS: Final = frozenset({PROXY_PORT, LOCAL_PORT, "http-port", *ENDPOINT_PARAMETERS, *UNIX_SOCKETS})
+_FOR_CLIENTS: Final = frozenset(
+    {PROXY_PORT, LOCAL_CONFIG, LOCAL_PORT, "http-port", *ENDPOINT_PARAMETERS, *UNIX_SOCKETS}
+)
 
 
 async def run_witness(cluster: Launched, spawner: Spawner, task_status: trio.TaskStatus[None]) -> None:

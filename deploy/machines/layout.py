@@ -37,6 +37,7 @@ class Member:
         address: for the first router, the one that it shares with the further ones.
         shared_port, own_port: of a router that shares its machine's ports; else 0.
         local_port: of a router that serves applications on its host; else 0.
+        has_app_config: its host has the lines of a redis.conf, which replace `local_port`.
         is_on_voting_host: False on a host that has only an application.
     """
 
@@ -48,6 +49,7 @@ class Member:
     shared_port: int = 0
     own_port: int = 0
     local_port: int = 0
+    has_app_config: bool = False
     is_on_voting_host: bool = True
 
     @property

@@ -12,10 +12,11 @@ from deploy.local.plan import PORT_MAX, PROXY_PORT, PlanError, is_outside_dir, s
 from deploy.machines.layout import CONTAINERS, Member
 from node.config.config import Config, StartError
 from node.config.config_text import parameter_line
-from node.config.service_parameters import LOCAL_PORT
+from node.config.service_parameters import LOCAL_CONFIG, LOCAL_PORT
 from node.config.tiering_parameters import check_tiering
 
 INSTALLED: Final = "/etc/grapevine"  # where a process finds its files, also in a container
+APP_CONFIG: Final = "app.conf"
 SENTINEL_PORT: Final = "sentinel-port"
 
 # Parameters that the shared file must not have, and what to use instead.
@@ -34,6 +35,7 @@ _MANAGED: Final = {
     **dict.fromkeys(("replica-announce-ip", "replica-announce-port"), "each process has its own"),
     **dict.fromkeys(("router-own-port", "router-votes"), "use --routers"),
     LOCAL_PORT: "use --app-host and --app-port",
+    LOCAL_CONFIG: "use --app-host and --app-config",
     "zone": "write a machine as HOST=ZONE",
 }
 _OF_ROUTERS: Final = ("memcached-port", "memcached-tls-port", PROXY_PORT, SENTINEL_PORT)
@@ -85,6 +87,9 @@ def check_shared(shared: Config, members: Sequence[Member]) -> None:
     has_proxy = shared.text("router-mode") == "proxy" or proxy_port
     if any(each.local_port for each in members) and not has_proxy:
         raise PlanError(f"--app-host needs a proxy: add --set {PROXY_PORT}=6378")
+    hides_cluster = shared.text("router-mode") == "proxy" and shared.flag("router-hide-cluster")
+    if any(each.has_app_config for each in members) and not hides_cluster:
+        raise PlanError("--app-config needs a cluster that was made with --drop-in")
     if shared.integer("router-database") and not has_proxy:
         raise PlanError(f"router-database needs router-mode proxy or {PROXY_PORT}")
     shared.lines(shared.given)  # raises ConfigError for a value that no file can hold
@@ -138,7 +143,9 @@ def member_config(
         *_SECURITY,
         *shared.lines(shared.given - left_out),
     ]
-    if member.local_port:
+    if member.has_app_config:
+        lines.append(f"{LOCAL_CONFIG} {INSTALLED}/{APP_CONFIG}")
+    elif member.local_port:
         lines.append(f"{LOCAL_PORT} {member.local_port}")
     if not member.is_on_voting_host and member.index == 0:  # further routers never vote
         lines += ["router-votes no", f"{SENTINEL_PORT} 0"]

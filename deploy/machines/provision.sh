@@ -1,7 +1,7 @@
 #!/bin/sh
 # Installs the files of this directory, which grapevine setup wrote for one machine, and starts its processes.
 # Run it as root. It restarts nothing: grapevine restart does that, one process at a time. The exception is a router that
-# begins or ceases to share its ports, or to serve 127.0.0.1, because its addresses change.
+# begins or ceases to share its ports, or to serve its host's applications, because its addresses change.
 # PYTHON names the interpreter for the wheel (default: python3).
 set -eu
 cd "$(dirname "$0")"
@@ -58,8 +58,42 @@ if is_foreign ca.crt Grapevine; then kept="$kept ca.crt"; fi
 [ -z "$kept" ] || say "kept your own certificate files in /etc/grapevine:$kept. Delete them to get those of grapevine setup"
 
 own_port() { [ ! -e "$1" ] || sed -n 's/^router-own-port //p' "$1"; }
-addresses() { grep -E '^router-(own|local)-port ' "$1" || true; }
+app_lines() { ! grep -q '^router-local-config ' "$1" || tr -d '"' <"${1%/*}/app.conf"; }
+addresses() { sed -En '/^router-(own|local)-port /p' "$1" && app_lines "$1"; }
 router_unit() { basename "$1" .conf | sed 's/^router-\(.*\)/grapevine-router@\1.service/'; }
+
+# What the routers need beyond their unit, to listen where the applications expect them.
+first_router=etc/router-$(sed -n '1s/.*@\(.*\)\.service/\1/p' units).conf
+rights_file=/etc/systemd/system/grapevine-router@.service.d/applications.conf
+app_value() { app_lines "$first_router" | sed -n "s/^$1 //p"; }
+port_rights() {
+    if { cat "$first_router" && app_lines "$first_router"; } | awk '$1 ~ /(^|-)port$/ && $2 > 0 && $2 < 1024' | grep -q .; then
+        printf '%s=CAP_NET_BIND_SERVICE\n' CapabilityBoundingSet AmbientCapabilities
+    fi
+}
+# Only the socket's owner can replace it, and give it the same group. Its directory may not survive a reboot.
+socket_rights() {
+    path=$(app_value unixsocket)
+    [ -n "$path" ] || return 0
+    folder=$(dirname "$path")
+    if grep -qsxF "# The owner of $path" "$rights_file"; then
+        sed -n '/^# The owner of /,/^ExecStartPre=/p' "$rights_file"
+    else
+        [ -d "$folder" ] || fail "$folder is missing: create it for the user and the group that shall own $path"
+        if [ -S "$path" ]; then model=$path; else model=$folder; fi
+        printf '# The owner of %s\nDynamicUser=no\n' "$path"
+        stat -L --printf 'User=%u\nGroup=%g\n' "$model"
+        echo "ExecStartPre=+/bin/sh -c '[ -d $folder ] || install -d $(stat -L -c '-o %u -g %g -m %a' "$folder") $folder'"
+    fi
+    printf 'ReadWritePaths=-%s\nUMask=0007\n' "$folder"
+    case $(realpath -m "$folder")/ in
+        /tmp/* | /var/tmp/*) echo PrivateTmp=no ;;
+        /home/* | /root/* | /run/user/*) echo ProtectHome=read-only ;;
+    esac
+    app_value unixsocketgroup | sed -n 's/^./SupplementaryGroups=&/p'
+}
+rights=$(port_rights && socket_rights)
+
 changed=
 for file in /etc/grapevine/router-*.conf; do
     [ -e "$file" ] || continue
@@ -87,6 +121,7 @@ for template in *@.service; do
     install -d "/etc/systemd/system/$template.d"
     printf '[Service]\nSupplementaryGroups=grapevine-keys\n' >"/etc/systemd/system/$template.d/keys.conf"
 done
+if [ -n "$rights" ]; then printf '[Service]\n%s\n' "$rights" >"$rights_file"; else rm -f "$rights_file"; fi
 systemctl daemon-reload
 for unit in $changed; do systemctl try-restart "$unit"; done
 xargs systemctl enable --quiet --now <units || fail "the units do not start: see journalctl -u 'grapevine*'"

@@ -30,6 +30,7 @@ from deploy.local.access.tls_files import ca_file, tls_directory
 from deploy.local.drop_in import is_drop_in, preset_beside, require_drop_in
 from deploy.local.plan import PROXY_PORT, PlanError
 from deploy.local.proxy_port import DATABASES, DATABASES_LIMIT, USUAL_PORT, refuse_other_layout
+from deploy.machines.app_config import app_files, entrances_in
 from deploy.machines.certificates import certify_machine, update_authority
 from deploy.machines.compose import compose_file
 from deploy.machines.layout import (
@@ -42,7 +43,14 @@ from deploy.machines.layout import (
     parse_tls_names,
     seeds_of,
 )
-from deploy.machines.member_config import INSTALLED, SENTINEL_PORT, check_shared, member_config, taken_ports
+from deploy.machines.member_config import (
+    APP_CONFIG,
+    INSTALLED,
+    SENTINEL_PORT,
+    check_shared,
+    member_config,
+    taken_ports,
+)
 from deploy.machines.overrides import override_notes
 from node.config.config import Config, ConfigError
 from node.config.config_file import ConfigFile, UnreadableFile, read_typed, replace_file
@@ -84,6 +92,7 @@ class SetupOptions:
     witnesses: Sequence[str] = ()
     app_hosts: Sequence[str] = ()
     app_port: int | None = None
+    app_config: Path | None = None
 
 
 def setup(options: SetupOptions, reporter: Reporter, *, dry_run: bool = False) -> int:
@@ -92,7 +101,11 @@ def setup(options: SetupOptions, reporter: Reporter, *, dry_run: bool = False) -
     try:
         before = _read_layout(directory)
         layout = _merged(before, options)
-        members = layout.members(_addresses(layout))
+        members = [
+            replace(each, has_app_config=_has_app_config(each, options))
+            for each in layout.members(_addresses(layout))
+        ]
+        for_apps = _files_for_apps(options, members)
         shared_file = directory / SHARED_FILE
         shared = Config.load(shared_file if shared_file.exists() else None, options.settings)
         if before is None:
@@ -129,6 +142,8 @@ def setup(options: SetupOptions, reporter: Reporter, *, dry_run: bool = False) -
             _keep_wheel(options.wheel, directory)
         _keep_layout(directory, layout, before)
         notes += _write_all(directory, layout, members, shared, renew=options.renew)
+        for file, content in for_apps.items():
+            replace_file(file, content)
         notes += override_notes(directory, members, shared) if before else []
     except (PlanError, ConfigError, UnreadableFile) as error:
         reporter.failed(str(error))
@@ -139,6 +154,26 @@ def setup(options: SetupOptions, reporter: Reporter, *, dry_run: bool = False) -
     for line in (*_next_steps(directory, layout, members, shared, before), *notes):
         reporter.note(line)
     return 0
+
+
+def _has_app_config(member: Member, options: SetupOptions) -> bool:
+    if not member.local_port:
+        return False
+    if options.app_config and member.host in parse_hosts(options.app_hosts):
+        return True
+    is_dropped = member.host in parse_hosts(options.without)  # and named again, to begin anew
+    return not is_dropped and (options.directory / member.host / "etc" / APP_CONFIG).exists()
+
+
+def _files_for_apps(options: SetupOptions, members: Sequence[Member]) -> dict[Path, bytes]:
+    """What --app-config adds to the directory."""
+    if options.app_config is None:
+        return {}
+    if not (hosts := parse_hosts(options.app_hosts)):
+        raise PlanError("--app-config is for an application's host: name it with --app-host")
+
+    files = app_files(options.app_config, taken_ports([each for each in members if each.host in hosts]))
+    return {options.directory / host / "etc" / name: files[name] for host in hosts for name in files}
 
 
 def _for_new_cluster(shared: Config, members: Sequence[Member], *, drop_in: bool) -> list[str]:
@@ -348,6 +383,9 @@ def _write_machine(directory: Path, target: Path, members: Sequence[Member]) -> 
     target.mkdir(mode=0o700, exist_ok=True)
     for older in target.glob(WHEELS):
         older.unlink()
+    if not members[0].has_app_config:
+        for former in target.glob("etc/app[.-]*"):
+            former.unlink()
     shutil.copyfile(DEPLOY / "machines/provision.sh", target / "provision")
     for unit in UNITS:
         shutil.copyfile(DEPLOY / unit, target / unit)
@@ -413,11 +451,19 @@ def _next_steps(
         lines.append(
             f"sentinel port {sentinel_port}, with TLS and the name {shared.text('sentinel-master-name')}"
         )
-    if layout.app_hosts:
-        lines.append(
-            f"apps     use 127.0.0.1:{layout.app_port} without TLS on {', '.join(layout.app_hosts)}. These"
-            " hosts hold the cluster's secrets"
-        )
+    lines += _lines_for_apps(directory, layout)
     if layout.zones and len(set(layout.voting_hosts.values())) < ZONES_MIN:
         lines.append(f"warning: with fewer than {ZONES_MIN} zones, the loss of one can stop the cluster")
     return lines
+
+
+def _lines_for_apps(directory: Path, layout: Layout) -> list[str]:
+    hosts_at: dict[str, list[str]] = {}
+    for host in layout.app_hosts:
+        file = directory / host / "etc" / APP_CONFIG
+        entrances = entrances_in(file) if file.exists() else f"127.0.0.1:{layout.app_port} without TLS"
+        hosts_at.setdefault(entrances, []).append(host)
+    return [
+        f"apps     use {entrances} on {', '.join(hosts)}. These hosts hold the cluster's secrets"
+        for entrances, hosts in hosts_at.items()
+    ]

@@ -638,6 +638,13 @@ ROUTER_PARAMETERS = (
         " and takes it when it is free. It needs `router-mode proxy` or `router-proxy-port`. 0: off.",
     ),
     Parameter(
+        "router-local-config", _TEXT, "", runtime=False, grapevine_only=True,
+        doc="The redis.conf of a server that this router replaces. As with `router-local-port`, the router"
+        " takes over its `port` at the loopback addresses, its `unixsocket`, and its `tls-port` with its"
+        " `bind` and TLS lines. Only a host's first router does. It needs `router-mode proxy` and"
+        " `router-hide-cluster yes`. Empty: off.",
+    ),
+    Parameter(
         "router-own-port", _PORT, 0, runtime=False, grapevine_only=True, per_process=True,
         doc="Lets the routers of one machine share their ports for clients (docs/operate/routers.md)."
         " Members and tools then reach this router at this port. It uses TLS with `tls-cluster`, or if the"

@@ -11,6 +11,7 @@ from node.config.parameter_kinds import BadValue, Choice, Kind, Parameter, Value
 _TEXT: Final = Kind()
 SYSLOG_FACILITIES: Final = {"user": 1, "daemon": 3, **{f"local{number}": 16 + number for number in range(8)}}
 UNIX_SOCKETS: Final = ("unixsocket", "memcached-unixsocket")
+LOCAL_CONFIG: Final = "router-local-config"
 LOCAL_PORT: Final = "router-local-port"
 OWN_PORT: Final = "router-own-port"
 

@@ -6,6 +6,7 @@ import errno
 import grp
 import os
 import socket
+import stat
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -13,6 +14,7 @@ from pathlib import Path
 from node.config.config import Config, StartError
 from node.config.system_call_filter import chown
 from node.network.kept_listeners import KEPT
+from node.network.listeners import PortTaken
 
 
 @contextmanager
@@ -22,7 +24,8 @@ def listening_at_path(config: Config, parameter: str) -> Iterator[list[socket.so
     The block's end removes it, unless a launcher keeps it open.
 
     Raises:
-        StartError: the path is taken or cannot be made, or `unixsocketgroup` cannot own it.
+        PortTaken: another process listens there.
+        StartError: the path cannot be made, or `unixsocketgroup` cannot own it.
     """
     name = config.text(parameter)
     if not name:
@@ -33,11 +36,13 @@ def listening_at_path(config: Config, parameter: str) -> Iterator[list[socket.so
     with kept or socket.socket(socket.AF_UNIX) as listener:
         try:
             if not kept:
-                _remove_if_abandoned(path)
+                with suppress(FileNotFoundError):  # also if its server removes it just now
+                    _remove_if_abandoned(path)
                 listener.bind(name)
             made = path.stat()
         except OSError as error:
-            raise StartError(f"cannot listen on {parameter} {name}: {error.strerror or error}") from error
+            kind = PortTaken if error.errno == errno.EADDRINUSE else StartError
+            raise kind(f"cannot listen on {parameter} {name}: {error.strerror or error}") from error
         try:
             _restrict(config, path)  # no client can connect before `listen`
             listener.setblocking(False)
@@ -53,9 +58,7 @@ def listening_at_path(config: Config, parameter: str) -> Iterator[list[socket.so
 
 def _remove_if_abandoned(path: Path) -> None:
     """Removes a socket left by a killed process. Raises OSError for any other file, or a socket in use."""
-    if not path.exists():
-        return
-    if not path.is_socket():
+    if not stat.S_ISSOCK(path.stat().st_mode):
         raise OSError(errno.EEXIST, "a file that is no socket is there; choose another path")
     with socket.socket(socket.AF_UNIX) as probe:
         probe.setblocking(False)

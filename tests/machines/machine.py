@@ -61,6 +61,11 @@ class Machine:
         self._unshare = None
         ip("-n", name(number), "addr", "add", f"{self.address}/24", "dev", "eth0")
 
+    @property
+    def root(self):
+        """Its files as seen from outside, until it loses power."""
+        return Path("/proc", (self._place / f"{self.address}.pid").read_text(), "root")
+
     def boot(self):
         if not self._disk.exists():
             self._disk.mkdir()

@@ -8,8 +8,10 @@ from contextlib import ExitStack
 import pytest
 
 from chaos.hosts import HUB
+from deploy.local.access.certificates import make_certificates
 from tests.cluster.local import kill_leftovers
-from tests.machines.recipes import blocks, listing
+from tests.machines.machine import STAND_IN
+from tests.machines.recipes import PAGES, blocks, listing
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.machines
@@ -188,3 +190,87 @@ def test_up_and_status_warn_about_a_remote_node(station):
     with station.serving(node, "ready"):
         wait_until(lambda: warning in station.run("grapevine status", check=False), within_s=60)
         assert warning in station.run(f"grapevine down; {up}")
+
+
+def with_socket_and_tls(heading):
+    """The blocks of a section, with the changes that the page's table asks for."""
+    found = blocks("three-machines", heading)
+    page = (PAGES / "three-machines.md").read_text()
+    for old, new in re.findall(r"^\| (?:either|a socket|TLS) \| `(.*)` \| `(.*)` \|$", page, re.MULTILINE):
+        found = [each.replace(old, new) for each in found]
+    return [each.replace("cacert ca.crt", "cacert ca.crt --cert node.crt --key node.key") for each in found]
+
+
+def test_an_application_keeps_its_socket_and_its_tls_port(site, request):
+    station, hosts = site
+    station.namespace = 4
+    request.addfinalizer(lambda: kill_leftovers(station.home / ".cluster"))
+    make_certificates(station.home / "own", [])
+
+    # The workstation shares only the network with the old host, so it has another path to the socket.
+    path = "/run/redis/redis.sock"
+    from_outside = f"{hosts[4].root}{path}"
+    lines = [
+        "port 6379", "tls-port 6443", "tls-cert-file node.crt", "tls-key-file node.key",
+        "tls-ca-cert-file ca.crt", f"unixsocket {from_outside}", "unixsocketperm 770",
+        f"requirepass {PASSWORD}",
+    ]  # fmt: skip
+    (station.home / "redis.conf").write_text("\n".join(lines))
+    (station.home / "inside.conf").write_text("\n".join(lines).replace(from_outside, path))
+    station.run(
+        "cp own/tls/{ca.crt,node.*} .; ssh root@10.0.0.4 install -d -o daemon -g daemon /run/redis\n"
+        "grapevine up --drop-in --config redis.conf --keep-dump-path --detach"
+    )
+    tls = "ssl_ca_certs=ca.crt&ssl_certfile=node.crt&ssl_keyfile=node.key"
+    urls = (LOCAL_URL, f"unix://:{PASSWORD}@{from_outside}", f"rediss://:{PASSWORD}@localhost:6443?{tls}")
+
+    def switch(block):
+        for ask in asks:
+            ask()
+        station.run(block)
+        for report in [ask() for ask in asks]:
+            assert report["lost"] == 0
+            assert report["pauses_s"]["producer"] < MOVE_S
+
+    with ExitStack() as stack:
+        asks = [stack.enter_context(station.application(url)) for url in urls]
+        station.succeeds(*with_socket_and_tls("Prepare"))
+        station.succeeds(*blocks("three-machines", "With a Unix socket or TLS"), *with_socket_and_tls("Copy"))
+
+        add_router, forth = with_socket_and_tls("Switch")
+        station.run(f"chown daemon: {from_outside}\n{add_router.replace('redis.conf', 'inside.conf')}")
+        switch(forth)
+        assert "PONG" not in station.run("redis-cli -p 6443 --tls --cacert ca.crt ping", check=False)
+        assert STAND_IN or station.run(f"stat -c '%U %G %a' {from_outside}") == "daemon daemon 770\n"
+
+        copy_back, back, old_port = with_socket_and_tls("Go back")
+        station.run(copy_back)
+        switch(back)
+        station.run(old_port.replace(path, from_outside))
+        assert [ask()["lost"] for ask in asks] == [0, 0, 0]
+
+
+@pytest.mark.skipif(STAND_IN, reason="it tests the restrictions of the unit")
+def test_a_router_gets_the_rights_for_a_low_port_and_a_socket(site):
+    station, hosts = site
+    provision = "scp -rq cluster/10.0.0.1 root@10.0.0.1: && ssh root@10.0.0.1 sh 10.0.0.1/provision"
+    station.run(
+        f"mkdir cluster; echo {PASSWORD} >cluster/password\n"
+        "grapevine setup --drop-in 10.0.0.1 --app-host 10.0.0.1 --app-port 379 --nodes 1 --wheel dist/*.whl\n"
+        f"{provision}\nexport REDISCLI_AUTH={PASSWORD}\n"
+        f"grapevine scale --shards 1 --replicas 0 -u rediss://10.0.0.1:6379 {CA}"
+    )
+    assert cli_on(station, 1, "-p 379 set a 1") == "OK\n"
+
+    station.run("ssh root@10.0.0.1 install -d -o daemon -g daemon /run/redis")
+    for path in ("/tmp/redis.sock", "/run/redis/redis.sock"):
+        (station.home / "redis.conf").write_text(f"port 0\nunixsocket {path}\nunixsocketgroup users\n")
+        station.run(f"grapevine setup --app-host 10.0.0.1 --app-config redis.conf; {provision}")
+        assert cli_on(station, 1, f"-s {path} get a") == "1\n"
+        assert "refused" in cli_on(station, 1, "-p 379 ping")
+
+    station.run(f"grapevine setup; {provision}")
+    hosts[1].power_off()
+    hosts[1].boot()
+    wait_until(lambda: cli_on(station, 1, f"-s {path} ping") == "PONG\n", within_s=60)
+    assert station.run(f"stat -c '%U %G %a' {hosts[1].root}{path}") == "daemon users 770\n"

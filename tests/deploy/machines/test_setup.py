@@ -11,6 +11,7 @@ from cryptography import x509
 
 from deploy.cli import main
 from node.config.config import Config
+from tests.support.certificates import Authority
 
 HOSTS = ("10.0.0.1", "10.0.0.2=b", "10.0.0.3")
 
@@ -304,5 +305,50 @@ def test_an_older_format_becomes_4_only_while_a_host_needs_that(tmp_path, more):
 )
 def test_routers_that_could_not_serve_are_refused(tmp_path, capsys, words, reason):
     assert main(["setup", *words.split()]) == 1
+    assert reason in " ".join(capsys.readouterr().err.split())
+    assert not (tmp_path / "cluster").exists()
+
+
+def write_redis_conf(place, more=""):
+    authority = Authority(place, "ca")
+    certificate, key = authority.vouch("server")
+    lines = (
+        f"tls-port 6379\ntls-cert-file {certificate}\ntls-key-file {key}\ntls-ca-cert-file {authority.file}"
+    )
+    (place / "redis.conf").write_text(f"{lines}\nunixsocket /run/r.sock\nmaxmemory 1gb\n{more}\n")
+
+
+def test_only_the_named_host_gets_a_redis_conf_and_keeps_it(tmp_path, capsys):
+    write_redis_conf(tmp_path)
+    assert main(["setup", "--drop-in", *HOSTS, "--app-host", "10.0.0.4", "--app-config", "redis.conf"]) == 0
+    assert "use TLS port 6379, /run/r.sock on 10.0.0.4" in capsys.readouterr().out
+    (tmp_path / "redis.conf").unlink()
+    assert main(["setup", "--app-host", "10.0.0.5"]) == 0
+
+    etc = tmp_path / "cluster/10.0.0.4/etc"
+    assert list(tmp_path.rglob("app.key")) == [etc / "app.key"]
+    names = ("port", "tls-key-file", "tls-auth-clients", "maxmemory")
+    assert list(map(Config.load(etc / "app.conf").show, names)) == ["0", "/etc/grapevine/app.key", "yes", "0"]
+    assert Config.load(etc / "router-6379.conf").integer("router-local-port") == 0
+
+    assert main(["setup", "--without", "10.0.0.4", "--app-host", "10.0.0.4"]) == 0
+    assert list(etc.glob("app*")) == []
+    assert Config.load(etc / "router-6379.conf").integer("router-local-port") == 6379
+
+
+@pytest.mark.parametrize(
+    ("words", "line", "reason"),
+    [
+        ("--drop-in", "", "name it with --app-host"),
+        ("--app-host 10.0.0.4", "", "made with --drop-in"),
+        ("--drop-in --app-host 10.0.0.4", "bind *", "the cluster has port 6379"),
+        ("--drop-in --app-host 10.0.0.4", "unixsocket r.sock", "absolute path"),
+        ("--drop-in --app-host 10.0.0.4", "unixsocket '/a b'", "only letters"),
+        ("--drop-in --app-host 10.0.0.4", "tls-key-file gone.key", "tls-key-file"),
+    ],
+)
+def test_a_redis_conf_that_no_router_could_follow_is_refused(tmp_path, capsys, words, line, reason):
+    write_redis_conf(tmp_path, line)
+    assert main(["setup", *HOSTS, "--app-config", "redis.conf", *words.split()]) == 1
     assert reason in " ".join(capsys.readouterr().err.split())
     assert not (tmp_path / "cluster").exists()
