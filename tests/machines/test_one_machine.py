@@ -370,14 +370,13 @@ def test_regions(station):
 
 
 def test_passwords_and_settings(station):
-    """The cluster begins without a password, and its members log in as `default`."""
+    """The cluster begins without a password."""
     local = Local(station)
     (station.home / ".cluster/password").unlink()
     station.run("export -n REDISCLI_AUTH\n")
     station.run("grapevine up --detach --shards 1")
     local.fill()
-    for_members, for_default, _ = commands("security", "Passwords")
-    local.at_each(for_members)
+    _, for_default = commands("security", "Passwords")
     station.succeeds(for_default)
     station.run("export REDISCLI_AUTH=SECRET\n")
     define, use = commands("security", "The members' login")
