@@ -10,7 +10,8 @@ from huey import PriorityRedisExpireHuey, RedisHuey, crontab
 PORT, DATABASE = int(os.environ["REDIS_PORT"]), int(os.environ["REDIS_DATABASE"])
 KIND = PriorityRedisExpireHuey if os.environ.get("HUEY_KIND") == "priority" else RedisHuey
 
-huey = KIND("grapevine", host="127.0.0.1", port=PORT, db=DATABASE)
+# By default, a quick reader takes the error of a first attempt for the result.
+huey = KIND("grapevine", host="127.0.0.1", port=PORT, db=DATABASE, store_intermediate_errors=False)
 
 
 @huey.task()
