@@ -3,23 +3,26 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
+from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
 from client.resp import as_bytes
 from node.acl.log import REASONS
-from node.acl.rules import CATEGORIES, Permissions, RuleError
+from node.acl.rules import CATEGORIES, Account, Permissions, RuleError
 from node.acl.users import new_password
 from node.command_table import command
 from node.commands.arguments import integer, shown, wrong_subcommand
 from node.commands.audit import user_rules
+from node.commands.command import list_names
 from node.commands.help import help_row
 from node.commands.removed import redirect_if_removed
 from node.commands.secret_arguments import all_from
 from node.context import process_of
 from node.engine.requests.authorization import selected_database
 from node.engine.requests.reply import OK, CommandError, Reply, SetReply
+from node.engine.requests.steps import Steps, in_slices
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session
@@ -46,13 +49,7 @@ def cat(session: Session, args: list[bytes]) -> Reply:
     category = shown(args[2])
     if category.lower() not in CATEGORIES:
         raise CommandError(f"ERR Unknown category '{category[:128]}'")
-    rows = [found.spec for found in session.engine.registry.commands()]
-    return [
-        each.name.encode()
-        for spec in rows
-        for each in (spec, *spec.subcommands)
-        if category.lower() in each.categories
-    ]
+    return list_names(session, lambda spec: category.lower() in spec.categories)
 
 
 def set_user(session: Session, args: list[bytes]) -> Reply:
@@ -120,7 +117,20 @@ def _permissions(found: Permissions) -> dict[bytes, Reply]:
 
 
 def listing(session: Session, _args: list[bytes]) -> Reply:
-    return list(map(as_bytes, process_of(session).users.lines()))
+    return list_users(session, process_of(session).users.accounts.values())
+
+
+def list_users(session: Session, accounts: Iterable[Account]) -> Reply:
+    """A handler's result: the lines of ACL LIST for these users."""
+    return session.reply_in_steps(in_slices(_lines(sorted(accounts, key=attrgetter("name")))))
+
+
+def _lines(accounts: list[Account]) -> Steps[Reply]:
+    lines = []
+    for account in accounts:
+        lines.append(as_bytes(f"user {account.name} {account.describe()}"))
+        yield
+    return lines
 
 
 def names(session: Session, _args: list[bytes]) -> Reply:

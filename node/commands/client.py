@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable
 from functools import partial
-from itertools import filterfalse
+from io import BytesIO
 from typing import TYPE_CHECKING
 
 from client.resp import as_bytes
@@ -24,7 +24,6 @@ from node.commands.client_filters import (
     Filter,
     capa_of,
     flags_of,
-    is_unlisted,
     read_filters,
     split_options,
     state_of,
@@ -35,6 +34,7 @@ from node.context import node_of, process_of
 from node.engine.memory.checkpoints import is_halted, with_checkpoints
 from node.engine.requests.dialled_host import DIALLED
 from node.engine.requests.reply import NO_REPLY, OK, UNBLOCK_NOTE, UNBLOCKED, CommandError, Reply, Verbatim
+from node.engine.requests.steps import Steps, in_slices
 from node.engine.sockets.census import memory_of
 from node.engine.structures.whole_databases import database_of
 from node.recorders.closed_clients import relay_field
@@ -43,7 +43,7 @@ from node.replication.standalone_failover import Phase
 if TYPE_CHECKING:
     from node.engine.requests.session import Session
 
-_LINES_PER_STEP = 100  # CLIENT LIST lines per step, which takes less than half a millisecond
+_AT_ONCE_MAX = 16  # so few clients are listed as they are at one moment
 _INVALID_ID = "ERR Invalid client ID"
 
 
@@ -62,7 +62,7 @@ def describe(session: Session, now_ms: int, asker: Session | None = None) -> str
     return (
         f"id={session.id} addr={session.address} laddr={session.local_address} fd={session.fd}"
         f" name={shown(session.name)} age={max(0, now_ms - session.created_ms) // 1000}"
-        f" idle={max(0, now_ms - session.active_ms) // 1000} flags={flags_of(session)}"
+        f" idle={max(0, now_ms - session.active_ms) // 1000} flags={flags_of(session, state)}"
         f" db={session.database_number}"
         f" sub={channels} psub={patterns} ssub={shard_channels} multi={session.queued_count}"
         f" watch={state.watched_count}"
@@ -91,7 +91,7 @@ def client_id(session: Session, _args: list[bytes]) -> Reply:
 
 
 def info(session: Session, _args: list[bytes]) -> Reply:
-    return Verbatim(b"txt", _lines([session], session))
+    return Verbatim(b"txt", _line(session, session))
 
 
 def listing(session: Session, args: list[bytes]) -> Reply:
@@ -101,28 +101,30 @@ def listing(session: Session, args: list[bytes]) -> Reply:
     return session.reply_in_steps(listing_steps(session, args))
 
 
-def listing_steps(session: Session, args: list[bytes]) -> Generator[None, None, Verbatim]:
+def listing_steps(session: Session, args: list[bytes]) -> Steps[Verbatim]:
     """The steps of CLIENT LIST [filter ...]. Raises CommandError at once for a wrong filter."""
     options = dict(split_options(args[2:], _INVALID_ID))
     id_words = with_checkpoints(options.pop("id", ()))
     ids = [integer(word, _INVALID_ID) for word in id_words]  # the reply keeps this order
     fits = read_filters(session, options.items())
-    if not ids:
-        ids = sorted(each.id for each in filterfalse(is_unlisted, process_of(session).pump.sessions.values()))
-    return _list_in_steps(session, ids, fits)
+    return in_slices(_list_in_steps(session, ids or sorted(process_of(session).pump.sessions), fits))
 
 
-def _list_in_steps(session: Session, ids: list[int], fits: Filter) -> Generator[None, None, Verbatim]:
+def _list_in_steps(session: Session, ids: list[int], fits: Filter) -> Steps[Verbatim]:
     """Clients that disconnect before their step are left out."""
     sessions = process_of(session).pump.sessions
-    parts = []
-    for at in range(0, len(ids), _LINES_PER_STEP):
-        if at and not is_halted():  # steps wait for the end of a halt
+    own_line = _line(session, session) if fits(session) else b""  # before it waits for this reply
+    is_long = len(ids) > _AT_ONCE_MAX
+
+    text = BytesIO()
+    for other in map(sessions.get, ids):
+        if other is session:
+            text.write(own_line)
+        elif other is not None and fits(other):
+            text.write(_line(other, session))
+        if is_long and not is_halted():  # steps wait for the end of a halt
             yield
-        found = filter(None, map(sessions.get, ids[at : at + _LINES_PER_STEP]))
-        wanted = list(filter(fits, found))
-        parts.append(_lines(wanted, session))
-    return Verbatim(b"txt", b"".join(parts))
+    return Verbatim(b"txt", text.getvalue())
 
 
 def setname(session: Session, args: list[bytes]) -> Reply:
@@ -285,9 +287,8 @@ def kill(session: Session, args: list[bytes]) -> Reply:
     return len(victims)
 
 
-def _lines(sessions: Sequence[Session], asker: Session) -> bytes:
-    now_ms = asker.engine.monotonic_now_ms
-    return as_bytes("".join([f"{describe(session, now_ms, asker)}\n" for session in sessions]))
+def _line(session: Session, asker: Session) -> bytes:
+    return as_bytes(f"{describe(session, asker.engine.monotonic_now_ms, asker)}\n")
 
 
 _client = partial(command, group="connection", categories="connection")

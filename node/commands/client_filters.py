@@ -98,7 +98,7 @@ def read_filters(caller: Session, options: Iterable[tuple[str, list[bytes]]]) ->
     return lambda other: (
         not is_unlisted(other)
         and SIBLING_NOTE not in (other.notes or ())
-        and all(fits(other) != option.startswith("not-") for option, fits in filters.items())
+        and (not filters or all(fits(other) != option.startswith("not-") for option, fits in filters.items()))
     )
 
 
@@ -134,7 +134,9 @@ def _read_filter(caller: Session, option: str, values: list[bytes]) -> Filter:
             if not letters.issubset(_LETTERS[name]):
                 which = "provided" if name == option else option.upper()
                 raise CommandError(f"ERR Unknown {name} found in the {which} filter: {text}")
-            return lambda other: letters.issubset(flags_of(other) if name == "flags" else capa_of(other))
+            return lambda other: letters.issubset(
+                flags_of(other, state_of(other)) if name == "flags" else capa_of(other)
+            )
         case "authenticated":
             wanted = _yes_or_no(value)
             return lambda other: _is_authenticated(other) == wanted
@@ -177,9 +179,8 @@ def _is_authenticated(session: Session) -> bool:
     return session.authenticated or session.engine.default_user.open or not session.is_client
 
 
-def flags_of(session: Session) -> str:
+def flags_of(session: Session, state: ConnectionState) -> str:
     """The `flags` field of CLIENT LIST."""
-    state = state_of(session)
     return (
         ("O" if state.monitors else "")
         + ("S" if session.receives_stream else "")

@@ -11,11 +11,12 @@ from node.commands.help import help_row
 from node.commands.secret_arguments import all_from
 from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.memory.glob import matches
-from node.engine.requests.reply import CommandError, Constant, Reply, SetReply, Status
+from node.engine.requests.reply import CommandError, Constant, Reply, Rows, SetReply, Status
+from node.engine.requests.steps import Steps, in_slices
 from node.engine.structures.module_types import MODULES
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from node.engine.requests.registry import Command
     from node.engine.requests.session import Session
@@ -23,15 +24,19 @@ if TYPE_CHECKING:
 
 def everything(session: Session, _args: list[bytes]) -> Reply:
     """COMMAND: every row."""
-    return _whole_table(tuple(session.engine.registry.commands()))[0]
+    return _when_encoded(session, _whole_table(tuple(session.engine.registry.commands()))[0])
+
+
+def _when_encoded(session: Session, reply: Constant) -> Reply:
+    return session.reply_in_steps(in_slices(reply.prepare(session.resp)))
 
 
 @lru_cache(maxsize=2)  # a router has a second table for its Sentinel port
 def _whole_table(rows: tuple[Command, ...]) -> tuple[Constant, Constant]:
     """The replies of COMMAND and COMMAND DOCS, which many clients ask for on each new connection."""
     return (
-        Constant(lambda: [describe(row.spec) for row in rows]),
-        Constant(lambda: {row.spec.name.encode(): document(row.spec) for row in rows}),
+        Constant(lambda: Rows(_describe_lazily, [row.spec for row in rows])),
+        Constant(lambda: Rows(_document_lazily, {row.name.encode(): row.spec for row in rows})),
     )
 
 
@@ -44,43 +49,63 @@ def info(session: Session, args: list[bytes]) -> Reply:
     if len(args) == 2:
         return everything(session, args)
     found = [_find(session, name) for name in with_checkpoints(args[2:])]
+    return session.reply_in_steps(in_slices(_descriptions(found, session.resp)))
+
+
+def _descriptions(found: list[Command | None], resp: int) -> Steps[Reply]:
+    for row in filter(None, dict.fromkeys(found)):
+        yield from _description(row).prepare(resp)
     return [None if row is None else _description(row) for row in found]
 
 
 @lru_cache(maxsize=1024)  # room for all rows, so that a long request describes none twice
 def _description(row: Command) -> Constant:
-    return Constant(partial(describe, row.spec))
+    return Constant(partial(_describe_lazily, row.spec))
 
 
 def docs(session: Session, args: list[bytes]) -> Reply:
     """COMMAND DOCS: a map by name. Unknown names are left out."""
     if len(args) == 2:
-        return _whole_table(tuple(session.engine.registry.commands()))[1]
+        return _when_encoded(session, _whole_table(tuple(session.engine.registry.commands()))[1])
     found = [_row(session, name) for name in with_checkpoints(args[2:])]
-    return {name.encode(): document(spec) for name, spec in _by_name(found).items()}
+    return _when_encoded(session, Constant(partial(Rows, _document_lazily, _by_name(found))))
 
 
-def _by_name(specs: Sequence[CommandSpec | None]) -> dict[str, CommandSpec]:
-    return {spec.name: spec for spec in specs if spec is not None}
+def _by_name(specs: Sequence[CommandSpec | None]) -> dict[bytes, CommandSpec]:
+    return {spec.name.encode(): spec for spec in specs if spec is not None}
 
 
 def listing(session: Session, args: list[bytes]) -> Reply:
     """COMMAND LIST [FILTERBY MODULE name | ACLCAT category | PATTERN pattern]: names only."""
-    specs = [spec for row in _rows(session) for spec in (row, *row.subcommands)]
+    return list_names(session, _read_filter(args))
+
+
+def list_names(session: Session, fits: Callable[[CommandSpec], bool]) -> Reply:
+    """A handler's result: the names of the commands and subcommands that fit."""
+    return session.reply_in_steps(in_slices(_names(_rows(session), fits)))
+
+
+def _read_filter(args: list[bytes]) -> Callable[[CommandSpec], bool]:
     match [word.lower() for word in args[2:4]], args[4:]:
         case [], []:
-            pass
+            return lambda _: True
         case [b"filterby", b"module"], [name]:
             groups = [each.group for each in MODULES if each.name.encode() == name]
-            specs = [spec for spec in specs if spec.group in groups]
+            return lambda spec: spec.group in groups
         case [b"filterby", b"aclcat"], [category]:
             wanted = category.lower().decode("latin-1")
-            specs = [spec for spec in specs if wanted in spec.categories]
+            return lambda spec: wanted in spec.categories
         case [b"filterby", b"pattern"], [pattern]:
-            specs = [spec for spec in specs if matches(pattern, spec.name.encode(), ignore_case=True)]
-        case _:
-            raise CommandError("ERR syntax error")
-    return [spec.name.encode() for spec in specs]
+            return lambda spec: matches(pattern, spec.name.encode(), ignore_case=True)
+    raise CommandError("ERR syntax error")
+
+
+def _names(rows: Sequence[CommandSpec], fits: Callable[[CommandSpec], bool]) -> Steps[Reply]:
+    names: list[bytes] = []
+    for row in rows:
+        names += [spec.name.encode() for spec in (row, *row.subcommands) if fits(spec)]
+        yield
+    return names
 
 
 def getkeys(session: Session, args: list[bytes]) -> Reply:
@@ -98,8 +123,16 @@ def getkeysandflags(session: Session, args: list[bytes]) -> Reply:
     ]
 
 
-def describe(spec: CommandSpec) -> list[Reply]:
-    """A row as COMMAND INFO sends it."""
+def _describe_lazily(spec: CommandSpec) -> Reply:
+    return describe(spec, Rows(describe, spec.subcommands) if spec.subcommands else None)
+
+
+def _document_lazily(spec: CommandSpec) -> Reply:
+    return document(spec, Rows(document, _by_name(spec.subcommands)))
+
+
+def describe(spec: CommandSpec, subcommands: Rows | None = None) -> list[Reply]:
+    """A row as COMMAND INFO sends it. `subcommands` puts off the work for those."""
     return [
         spec.name.encode(),
         spec.arity,
@@ -110,12 +143,12 @@ def describe(spec: CommandSpec) -> list[Reply]:
         SetReply([Status(b"@" + category.encode()) for category in sorted(spec.categories)]),
         SetReply([tip.encode() for tip in spec.tips]),
         SetReply([_describe_keys(keys) for keys in spec.key_specs]),
-        [describe(sub) for sub in spec.subcommands] or SetReply([]),  # a set when empty, as in Redis
+        subcommands or list(map(describe, spec.subcommands)) or SetReply([]),  # a set when empty, as in Redis
     ]
 
 
-def document(spec: CommandSpec) -> dict[bytes, Reply]:
-    """A row as COMMAND DOCS sends it."""
+def document(spec: CommandSpec, subcommands: Rows | None = None) -> dict[bytes, Reply]:
+    """A row as COMMAND DOCS sends it. `subcommands` puts off the work for those."""
     out: dict[bytes, Reply] = {
         b"summary": spec.summary.encode(),
         b"since": spec.since.encode(),
@@ -130,7 +163,7 @@ def document(spec: CommandSpec) -> dict[bytes, Reply]:
     if spec.arguments:
         out[b"arguments"] = syntax.describe(syntax.parse(spec.arguments), _key_runs(spec))
     if spec.subcommands:
-        out[b"subcommands"] = {sub.name.encode(): document(sub) for sub in spec.subcommands}
+        out[b"subcommands"] = subcommands or {sub.name.encode(): document(sub) for sub in spec.subcommands}
     return out
 
 

@@ -13,7 +13,7 @@ from node.commands.arguments import SYNTAX_ERROR, shown
 from node.commands.audit import parameter_values
 from node.commands.help import help_row
 from node.commands.secret_arguments import secret_parameters
-from node.config.config import ConfigError, SetError
+from node.config.config import Config, ConfigError, SetError
 from node.config.redis_conf import BY_ANY_NAME
 from node.context import node_of, process_of
 from node.engine.memory.checkpoints import with_checkpoints
@@ -28,20 +28,23 @@ if TYPE_CHECKING:
 def get(session: Session, args: list[bytes]) -> Reply:
     """CONFIG GET pattern ...: every parameter that fits one of the patterns."""
     config = process_of(session).config
-    values: dict[str, str] = {}
     found: dict[bytes, Reply] = {}
     for pattern in with_checkpoints(args[2:], 200 * len(BY_ANY_NAME)):
-        if pattern.translate(None, b"*?[") != pattern:
-            values = values or config.shown()
-            for name, value in values.items():
-                if matches(pattern, name.encode(), ignore_case=True):
-                    found[name.encode()] = as_bytes(value)
+        if pattern == b"*":
+            found |= config.rendered(_encoded_values)
+        elif pattern.translate(None, b"*?[") != pattern:
+            values = config.rendered(_encoded_values)
+            found |= {name: values[name] for name in values if matches(pattern, name, ignore_case=True)}
         elif (text := config.show(shown(pattern.lower()))) is not None and pattern.lower() not in found:
             found[pattern] = as_bytes(text)
 
     if session.user.limited and config.text("masteruser") == MEMBER_USER:  # that password has all rights
         found |= {name: b"" for name in found if name.lower() in (b"masterauth", b"primaryauth")}
     return found
+
+
+def _encoded_values(config: Config) -> dict[bytes, bytes]:
+    return {name.encode(): as_bytes(value) for name, value in config.shown().items()}
 
 
 def change(session: Session, args: list[bytes]) -> Reply:

@@ -12,8 +12,9 @@ from node.commands.arguments import shown
 from node.commands.help import help_row
 from node.context import process_of
 from node.engine.memory.checkpoints import with_checkpoints
+from node.engine.requests.info_lines import histogram_us
 from node.engine.requests.reply import CommandError, Reply, Verbatim
-from node.recorders.slow_log import SAMPLES_KEPT, LatencyMonitor, Series, histogram_us
+from node.recorders.slow_log import SAMPLES_KEPT, LatencyMonitor, Series
 
 if TYPE_CHECKING:
     from node.engine.requests.registry import Command
@@ -61,16 +62,15 @@ def histogram(session: Session, args: list[bytes]) -> Reply:
     engine = session.engine
     if len(args) > 2:
         named = dict.fromkeys(engine.registry.get(shown(name)) for name in with_checkpoints(args[2:]))
-        wanted = chain.from_iterable(_family(each) for each in named if each is not None)
+        wanted = list(chain.from_iterable(_family(each) for each in named if each is not None))
     else:
-        wanted = chain.from_iterable(_family(each) for each in engine.registry.commands())
+        wanted = [each for each in engine.registry.used() if each.children is None]
     found: dict[bytes, Reply] = {}
     for each in wanted:
-        pairs = histogram_us(each, engine.ticks_per_us)
-        if pairs:
+        if within := histogram_us(each, engine.ticks_per_us):
             found[each.name.encode()] = {
-                b"calls": pairs[-1][1],
-                b"histogram_usec": cast("Reply", dict(pairs)),
+                b"calls": max(within.values()),
+                b"histogram_usec": cast("Reply", within),
             }
     return found
 

@@ -6,7 +6,8 @@ It reads that from the cluster's directory, so it holds under a launcher of any 
 from __future__ import annotations
 
 from dataclasses import dataclass
-from os.path import exists
+from functools import lru_cache
+from os.path import exists, isabs
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Self
 
@@ -14,6 +15,12 @@ if TYPE_CHECKING:
     from node.config.config import Config
 
 LAUNCHER_LOCK: Final = "cluster.lock"
+
+
+@lru_cache(maxsize=1)  # each INFO of a drop-in asks, and pathlib is slow
+def _places(own: str | Path) -> tuple[Path, str, Path]:
+    path = Path(own)
+    return path.parent, path.name, path.parent / LAUNCHER_LOCK
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,8 +33,9 @@ class Siblings:
     @classmethod
     def of(cls, config: Config) -> Self | None:
         """None for a process that belongs to no local cluster."""
-        own = Path(config.text("dir")).absolute()
-        return cls(own.parent, own.name) if exists(own.parent / LAUNCHER_LOCK) else None
+        own = config.text("dir")
+        directory, own_name, lock = _places(own if isabs(own) else Path(own).absolute())
+        return cls(directory, own_name) if exists(lock) else None
 
     def has(self, kind: str, port: int) -> bool:
         """Whether the cluster has a 'node' or a 'router' at this port."""

@@ -21,7 +21,8 @@ from client.user_figures import user_fields
 from node.databases import database_fields, prefix_fields
 from node.engine.data.survey import average_ttl_ms, count_keys
 from node.engine.memory.checkpoints import is_write_halted
-from node.engine.requests.info_lines import Lines, split_lines
+from node.engine.requests.info_lines import Lines, commandstats_lines, latencystats_lines, split_lines
+from node.engine.requests.steps import Steps
 from node.engine.scripts.scripts import scripts_in
 from node.engine.sockets.info_sections import clients_lines, cpu_lines, memory_lines, stats_lines
 from node.engine.structures.module_types import MODULES
@@ -32,7 +33,6 @@ from node.monitoring.hit_ratio import node_fields
 from node.monitoring.user_figures import figures_by_user
 from node.namespaces.statistics import namespace_fields
 from node.recorders.meter import resident_bytes
-from node.recorders.slow_log import percentile_us
 from node.search_hooks import search_info
 from node.version import GRAPEVINE_VERSION, REDIS_VERSION, VALKEY_VERSION
 
@@ -144,9 +144,14 @@ def section_names(wanted: Sequence[str]) -> set[str]:
     return names
 
 
-def collect(node: ProcessContext, names: Set[str]) -> dict[str, list[tuple[str, object]]]:
+def collect(node: ProcessContext, names: Set[str]) -> Steps[dict[str, list[tuple[str, object]]]]:
     """The fields of these sections, in the order of INFO. A number may come as its text."""
-    return {name: _as_fields(section(node)) for name, (_, section) in _SECTIONS.items() if name in names}
+    sections = {}
+    for name, (_, section) in _SECTIONS.items():
+        if name in names:
+            sections[name] = _as_fields(section(node))
+            yield
+    return sections
 
 
 def format_sections(sections: Mapping[str, Iterable[tuple[str, object]]]) -> str:
@@ -279,31 +284,15 @@ _MODULES: Final = _as_lines(
 )
 
 
-def _commandstats(node: ProcessContext) -> Fields:
-    ticks_per_us = node.engine.ticks_per_us
-    for row in node.engine.registry.used():
-        if row.calls or row.rejected or row.failed:
-            spent_us = row.ticks / ticks_per_us if ticks_per_us else 0.0
-            yield (
-                f"cmdstat_{row.name}",
-                f"calls={row.calls},usec={spent_us:.0f},usec_per_call={spent_us / (row.calls or 1):.2f},"
-                f"rejected_calls={row.rejected},failed_calls={row.failed}",
-            )
+def _commandstats(node: ProcessContext) -> str:
+    return commandstats_lines(node.engine.registry.used(), node.engine.ticks_per_us)
 
 
-def _latencystats(node: ProcessContext) -> Fields:
+def _latencystats(node: ProcessContext) -> str:
     if not node.config.flag("latency-tracking"):
-        return
+        return ""
     percents = node.config.text("latency-tracking-info-percentiles").split()
-    for row in node.engine.registry.used():
-        if percents and row.latencies():
-            yield (
-                f"latency_percentiles_usec_{row.name}",
-                ",".join(
-                    f"p{percent}={percentile_us(row, float(percent), node.engine.ticks_per_us):.3f}"
-                    for percent in percents
-                ),
-            )
+    return latencystats_lines(node.engine.registry.used(), percents, node.engine.ticks_per_us)
 
 
 def _errorstats(node: ProcessContext) -> Fields:

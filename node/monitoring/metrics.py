@@ -19,8 +19,9 @@ from client.inspection.member_health import disk_failure, is_left_out, write_ref
 from client.topology import parse_fields
 from client.user_figures import parse_users
 from node.cluster.member_node import ClusterNode
+from node.engine.requests.steps import Steps, in_slices
 from node.monitoring.http import HttpRequest, HttpResponse, Page
-from node.monitoring.info import render
+from node.monitoring.info import collect, format_sections, section_names
 from node.monitoring.info_metrics import add_field
 from node.monitoring.prometheus_format import Exposition, Tally
 from node.monitoring.readiness import healthz, readyz
@@ -69,11 +70,26 @@ async def metrics(
         slots: None leaves out the metrics of slots.
         users: the same for those of users.
     """
+    parts: list[str] = []
+    for _ in in_slices(_write_metrics(parts, process, slots, users)):
+        await trio.lowlevel.checkpoint()
+    return "".join(parts)
+
+
+def _write_metrics(
+    parts: list[str], process: ProcessContext, slots: SlotMetrics | None, users: UserMetrics | None
+) -> Steps[None]:
+    info: dict[str, str] = {}
+    sections = yield from collect(process, section_names(["everything"]))
+    for section, fields in sections.items():
+        info |= parse_fields(format_sections({section: fields}))
+        yield
+
     out = Exposition()
     out.add("redis_up", 1, text="Always 1 while the process is running.")
-    info = parse_fields(render(process, ("everything",)))
     for name, value in info.items():
         add_field(out, name, value)
+        yield
     out.add(
         "redis_start_time_seconds", process.meter.started_s, text="Unix time at which the process started."
     )
@@ -87,15 +103,20 @@ async def metrics(
     _add_tiering(out, info)
     _add_health(out, info)
     _add_risks(out, process, info)
-    await trio.lowlevel.checkpoint()
-    await add_usage(out, info)
+
+    yield
+    yield from add_usage(out, info)
     if users is not None:
+        yield
         users.add_to(out, parse_users(info))
-    await _add_calls(out, process)
+    yield from _add_calls(out, process)
     _add_cluster(out, process)
     if slots is not None:
-        await slots.add_to(out, leads=not process.is_replica)
-    return str(out)
+        yield from slots.add_to(out, leads=not process.is_replica)
+
+    for text in out.texts():
+        parts.append(text)
+        yield
 
 
 def _add_link(out: Exposition, info: Mapping[str, str]) -> None:
@@ -110,7 +131,7 @@ def _add_link(out: Exposition, info: Mapping[str, str]) -> None:
     out.add("redis_slave_repl_offset", info["slave_repl_offset"], **primary)
 
 
-async def _add_calls(out: Exposition, process: ProcessContext) -> None:
+def _add_calls(out: Exposition, process: ProcessContext) -> Steps[None]:
     slow_log = process.slow_commands.slow_log
     out.add("redis_slowlog_length", len(slow_log), text="Entries in the slow log.")
     ticks_per_us = process.engine.ticks_per_us
@@ -124,7 +145,7 @@ async def _add_calls(out: Exposition, process: ProcessContext) -> None:
             tally.total = round(command.ticks / ticks_per_us)
             text = "Command latency, in microseconds."
             out.histogram("redis_commands_latencies_usec", tally, text, cmd=command.name)
-            await trio.lowlevel.checkpoint()
+            yield
 
 
 def _add_cluster(out: Exposition, process: ProcessContext) -> None:

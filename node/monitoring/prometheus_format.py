@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
+from itertools import accumulate
 
 
 class Tally:
@@ -44,12 +45,13 @@ class Exposition:
         self._family(name, kind, text).samples.append(f"{name}{_labelled(labels)} {value}")
 
     def histogram(self, name: str, tally: Tally, text: str = "", **labels: str) -> None:
-        family, seen = self._family(name, "histogram", text), 0
-        for bound, count in zip((*tally.bounds, "+Inf"), tally.buckets, strict=True):
-            seen += count
-            family.samples.append(f"{name}_bucket{_labelled({**labels, 'le': str(bound)})} {seen}")
-        family.samples.append(f"{name}_sum{_labelled(labels)} {tally.total}")
-        family.samples.append(f"{name}_count{_labelled(labels)} {seen}")
+        bucket = f"{name}_bucket" + _labelled({**labels, "le": ""}).removesuffix('"}')
+        counts = zip((*tally.bounds, "+Inf"), accumulate(tally.buckets), strict=True)
+        self._family(name, "histogram", text).samples += [
+            "\n".join([f'{bucket}{bound}"}} {seen}' for bound, seen in counts]),
+            f"{name}_sum{_labelled(labels)} {tally.total}",
+            f"{name}_count{_labelled(labels)} {sum(tally.buckets)}",
+        ]
 
     def _family(self, name: str, kind: str, text: str) -> _Family:
         family = self._families.get(name)
@@ -57,11 +59,15 @@ class Exposition:
             family = self._families[name] = _Family(kind, text or name.replace("_", " "))
         return family
 
-    def __str__(self) -> str:
-        lines = []
+    def texts(self) -> Iterator[str]:
+        """The finished lines of each name."""
         for name, family in self._families.items():
-            lines += [f"# HELP {name} {family.help}", f"# TYPE {name} {family.kind}", *family.samples]
-        return "\n".join(lines) + "\n"
+            yield "\n".join(
+                [f"# HELP {name} {family.help}", f"# TYPE {name} {family.kind}", *family.samples, ""]
+            )
+
+    def __str__(self) -> str:
+        return "".join(self.texts())
 
 
 def _labelled(labels: Mapping[str, str]) -> str:

@@ -8,16 +8,15 @@ from __future__ import annotations
 from heapq import nlargest
 from typing import TYPE_CHECKING, Final
 
-import trio
-
 from gossip.slots import SLOT_COUNT
+from node.engine.requests.steps import Steps
 from node.monitoring.prometheus_format import Exposition, Tally
 from node.slot_databases import used_databases
 
 if TYPE_CHECKING:
     from node.engine.requests.engine import Engine
 
-TOGETHER: Final = 512  # slots per batch, which takes a fraction of a millisecond
+TOGETHER: Final = 64  # slots per batch, which takes a fraction of a millisecond
 NAMED: Final = 10  # how many of the largest and of the busiest slots are listed
 KEY_BOUNDS: Final = tuple(4**power for power in range(12))  # 1 to 4 million keys
 BYTE_BOUNDS: Final = tuple(1024 * 4**power for power in range(12))  # 1 KB to 4 GB
@@ -31,7 +30,7 @@ class SlotMetrics:
         self._calls = engine.count_slot_calls()
         self._before = [0] * SLOT_COUNT
 
-    async def add_to(self, out: Exposition, *, leads: bool) -> None:
+    def add_to(self, out: Exposition, *, leads: bool) -> Steps[None]:
         """Adds the metrics of this node's slots.
 
         Args:
@@ -41,7 +40,7 @@ class SlotMetrics:
         heavy: list[tuple[int, int, int]] = []
         busy: list[tuple[int, int, int]] = []
         for first in range(0, SLOT_COUNT, TOGETHER):
-            await trio.lowlevel.checkpoint()
+            yield
             part = range(first, first + TOGETHER)
             busy = nlargest(NAMED, [*busy, *self._busy(part)])
             if leads and (used := used_databases(self._keyspace)):

@@ -8,13 +8,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-import trio
-
 from client.inspection.namespace_usage import Usage, node_usage
+from node.engine.requests.steps import Steps
 from node.monitoring.hit_ratio import CURVE, NAMESPACE_PREFIX, PERCENTS, REASONS, namespace_fields
 from node.monitoring.prometheus_format import Exposition
 
-TOGETHER: Final = 16  # namespaces between two turns of the clients
 READ_COUNTERS: Final[Mapping[str, str]] = {
     "hits": "Reads that found their key.",
     "misses": "Reads that found no key.",
@@ -27,12 +25,11 @@ WRITE_COUNTERS: Final[Mapping[str, str]] = {
 }
 
 
-async def add_usage(out: Exposition, info: Mapping[str, str]) -> None:
+def add_usage(out: Exposition, info: Mapping[str, str]) -> Steps[None]:
     """Adds the metrics of one node. A replica reports only its reads, so that sums count each key once."""
     _add_forecast(out, "grapevine_forecast", info)
-    for number, (name, usage) in enumerate(node_usage(info)):
-        if number % TOGETHER == 0:
-            await trio.lowlevel.checkpoint()
+    for name, usage in node_usage(info):
+        yield
         _add_namespace(out, name, usage, leads=info["role"] == "master")
         if line := info.get(NAMESPACE_PREFIX + name):
             _add_forecast(out, "grapevine_namespace_forecast", namespace_fields(line), name=name)

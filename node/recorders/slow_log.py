@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import accumulate, islice
+from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from node.engine.requests.reply import HOST_NOTE, POLL_NAME, ROUTER_NAME
@@ -228,34 +228,3 @@ class SlowCommands:
                 of the clients since the last beat, whatever its cause.
         """
         self.latency.add(event, self._clock_us() // 1_000_000, duration_us // 1000)
-
-
-# ------------------------------------------------------------------------------------- latencies of commands
-
-
-def percentile_us(command: Command, percent: float, ticks_per_us: float) -> float:
-    """The latency at this percentile of a command's calls, to within an eighth; 0.0 if none was timed."""
-    classes = command.latencies()
-    if not classes or ticks_per_us <= 0:
-        return 0.0
-    wanted = sum(calls for _, calls in classes) * percent / 100
-    seen = accumulate(calls for _, calls in classes)
-    bound = next(bound for (bound, _), so_far in zip(classes, seen, strict=True) if so_far >= wanted)
-    return bound / ticks_per_us
-
-
-def histogram_us(command: Command, ticks_per_us: float) -> list[tuple[int, int]]:
-    """A cumulative histogram: (bound in us, calls within it), for each bound at which the count grows.
-
-    The bounds are Redis's: 1.024 us and its doublings, cut to whole microseconds.
-    """
-    pairs: list[tuple[int, int]] = []
-    seen, bound_ns = 0, 1024
-    for bound, calls in command.latencies():
-        while bound * 1000 > bound_ns * ticks_per_us:
-            bound_ns *= 2
-        seen += calls
-        if pairs and pairs[-1][0] == bound_ns // 1000:
-            pairs.pop()
-        pairs.append((bound_ns // 1000, seen))
-    return pairs

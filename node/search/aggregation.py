@@ -12,8 +12,9 @@ from typing import Any, Final, TypeAlias
 
 from node.engine.requests.queries import QueryMemory
 from node.engine.requests.reply import CommandError
+from node.engine.requests.steps import Steps
 from node.search.expressions import Expression, Row, Value, as_number
-from node.search.merging import Pace, Steps, drain, sort, sort_key, truncate
+from node.search.merging import Pace, drain, sort, sort_key, truncate
 
 ROWS_MAX: Final = 100_000
 COMPUTED_BYTES_MAX: Final = 128 << 20

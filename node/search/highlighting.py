@@ -10,11 +10,12 @@ from typing import Final, NamedTuple
 
 from node.engine.requests.queries import QueryMemory
 from node.engine.requests.reply import CommandError
+from node.engine.requests.steps import Steps
 from node.engine.search.documents import split_words
 from node.engine.search.filters import word_fits
 from node.search import query as clauses
 from node.search.languages import STEM_MARK, stemmer
-from node.search.merging import Pace, Steps
+from node.search.merging import Pace
 from node.search.query import Filter, Pattern, Word
 from node.search.schema import Schema
 from node.search.words import NAME, Words

@@ -8,10 +8,11 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from node.engine.requests.reply import CommandError, Reply
+from node.engine.requests.steps import Steps
 from node.search.aggregation import ROWS_MAX, Limit, Run, aggregate
 from node.search.cursors import Cursor, Cursors
 from node.search.expressions import Row
-from node.search.merging import Pace, Steps, drain, sort
+from node.search.merging import Pace, drain, sort
 from node.search.query import Hit, Knn, Query, ShardResult, VectorRange
 from node.search.query_parser import NEIGHBOURS_MAX
 from node.search.replies import as_texts, flat, merged, row_of

@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Iterator
 from itertools import chain, islice
 from time import perf_counter
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeVar
 
+from node.engine.requests.steps import Steps
 from node.search.json_scalars import JsonScalar
 from node.search.query import Hit, Knn, Query, ShardResult
 
 T = TypeVar("T")
-Steps: TypeAlias = Generator[None, None, T]
 
 STEP_S: Final = 0.000_25
 _INVERTED: Final = bytes(range(255, -1, -1))

@@ -15,10 +15,10 @@ from node.engine.data.database_layout import Place
 from node.engine.requests.followed_stream import applying_session
 from node.engine.requests.queries import QUERIES
 from node.engine.requests.reply import CommandError
+from node.engine.requests.steps import Steps
 from node.engine.structures.whole_databases import prefix_of
 from node.search.catalog import Catalog, Definition, IndexKey, encode, renamed
 from node.search.local_index import LocalIndex
-from node.search.merging import Steps
 from node.search.query import Query
 from node.search.schema import decode_schema
 from node.snapshots.saved_indexes import CATALOG_COMMAND

@@ -10,12 +10,13 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from node.engine.requests.reply import CommandError, Reply
+from node.engine.requests.steps import Steps
 from node.search.aggregation import ROWS_MAX, Run, aggregate
 from node.search.cursors import Cursor, Cursors
 from node.search.expressions import Row, Value, as_number, number_text
 from node.search.highlighting import Marker
 from node.search.json_scalars import JsonScalar, typed
-from node.search.merging import Pace, Steps, drain, merge, truncate
+from node.search.merging import Pace, drain, merge, truncate
 from node.search.query import Hit, IndexStats, ShardResult
 from node.search.request_parser import DISTANCE, FIGURES, PAGE, RESULTS_MAX, Plan
 from node.search.schema import Field, Schema, TagField, TextField, VectorField

@@ -20,6 +20,7 @@ from node.context import node_with
 from node.engine.memory.checkpoints import is_halted
 from node.engine.requests.databases import read_refusal
 from node.engine.requests.reply import OK, CommandError, Reply
+from node.engine.requests.steps import Steps
 from node.engine.structures.whole_databases import prefix_of
 from node.search.catalog import (
     Catalog,
@@ -38,7 +39,6 @@ from node.search.cluster_catalog import ClusterCatalog
 from node.search.cursors import Cursors
 from node.search.gathering import Action, Gathering, ShardRequest
 from node.search.local_index import check_schema
-from node.search.merging import Steps
 from node.search.node_indexes import NodeIndexes, within
 from node.search.query import Query
 from node.search.schema import encode_schema

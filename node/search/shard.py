@@ -9,8 +9,8 @@ import msgspec
 from client.resp import BULK_BYTES_MAX
 from node.engine.data.hidden_databases import ARRIVED, ARRIVING
 from node.engine.requests.reply import CommandError, Reply
+from node.engine.requests.steps import Steps
 from node.search.gathering import ShardAnswer, ShardRequest, decode_request, pack
-from node.search.merging import Steps
 from node.search.node_indexes import NodeIndexes, within
 from node.slot_databases import used_databases
 from node.slots.shard_ids import shard_id_of

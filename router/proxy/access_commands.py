@@ -48,8 +48,8 @@ def _load(session: Session, args: list[bytes]) -> Reply:
 
 
 def _listing(session: Session, _args: list[bytes]) -> Reply:
-    lines = process_of(session).users.lines()
-    return [as_bytes(line) for line in lines if _is_shown(session, line.split(" ")[1])]
+    accounts = process_of(session).users.accounts.values()
+    return acl.list_users(session, (each for each in accounts if _is_shown(session, each.name)))
 
 
 def _names(session: Session, _args: list[bytes]) -> Reply:

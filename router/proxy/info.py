@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence, Set
-from functools import cache, cached_property, partial
+from functools import cache, cached_property, lru_cache, partial
+from itertools import chain
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 import trio
@@ -16,6 +17,7 @@ import trio
 from client.resp import encode_command
 from client.topology import parse_fields
 from node.engine.requests.info_lines import human
+from node.engine.requests.steps import Steps
 from node.memory.compression import ratio_text
 from node.monitoring.hit_ratio import combine
 from node.monitoring.info import ratio
@@ -28,10 +30,12 @@ if TYPE_CHECKING:
     from router.proxy.slot_owners import SlotOwners
 
 Report: TypeAlias = Mapping[str, str]
-Sections: TypeAlias = dict[str, list[tuple[str, object]]]
+Fields: TypeAlias = list[tuple[str, object]]
+Sections: TypeAlias = dict[str, Fields]
 
 WAIT_S: Final = 0.2
 FRESH_S: Final = 0.1  # limits the load on the primaries: some clients send INFO on each connection
+JOINED_TOGETHER: Final = 8  # fields in one step
 FORMER_PRIMARIES_MAX: Final = 1_000
 OF_PRIMARIES: Final = ("persistence", "search", "tiering", "compression")  # about things that a router lacks
 SUMMED_SECTIONS: Final = frozenset(
@@ -60,17 +64,35 @@ class _Summary:
     def __init__(self, present: list[Report], ever: list[Report]) -> None:
         self.present = present
         self.ever = ever
-        self._joined = cache(partial(_joined, present, ever))
-        self.added_fields = cache(partial(_added_fields, present))
+        self._joined: dict[str, object | None] = {}
+        self.keyspace = cache(partial(_keyspace, present))
 
     @cached_property
     def memory(self) -> dict[str, object]:
         return _memory(self.present)
 
-    def value(self, name: str, own: object, known: Mapping[str, object]) -> object:
-        """Of one field: the known one, or else the primaries' joined, or else the router's own."""
-        value = known[name] if name in known else self._joined(name)
-        return own if value is None else value
+    @cached_property
+    def added_fields(self) -> Sections:
+        return _added_fields(tuple(map(tuple, self.present)))
+
+    @cached_property
+    def namespaces(self) -> Fields:
+        runs = {each["run_id"] for each in self.present}
+        return summed_info(self.present, [each for each in self.ever if each["run_id"] not in runs])
+
+    def values(self, fields: Fields, known: Mapping[str, object]) -> Steps[Fields]:
+        """Each field with the known value, or else the primaries' joined, or else the router's own."""
+        joined = self._joined
+        missing = [name for name, _ in fields if name not in joined and name not in known]
+        for at in range(0, len(missing), JOINED_TOGETHER):
+            for name in missing[at : at + JOINED_TOGETHER]:
+                joined[name] = _joined(self.present, self.ever, name)
+            yield
+
+        return [
+            (name, own if (value := known[name] if name in known else joined[name]) is None else value)
+            for name, own in fields
+        ]
 
 
 class PrimaryReports:
@@ -103,6 +125,9 @@ class PrimaryReports:
                 self._asking[address] = trio.Event()
                 self._start(self._fetch, address, slot, ask)
         awaited = {address: self._asking[address] for address in self._asking.keys() & owners - self._silent}
+        if not awaited:
+            return
+
         with trio.move_on_after(WAIT_S):
             for answered in awaited.values():
                 await answered.wait()
@@ -146,7 +171,7 @@ class PrimaryReports:
         clients: Callable[[], Iterable[tuple[str, int]]],
         layout: DatabaseLayout,
         forwarded: Set[str],
-    ) -> None:
+    ) -> Steps[None]:
         """Replaces the router's own figures in `sections`, as info_rules.py says.
 
         Args:
@@ -166,8 +191,10 @@ class PrimaryReports:
             sizes = (_total(present, f"compression_{name}_bytes") for name in ("plain", "saved"))
             known["compression_ratio"] = ratio_text(*sizes)
         known |= dict(clients()) if sections.keys() & {"clients", "stats"} else {}
+        yield
+
         for section in sections.keys() & PREFIXES.keys():
-            sections[section] += summary.added_fields(section)
+            sections[section] += summary.added_fields[section]
         for section in sections.keys() & {
             "server",
             "clients",
@@ -176,29 +203,37 @@ class PrimaryReports:
             "replication",
             *OF_PRIMARIES,
         }:
-            sections[section] = [(name, summary.value(name, own, known)) for name, own in sections[section]]
+            sections[section] = yield from summary.values(sections[section], known)
+            yield
+
         # Lettuce and Predis ask for this section alone, and would read from the replicas that it names.
         if "replication" in sections and len(sections) > 1:
             sections["replication"] += _replicas(present)
         if "stats" in sections:
             sections["stats"].append(("grapevine_silent_primaries", len(self._silent)))
         if "commandstats" in sections:
-            sections["commandstats"] = _commandstats(sections["commandstats"], ever, forwarded)
+            sections["commandstats"] = yield from _commandstats(sections["commandstats"], ever, forwarded)
         if "namespaces" in sections:
-            former = [self._by_run[run] for run in self._by_run.keys() - self._run_at.values()]
-            sections["namespaces"] = summed_info(present, former)
+            yield
+            sections["namespaces"] = summary.namespaces
         if "keyspace" in sections:
-            sections["keyspace"] = _keyspace(present, layout)
+            yield
+            sections["keyspace"] = summary.keyspace(layout)
 
 
 def _total(reports: Iterable[Report], name: str) -> int:
     return sum(int(report.get(name, 0)) for report in reports)
 
 
-def _added_fields(reports: Iterable[Report], section: str) -> list[tuple[str, object]]:
-    """The fields of this section that a router lacks, without values."""
-    names = (name for each in reports for name in each if name.startswith(PREFIXES[section]))
-    return [(name, "") for name in dict.fromkeys(names)]
+@lru_cache(maxsize=1)  # the names in the reports seldom change
+def _added_fields(names_by_report: tuple[tuple[str, ...], ...]) -> Sections:
+    """The fields that a router lacks, without values."""
+    any_prefix = tuple(chain(*PREFIXES.values()))
+    names = [name for name in dict.fromkeys(chain(*names_by_report)) if name.startswith(any_prefix)]
+    return {
+        section: [(name, "") for name in names if name.startswith(prefixes)]
+        for section, prefixes in PREFIXES.items()
+    }
 
 
 def _joined(present: Sequence[Report], ever: Sequence[Report], name: str) -> object | None:
@@ -255,37 +290,42 @@ def _memory(reports: Sequence[Report]) -> dict[str, object]:
 
 def _commandstats(
     own: Iterable[tuple[str, object]], reports: Iterable[Report], forwarded: Set[str]
-) -> list[tuple[str, object]]:
+) -> Steps[Fields]:
     rows = [(name, str(value)) for name, value in own]
-    rows += [
-        (name, value)
-        for report in reports
-        for name, value in report.items()
-        if name.startswith("cmdstat_") and name.removeprefix("cmdstat_") in forwarded
-    ]
+    for report in reports:
+        yield
+        rows += [
+            (name, value)
+            for name, value in report.items()
+            if name.startswith("cmdstat_") and name.removeprefix("cmdstat_") in forwarded
+        ]
+
     sums: defaultdict[str, Counter[str]] = defaultdict(Counter)
     for name, value in rows:
+        yield
         sums[name].update({key: int(number) for key, number in _pairs(value).items()})
-    return [
-        (
-            name,
+
+    fields: Fields = []
+    for name, row in sums.items():
+        yield
+        line = (
             f"calls={row['calls']},usec={row['usec']},usec_per_call={ratio(row['usec'], row['calls']):.2f},"
-            f"rejected_calls={row['rejected_calls']},failed_calls={row['failed_calls']}",
+            f"rejected_calls={row['rejected_calls']},failed_calls={row['failed_calls']}"
         )
-        for name, row in sums.items()
-    ]
+        fields.append((name, line))
+    return fields
 
 
 def _keyspace(reports: Iterable[Report], layout: DatabaseLayout) -> list[tuple[str, object]]:
     """The databases by the numbers that the router's clients select."""
     sums: defaultdict[int, Counter[str]] = defaultdict(Counter)
     for report in reports:
-        for name, value in report.items():
+        for name in [each for each in report if "db" in each]:
             kind, _, digits = name.partition("db")
             if kind not in ("", "prefix_") or not digits.isdecimal():
                 continue
             number = int(digits)
-            found = _pairs(value)
+            found = _pairs(report[name])
             if kind and number in layout.spread - {layout.reserved}:  # these are ordinary keys of database 0
                 continue
 

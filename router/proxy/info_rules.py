@@ -13,7 +13,6 @@ derived      is computed from the members' figures by info.py, namespaces.py or 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from fnmatch import fnmatchcase
 from functools import lru_cache
 from typing import Final, Literal, TypeAlias
 
@@ -27,7 +26,8 @@ JOINS: Final[dict[Rule, Callable[[Iterable[int]], int]]] = {
 # Cluster clients go by cluster_enabled.
 ONE_SERVER: Final = {"redis_mode": "standalone", "role": "master", "master_failover_state": "no-failover"}
 
-# A name wins over a pattern, and an earlier pattern over a later one.
+# A name wins over a pattern, and an earlier pattern over a later one. A pattern has one star, or
+# ends in # for a number.
 INFO: Final[dict[Rule, str]] = {
     "one_server": " ".join(ONE_SERVER),
     "clients": """
@@ -37,8 +37,8 @@ INFO: Final[dict[Rule, str]] = {
     "derived": """
         used_memory*_human maxmemory maxmemory_human used_memory_peak_perc used_memory_dataset_perc
         allocator_frag_ratio rss_overhead_ratio mem_fragmentation_ratio grapevine_silent_primaries cmdstat_*
-        db[0-9]* namespace_* hit_ratio_* hitratio_* sampled_reads misses_* never_read_* eviction_age_seconds
-        compression_ratio user_* loading slave[0-9]*
+        db# namespace_* hit_ratio_* hitratio_* sampled_reads misses_* never_read_* eviction_age_seconds
+        compression_ratio user_* loading slave#
     """,
     "smallest": "rdb_last_save_time tiering_direct_io connected_slaves",
     "largest": """
@@ -102,18 +102,26 @@ OVER_ROUTERS: Final = """
 """
 
 _RULES: Final = {name: rule for rule, names in INFO.items() for name in names.split()}
+_PATTERNS: Final = [name for name in _RULES if "*" in name]
+
+
+def _fits(name: str, pattern: str) -> bool:
+    """Not fnmatch, which would compile each pattern during the first INFO."""
+    head, star, tail = pattern.partition("*")
+    return name.startswith(head) and name.endswith(tail, len(head)) if star else name == pattern
 
 
 @lru_cache(maxsize=1024)
 def rule_of(name: str) -> Rule | None:
     """The rule for a field of INFO; None if it has none."""
-    return _RULES.get(name) or next((rule for each, rule in _RULES.items() if fnmatchcase(name, each)), None)
+    named = _RULES.get(name) or _RULES.get(name.rstrip("0123456789") + "#")
+    return named or next((_RULES[each] for each in _PATTERNS if _fits(name, each)), None)
 
 
 @lru_cache(maxsize=1024)
 def is_added_over_routers(name: str) -> bool:
     """Whether OVER_ROUTERS names this field."""
-    return any(fnmatchcase(name, each) for each in OVER_ROUTERS.split())
+    return any(_fits(name, each) for each in OVER_ROUTERS.split())
 
 
 def fields_with(rule: Rule) -> Iterator[str]:

@@ -6,7 +6,8 @@ import math
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
+from weakref import WeakValueDictionary
 
 import trio
 
@@ -14,9 +15,11 @@ from client.resp import ErrorReply, ReplyParser, encode_bulk, encode_command
 from client.user_figures import user_fields
 from node.commands import commands_by_name
 from node.commands.arguments import shown
-from node.context import ProcessContext, process_of
+from node.context import ProcessContext
+from node.engine.data.database_layout import DatabaseLayout
 from node.engine.proxy.forwarding import Client
 from node.engine.requests.reply import POLL_NAME, CommandError, Reply, Verbatim
+from node.engine.requests.steps import SharedSteps, Steps, in_slices
 from node.monitoring.info import LOCAL, collect, format_sections, section_names
 from node.network.endpoints import info_for
 from router.proxy import info, reports
@@ -38,6 +41,7 @@ from router.siblings.links import SiblingLinks
 from router.siblings.logs import SiblingLogs
 
 INFO_SECTIONS_MAX: Final = 64  # more arguments than that can only repeat a section
+PARSED_BYTES: Final = 256  # in one step
 RUN_AT_NODES: Final = frozenset({"exec", "publish", "spublish"})  # besides the data commands
 OUTAGES: Final = (b"-CLUSTERDOWN ", b"-BUSY ", b"-ERR the node ")  # the last: it is silent, or has failed
 
@@ -45,6 +49,37 @@ OUTAGES: Final = (b"-CLUSTERDOWN ", b"-BUSY ", b"-ERR the node ")  # the last: i
 def _is_outage(reply: bytes) -> bool:
     """Whether this is an error about the node's state, and not about the request or its user."""
     return reply.startswith(OUTAGES) or (reply.startswith(b"-") and CONNECTING.encode() in reply)
+
+
+class _Question(NamedTuple):
+    """All that makes one client's INFO differ from another's. The last two are whole sections."""
+
+    names: frozenset[str]
+    layout: DatabaseLayout
+    is_loading: bool
+    hides_cluster: bool
+    hitratio: tuple[tuple[str, object], ...]
+    users: tuple[tuple[str, object], ...]
+
+
+def _info_steps(client: Client, text: SharedSteps[bytes]) -> Steps[Reply]:
+    yield  # the other clients of this turn join before the text is begun
+    return Verbatim(b"txt", info_for(client, (yield from text.follow())))
+
+
+def _ready(reply: Reply) -> Steps[Reply]:
+    yield from ()
+    return reply
+
+
+def _parsed(encoded: bytes) -> Steps[object]:
+    parser = ReplyParser()
+    replies = []
+    for at in range(0, len(encoded), PARSED_BYTES):
+        yield
+        replies += parser.feed(encoded[at : at + PARSED_BYTES])
+    [reply] = replies
+    return reply
 
 
 class Monitoring:
@@ -68,7 +103,8 @@ class Monitoring:
     ) -> None:
         self._states = states
         self._retries = retries
-        self._data_commands = data_commands
+        self._forwarded = data_commands | RUN_AT_NODES
+        self._texts: WeakValueDictionary[_Question, SharedSteps[bytes]] = WeakValueDictionary()
         self._reports = info.PrimaryReports(start)
         self._forecasts = info.PrimaryReports(start, info.FORECAST_REQUEST)
         self._users = ClusterUserFigures(router, start)
@@ -80,8 +116,14 @@ class Monitoring:
         if siblings is not None:
             self._siblings = SiblingFigures(router, siblings, states.figures, self._reset_own)
 
-    async def reply(self, request: Request) -> Reply:
-        """The reply to a command with the rule `report`. Raises CommandError."""
+    async def reply(self, request: Request) -> Steps[Reply]:
+        """Asks the other members about a command with the rule `report`.
+
+        Returns:
+            The steps that build the reply.
+        Raises:
+            CommandError: the steps may raise it too.
+        """
         client, links, name, words = request
         if name == "info":
             return await self._info(client, links, words)
@@ -110,7 +152,7 @@ class Monitoring:
         self._router.users.reset_statistics()
         self._reports.reset()
 
-    async def _info(self, client: Client, links: NodeConnections, words: list[bytes]) -> Verbatim:
+    async def _info(self, client: Client, links: NodeConnections, words: list[bytes]) -> Steps[Reply]:
         names = section_names([shown(word) for word in words[1 : 1 + INFO_SECTIONS_MAX]])
         if LOCAL in names:
             show_members_to(client)
@@ -126,51 +168,71 @@ class Monitoring:
         if siblings is not None:
             await siblings.refresh(names)
 
-        # Join them with the router's own figures.
-        sections = collect(process_of(client), names)
+        # These sections need requests of their own.
+        hitratio: info.Fields = []
+        if "hitratio" in names and LOCAL not in names:
+            links = self._states.for_no_database(links)
+            await self._forecasts.refresh(links.routes, partial(self._retries.ask, links))
+            hitratio = self._forecasts.forecast(links.routes)
+        users = user_fields(await self._users.total()) if "users" in names and LOCAL not in names else []
+
+        # A crowd shares one text. It is begun after all of them have asked, so it is current for each.
+        question = _Question(
+            frozenset(names), layout, is_loading, hides_cluster(client), tuple(hitratio), tuple(users)
+        )
+        text = self._texts.get(question)
+        if text is None or text.has_begun:
+            text = self._texts[question] = SharedSteps(lambda: in_slices(self._info_text(question)))
+        return _info_steps(client, text)
+
+    def _info_text(self, question: _Question) -> Steps[bytes]:
+        """Joins the other members' reports with the router's own figures."""
+        names = question.names
+        siblings = None if LOCAL in names else self._siblings
+        sections = yield from collect(self._router, names)
         if siblings is not None:
             siblings.add_to(sections)
         if LOCAL not in names:
-            self._reports.apply_rules(
+            yield from self._reports.apply_rules(
                 sections,
                 clients=self._states.figures if siblings is None else siblings.clients,
-                layout=layout,
-                forwarded=self._data_commands | RUN_AT_NODES,
+                layout=question.layout,
+                forwarded=self._forwarded,
             )
             if "persistence" in sections:
-                fields = dict(sections["persistence"]) | self.dump_fields() | {"loading": int(is_loading)}
+                yield
+                fields = (
+                    dict(sections["persistence"]) | self.dump_fields() | {"loading": int(question.is_loading)}
+                )
                 sections["persistence"] = list(fields.items())
+            if "hitratio" in sections:
+                sections["hitratio"] = list(question.hitratio)
+            if "users" in sections:
+                sections["users"] = list(question.users)
         elif "replication" in sections:
             sections["replication"] = list((dict(sections["replication"]) | {"role": "master"}).items())
 
         # A drop-in shows one stand-alone server.
-        if "server" in sections and hides_cluster(client) and (conf := followed_conf(self._router.config)):
+        yield
+        if "server" in sections and question.hides_cluster and (conf := followed_conf(self._router.config)):
             sections["server"] = list((dict(sections["server"]) | {"config_file": conf.path}).items())
-        if "cluster" in sections and hides_cluster(client):
+        if "cluster" in sections and question.hides_cluster:
             sections["cluster"] = stand_alone_info(sections["cluster"])
 
-        # These sections need requests of their own.
-        if "hitratio" in names and LOCAL not in names:
-            links = self._states.for_no_database(links)
-            await self._forecasts.refresh(links.routes, partial(self._retries.ask, links))
-            sections["hitratio"] = self._forecasts.forecast(links.routes)
-        if "users" in names and LOCAL not in names:
-            sections["users"] = user_fields(await self._users.total())
+        yield
+        return format_sections(sections).encode("utf-8", "surrogateescape")
 
-        return Verbatim(
-            b"txt", info_for(client, format_sections(sections).encode("utf-8", "surrogateescape"))
-        )
-
-    async def _report(self, client: Client, links: NodeConnections, name: str, words: list[bytes]) -> Reply:
+    async def _report(
+        self, client: Client, links: NodeConnections, name: str, words: list[bytes]
+    ) -> Steps[Reply]:
         """A command with a `report`. The router runs it first, and so checks its arguments."""
         join = commands_by_name()[name].report
         assert join is not None, name
-        found: dict[str, object] = {}
+        own: Reply = None
         try:
             own = run_here(client, words)
             if client.name == POLL_NAME:  # the console asks each member
-                return own
-            found["router"] = reports.as_resp2(own)
+                return _ready(own)
         except CommandError as error:
             if not error.failure.text.startswith(reports.NO_SAMPLES.encode()):
                 raise
@@ -191,17 +253,24 @@ class Monitoring:
             return timed_out(slot, 0)
 
         replies = await gather([partial(ask, slot) for slot in routes.slots])
-        if self._sibling_logs is not None:
-            found |= await self._sibling_logs.reports(name, words, changes=changes)
+        logs = self._sibling_logs
+        of_siblings = {} if logs is None else await logs.reports(name, words, changes=changes)
 
-        for address, encoded in zip(routes.owners, replies, strict=True):
-            if _is_outage(encoded) and not changes:  # monitoring must work in an outage
-                if join == "texts":
-                    found[f"primary {address}"] = b"It does not answer.\n"
-                continue
-            [reply] = ReplyParser().feed(encoded)
-            if not isinstance(reply, ErrorReply):
-                found[f"primary {address}"] = reply
-            elif not reply.text.startswith((reports.NO_SAMPLES, reports.DISABLED)):
-                raise CommandError(encoded[1:-2])
-        return reports.JOINS[join](found, words) if found else run_here(client, words)
+        def steps() -> Steps[Reply]:
+            found: dict[str, object] = {} if own is None else {"router": (yield from reports.as_resp2(own))}
+            found |= of_siblings
+            for address, encoded in zip(routes.owners, replies, strict=True):
+                if _is_outage(encoded) and not changes:  # monitoring must work in an outage
+                    if join == "texts":
+                        found[f"primary {address}"] = b"It does not answer.\n"
+                    continue
+                reply = yield from _parsed(encoded)
+                if not isinstance(reply, ErrorReply):
+                    found[f"primary {address}"] = reply
+                elif not reply.text.startswith((reports.NO_SAMPLES, reports.DISABLED)):
+                    raise CommandError(encoded[1:-2])
+            return (
+                (yield from reports.join_in_steps(join, found, words)) if found else run_here(client, words)
+            )
+
+        return in_slices(steps())

@@ -574,7 +574,9 @@ class Proxy:
             client.on_resume = lambda _: scope.cancel()  # the client has disconnected
             try:
                 if rule == "report":
-                    client.unblock(await self._monitoring.reply(request))
+                    report = client.reply_in_steps(await self._monitoring.reply(request))
+                    if report is not BLOCKED:
+                        client.unblock(report)
                     return
                 reply = await audited(client, name, words, partial(self._ways[rule], request))
             except CommandError as error:

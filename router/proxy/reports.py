@@ -6,30 +6,43 @@ The proxy answers some commands itself and forwards the others, so each process 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from itertools import accumulate, chain
 from typing import Any, Final, TypeAlias
 
 from node.command_facts import ReportJoin
 from node.engine.requests.reply import OK, Reply, Verbatim
+from node.engine.requests.steps import Steps
 
 # For each process, the router first: its name, and its reply as in RESP2.
 Reports: TypeAlias = Mapping[str, Any]
-Join: TypeAlias = Callable[[Reports, Sequence[bytes]], Reply]
+Join: TypeAlias = Callable[[Reports, Sequence[bytes]], Reply | Steps[Reply]]
 
 USUAL_COUNT: Final = 10
 WAIT_S: Final = 2.0  # a primary that takes longer is left out, unless the command changes something
 
 
-def as_resp2(reply: Reply) -> object:
+def join_in_steps(join: ReportJoin, reports: Reports, words: Sequence[bytes]) -> Steps[Reply]:
+    """The reply to the command `words`."""
+    yield
+    result = JOINS[join](reports, words)
+    reply = (yield from result) if isinstance(result, Generator) else result
+    yield
+    return reply
+
+
+def as_resp2(reply: Reply) -> Steps[object]:
     """A handler's reply, as client.resp would parse it."""
     match reply:
         case Verbatim():
             return reply.data
-        case dict():
-            return [as_resp2(each) for pair in reply.items() for each in pair]
-        case list():
-            return [as_resp2(each) for each in reply]
+        case dict() | list():
+            yield
+            items = list(chain.from_iterable(reply.items()) if isinstance(reply, dict) else reply)
+            converted: list[object] = [*items]
+            for at, item in enumerate(items):
+                converted[at] = yield from as_resp2(item)
+            return converted
         case float():
             return repr(reply).encode()
     return reply
@@ -95,13 +108,15 @@ def _history(reports: Reports, _words: Sequence[bytes]) -> Reply:
     return [list(sample) for sample in worst_of_each_second.items()]
 
 
-def _histograms(reports: Reports, _words: Sequence[bytes]) -> Reply:
+def _histograms(reports: Reports, _words: Sequence[bytes]) -> Steps[Reply]:
     calls: dict[bytes, Counter[int]] = {}
     for report in reports.values():
         for name, entry in _pairs(report).items():
+            yield
             calls.setdefault(name, Counter()).update(dict(_buckets(_pairs(entry)[b"histogram_usec"])))
     joined: dict[bytes, Any] = {}
     for name, counts in calls.items():
+        yield
         bounds = sorted(counts)
         so_far = dict(zip(bounds, accumulate(counts[bound] for bound in bounds), strict=True))
         joined[name] = {b"calls": counts.total(), b"histogram_usec": so_far}

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import logging
-import re
 from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
+from itertools import compress, count
 from typing import TYPE_CHECKING, Final
 
 from client.errors import Failed
 from client.login import MEMBER_USER
-from client.resp import as_bytes, encode_bulk
+from client.resp import as_bytes
 from node.config.service_parameters import UNIX_SOCKETS
 from node.config.siblings import Siblings
 from node.engine.requests.reply import CommandError
@@ -24,7 +24,6 @@ if TYPE_CHECKING:
 log = logging.getLogger("grapevine.router")
 
 _OF_THE_ROUTER: Final = ("port", "tls-port", "bind", *UNIX_SOCKETS)
-_BULK_HEAD: Final = re.compile(rb"\$(\d+)\r\n")
 
 
 def followed_conf(config: Config) -> ConfRecord | None:
@@ -47,17 +46,27 @@ def stand_alone_config(reply: bytes, config: Config) -> bytes:
 
 def with_values(reply: bytes, values: Mapping[str, str]) -> bytes:
     """An encoded reply to CONFIG GET, in either protocol, with other values for these parameters."""
-    head, line_end, _ = reply.partition(b"\r\n")
-    start = len(head + line_end)
-    texts = []
-    while bulk := _BULK_HEAD.match(reply, start):
-        end = bulk.end() + int(bulk[1])
-        texts.append(reply[bulk.end() : end])
-        start = end + len(line_end)
+    if not reply.startswith((b"*", b"%")):
+        return reply
+
+    # After the head, each parameter has four lines, once the values with line ends are whole again.
+    lines = reply.split(b"\r\n")
+    line_count = int(lines[0][1:]) * (4 if reply.startswith(b"%") else 2) + 2
+    at = 4
+    while len(lines) > line_count:
+        end = at + 1
+        missing_bytes = int(lines[at - 1][1:]) - len(lines[at])
+        while missing_bytes > 0:
+            missing_bytes -= len(lines[end]) + 2
+            end += 1
+        lines[at:end] = [b"\r\n".join(lines[at:end])]
+        at += 4
 
     own = {name.encode(): as_bytes(value) for name, value in values.items()}
-    texts[1::2] = [own.get(name.lower(), value) for name, value in zip(texts[::2], texts[1::2], strict=True)]
-    return head + line_end + b"".join(map(encode_bulk, texts))
+    for at in compress(count(4, 4), map(own.__contains__, map(bytes.lower, lines[2::4]))):
+        value = own[lines[at - 2].lower()]
+        lines[at - 1 : at + 1] = b"$%d" % len(value), value
+    return b"\r\n".join(lines)
 
 
 async def rewrite_conf(config: Config) -> bytes:

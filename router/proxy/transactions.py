@@ -9,6 +9,7 @@ from node.commands import find_command
 from node.engine.proxy.backends import SILENT, UNSENT, Backend
 from node.engine.proxy.borrowed import NodeWatch
 from node.engine.requests.reply import CommandError, Reply, Verbatim
+from node.engine.requests.steps import at_once
 from router.proxy.attempts import Attempts, timed_out
 from router.proxy.batches import items_of
 from router.proxy.crossslot import CROSSSLOT
@@ -164,7 +165,9 @@ class Transactions:
             if not replies[at].startswith(b"-"):
                 request = Request(client, links, name, queued[at])
                 own = (
-                    await self._monitoring.reply(request) if name == "info" else run_here(client, queued[at])
+                    at_once(await self._monitoring.reply(request))
+                    if name == "info"
+                    else run_here(client, queued[at])
                 )
                 replies[at] = _encoded_description(own, client.resp)
         return encode_array(replies)

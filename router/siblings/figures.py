@@ -13,6 +13,7 @@ import trio
 
 from client.topology import parse_fields
 from node.engine.requests.reply import OK, Reply
+from node.engine.requests.steps import at_once
 from node.monitoring.info import collect, format_sections
 from router.proxy.info_rules import is_added_over_routers
 from router.siblings.links import Silent
@@ -122,7 +123,7 @@ class SiblingFigures:
         return {"started_ms": str(self._router.started_ms)}  # siblings have one clock
 
     def _on_figures(self, _session: Session, _words: list[bytes]) -> Reply:
-        sections = collect(self._router, SECTIONS)
+        sections = at_once(collect(self._router, SECTIONS))
         sections["server"] += self._start_field().items()
         own = self._own_clients()
         for section in ("clients", "stats"):

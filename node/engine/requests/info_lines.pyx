@@ -171,3 +171,77 @@ def total_ticks(tuple commands not None):
     for command in commands:
         ticks += command.ticks
     return ticks
+
+
+def commandstats_lines(list commands not None, double ticks_per_us):
+    """The section `commandstats`."""
+    cdef Lines lines = Lines()
+    cdef Buf *text = &lines._text
+    cdef Command command
+    cdef double spent_us
+    for command in commands:
+        if not (command.calls or command.rejected or command.failed):
+            continue
+        spent_us = command.ticks / ticks_per_us if ticks_per_us else 0
+
+        _append_text(text, "cmdstat_")
+        _append_name(text, command.name)
+        _append_count(text, "calls=", command.calls)
+        _append_count(text, ",usec=", llrintl(spent_us))
+        _append_text(text, ",usec_per_call=")
+        _append_decimal(text, spent_us / max(command.calls, 1), 2)
+        _append_count(text, ",rejected_calls=", command.rejected)
+        _append_count(text, ",failed_calls=", command.failed)
+        buf_append(text, b"\r\n", 2)
+    return str(lines)
+
+
+cdef int _append_count(Buf *lines, str label, int64_t count) except -1:
+    _append_text(lines, label)
+    return _append_number(lines, count)
+
+
+def latencystats_lines(list commands not None, list percents not None, double ticks_per_us):
+    """The section `latencystats`. The `percents` are texts, as they were configured."""
+    cdef Lines lines = Lines()
+    cdef Command command
+    cdef list labels = [(f"{',' if at else ''}p{percent}=", float(percent)) for at, percent in enumerate(percents)]
+    for command in commands:
+        if labels and (classes := command.latencies()):
+            _append_text(&lines._text, "latency_percentiles_usec_")
+            _append_name(&lines._text, command.name)
+            for label, percent in labels:
+                _append_text(&lines._text, label)
+                _append_decimal(&lines._text, percentile_us(classes, percent, ticks_per_us), 3)
+            buf_append(&lines._text, b"\r\n", 2)
+    return str(lines)
+
+
+cpdef double percentile_us(list classes, double percent, double ticks_per_us) except -1:
+    """The latency at this percentile of `Command.latencies`, to within an eighth; 0.0 if no call was timed."""
+    cdef uint64_t bound = 0, calls, total = 0, seen = 0
+    for bound, calls in classes:
+        total += calls
+    for bound, calls in classes:
+        seen += calls
+        if seen >= total * percent / 100:
+            break
+    return bound / ticks_per_us if ticks_per_us > 0 else 0
+
+
+def histogram_us(Command command not None, double ticks_per_us):
+    """A cumulative histogram: the calls within each bound in us at which the count grows.
+
+    The bounds are Redis's: 1.024 us and its doublings, cut to whole microseconds.
+    """
+    cdef dict within = {}
+    cdef uint64_t bound, calls, seen = 0, bound_ns = 1024
+    if command.timings == NULL or ticks_per_us <= 0:
+        return within
+
+    for bound, calls in command.latencies():
+        while bound * 1000.0 > bound_ns * ticks_per_us:
+            bound_ns *= 2
+        seen += calls
+        within[bound_ns // 1000] = seen
+    return within

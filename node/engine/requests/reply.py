@@ -35,8 +35,14 @@ slotted `__init__` costs a third as much as a frozen dataclass's.
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable, Mapping, Sequence, Set
-from typing import Final, Literal, TypeAlias
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
+from io import BytesIO
+from itertools import chain
+from typing import Any, Final, Literal, TypeAlias, TypeVar
+
+from node.engine.requests.steps import SharedSteps, Steps, at_once
+
+T = TypeVar("T")
 
 
 class _Line:
@@ -121,45 +127,85 @@ class Push(_Items):
     __slots__ = ()
 
 
+class Rows:
+    """Within a `Constant`, an array or a map whose values are built one in each step, by `make(source)`."""
+
+    __slots__ = ("make", "sources")
+
+    def __init__(self, make: Callable[[T], Reply], sources: Sequence[T] | dict[bytes, T]) -> None:
+        self.make: Callable[[Any], Reply] = make
+        self.sources: Sequence[object] | dict[bytes, Any] = sources
+
+
 class Constant:
     """A reply that never changes, so that it is built and encoded once for each protocol version.
 
     Args:
-        make: returns the reply. It consists of bytes, integers, `Status`, lists, `SetReply` and dicts.
+        make: returns the reply. It has only bytes, integers, `Status`, lists, `SetReply`, dicts and `Rows`.
     """
 
-    __slots__ = ("_encoded", "_make")
+    __slots__ = ("_encoded", "_encodings", "_make")
 
     def __init__(self, make: Callable[[], Reply]) -> None:
         self._make = make
         self._encoded: dict[int, bytes] = {}
+        self._encodings: dict[int, SharedSteps[bytes]] = {}
 
     def encoded(self, resp: int) -> bytes:
         """The reply in RESP2 or RESP3."""
         if resp not in self._encoded:
-            self._encoded[resp] = _encode(self._make(), resp)
+            at_once(self.prepare(resp))
         return self._encoded[resp]
 
+    def prepare(self, resp: int) -> Steps[Constant]:
+        """Does the work of `encoded` in steps."""
+        if resp not in self._encoded:
+            encoding = self._encodings.setdefault(resp, SharedSteps(lambda: self._build(resp)))
+            self._encoded[resp] = yield from encoding.follow()
+            self._encodings.pop(resp, None)
+        return self
 
-def _encode(value: Reply, resp: int) -> bytes:
-    items: Sequence[Reply]
+    def _build(self, resp: int) -> Steps[bytes]:
+        out = BytesIO()
+        yield from _encode([self._make()], resp, out.write)
+        return out.getvalue()
+
+
+def _encode(values: Iterable[Reply], resp: int, write: Callable[[bytes], object]) -> Steps[None]:
+    for value in values:
+        match value:
+            case bytes():
+                write(b"$%d\r\n%b\r\n" % (len(value), value))
+            case int() if not isinstance(value, bool):
+                write(b":%d\r\n" % value)
+            case Status():
+                write(b"+%b\r\n" % value.text)
+            case _:
+                head, items = _opened(value, resp)
+                write(head)
+                yield
+                yield from _encode(items, resp, write)
+
+
+def _opened(value: Reply, resp: int) -> tuple[bytes, Iterable[Reply]]:
+    """The first line of an array, a set or a map, and its items."""
+    pairs: Iterable[tuple[Reply, Reply]]
     match value:
-        case bytes():
-            return b"$%d\r\n%b\r\n" % (len(value), value)
-        case int() if not isinstance(value, bool):
-            return b":%d\r\n" % value
-        case Status():
-            return b"+%b\r\n" % value.text
         case list():
-            head, items = b"*%d" % len(value), value
+            return b"*%d\r\n" % len(value), value
         case SetReply():
-            head, items = (b"~%d" if resp == 3 else b"*%d") % len(value.items), value.items
+            return (b"~%d\r\n" if resp == 3 else b"*%d\r\n") % len(value.items), value.items
         case dict():
-            items = [each for pair in value.items() for each in pair]
-            head = b"%%%d" % len(value) if resp == 3 else b"*%d" % len(items)
+            count = len(value)
+            pairs = value.items()
+        case Rows(sources=dict() as sources):
+            count = len(sources)
+            pairs = zip(sources, map(value.make, sources.values()), strict=True)
+        case Rows():
+            return b"*%d\r\n" % len(value.sources), map(value.make, value.sources)
         case _:
             raise TypeError(f"a constant reply cannot contain {type(value).__name__}")
-    return b"".join([head, b"\r\n", *[_encode(item, resp) for item in items]])
+    return b"%%%d\r\n" % count if resp == 3 else b"*%d\r\n" % (2 * count), chain.from_iterable(pairs)
 
 
 class Special(enum.Enum):
@@ -195,6 +241,7 @@ Reply: TypeAlias = (
     | SetReply
     | Push
     | Constant
+    | Rows
     | Literal[Special.NULL_ARRAY, Special.NO_REPLY, Special.NOTED, Special.BLOCKED]
     | Sequence["Reply"]
     | Set["Reply"]

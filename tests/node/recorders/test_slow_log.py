@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from node.engine.requests.info_lines import histogram_us, percentile_us
 from node.engine.requests.reply import Verbatim
 from node.engine.sockets.pump import Pump
 from node.monitoring.info import render
@@ -14,8 +15,6 @@ from node.recorders.slow_log import (
     CommandLog,
     LatencyMonitor,
     Series,
-    histogram_us,
-    percentile_us,
 )
 from tests.support.command_table import row_of
 from tests.support.oracle import Ours, Wire, decoded
@@ -255,11 +254,11 @@ def test_durations_are_known_to_within_an_eighth(clocked: Clocked) -> None:
     pace = clocked.ours.engine.ticks_per_us
     true_us = command.ticks / pace
     assert true_us >= 20_000 * 0.98
-    assert true_us <= percentile_us(command, 50, pace) <= true_us * 1.126
-    ((bound_us, calls),) = histogram_us(command, pace)
+    assert true_us <= percentile_us(command.latencies(), 50, pace) <= true_us * 1.126
+    ((bound_us, calls),) = histogram_us(command, pace).items()
     assert calls == 1
     assert true_us * 0.97 <= bound_us <= true_us * 2.3
-    assert percentile_us(command, 0, pace) == percentile_us(command, 100, pace)
+    assert percentile_us(command.latencies(), 0, pace) == percentile_us(command.latencies(), 100, pace)
 
 
 def test_brief_commands_of_a_pipeline_share_their_time_and_the_log_says_so(clocked: Clocked) -> None:

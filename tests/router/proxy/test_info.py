@@ -7,6 +7,7 @@ import trio
 
 from client.topology import Address
 from node.engine.data.database_layout import DatabaseLayout
+from node.engine.requests.steps import at_once
 from node.monitoring.info import collect, section_names
 from router.proxy.info import FRESH_S, WAIT_S, PrimaryReports
 from router.proxy.slot_owners import SlotOwners
@@ -39,9 +40,11 @@ class Shards:
         began_s = trio.current_time()
         await self.reports.refresh(SlotOwners(owners, slots=(0, 1)), self.ask)
         self.waited_s = trio.current_time() - began_s
-        sections = collect(self.router, section_names(["all"]))
-        self.reports.apply_rules(
-            sections, clients=tuple, layout=DatabaseLayout(16, frozenset({0, 1})), forwarded={"get"}
+        sections = at_once(collect(self.router, section_names(["all"])))
+        at_once(
+            self.reports.apply_rules(
+                sections, clients=tuple, layout=DatabaseLayout(16, frozenset({0, 1})), forwarded={"get"}
+            )
         )
         return {name: value for fields in sections.values() for name, value in fields}
 
