@@ -71,9 +71,12 @@ class DumpLocks:
         while not self.try_take(lock, stack):
             await self.wait_free(lock)
 
-    def is_held(self, lock: Lock) -> bool:
+    def is_held(self, *locks: Lock) -> bool:
+        """Whether any process holds one of them."""
         with self._opened() as file:
-            return lock in file.held or file.control(fcntl.F_GETLK, lock) != fcntl.F_UNLCK
+            return any(
+                each in file.held or file.control(fcntl.F_GETLK, each) != fcntl.F_UNLCK for each in locks
+            )
 
     async def wait_free(self, lock: Lock) -> None:
         while self.is_held(lock):  # noqa: ASYNC110 - the holder may be another process

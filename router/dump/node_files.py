@@ -6,7 +6,7 @@ import os
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
-from functools import partial
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Final
 
@@ -57,9 +57,21 @@ class NodeFile:
         return (found.epoch, found.offset) if found else (-1, -1)
 
 
-def snapshot_paths(directory: Path, name: str) -> list[Path]:
+def snapshot_paths(directory: Path, name: str) -> tuple[Path, ...]:
     """Where the nodes of the cluster in `directory` save. `name`: their `dbfilename`."""
-    return [each / name for each in sorted(directory.glob("node-*")) if each.is_dir()]
+    try:
+        with os.scandir(directory) as entries:
+            nodes = frozenset(
+                each.name for each in entries if each.name.startswith("node-") and each.is_dir()
+            )
+    except FileNotFoundError:
+        return ()
+    return _paths_in(directory, nodes, name)
+
+
+@lru_cache(maxsize=1)  # each INFO asks, and paths are slow to build
+def _paths_in(directory: Path, nodes: frozenset[str], name: str) -> tuple[Path, ...]:
+    return tuple(directory / node / name for node in sorted(nodes))
 
 
 async def find_node_files(directory: Path, name: str, files: Files) -> list[NodeFile]:

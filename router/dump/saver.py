@@ -82,7 +82,7 @@ class Saver:
 
     def is_saving(self) -> bool:
         """Whether any router writes the dump, or is about to."""
-        return self._locks.is_held(Lock.REQUESTED) or self._locks.is_held(Lock.WRITING) or self._is_due()
+        return self._locks.is_held(Lock.REQUESTED, Lock.WRITING) or self._is_due()
 
     @property
     def running_s(self) -> int:
@@ -125,6 +125,7 @@ class Saver:
             await trio.sleep((next_beat_ms(now_ms, TICK_MS) - now_ms) / 1000)
             try:
                 await self._make_room()
+                await trio.lowlevel.checkpoint()
                 is_due = self._is_due() or await self._writer.should_join(self.record())
                 if is_due and not is_stopping(self.directory):  # then the launcher writes it
                     await self._save_if_due()
@@ -140,7 +141,9 @@ class Saver:
         if not record.path(self.directory).exists():
             return
 
+        await trio.lowlevel.checkpoint()
         room = measure_room(self.directory, record, [])
+        await trio.lowlevel.checkpoint()
         has_failed = await self._has_node_failed(room.free_bytes)
         with ExitStack() as stack:
             if room.must_give_way(has_node_failed=has_failed) and self._locks.try_take(Lock.WRITING, stack):

@@ -97,7 +97,7 @@ class DumpWriter:
 
     def newer_files(self, record: DumpRecord) -> dict[str, int]:
         """The primaries that have saved since the dump: the Unix time of that, by their directory's name."""
-        paths = {each.parent.name: each for each in snapshot_paths(self.directory, record.name)}
+        paths = {each.parts[-2]: each for each in snapshot_paths(self.directory, record.name)}
         primaries = set(map(_directory_name, primary_addresses(self._router)))
         known_ns = {each.mtime_ns for each in record.node_files.values()}  # a link has its file's time
         newer = {}
@@ -183,6 +183,7 @@ class DumpWriter:
 
     async def _room(self, record: DumpRecord) -> Room:
         found = await find_node_files(self.directory, record.name, self._files)
+        await trio.lowlevel.checkpoint()
         return measure_room(self.directory, record, found)
 
     async def _connect(self, save: Save, record: DumpRecord) -> list[Primary]:
