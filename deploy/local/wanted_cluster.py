@@ -227,13 +227,15 @@ def with_free_ports(options: UpOptions) -> UpOptions:
     settings = last_settings(options.settings)
     named = {options.router_port, options.memcached_port, *options.endpoints.ports()}
     named |= {int(value) for name, value in settings.items() if name.endswith("-port") and value.isdecimal()}
+    # A named port may have a bus port, and must not be the bus port of a chosen one.
+    avoided = {port + offset for port in named if port for offset in (-BUS_OFFSET, 0, BUS_OFFSET)}
 
     # With --host or --threads, the ports on both sides of --port are in use too.
     node_count = plan.node_count + 2
     port_count = node_count + plan.routers + len(ENDPOINT_PARAMETERS)
     try:
         ports = reserve_ports(port_count)
-        while named.intersection(ports):
+        while avoided.intersection(ports):
             ports = reserve_ports(port_count)
     except (OSError, ValueError) as error:
         raise PortTaken(

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from client.ports import COUNT, FIRST, free_ports
+from client.ports import BUS_OFFSET, COUNT, FIRST, free_ports
 from client.topology import EndpointPorts
 from deploy.local.plan import ClusterPlan, PlanError, last_settings
 from deploy.local.ports import PortTaken, check_ports, choose_router_port
@@ -106,7 +106,7 @@ def test_the_router_gets_no_port_whose_bus_is_a_nodes_port() -> None:
     assert choose_router_port(range(16_379, 16_385)) not in range(6_379, 6_385)
 
 
-@pytest.mark.parametrize("port", [6379, 7000, 9000, "the first free one"])
+@pytest.mark.parametrize("port", [6379, 7000, 9000, 15_000, 25_000])
 @pytest.mark.parametrize(
     "given",
     [
@@ -116,11 +116,18 @@ def test_the_router_gets_no_port_whose_bus_is_a_nodes_port() -> None:
         lambda port: {"cluster_mode": False, "settings": (f"sentinel-port={port}",)},
     ],
 )
-def test_port_0_keeps_clear_of_a_named_port(given, port) -> None:
-    port = port if isinstance(port, int) else free_ports(1).stop + 2
+def test_port_0_keeps_clear_of_a_named_port(given, port, monkeypatch) -> None:
+    # The first block that is drawn has that port, or is as far from it as a bus port.
+    starts = iter([FIRST + (port - FIRST) % BUS_OFFSET - 2, FIRST])
+
+    def reserve_ports(count: int) -> range:
+        start = next(starts)
+        return range(start, start + count)
+
+    monkeypatch.setattr("deploy.local.wanted_cluster.reserve_ports", reserve_ports)
     ports = ports_of_any_port(given(port))
     ports.remove(port)
-    assert all(FIRST <= each < FIRST + COUNT for each in ports)
+    assert all(FIRST <= each < FIRST + 100 for each in ports)
 
 
 @pytest.mark.parametrize(
