@@ -85,7 +85,8 @@ socket_rights() {
         stat -L --printf 'User=%u\nGroup=%g\n' "$model"
         echo "ExecStartPre=+/bin/sh -c '[ -d $folder ] || install -d $(stat -L -c '-o %u -g %g -m %a' "$folder") $folder'"
     fi
-    printf 'ReadWritePaths=-%s\nUMask=0007\n' "$folder"
+    # The mask is for the socket. Only a dynamic user's state is hidden in /var/lib/private.
+    printf 'ReadWritePaths=-%s\nUMask=0007\nStateDirectoryMode=0700\n' "$folder"
     case $(realpath -m "$folder")/ in
         /tmp/* | /var/tmp/*) echo PrivateTmp=no ;;
         /home/* | /root/* | /run/user/*) echo ProtectHome=read-only ;;
@@ -93,6 +94,9 @@ socket_rights() {
     app_value unixsocketgroup | sed -n 's/^./SupplementaryGroups=&/p'
 }
 rights=$(port_rights && socket_rights)
+owner=$(echo "$rights" | sed -n 's/^User=//p')
+[ -z "$owner" ] ||
+    say "for $(app_value unixsocket), the routers run as the user $(id -nu "$owner" 2>/dev/null || echo "$owner"), who can read the cluster's secrets"
 
 changed=
 for file in /etc/grapevine/router-*.conf; do
