@@ -81,6 +81,9 @@ socket_rights() {
     else
         [ -d "$folder" ] || fail "$folder is missing: create it for the user and the group that shall own $path"
         if [ -S "$path" ]; then model=$path; else model=$folder; fi
+        user=$(stat -L -c %U "$model")
+        [ -z "$(find -H "$folder" -maxdepth 0 -perm -002)" ] || [ "${SOCKET_OWNER:-}" = "$user" ] ||
+            fail "anybody can create $path, and the routers would run as $user. If that is right, run this with SOCKET_OWNER=$user"
         printf '# The owner of %s\nDynamicUser=no\n' "$path"
         stat -L --printf 'User=%u\nGroup=%g\n' "$model"
         echo "ExecStartPre=+/bin/sh -c '[ -d $folder ] || install -d $(stat -L -c '-o %u -g %g -m %a' "$folder") $folder'"
@@ -111,6 +114,10 @@ for file in /etc/grapevine/router-*.conf; do
         rm -rf "/var/lib/${state:?}" "/var/lib/private/${state:?}" # systemctl clean would need D-Bus
         rm "$file"
     fi
+done
+grep -qs '^router-local-config ' "$first_router" || for name in app.conf app.key app.pem app-ca.pem; do
+    if cmp -s "etc/$name" "/etc/grapevine/$name"; then rm "/etc/grapevine/$name"; fi
+    rm -f "etc/$name"
 done
 for file in etc/*; do
     case "$kept " in *" ${file#etc/} "*) continue ;; esac

@@ -263,6 +263,7 @@ def test_a_router_gets_the_rights_for_a_low_port_and_a_socket(site):
     assert cli_on(station, 1, "-p 379 set a 1") == "OK\n"
 
     station.run("ssh root@10.0.0.1 install -d -o daemon -g daemon /run/redis")
+    provision = provision.replace(" sh ", " SOCKET_OWNER=root sh ")
     for path in ("/tmp/redis.sock", "/run/redis/redis.sock"):
         (station.home / "redis.conf").write_text(f"port 0\nunixsocket {path}\nunixsocketgroup users\n")
         station.run(f"grapevine setup --app-host 10.0.0.1 --app-config redis.conf; {provision}")
