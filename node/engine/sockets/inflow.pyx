@@ -403,7 +403,8 @@ cdef class Inflow(Outflow):
         self.close(session, reason)
 
     cdef bint _outlives(self, Session session) except -1:
-        cdef bint is_resumed = session.in_ready and not session.blocked and session.waiting_bytes() > 0
+        cdef bint is_blocked = session.blocked and session.steps is None  # a command that takes steps is only slow
+        cdef bint is_resumed = session.in_ready and not is_blocked and session.waiting_bytes() > 0
         if session.fd < 0 or session.closing or session in self._newcomers or not is_client(session):
             return False
         if is_router(session):  # it resets a connection whose requests it sends again
