@@ -336,7 +336,9 @@ cdef int _reply_verbatim(Replies replies, value) except -1:
     cdef bytes data = value.data
     if replies.resp < 3:
         return resp_bulk(&replies.out, span_of(PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data)))
-    data = value.format + b":" + data
-    resp_prefixed(&replies.out, 61, len(data))
+
+    cdef bytes head = b"=%d\r\n%b:" % (len(value.format) + 1 + len(data), value.format)
+    buf_reserve(&replies.out, len(head) + len(data) + 2)  # so that a text of megabytes is copied only once
+    buf_append(&replies.out, PyBytes_AS_STRING(head), len(head))
     buf_append(&replies.out, PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data))
     return buf_append(&replies.out, b"\r\n", 2)
