@@ -67,7 +67,9 @@ def password_file(path: str) -> str:
     try:
         password = read_typed(Path(path)).rstrip("\r\n")
     except OSError as error:  # do not show the path: the user may have passed the password by mistake
-        raise argparse.ArgumentTypeError(f"cannot read the file: {error.strerror}") from None
+        raise argparse.ArgumentTypeError(
+            f"cannot read the file: {error.strerror}. This option takes a file, not the password itself"
+        ) from None
     if not password:
         raise argparse.ArgumentTypeError("the file is empty")
     return password
@@ -85,8 +87,12 @@ def add_access(parser: argparse.ArgumentParser, *, optional: bool = False) -> No
     Args:
         optional: the command goes by --dir unless it gets an address.
     """
-    host, number = ("instead of --dir",) * 2 if optional else (f"default: {HOST}", f"default: {PORT}")
-    parser.add_argument("--host", type=_host, metavar="H", help=f"address of any member ({host})")
+    host, number = (
+        "instead of --dir" if optional else f"without a directory: {each}" for each in (HOST, PORT)
+    )
+    parser.add_argument(
+        "--host", type=_host, metavar="H", help=f"address of any member, also as -h H ({host})"
+    )
     parser.add_argument("-p", "--port", type=port, metavar="P", help=f"its port ({number})")
     parser.add_argument(
         "-u", "--url", type=url, metavar="URL",

@@ -25,6 +25,7 @@ from deploy.local.encryption_key import make_encryption_key
 from deploy.local.plan import MEMCACHED, ClusterPlan, last_settings
 from deploy.local.processes import identify, send_signal
 from deploy.local.record import RecordError, read_record
+from deploy.local.report import TARGET_MARK
 from deploy.local.spawn import grapevine_argv
 from deploy.operations.shutdown import down
 from manage.certificate_authority import share_ca
@@ -139,7 +140,7 @@ class LocalPlatform:
             run = await _outlive(words)
         if run.returncode == 0:
             return started((run.stdout + run.stderr).decode("utf-8", "replace").splitlines())
-        text = run.stderr.decode("utf-8", "replace").strip().removeprefix("grapevine: ")
+        text = _complaint(run.stderr)
         # An `up` from a previous manager may still be running.
         busy = holder(plan.directory, LAUNCHER_LOCK) is not None
         return StepOutcome(text or f"grapevine up ended with status {run.returncode}", final=not busy)
@@ -188,9 +189,7 @@ class LocalPlatform:
         run = await _outlive(words)
         record = read_record(step.plan.directory)
         if run.returncode or record is None:
-            return StepOutcome(
-                run.stderr.decode("utf-8", "replace").strip().removeprefix("grapevine: ") or "?"
-            )
+            return StepOutcome(_complaint(run.stderr) or "?")
         ports = record.ports or tuple(record.plan(step.plan.directory).node_ports)
         return StepOutcome(scaled=Scaled(record.shards, record.replicas, ports, record.first_shards))
 
@@ -225,6 +224,14 @@ def _swapped(pid: str) -> float:
         return 0.0
     found = next((line.split()[1] for line in status.splitlines() if line.startswith("VmSwap:")), "0")
     return float(found) * 1024
+
+
+def _complaint(stderr: bytes) -> str:
+    """Why a command has failed, without the line that names its cluster."""
+    lines = [
+        each for each in stderr.decode("utf-8", "replace").splitlines() if not each.startswith(TARGET_MARK)
+    ]
+    return "\n".join(lines).strip().removeprefix("grapevine: ")
 
 
 async def _outlive(words: Sequence[str]) -> subprocess.CompletedProcess[bytes]:

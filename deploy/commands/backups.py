@@ -47,7 +47,6 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace, screen: Screen) -> int:
-    address = any_member(options)
     key_file = chosen_key_file(options)
     if url := options.store:
         if isinstance(url, Path) or options.copy or options.directory:
@@ -55,6 +54,8 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
         return stored_listing(url, screen, key_file or "", as_json=options.json)
     if bool(options.copy) != bool(options.directory):
         raise BadOptions("--copy NAME and --to DIR must be used together", 2)
+
+    address = any_member(options, only_looks=not options.copy)
     if options.copy:
         return copy(address, options.copy, options.directory, screen, key_file, dry_run=options.dry_run)
     return listing(address, screen, as_json=options.json)

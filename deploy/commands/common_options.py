@@ -35,8 +35,8 @@ def database(text: str) -> int:
 
 def add_directory(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
-        "--dir", type=Path, default=DIRECTORY, metavar="DIR", dest="directory",
-        help="the cluster's directory (default: %(default)s)",
+        "--dir", type=Path, metavar="DIR", dest="cluster_directory",
+        help=f"the cluster's directory (default: {DIRECTORY})",
     )  # fmt: skip
 
 
@@ -45,13 +45,15 @@ def add_common_options(parser: Parser) -> None:
     parser.set_defaults(dry_run=False, yes=False, password=None, cluster_directory=None)
     for name, each in command_parsers(parser):
         each.keep_abbreviations()
+        each.set_defaults(changes=name in CHANGING)
         if name.partition(" ")[0] in TALKING:
             if not each.has_option("--url"):
                 add_access(each, optional=True)
             if not each.has_option("--dir"):
                 each.add_argument(
                     "--dir", type=Path, metavar="DIR", dest="cluster_directory",
-                    help="take the address, the login and TLS from this directory of grapevine up",
+                    help="take the address, the login and TLS from this directory of grapevine up"
+                    f" (default: {DIRECTORY}, if it holds a cluster and no address is given)",
                 )  # fmt: skip
             each.add_argument("--no-auth-warning", action="store_true", help="do not warn about -a")
         if name in CHANGING:

@@ -19,7 +19,7 @@ from client.tls import is_for_members, present_tls, trusting
 from client.topology import Address, BadView, parse_address
 from deploy.access_options import Url, add_access, password_file, url
 from deploy.commands.backup_options import add_skip_types
-from deploy.commands.target import named_member
+from deploy.commands.target import access_directory, named_member, optional_member, target_of
 from deploy.following.bridge import bridge_in
 from deploy.following.side import Side
 from deploy.local.access.password import shared_config
@@ -135,16 +135,20 @@ def _names(text: str) -> list[str]:
 
 
 def run(options: argparse.Namespace, screen: Screen) -> int:
-    address = named_member(options)
     action = options.action or ("start" if options.source else "show")
     if mistake := _misuse(action, options):
         screen.failed(mistake)
         return 2
-    ours = Side((address,), present_login(), present_tls(), _ca_of(options))
+
+    address = (
+        optional_member(options) if action == "check" else named_member(options, only_looks=action == "show")
+    )
+    directory = access_directory(options) if address else None
+    ours = Side((address,) if address else (), present_login(), present_tls(), _ca_of(options, directory))
     try:
         other, bridge = (
             partial(_other_side, options),
-            _bridge(options.through, ours, options.cluster_directory),
+            _bridge(options.through, ours, directory),
         )
         command = FollowAction(action, ours, other, bridge, _follow_options(options), screen)
         return trio.run(until_interrupted, command.run)
@@ -155,7 +159,7 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
 
 def _follow_options(options: argparse.Namespace) -> FollowOptions:
     names = {each.name for each in fields(FollowOptions)} - {"needs_cluster"}
-    is_named = bool(options.url or options.host or options.port or options.cluster_directory)
+    is_named = target_of(options).is_named
     return FollowOptions(**{name: getattr(options, name) for name in names}, needs_cluster=is_named)
 
 
@@ -175,8 +179,7 @@ def _other_side(options: argparse.Namespace, known: Sequence[str]) -> Side:
     return Side(seeds, Login(given.user if given else "", password), tls, options.source_cacert)
 
 
-def _ca_of(options: argparse.Namespace) -> str:
-    directory = options.cluster_directory
+def _ca_of(options: argparse.Namespace, directory: Path | None) -> str:
     if directory and not options.cacert and read_drop_in_tls(directory):
         return ca_of_server(shared_config(directory, existing_record(directory).settings))
     own = directory and ca_file(directory)

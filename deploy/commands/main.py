@@ -6,6 +6,7 @@ import signal
 import sys
 from collections.abc import Container, Sequence
 from importlib import import_module
+from typing import NoReturn
 
 from deploy.commands.common_options import BadOptions, add_common_options
 from deploy.commands.table import COMMANDS, GROUPS
@@ -13,8 +14,27 @@ from node.config.argument_parser import Parser
 from node.version import GRAPEVINE_VERSION
 
 
-class MainParser(Parser):
+class CommandParser(Parser):
+    """Answers a habit from Redis with our way to write it. Only a wrong command line imports the hints."""
+
+    def _explain_unknown(self, unknown: Sequence[str]) -> str:
+        from deploy.commands.first_guesses import option_hint  # noqa: PLC0415
+
+        return option_hint(self._words, unknown, self._known_options()) or super()._explain_unknown(unknown)
+
+    def error(self, message: str) -> NoReturn:
+        from deploy.commands.first_guesses import order_hint  # noqa: PLC0415
+
+        super().error(order_hint(self.prog, self._words, self.command_names()) or message)
+
+
+class MainParser(CommandParser):
     """Lists the commands by purpose."""
+
+    def error(self, message: str) -> NoReturn:
+        from deploy.commands.first_guesses import command_hint  # noqa: PLC0415
+
+        super().error(command_hint(self._words) or message)
 
     def format_help(self) -> str:
         lines = [self.format_usage(), str(self.description)]
@@ -30,9 +50,9 @@ def build_parser(names: Container[str] = COMMANDS) -> Parser:
         description="A distributed, self-healing in-memory cache cluster that Redis clients use unmodified.",
         epilog="Run grapevine COMMAND --help for the options of a command.",
     )
-    parser.add_argument("--version", action="store_true", help="show the version and exit")
+    parser.add_argument("-v", "--version", action="store_true", help="show the version and exit")
 
-    commands = parser.add_subparsers(dest="command", metavar="COMMAND", parser_class=Parser)
+    commands = parser.add_subparsers(dest="command", metavar="COMMAND", parser_class=CommandParser)
     for each in COMMANDS.values():
         own = commands.add_parser(each.name, help=each.summary, add_help=bool(each.module))
         if each.module and each.name in names:
@@ -69,7 +89,6 @@ def _on_screen(options: argparse.Namespace) -> int:
     """Runs the command, and always clears the progress line afterwards."""
     # --help and --version do without these.
     from deploy.commands.plain_screen import PlainScreen  # noqa: PLC0415
-    from deploy.commands.target import keep_typed_password  # noqa: PLC0415
 
     if options.command == "up" and not os.isatty(1):
         screen = PlainScreen()
@@ -80,7 +99,10 @@ def _on_screen(options: argparse.Namespace) -> int:
 
     screen.asks = not (options.yes or options.dry_run)
     try:
-        keep_typed_password(options)
+        if options.password is not None:
+            from deploy.commands.target import keep_typed_password  # noqa: PLC0415
+
+            keep_typed_password(options)
         return _flushed(import_module(COMMANDS[options.command].module).run(options, screen))
     except BadOptions as error:
         print(f"grapevine {options.command}: {error}", file=sys.stderr)

@@ -7,9 +7,10 @@ import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from client.topology import Address
 from deploy.access_options import add_access
 from deploy.commands.common_options import BadOptions, add_directory
-from deploy.commands.target import given_address, is_remote, keep_login_for_directory
+from deploy.commands.target import directory_or_address
 from deploy.operations.restart_local import restart
 from deploy.operations.restart_remote import restart_remote
 
@@ -43,18 +44,16 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace, screen: Screen) -> int:
-    keep_login_for_directory(options)
-    if is_remote(options):
+    target = directory_or_address(options)
+    if isinstance(target, Address):
         if options.config or options.settings:
             raise BadOptions("--config and --set need --dir: with --url, change each process's file first")
-        address = given_address(options)
         words = () if options.program is None else _split(options.program)
-        return restart_remote(address, words, screen, force=options.force, dry_run=options.dry_run)
+        return restart_remote(target, words, screen, force=options.force, dry_run=options.dry_run)
     if options.program is not None:
         raise BadOptions("--exec needs --url: the launcher restarts a local cluster by itself")
-    directory = options.directory.absolute()
     return restart(
-        directory,
+        target,
         options.config,
         options.settings,
         screen,

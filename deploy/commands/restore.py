@@ -6,6 +6,7 @@ import argparse
 from datetime import datetime
 from typing import TYPE_CHECKING
 
+from client.topology import Address
 from deploy.access_options import add_access
 from deploy.backups.nodes_key import find_key_file_if_here
 from deploy.backups.restore import (
@@ -15,7 +16,7 @@ from deploy.backups.restore import (
 from deploy.backups.verify import verify
 from deploy.commands.backup_options import add_key_file, add_skip_types, location
 from deploy.commands.common_options import BadOptions, database
-from deploy.commands.target import named_member
+from deploy.commands.target import named_member, optional_member
 from node.backups.restore_order import RestoreOrder
 
 if TYPE_CHECKING:
@@ -29,8 +30,12 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     )
     add_access(parser)
     add_skip_types(parser)
-    parser.add_argument(
-        "--from", type=location, nargs="+", required=True, metavar="DIR", dest="sources",
+    sources = parser.add_mutually_exclusive_group(required=True)
+    sources.add_argument(
+        "places", type=location, nargs="*", default=[], metavar="FILE", help="the same as --from"
+    )
+    sources.add_argument(
+        "--from", type=location, nargs="+", metavar="DIR", dest="sources",
         help="the backup's directory, snapshot files, or logs (appendonlydir); or s3://BUCKET/PREFIX",
     )  # fmt: skip
     parser.add_argument(
@@ -68,12 +73,20 @@ def _moment(text: str) -> int:
 
 
 def run(options: argparse.Namespace, screen: Screen) -> int:
-    wish = _wish_of(options)
-    address = named_member(options)
-    keys = str(options.key_file) if options.key_file else find_key_file_if_here(address)
+    wish, sources = _wish_of(options), options.sources or options.places
     if options.verify:
-        return verify(options.sources, options.until, screen, keys, skip_types=options.skip_types)
-    return restore(address, options.sources, options.until, screen, keys, wish=wish, accepts=screen.accepts)
+        keys = _key_file(options, optional_member(options))
+        return verify(sources, options.until, screen, keys, skip_types=options.skip_types)
+
+    address = named_member(options)
+    keys = _key_file(options, address)
+    return restore(address, sources, options.until, screen, keys, wish=wish, accepts=screen.accepts)
+
+
+def _key_file(options: argparse.Namespace, member: Address | None) -> str:
+    if options.key_file:
+        return str(options.key_file)
+    return find_key_file_if_here(member) if member else ""
 
 
 def _wish_of(options: argparse.Namespace) -> RestoreWish:

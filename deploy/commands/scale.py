@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import argparse
 import re
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from client.topology import Address
 from deploy.access_options import add_access
 from deploy.commands.common_options import BadOptions, add_directory
-from deploy.commands.target import given_address, is_remote, keep_login_for_directory
+from deploy.commands.target import directory_or_address
 from deploy.operations.autoscaling import Bounds
 from deploy.operations.scale_auto import MEGABYTE, AutoscaleOptions, autoscale
 from deploy.operations.scale_local import scale
@@ -88,38 +90,40 @@ def _add_auto(scale: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace, screen: Screen) -> int:
-    keep_login_for_directory(options)
     shards, replicas, dry_run = options.shards, options.replicas, options.dry_run
     if options.routers is not None:
         return _scale_routers(options, screen)
-    if is_remote(options):
+
+    target = directory_or_address(options)
+    if isinstance(target, Address):
         if options.auto:
             raise BadOptions(
                 "--auto starts and stops nodes, so it needs a local cluster: pass its directory with --dir"
             )
         if options.ending:
             screen.note("warning: --ending is ignored without --dir: the members choose which replicas leave")
-        return want(given_address(options), shards, replicas, screen, dry_run=dry_run)
+        return want(target, shards, replicas, screen, dry_run=dry_run)
     if options.auto:
         screen.asks = False
-        return _autoscale(options, screen)
-    directory = options.directory.absolute()
-    if has_memcached_nodes(directory):
+        return _autoscale(target, options, screen)
+    if has_memcached_nodes(target):
         if replicas:
             screen.note("--replicas is ignored, because memcached nodes have none")
-        return scale_nodes(directory, shards, screen, dry_run=dry_run, ending=options.ending)
-    return scale(directory, shards, replicas, screen, dry_run=dry_run, ending=options.ending)
+        return scale_nodes(target, shards, screen, dry_run=dry_run, ending=options.ending)
+    return scale(target, shards, replicas, screen, dry_run=dry_run, ending=options.ending)
 
 
 def _scale_routers(options: argparse.Namespace, screen: Screen) -> int:
     if options.shards is not None or options.replicas is not None or options.ending or options.auto:
         raise BadOptions("--routers changes only the routers: scale the nodes with another command", 2)
-    if is_remote(options):
-        return settle_routers(given_address(options), options.routers, screen, dry_run=options.dry_run)
-    return scale_routers(options.directory.absolute(), options.routers, screen, dry_run=options.dry_run)
+
+    target = directory_or_address(options)
+    if isinstance(target, Address):
+        return settle_routers(target, options.routers, screen, dry_run=options.dry_run)
+    return scale_routers(target, options.routers, screen, dry_run=options.dry_run)
 
 
-def _autoscale(options: argparse.Namespace, screen: Screen) -> int:
+def _autoscale(directory: Path, options: argparse.Namespace, screen: Screen) -> int:
     if options.shards is not None or options.replicas is not None:
         raise BadOptions("--auto chooses the number of shards: use --min and --max", 2)
     try:
@@ -129,7 +133,7 @@ def _autoscale(options: argparse.Namespace, screen: Screen) -> int:
         )  # fmt: skip
     except ValueError as error:
         raise BadOptions(str(error), 2) from None
-    return autoscale(options.directory.absolute(), requested, screen, dry_run=options.dry_run)
+    return autoscale(directory, requested, screen, dry_run=options.dry_run)
 
 
 def parse_bounds(text: str) -> Bounds:

@@ -10,7 +10,8 @@ class Command(NamedTuple):
         module: has `add_options(parser)`, and `run(options, screen)`, which returns the exit status. A
             command without one is a program of another package, which deploy/cli.py starts.
         talks: it talks to a running cluster, so it takes an address, a login and --dir.
-        changes: it takes --dry-run and --yes.
+        manages_processes: it starts or stops processes, so it has no default address.
+        changes: it takes --dry-run and --yes, and names the cluster that it talks to.
         changing_actions: only these actions do.
     """
 
@@ -18,6 +19,7 @@ class Command(NamedTuple):
     summary: str
     module: str = ""
     talks: bool = False
+    manages_processes: bool = False
     changes: bool = False
     changing_actions: tuple[str, ...] = ()
 
@@ -30,6 +32,7 @@ GROUPS: Final = {
             "stop a local cluster gracefully; its directory is kept",
             "deploy.commands.down",
             talks=True,
+            manages_processes=True,
             changes=True,
         ),
         Command(
@@ -37,6 +40,7 @@ GROUPS: Final = {
             "restart the processes of a running cluster, one at a time",
             "deploy.commands.restart",
             talks=True,
+            manages_processes=True,
             changes=True,
         ),
         Command(
@@ -92,6 +96,7 @@ GROUPS: Final = {
             "change the number of shards and replicas of a running cluster",
             "deploy.commands.scale",
             talks=True,
+            manages_processes=True,
             changes=True,
         ),
         Command(
@@ -120,6 +125,7 @@ GROUPS: Final = {
             "enable cluster mode on a running replication group, so that you can add shards",
             "deploy.commands.enable_cluster",
             talks=True,
+            manages_processes=True,
             changes=True,
         ),
         Command(

@@ -1,90 +1,168 @@
-"""Finds the cluster that a command's options name, and sets the process's login and TLS for it.
+"""Reaches the cluster that target_rule.py chooses, and sets the process's login and TLS for it.
 
-Every function raises BadOptions if a file that the options name cannot be used.
+A command gets its address or directory only from here, and one that changes something names it on the way.
+The functions raise BadOptions if that cluster's directory, or a file in the options, cannot be used.
 """
 
 import argparse
+import os
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 import trio
 
 from client.inspection.discovery import BUSY_TIMEOUT_MS
 from client.inspection.node_view import NodeView, observe_all
+from client.login import present_login
 from client.topology import Address
 from deploy.access_options import PASSWORD_WARNING, enter, enter_directory
 from deploy.commands.common_options import DIRECTORY, BadOptions
+from deploy.commands.table import COMMANDS
+from deploy.commands.target_rule import Target, choose_target
 from deploy.local.access.own_login import keep_login
 from deploy.local.access.plain_port import past_plain_port
 from deploy.local.member_to_ask import member_to_ask
 from deploy.local.ports import cluster_directory, is_here
+from deploy.local.report import TARGET_MARK
 
 
-def given_address(options: argparse.Namespace) -> Address:
-    """The address in --url, or in --host and --port."""
+def target_of(options: argparse.Namespace) -> Target:
+    """Applies the rule to the options and the working directory."""
+    return choose_target(
+        options.cluster_directory,
+        has_address=bool(options.url or options.host or options.port),
+        has_cluster_here=_holds_cluster(DIRECTORY),
+        manages_processes=COMMANDS[options.command].manages_processes,
+    )
+
+
+def access_directory(options: argparse.Namespace) -> Path | None:
+    """The directory that has the login and TLS. Beside an address, --dir gives only those."""
+    named: Path | None = options.cluster_directory
+    return named or target_of(options).directory
+
+
+def named_member(options: argparse.Namespace, *, only_looks: bool = False) -> Address:
+    """The target's address, or a running member of its directory.
+
+    Args:
+        only_looks: with these options, the command neither changes nor copies anything.
+    """
+    target, directory = target_of(options), access_directory(options)
+    if directory is None:
+        address = _given_address(options)
+    else:
+        address = _enter(directory, options, is_named=target.is_named)
+
+    if options.changes and not only_looks:
+        _announce(target.directory, address)
+    return past_plain_port(address, directory) if options.port or options.url else address
+
+
+def any_member(options: argparse.Namespace, *, only_looks: bool = False) -> Address:
+    """Like `named_member`, but another node stands in for a silent one of the working directory's cluster."""
+    address = named_member(options, only_looks=only_looks)
+    if access_directory(options) is not None or options.url:
+        return address
+    return _member_to_ask(address, DIRECTORY)
+
+
+def optional_member(options: argparse.Namespace) -> Address | None:
+    """For a check that also works without a cluster: None if the working directory's cannot be asked."""
+    try:
+        return named_member(options, only_looks=True)
+    except _NoClusterHere:
+        return None
+
+
+def local_directory(options: argparse.Namespace) -> Path:
+    """The target's directory, for a command that needs the launcher."""
+    if options.user or options.password_file or (options.url and options.url.password):
+        _keep_given_login(options)
+
+    directory, named = target_of(options).directory or _find_directory(options), options.cluster_directory
+    if directory is None:
+        raise BadOptions(
+            f"no process of grapevine up on this machine answers at {_given_address(options)} with this"
+            " login: name the cluster's directory with --dir"
+        )
+    if named is not None and named.resolve() != directory.resolve():
+        raise BadOptions(f"that address belongs to the cluster in {directory}, not in {named}")
+    return _announced(directory)
+
+
+def directory_or_address(options: argparse.Namespace) -> Path | Address:
+    """The target's directory. With --url, or if no local launcher supervises the cluster, its address."""
+    directory = target_of(options).directory
+    if directory is None:
+        directory = None if options.url else _find_directory(options)
+    elif options.user or options.password_file:
+        _keep_given_login(options)
+    if directory is not None:
+        return _announced(directory)
+
+    address = _given_address(options)
+    _announce(None, address)
+    return address
+
+
+def keep_typed_password(options: argparse.Namespace) -> None:
+    """Makes the password after -a override the one in a cluster's directory."""
+    if not options.no_auth_warning:
+        print(PASSWORD_WARNING, file=sys.stderr)
+    _keep_given_login(options)
+
+
+class _NoClusterHere(BadOptions):
+    """The working directory's cluster is stopped, or its files cannot be used."""
+
+
+def _holds_cluster(directory: Path) -> bool:
+    """A start that was refused leaves only a lock and a log. A damaged cluster may lack its record."""
+    try:
+        return any(each.name == "cluster.json" or each.match("node-*") for each in directory.iterdir())
+    except (FileNotFoundError, NotADirectoryError):
+        return directory.is_symlink()  # to a disk that is not mounted
+    except OSError:  # it is another user's, unless we cannot even see into the working directory
+        return os.path.lexists(directory)
+
+
+def _enter(directory: Path, options: argparse.Namespace, *, is_named: bool) -> Address:
+    if not is_named and present_login().password:  # only --dir overrides the environment's password
+        keep_login()
+    try:
+        return enter_directory(directory, options)
+    except ValueError as error:
+        if is_named:
+            raise BadOptions(str(error)) from None
+        raise _NoClusterHere(f"{error}. For another cluster, add --port or --dir") from None
+
+
+def _given_address(options: argparse.Namespace) -> Address:
     try:
         return enter(options)
     except ValueError as error:
         raise BadOptions(str(error)) from None
 
 
-def named_member(options: argparse.Namespace) -> Address:
-    """The given address, or a running member of the cluster in --dir."""
-    directory = options.cluster_directory
-    try:
-        address = enter(options) if directory is None else enter_directory(directory, options)
-    except ValueError as error:
-        raise BadOptions(str(error)) from None
-    return past_plain_port(address, directory) if options.port or options.url else address
-
-
-def any_member(options: argparse.Namespace) -> Address:
-    """Like `named_member`, but another node stands in for a silent one of the default local cluster."""
-    address = named_member(options)
-    if options.cluster_directory is not None or options.url:
-        return address
-    return _member_to_ask(address, DIRECTORY)
-
-
-def local_directory(options: argparse.Namespace) -> Path:
-    """The directory that --dir names, or that of the cluster at the given address."""
-    named: Path = options.directory
-    if options.url or options.user or options.password_file:
-        given_address(options)
-        if options.user or options.password_file or options.url.password:
-            keep_login()
-    if options.url or options.host or options.port:
-        if not _find_directory(options):
-            raise BadOptions(
-                f"no process of grapevine up on this machine answers at {given_address(options)} with this"
-                " login: name the cluster's directory with --dir"
-            )
-        if named is not DIRECTORY and named.resolve() != options.directory.resolve():
-            raise BadOptions(f"that address belongs to the cluster in {options.directory}, not in {named}")
-    return Path(options.directory).absolute()
-
-
-def is_remote(options: argparse.Namespace) -> bool:
-    """Whether the options give the address of a cluster that no local launcher supervises."""
-    return bool(options.url or ((options.host or options.port) and not _find_directory(options)))
-
-
-def keep_typed_password(options: argparse.Namespace) -> None:
-    """Makes the password after -a override the one in a cluster's directory."""
-    if options.password is None:
-        return
-    if not options.no_auth_warning:
-        print(PASSWORD_WARNING, file=sys.stderr)
-    given_address(options)
+def _keep_given_login(options: argparse.Namespace) -> None:
+    _given_address(options)
     keep_login()
 
 
-def keep_login_for_directory(options: argparse.Namespace) -> None:
-    """Does the same for --user and --password-file, unless they serve to find the directory of an address."""
-    has_address = options.url or options.host or options.port
-    if (options.user or options.password_file) and not has_address:
-        given_address(options)
-        keep_login()
+def _announced(directory: Path) -> Path:
+    if _holds_cluster(directory):  # otherwise the command's refusal names it
+        _announce(directory, None)
+    return directory.absolute()
+
+
+def _announce(directory: Path | None, address: Address | None) -> None:
+    """Names the target on standard error, because scripts parse the output."""
+    inside = f" in {directory.absolute()}" if directory else ""
+    at = f" at {address}" if address else ""
+    with suppress(OSError):  # a log on a full disk must not prevent the command that frees it
+        print(f"{TARGET_MARK}the cluster{inside}{at}", file=sys.stderr)
 
 
 def _member_to_ask(address: Address, directory: Path) -> Address:
@@ -94,11 +172,9 @@ def _member_to_ask(address: Address, directory: Path) -> Address:
     return found
 
 
-def _find_directory(options: argparse.Namespace) -> bool:
-    """Sets `directory` to that of the local cluster at --host and --port. False if there is none."""
-    address = _member_to_ask(given_address(options), options.directory)
+def _find_directory(options: argparse.Namespace) -> Path | None:
+    """The directory of the local cluster at the given address, if there is one."""
+    address = _member_to_ask(_given_address(options), options.cluster_directory or DIRECTORY)
     view = trio.run(observe_all, [address], BUSY_TIMEOUT_MS)[address]
     found = cluster_directory(view.pid) if isinstance(view, NodeView) and is_here(address) else ""
-    if found:
-        options.directory = Path(found)
-    return bool(found)
+    return Path(found) if found else None

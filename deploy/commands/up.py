@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import shlex
 import sys
 from collections.abc import Sequence
 from pathlib import Path
@@ -23,39 +24,107 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         " served and every replica is in sync, restarts processes that die, and shuts down gracefully on"
         " Ctrl-C. Run it again with the same --dir to restart the same cluster."
     )
-    parser.add_argument(
+    parser.usage = "%(prog)s [FILE] [OPTIONS]"
+    parser.add_argument("--dr", action="store_true", dest="dry_run", help=argparse.SUPPRESS)  # abbreviated
+
+    _add_drop_in(parser.add_argument_group("in place of one Redis"))
+    _add_data(parser.add_argument_group("settings and data"))
+    _add_shape(parser.add_argument_group("size and kind"))
+    _add_addresses(parser.add_argument_group("addresses"))
+    _add_security(parser.add_argument_group("security"))
+    _add_processes(parser.add_argument_group("processes"))
+
+
+def _add_drop_in(group: argparse._ArgumentGroup) -> None:
+    group.add_argument(
         "--drop-in", action="store_true",
         help="replace one Redis: any client works at port 6379, with Redis's defaults for snapshots and"
         " eviction. Starts with one shard, and with the data that redis-server would load",
     )  # fmt: skip
-    parser.add_argument(
+    group.add_argument(
         "--keep-dump-path", action=argparse.BooleanOptionalAction,
         help="a drop-in saves its dump where Redis did, so that backup jobs go on working. Redis's file is"
         " kept as NAME.before-grapevine (default: as at the last start, at first no)",
     )  # fmt: skip
-    parser.add_argument(
+    group.add_argument(
         "--dump", action=argparse.BooleanOptionalAction,
         help="a drop-in writes a dump in Redis's form beside its nodes' files. --no-dump saves that space"
         " (default: as at the last start, at first yes)",
     )  # fmt: skip
-    parser.add_argument("--dr", action="store_true", dest="dry_run", help=argparse.SUPPRESS)  # abbreviated
-    parser.add_argument(
-        "--engine", choices=("redis", "memcached"),
-        help="memcached: independent nodes for memcached clients (default: redis)",
+
+
+def _add_data(group: argparse._ArgumentGroup) -> None:
+    group.add_argument("file", type=Path, nargs="?", metavar="FILE", help="the same as --config FILE")
+    group.add_argument(
+        "--config",
+        type=Path,
+        metavar="FILE",
+        help="configuration file for all processes; a redis.conf works unchanged",
+    )
+    group.add_argument(
+        "--set", action="append", default=[], metavar="NAME=VALUE", dest="settings",
+        help="set a parameter for all processes (docs/reference/parameters.md); kept for the next start",
     )  # fmt: skip
-    shards = parser.add_mutually_exclusive_group()
+    group.add_argument(
+        "--dir", type=Path, default=DIRECTORY, metavar="DIR", dest="directory",
+        help="directory for the cluster's state and logs (default: %(default)s)",
+    )  # fmt: skip
+    group.add_argument(
+        "--restore", type=location, nargs="+", default=(), metavar="DIR",
+        help="load a backup or snapshot files once, also from s3:// (see grapevine restore). The same command"
+        " starts again with the cluster's own data",
+    )  # fmt: skip
+
+
+def _add_shape(group: argparse._ArgumentGroup) -> None:
+    shards = group.add_mutually_exclusive_group()
     shards.add_argument("--shards", type=int, metavar="N", help="number of shards (default: 3)")
     shards.add_argument(
         "--nodes", type=int, metavar="N", dest="shards",
         help="with --engine memcached: number of nodes (default: 1)",
     )  # fmt: skip
-    parser.add_argument(
+    group.add_argument("--replicas", type=int, metavar="N", help="replicas of each shard (default: 1)")
+    group.add_argument(
+        "--routers", type=int, metavar="N",
+        help="number of routers behind the same ports; each uses one core (default: 1)",
+    )  # fmt: skip
+    group.add_argument(
+        "--zones", type=_zones, default=(), metavar="A,B,...",
+        help="failure domains to spread the processes over; the copies of a shard go to different ones",
+    )  # fmt: skip
+    group.add_argument(
+        "--cluster-mode", choices=("enabled", "disabled"),
+        help="disabled: one shard that clients use as a plain Redis, with all databases, at stable"
+        " addresses (default: enabled)",
+    )  # fmt: skip
+    group.add_argument(
+        "--router-mode", choices=("redirect", "proxy"),
+        help="proxy: the router forwards requests, so clients without cluster support can use all shards as"
+        " one server (default: redirect)",
+    )  # fmt: skip
+    group.add_argument(
+        "--engine", choices=("redis", "memcached"),
+        help="memcached: independent nodes for memcached clients (default: redis)",
+    )  # fmt: skip
+    group.add_argument(
         "--threads", type=int, metavar="N",
         help="with --engine memcached: number of cores for one cache at one address, like memcached -t"
         " (default: 1)",
     )  # fmt: skip
-    parser.add_argument("--replicas", type=int, metavar="N", help="replicas of each shard (default: 1)")
-    parser.add_argument(
+
+
+def _add_addresses(group: argparse._ArgumentGroup) -> None:
+    router = group.add_mutually_exclusive_group()
+    router.add_argument(
+        "--router-port",
+        type=port,
+        metavar="P",
+        help="port of the router, to which clients connect (default: 6379 or the next free one)",
+    )
+    router.add_argument(
+        "--no-router", action="store_const", const=0, dest="router_port", help="do not start a router"
+    )
+    group.add_argument(
         "-p",
         "--port",
         type=int,
@@ -63,96 +132,55 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         help="port of the first node; the others follow. 0: free ports for all processes, listed in"
         " DIR/cluster.json (default: 7000, for memcached 11211)",
     )
-    parser.add_argument(
+    group.add_argument(
         "--host", metavar="H",
         help="give each process its own IP address, and all nodes the same port: the router gets this"
         " address, such as 127.1.0.1, and the nodes the following ones (default: all use 127.0.0.1)",
     )  # fmt: skip
-    parser.add_argument(
-        "--dir", type=Path, default=DIRECTORY, metavar="DIR", dest="directory",
-        help="directory for the cluster's state and logs (default: %(default)s)",
-    )  # fmt: skip
-    router = parser.add_mutually_exclusive_group()
-    router.add_argument(
-        "--router-port",
-        type=port,
-        metavar="P",
-        help="port of the router (default: 6379 or the next free one)",
-    )
-    router.add_argument(
-        "--no-router", action="store_const", const=0, dest="router_port", help="do not start a router"
-    )
-    parser.add_argument(
-        "--routers", type=int, metavar="N",
-        help="number of routers behind the same ports; each uses one core (default: 1)",
-    )  # fmt: skip
-    parser.add_argument(
-        "--cluster-mode", choices=("enabled", "disabled"),
-        help="disabled: one shard that clients use as a plain Redis, with all databases, at stable"
-        " addresses (default: enabled)",
-    )  # fmt: skip
     for name, of in (("primary", "forwards to the primary"), ("reader", "forwards to a replica"),
                      ("sentinel", "serves the Redis Sentinel protocol")):  # fmt: skip
         also = ". A drop-in has it only if you name it" if name == "sentinel" else ""
-        parser.add_argument(
+        group.add_argument(
             f"--{name}-port", type=port, default=0, metavar="P",
             help=f"with cluster mode disabled: port of the router that {of} (default: the usual or a free"
             f" one){also}",
         )  # fmt: skip
-    parser.add_argument(
-        "--router-mode", choices=("redirect", "proxy"),
-        help="proxy: the router forwards requests, so clients without cluster support can use all shards as"
-        " one server (default: redirect)",
-    )  # fmt: skip
-    parser.add_argument(
+    group.add_argument(
         "--memcached-port", type=port, metavar="P",
         help="router port that serves the whole cluster to memcached clients",
     )  # fmt: skip
-    parser.add_argument(
-        "--detach", action="store_true", help="run in the background; return when the cluster is ready"
-    )
-    parser.add_argument(
-        "--config",
-        type=Path,
-        metavar="FILE",
-        help="configuration file for all processes; a redis.conf works unchanged",
-    )
-    parser.add_argument(
-        "--set", action="append", default=[], metavar="NAME=VALUE", dest="settings",
-        help="set a parameter for all processes (docs/reference/parameters.md); kept for the next start",
-    )  # fmt: skip
-    parser.add_argument(
+
+
+def _add_security(group: argparse._ArgumentGroup) -> None:
+    group.add_argument(
         "--auth", action="store_true",
         help="require a password; it is generated once and stored in the file `password` in --dir",
     )  # fmt: skip
-    parser.add_argument(
+    group.add_argument(
         "--tls", action="store_true",
         help="require TLS on all connections; the CA and certificates are generated once, in `tls` in --dir",
     )  # fmt: skip
-    parser.add_argument(
+    group.add_argument(
         "--at-rest-encryption", action="store_true",
         help="encrypt everything that the processes write to disk; the key is generated once, in the file"
         " `encryption.key` in --dir",
     )  # fmt: skip
-    parser.add_argument(
-        "--zones", type=_zones, default=(), metavar="A,B,...",
-        help="failure domains to spread the processes over; the copies of a shard go to different ones",
-    )  # fmt: skip
-    parser.add_argument(
-        "--restore", type=location, nargs="+", default=(), metavar="DIR",
-        help="load a backup or snapshot files once, also from s3:// (see grapevine restore). The same command"
-        " starts again with the cluster's own data",
-    )  # fmt: skip
-    parser.add_argument(
+
+
+def _add_processes(group: argparse._ArgumentGroup) -> None:
+    group.add_argument(
+        "--detach", action="store_true", help="run in the background; return when the cluster is ready"
+    )
+    group.add_argument(
         "--fork", action="store_true",
         help="keep this version for restarted processes, even after another one is installed",
     )  # fmt: skip
-    parser.add_argument("--no-restart", action="store_true", help="do not restart processes that die")
-    parser.add_argument(
+    group.add_argument("--no-restart", action="store_true", help="do not restart processes that die")
+    group.add_argument(
         "--log-bytes-max",
         type=whole_number,
         metavar="N",
-        help="rotate a process's log at this size, keeping one old file; 0: never (default: 64 MiB)",
+        help="rotate a process's log at this size, keeping one old file; 0: never (default: 64 MB)",
     )
 
 
@@ -167,7 +195,11 @@ def run(options: argparse.Namespace, screen: PlainScreen) -> int:
     from deploy.local.wanted_cluster import UpOptions
     from deploy.operations.starting import up
 
-    how = f"grapevine down --dir {options.directory}" if options.detach else "Ctrl-C"
+    if options.file and options.config:
+        raise BadOptions(f"give one configuration file, not both {options.file} and {options.config}", 2)
+    options.config = options.config or options.file
+
+    how = f"grapevine down --dir {shlex.quote(str(options.directory))}" if options.detach else "Ctrl-C"
     screen.farewell = f"stop it  {how}"
     screen.directory = options.directory
 
@@ -224,7 +256,7 @@ def _settings_in_file(options: argparse.Namespace) -> Sequence[str]:
     if not options.drop_in and (own := sorted(config.given & {"port", "dir"})):
         print(
             f"grapevine up: {' and '.join(own)} in {options.config}: ignored, because each process has"
-            " its own; use --port and --dir",
+            " its own; use --port and --dir, or --drop-in to replace a Redis",
             file=sys.stderr,
         )
     return said

@@ -1,5 +1,6 @@
 """Finds a node of a local cluster to talk to: by the directory, or in place of one that is down."""
 
+import shlex
 from pathlib import Path
 
 import trio
@@ -13,7 +14,7 @@ from deploy.local.record import RecordError, existing_record, read_record
 def member_to_ask(address: Address, directory: Path) -> Address:
     """`address`, unless it is a silent node of the cluster that runs in `directory`, and another one answers.
 
-    The cluster's first port counts even if that node has been removed, because it is the commands' default.
+    The cluster's first port counts even if that node has been removed, because scripts name it.
     """
     try:
         record = read_record(directory)
@@ -36,7 +37,7 @@ def running_member(directory: Path) -> Address:
     running = find_running(plan, record)
     if not running:
         raise RecordError(
-            f"the cluster in {directory} is not running: grapevine up --dir {directory} starts it"
+            f"the cluster in {directory} is not running: grapevine up --dir {shlex.quote(str(directory))} starts it"
         )
     return trio.run(
         first_answering, [plan.address_of(each.port) for each in plan.processes() if each.name in running]

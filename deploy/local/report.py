@@ -22,6 +22,9 @@ from client.inspection.cluster_view import Row
 from client.inspection.finding import Finding
 
 UNSAID_BYTES_MAX: Final = 16_384
+# Programs that run a command know these lines of its output by their beginnings.
+TARGET_MARK: Final = "target: "
+LEFT_OUT_MARK: Final = "left out "  # what a restore has not brought back
 
 
 class Reporter(Protocol):

@@ -204,6 +204,7 @@ class _Start:
         self._directory = options.directory
         self._reporter = reporter
         self._backup_files = backup_files
+        self._names_only_node_port = bool(options.port) and options.router_port is None
         self._has_made_password = False
         self._first_data: StartData | None = None
 
@@ -427,6 +428,12 @@ class _Start:
         set_states_aside(known.plan(self._directory))
 
     def _note_unusual_ports(self, plan: ClusterPlan) -> None:
+        if self._names_only_node_port and is_drop_in(plan.settings):
+            self._reporter.note(
+                f"--port {plan.port} is the first node's port. Clients stay at port {plan.router_port}:"
+                " --router-port moves them"
+            )
+
         known = self._known
         usual = ROUTER_PORT if known is None else known.router_port
         follows_from_options = self._options.router_port or plan.plain or plan.host or plan.routers > 1

@@ -7,6 +7,7 @@ import difflib
 import re
 import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import pairwise
 from typing import Any, NoReturn
 
 
@@ -32,11 +33,37 @@ class Parser(argparse.ArgumentParser):
     ) -> tuple[Any, list[str]]:
         """Refuses unknown arguments here, because only a subcommand's parser can suggest a correction."""
         self._words = list(sys.argv[1:] if args is None else args)
-        options, unknown = super().parse_known_args(self._words, namespace)
+        options, unknown = super().parse_known_args(self._with_host_option(), namespace)
         if unknown:
-            hint = _suggestion(unknown[0].partition("=")[0], self._known_options())
-            self.error(f"unrecognized arguments: {' '.join(unknown)}{hint}")
+            self.error(self._explain_unknown(unknown))
         return options, unknown
+
+    def command_names(self) -> list[str]:
+        """The names of this parser's own subcommands."""
+        return [name for each in _subcommands(self) for name in each.choices]
+
+    def _with_host_option(self) -> list[str]:
+        """Reads `-h HOST` as redis-cli does. Help, with its status 0, would look like success to a script."""
+        words, ends = list(self._words), {"--", *self.command_names()}
+        for at, (word, following) in enumerate(pairwise(self._words)):
+            if word in ends:
+                break
+            if word != "-h" or following.startswith("-") or following in ends:
+                continue
+            if not (self.has_option("--host") and self.has_option("-a")):  # it logs in nowhere
+                self.error(f"-h takes no host here{self._how_to_listen()}")
+            words[at] = "--host"
+        return words
+
+    def _how_to_listen(self) -> str:
+        for option, value in (("--bind", "ADDRESS"), ("--set", "bind=ADDRESS"), ("--host", "ADDRESS")):
+            if self.has_option(option):
+                return f": to listen on an address, write {option} {value}"
+        return ""
+
+    def _explain_unknown(self, unknown: Sequence[str]) -> str:
+        hint = _suggestion(unknown[0].partition("=")[0], self._known_options())
+        return f"unrecognized arguments: {' '.join(unknown)}{hint}"
 
     def _known_options(self) -> list[str]:
         return list(self._option_string_actions)
