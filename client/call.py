@@ -16,7 +16,7 @@ from typing import Final
 import trio
 
 from client.connection import TIMEOUT_MS, Connection, NoAnswer
-from client.errors import Failed
+from client.errors import Failed, reason_of
 from client.resp import ErrorReply, Reply
 from client.topology import Address
 
@@ -66,7 +66,7 @@ async def call_ok(address: Address, *words: bytes | str | int, timeout_ms: float
     try:
         reply = await call(address, *words, timeout_ms=timeout_ms)
     except NoAnswer as error:
-        raise Refused(str(error)) from None
+        raise Refused(reason_of(error)) from None
     if isinstance(reply, ErrorReply):
         raise Refused(f"{address} answers {' '.join(map(str, words[:2]))} with: {reply.text}")
     return reply

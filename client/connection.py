@@ -20,9 +20,18 @@ from typing import Final, Self
 
 import trio
 
+from client.errors import Obstacle, Reason, reason_of
 from client.login import present_login
 from client.resp import ErrorReply, ProtocolError, Reply, ReplyParser, encode_command
-from client.tls import Stream, close_at_once, descriptor_of, failure_reason, is_closed_by_peer, open_stream
+from client.tls import (
+    Stream,
+    close_at_once,
+    descriptor_of,
+    failure_obstacle,
+    failure_reason,
+    is_closed_by_peer,
+    open_stream,
+)
 from client.topology import Address, BadView, SlotMap, SlotRange, moved_target, parse_slots
 from gossip.slots import SLOT_COUNT, slot_of
 
@@ -98,15 +107,17 @@ class Connection:
             with trio.fail_after(timeout_ms / 1000):
                 stream = await open_stream(address.host, address.port)
         except trio.TooSlowError:
-            raise NotConnected(f"{address} does not accept a connection within {timeout_ms:.0f} ms") from None
+            text = f"{address} does not accept a connection within {timeout_ms:.0f} ms"
+            raise NotConnected(Reason(text, Obstacle.TIMEOUT)) from None
         except OSError as error:
-            raise NotConnected(f"{address}: {failure_reason(error)}") from None
+            text = f"{address}: {failure_reason(error)}"
+            raise NotConnected(Reason(text, failure_obstacle(error))) from None
         made = cls(stream, address, timeout_ms)
         if words := present_login().words():
             try:
                 answer = await made.request(*words, timeout_ms=timeout_ms)
             except ConnectionLost as error:
-                raise NotConnected(str(error)) from None
+                raise NotConnected(reason_of(error)) from None
             # Where no password is wanted, ours does no harm.
             if isinstance(answer, ErrorReply) and answer.code == "WRONGPASS":
                 made.abandon()
@@ -172,7 +183,8 @@ class Connection:
                 while len(replies) < len(commands):
                     data = await self._stream.receive_some(wanted_bytes)
                     if not data:
-                        raise ConnectionLost(f"{self.address} closed the connection{_last_words(replies)}")
+                        text = f"{self.address} closed the connection{_last_words(replies)}"
+                        raise ConnectionLost(Reason(text, Obstacle.CLOSED))
                     if len(data) == wanted_bytes:
                         wanted_bytes = min(4 * wanted_bytes, RECEIVE_BYTES_MAX)
                     if self.on_received is not None:
@@ -180,11 +192,13 @@ class Connection:
                     replies += self._parser.feed(data)
             whole = len(replies) == len(commands)
         except trio.TooSlowError:
-            raise ConnectionLost(f"{self.address} did not answer within {timeout_ms:.0f} ms") from None
+            text = f"{self.address} did not answer within {timeout_ms:.0f} ms"
+            raise ConnectionLost(Reason(text, Obstacle.TIMEOUT)) from None
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
             cause = error.__cause__
             reason = failure_reason(cause) if isinstance(cause, OSError) else "the connection broke"
-            raise ConnectionLost(f"{self.address}: {reason}{_last_words(replies)}") from None
+            text = f"{self.address}: {reason}{_last_words(replies)}"
+            raise ConnectionLost(Reason(text, failure_obstacle(error))) from None
         except ProtocolError as error:
             raise ConnectionLost(f"{self.address}: {error}") from None
         finally:
@@ -316,10 +330,10 @@ class ClusterClient:
                 reply = (await connection.pipeline(commands, timeout_ms=self.op_timeout_ms))[-1]
             except NotConnected as error:
                 await self.refresh()
-                return WriteResult(WriteOutcome.NOT_APPLIED, str(error))
+                return WriteResult(WriteOutcome.NOT_APPLIED, reason_of(error))
             except ConnectionLost as error:
                 await self.refresh()
-                return WriteResult(WriteOutcome.UNKNOWN, str(error))
+                return WriteResult(WriteOutcome.UNKNOWN, reason_of(error))
             if not isinstance(reply, ErrorReply):
                 if moved:  # other slots have moved too, and their old owner may be about to stop
                     await self._learn_from(address)
@@ -331,7 +345,7 @@ class ClusterClient:
             try:
                 slot, address = moved_target(reply.text, address)
             except BadView as error:
-                return WriteResult(WriteOutcome.NOT_APPLIED, str(error))
+                return WriteResult(WriteOutcome.NOT_APPLIED, reason_of(error))
             asking = reply.code == "ASK"
             if not asking:
                 self.slots.moved(slot, address)

@@ -13,6 +13,7 @@ from typing import Final, TypeAlias
 
 import trio
 
+from client.errors import Obstacle, Reason, obstacle_of, reason_of
 from client.host_names import resolving
 
 Stream: TypeAlias = "trio.SocketStream | trio.SSLStream[trio.SocketStream]"
@@ -20,6 +21,7 @@ Stream: TypeAlias = "trio.SocketStream | trio.SSLStream[trio.SocketStream]"
 Detour: TypeAlias = Callable[[str, int], Awaitable[trio.SocketStream]]
 
 MEMBER_NAME: Final = "member.grapevine.invalid"  # the server name (SNI) of the members' own certificate
+CERTIFICATE_EXPIRED: Final = 10  # OpenSSL's X509_V_ERR_CERT_HAS_EXPIRED
 
 _present: ssl.SSLContext | None = None
 _detour: Detour = trio.open_tcp_stream
@@ -148,7 +150,8 @@ async def open_stream(host: str, port: int) -> Stream:
         await secure.do_handshake()
     except trio.BrokenResourceError as error:
         plain.socket.close()
-        raise ConnectionError(f"no TLS connection: {failure_reason(error.__cause__ or error)}") from None
+        text = f"no TLS connection: {failure_reason(error.__cause__ or error)}"
+        raise ConnectionError(Reason(text, failure_obstacle(error))) from None
     except BaseException:
         plain.socket.close()
         raise
@@ -176,13 +179,32 @@ def _transport(stream: Stream) -> trio.SocketStream:
     return stream.transport_stream if isinstance(stream, trio.SSLStream) else stream
 
 
-def failure_reason(error: BaseException) -> str:
-    """Why a connection or a file has failed, for a user."""
+def _root_of(error: BaseException) -> BaseException:
     inner = error.__cause__
+    while isinstance(inner, trio.BrokenResourceError):  # a TLS stream wraps the error of its socket
+        inner = inner.__cause__
     if isinstance(inner, BaseExceptionGroup):  # trio has one for each address that it has tried
         inner = inner.exceptions[0]
-    if isinstance(inner, OSError):
-        error = inner
+    return inner if isinstance(inner, OSError) else error
+
+
+def failure_obstacle(error: Exception) -> Obstacle:
+    """Why a connection has failed, for a decision."""
+    match _root_of(error):
+        case ssl.SSLCertVerificationError(verify_code=code) if code != CERTIFICATE_EXPIRED:
+            return Obstacle.UNTRUSTED
+        case ssl.SSLError(reason="TLSV13_ALERT_CERTIFICATE_REQUIRED"):
+            return Obstacle.NEEDS_CERTIFICATE
+        case ssl.SSLEOFError() | ConnectionResetError():
+            return Obstacle.CLOSED
+        case ConnectionRefusedError():
+            return Obstacle.REFUSED
+    return obstacle_of(reason_of(error))
+
+
+def failure_reason(error: BaseException) -> str:
+    """Why a connection or a file has failed, for a user."""
+    error = _root_of(error)
     if isinstance(error, ssl.SSLCertVerificationError):
         return f"its certificate is not accepted: {error.verify_message}"
     if isinstance(error, ssl.SSLEOFError):

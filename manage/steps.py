@@ -9,6 +9,7 @@ from typing import TypeAlias
 
 from client.topology import Address
 from deploy.local.plan import ClusterPlan
+from deploy.local.report import LEFT_OUT_MARK
 from manage.state import AppliedConfig, EncryptionMode, Restart
 
 
@@ -205,5 +206,4 @@ class StepOutcome:
 
 def started(notes: Iterable[str]) -> StepOutcome:
     """The outcome of a Start. Of a restore's notes, it keeps those on what the group has not got."""
-    missing = (each for each in notes if "left out" in each or "are empty" in each)
-    return StepOutcome(notes=tuple(each.removeprefix("grapevine: ") for each in missing))
+    return StepOutcome(notes=tuple(each for each in notes if each.startswith(LEFT_OUT_MARK)))

@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Self
 
+from client.errors import Obstacle, obstacle_of
 from client.inspection.member_health import state_text
 from client.inspection.node_view import NodeView, Views
 from client.topology import Address, NodeLine
@@ -66,7 +67,7 @@ def parse_slot_text(text: str) -> Iterator[int]:
 
 def timed_out(view: NodeView | str) -> bool:
     """Whether a member was too slow, as opposed to answering or refusing."""
-    return isinstance(view, str) and " within " in view
+    return obstacle_of(view) is Obstacle.TIMEOUT
 
 
 def build_rows(views: Views) -> list[Row]:

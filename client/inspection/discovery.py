@@ -5,7 +5,7 @@ from contextlib import suppress
 from typing import Final
 
 from client.connection import NoAnswer
-from client.errors import Failed
+from client.errors import Failed, Obstacle, obstacle_of
 from client.inspection.app_hosts import without_silent_app_routers
 from client.inspection.cluster_view import ClusterView, timed_out
 from client.inspection.member_health import ProblemKind, majority_problem
@@ -117,7 +117,7 @@ def explain_missing_tls(view: NodeView, members: Views) -> str:
 
 
 def _may_want_tls(reason: str) -> bool:
-    return present_tls() is None and ("closed the connection" in reason or "reset" in reason)
+    return present_tls() is None and obstacle_of(reason) is Obstacle.CLOSED
 
 
 def explain_no_answer(address: Address, reason: str) -> str:
@@ -127,8 +127,8 @@ def explain_no_answer(address: Address, reason: str) -> str:
         text += f". Set {PASSWORD_VARIABLE} to its password, as for redis-cli"
     elif _may_want_tls(reason):
         text += ". If it uses TLS, add --tls --cacert FILE"
-    elif "certificate is not accepted" in reason and "expired" not in reason:
+    elif obstacle_of(reason) is Obstacle.UNTRUSTED:
         text += ". Pass the CA that signed it: --cacert FILE"
-    elif "certificate required" in reason:
+    elif obstacle_of(reason) is Obstacle.NEEDS_CERTIFICATE:
         text += ". It requires a client certificate: --cert FILE --key FILE"
     return text

@@ -13,6 +13,7 @@ import trio
 
 from client.call import connect
 from client.connection import TIMEOUT_MS, NoAnswer
+from client.errors import reason_of
 from client.inspection.member_health import has_link, is_syncing, majority_problem, write_refusal
 from client.inspection.placement import Place
 from client.resp import ErrorReply, Reply, encode_command
@@ -365,7 +366,7 @@ async def observe_all(
         try:
             found[address] = await observe(address, timeout_ms, extra)
         except (NoAnswer, BadView) as error:
-            found[address] = str(error)
+            found[address] = reason_of(error)
 
     async with trio.open_nursery() as nursery:
         for address in wanted:

@@ -8,7 +8,7 @@ import trio
 
 from client.call import call
 from client.connection import NoAnswer
-from client.errors import Failed
+from client.errors import Failed, reason_of
 from client.inspection.discovery import BUSY_TIMEOUT_MS, explain_no_answer
 from client.inspection.node_view import POLL_TIMEOUT_MS
 from client.resp import ErrorReply
@@ -47,7 +47,7 @@ async def survey_members(address: Address) -> Survey:
     try:
         first = await _report(address, BUSY_TIMEOUT_MS)
     except (NoAnswer, _NoReport) as error:
-        raise Failed(explain_no_answer(address, str(error))) from None
+        raise Failed(explain_no_answer(address, reason_of(error))) from None
     survey, asked = Survey({first.id: first}, {first.id: address}), {client_address(first.record)}
 
     def ask_listed(report: SurvivorReport) -> None:

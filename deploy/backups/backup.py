@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from client.connection import TIMEOUT_MS, NoAnswer
-from client.errors import Failed, NotYet
+from client.errors import Failed, NotYet, reason_of
 from client.inspection.discovery import explain_no_answer, first_answering, shards_at
 from client.inspection.node_view import client_map, observe
 from client.topology import Address, BadView
@@ -147,7 +147,9 @@ async def find_primaries(members: Members) -> list[Primary]:
         view = await observe(address, TIMEOUT_MS)
         ranges = await client_map(address) if view.cluster else ()
     except (NoAnswer, BadView) as error:
-        raise (NotYet if members.known[1:] else Failed)(explain_no_answer(address, str(error))) from None
+        raise (NotYet if members.known[1:] else Failed)(
+            explain_no_answer(address, reason_of(error))
+        ) from None
     members.learn(member for each in ranges for member in (each.primary, *each.replicas))
     addresses = [address] if not view.cluster else list(dict.fromkeys(each.primary for each in ranges))
     if not addresses:

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from client.connection import TIMEOUT_MS, ConnectionLost
-from client.errors import Failed, NotYet
+from client.errors import Failed, NotYet, Occupied
 from client.inspection.discovery import discover, shards_at
 from client.inspection.finding import Finding
 from client.inspection.health import SPARES_ALLOWED, find_troubles
@@ -31,9 +31,10 @@ from deploy.backups.log_source import PartlyRestored, open_source
 from deploy.backups.rehearsal import rehearse
 from deploy.backups.users_and_settings import apply_state, missing_state, name_left_out
 from deploy.backups.verify import read_source
+from deploy.local.report import LEFT_OUT_MARK
 from node.backups.cluster_state import ClusterState
 from node.backups.manifest import Ranges, slot_set, write_slots
-from node.backups.primaries import ANOTHER_BACKUP, Primary, all_learn, check_slots, close_all, first_failure
+from node.backups.primaries import Primary, all_learn, check_slots, close_all, first_failure
 from node.backups.restore_order import INTO_EMPTY, RestoreOrder
 from node.config.config_file import split_words
 from node.config.s3_url import Location
@@ -297,7 +298,7 @@ def _warn(primaries: Sequence[Primary], source: BackupSource, strays: int, repor
     for warning in unreachable_warnings(source.manifest):
         reporter.note(warning)
     for what in _lines_of(primaries, "left-out"):
-        reporter.note(f"left out {what}")
+        reporter.note(f"{LEFT_OUT_MARK}{what}")
     for number in _lines_of(primaries, "doubtful-databases"):
         reporter.note(
             f"warning: the backup's database {number} is whole, but cluster-databases spreads it here."
@@ -317,7 +318,9 @@ def _summarize(primaries: Sequence[Primary], source: BackupSource, reporter: Rep
     shards = many(len(primaries), "shard")
     reporter.note(f"restored {keys} key{'s' * (keys != 1)} from {source.place} into {shards}{gone}")
     if source.manifest is not None and source.manifest.lost_slots:
-        reporter.note(f"slots {source.manifest.lost_slots} are empty: they were lost before this backup")
+        reporter.note(
+            f"{LEFT_OUT_MARK}what was lost before this backup: slots {source.manifest.lost_slots} are empty"
+        )
 
 
 async def _open(members: Members, reporter: Reporter, options: Sequence[str]) -> list[Primary]:
@@ -333,7 +336,7 @@ async def _open(members: Members, reporter: Reporter, options: Sequence[str]) ->
             check_slots(primaries)
         except NotYet as error:
             close_all(primaries)
-            if ANOTHER_BACKUP in str(error):  # a large drop-in writes its dump for minutes
+            if isinstance(error, Occupied):  # a large drop-in writes its dump for minutes
                 began = trio.current_time()
             elif trio.current_time() - began > TRY_FOR_S:
                 raise Failed(f"{error}; gave up after {TRY_FOR_S:.0f} s") from None
@@ -465,7 +468,9 @@ async def _define_namespaces(primaries: Sequence[Primary], source: BackupSource,
         except NotYet:
             raise
         except Failed as error:
-            reporter.note(f"left out a namespace, but not its keys: NAMESPACE SET {line} fails at {error}")
+            reporter.note(
+                f"{LEFT_OUT_MARK}a namespace, but not its keys: NAMESPACE SET {line} fails at {error}"
+            )
         else:
             reporter.note(f"defined the namespace {words[0]}")
             if "MAXMEMORY" in words and len(primaries) < len(source.parts):

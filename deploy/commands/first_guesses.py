@@ -62,7 +62,7 @@ def command_hint(words: Sequence[str]) -> str:
     if first.endswith(".conf"):
         return f"to replace a Redis, run grapevine up --drop-in {shlex.quote(words[0])}"
     if _parameter_of(first):
-        return "a command comes first: grapevine up --drop-in replaces a Redis, and grapevine node is one process"
+        return "a command comes first: grapevine up --drop-in replaces a Redis"
     if first in ("-h", "-p", "-a", "-u"):
         return (
             f"a command comes first, as in grapevine status {first} ... For Redis's commands, use redis-cli"

@@ -36,9 +36,8 @@ def running_member(directory: Path) -> Address:
     plan = record.plan(directory)
     running = find_running(plan, record)
     if not running:
-        raise RecordError(
-            f"the cluster in {directory} is not running: grapevine up --dir {shlex.quote(str(directory))} starts it"
-        )
+        start = shlex.join(["grapevine", "up", "--dir", str(directory)])
+        raise RecordError(f"the cluster in {directory} is not running: {start} starts it")
     return trio.run(
         first_answering, [plan.address_of(each.port) for each in plan.processes() if each.name in running]
     )

@@ -17,11 +17,12 @@ import trio
 
 from client.call import call, call_ok, connect
 from client.connection import Connection, NoAnswer
-from client.errors import Failed, NotYet
+from client.errors import Failed, NotYet, Occupied
 from client.inspection.cluster_view import ClusterView
 from client.inspection.databases import layout_of
 from client.inspection.discovery import first_answering, members_at
 from client.inspection.node_view import NodeView
+from client.phrases import Phrase
 from client.resp import ErrorReply, Reply
 from client.topology import Address
 from deploy.operations.kind_plan import KindPlan, ShardFacts
@@ -30,7 +31,7 @@ from node.backups.primaries import TRY_AGAIN, first_failure
 from node.cluster.time_limits import FREEZE_S
 from node.databases import SETTING
 from node.engine.data.database_layout import Place
-from node.kinds.change import SINCE, UNDER_WAY, KindChange, Stage, Step
+from node.kinds.change import SINCE, KindChange, Stage, Step
 from node.version import is_at_least
 
 T = TypeVar("T")
@@ -105,7 +106,7 @@ class DatabaseChange:
             try:
                 await _Attempt(plan, self._progress, may_overfill=may_overfill).run()
             except (NotYet, NoAnswer) as error:
-                if UNDER_WAY not in str(error):  # otherwise another command came first, and we wait our turn
+                if not isinstance(error, Occupied):
                     troubles.append(str(error))
                 self._progress(f"beginning again: {error}")
                 continue
@@ -305,7 +306,8 @@ async def _ask(node: Connection, change: KindChange, *words: bytes | str) -> Rep
             return reply
         if reply.code != "TRYAGAIN" or trio.current_time() > deadline:
             is_passing = reply.code in TRY_AGAIN or reply.code == "UNBLOCKED"
-            raise (NotYet if is_passing else Failed)(f"{node.address}: {reply.text.partition(' ')[2]}")
+            passing = Occupied if Phrase.KIND_CHANGING.is_in(reply.text) else NotYet
+            raise (passing if is_passing else Failed)(f"{node.address}: {reply.text.partition(' ')[2]}")
         await trio.sleep(POLL_S)
 
 

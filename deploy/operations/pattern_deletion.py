@@ -22,7 +22,7 @@ import trio
 
 from client.call import connect
 from client.connection import Connection, NoAnswer
-from client.errors import Failed
+from client.errors import Failed, reason_of
 from client.inspection.databases import enter_database, selection_of
 from client.inspection.discovery import explain_no_answer
 from client.inspection.node_view import POLLING
@@ -203,7 +203,7 @@ class PatternDeletion:
                         self._skips_stored_names &= now.layout is None
                         self._database_count = now.database_count
             except (NoAnswer, _Disturbed, Failed) as error:
-                raise Failed(explain_no_answer(seed, str(error))) from None
+                raise Failed(explain_no_answer(seed, reason_of(error))) from None
             if self._database >= self._database_count:
                 raise Failed(f"{seed} has only {self._database_count} databases: DB index is out of range")
             self._seeds, self._parts = [seed], {}
@@ -415,5 +415,5 @@ async def first_database(address: Address) -> int:
         async with connect(address) as node:
             now = await selection_of(node)
     except NoAnswer as error:
-        raise Failed(explain_no_answer(address, str(error))) from None
+        raise Failed(explain_no_answer(address, reason_of(error))) from None
     return 0 if now is None else now.number

@@ -13,9 +13,8 @@ import trio
 
 from client.call import call
 from client.connection import ConnectionLost, NotConnected
-from client.errors import Failed
+from client.errors import Failed, Obstacle, obstacle_of
 from client.inspection.app_hosts import servers_among
-from client.inspection.cluster_view import timed_out
 from client.inspection.discovery import BUSY_TIMEOUT_MS, discover, explain_no_answer
 from client.inspection.health import SPARES_ALLOWED, find_troubles
 from client.inspection.node_view import NodeView, observe, observe_all
@@ -143,7 +142,7 @@ async def _first_view(address: Address, reporter: Reporter) -> NodeView:
     """The first member's view. It retries a closed port, because the processes may have just started."""
     deadline_s = trio.current_time() + START_S
     while isinstance(view := (await observe_all([address], BUSY_TIMEOUT_MS))[address], str):
-        if not ("refused" in view.lower() or timed_out(view)) or trio.current_time() > deadline_s:
+        if obstacle_of(view) not in (Obstacle.REFUSED, Obstacle.TIMEOUT) or trio.current_time() > deadline_s:
             raise Failed(explain_no_answer(address, view))
         reporter.progress(f"waiting for {address} to start")
         await trio.sleep(POLL_INTERVAL_S)

@@ -7,8 +7,8 @@ from typing import Final, TypeVar
 
 import trio
 
-from client.errors import Failed, NotYet
-from node.backups.primaries import ANOTHER_BACKUP, Primary, close_all, take_moment
+from client.errors import Failed, NotYet, Occupied
+from node.backups.primaries import Primary, close_all, take_moment
 
 HOLD_MS: Final = 250  # the first pause of writes; it doubles with each retry
 HOLD_MS_MAX: Final = 2_000
@@ -48,7 +48,7 @@ async def with_snapshots(
             if _have_begun(primaries) and restarts < RESTARTS_MAX:  # the time of the download is no waiting
                 began_s = trio.current_time()
                 restarts += 1
-            if ANOTHER_BACKUP in str(error):  # a large drop-in writes its dump for minutes
+            if isinstance(error, Occupied):  # a large drop-in writes its dump for minutes
                 began_s = trio.current_time()
             elif trio.current_time() - began_s > TRY_FOR_S:
                 raise Failed(f"{error}; gave up after {TRY_FOR_S:.0f} s") from None

@@ -15,13 +15,13 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from client.phrases import Phrase
 from gossip.slots import SLOT_COUNT
 from node.backups.backup_commands import BackupCommands
 from node.backups.cluster_state import ClusterState
 from node.backups.dump import DumpStage, ShardDump
 from node.backups.manifest import Ranges, slot_set, write_slots
 from node.backups.present_keys import check_present, delete_databases, room_bytes, room_bytes_max
-from node.backups.primaries import ANOTHER_BACKUP
 from node.backups.restore import BadBackup, ShardRestore
 from node.backups.restore_order import INTO_EMPTY, RestoreOrder
 from node.backups.strays import stray_facts
@@ -34,7 +34,6 @@ from node.engine.requests.reply import BLOCKED, OK, CommandError, Failure, Reply
 from node.engine.requests.session import Session
 from node.engine.scripts.functions import library_codes
 from node.engine.sockets.pump import boottime_ms
-from node.kinds.change import UNDER_WAY
 from node.replication.manager import ReplicationManager
 from node.replication.sessions import Sessions
 from node.slot_databases import filled_slots, slot_size
@@ -473,7 +472,7 @@ class Backups:
         """
         place, cluster = self._current_place(), self._cluster()
         if self._engine.database_layout.reserved is not None:  # its keys may exist twice
-            raise CommandError(f"TRYAGAIN {UNDER_WAY}")
+            raise CommandError(f"TRYAGAIN {Phrase.KIND_CHANGING}")
         if cluster is not None and (not cluster.shard_role.has_lease or cluster.shard_role.handing_over):
             raise CommandError("TRYAGAIN this node does not lead its shard just now")
         return place
@@ -514,7 +513,7 @@ class Backups:
         other = self._session
         aborted = self._outgoing is not None and self._outgoing.stage is DumpStage.FAILED
         if other is not None and other is not session and not other.closing and not aborted:
-            raise CommandError(f"TRYAGAIN {ANOTHER_BACKUP}, for {other.address}")
+            raise CommandError(f"TRYAGAIN {Phrase.ANOTHER_BACKUP}, for {other.address}")
 
     def _of(self, session: Session) -> ShardDump:
         outgoing = self._outgoing

@@ -14,7 +14,8 @@ from typing import Final
 import trio
 
 from client.connection import TIMEOUT_MS, Connection, ConnectionLost, NotConnected
-from client.errors import Failed, NotYet
+from client.errors import Failed, NotYet, Occupied
+from client.phrases import Phrase
 from client.resp import ErrorReply, Reply
 from client.topology import Address
 from gossip.slots import SLOT_COUNT
@@ -22,7 +23,14 @@ from node.backups.manifest import Manifest, Ranges, ShardFile, parse_slots, writ
 from node.backups.strays import judge_strays
 
 TRY_AGAIN: Final = frozenset({"TRYAGAIN", "LOADING", "BUSY", "CLUSTERDOWN", "MASTERDOWN"})
-ANOTHER_BACKUP: Final = "another backup is under way here"  # a node ends one that makes no progress
+
+
+class PrimaryRefuses(Failed):
+    """A primary has answered with the error `reply`."""
+
+    def __init__(self, address: Address, reply: ErrorReply) -> None:
+        super().__init__(f"{address}: {reply.text.removeprefix('ERR ')}")
+        self.reply = reply
 
 
 @dataclass(slots=True)
@@ -58,13 +66,14 @@ class Primary:
         if not isinstance(reply, ErrorReply):
             return reply
         if reply.code in TRY_AGAIN:
-            raise NotYet(f"{self.address}: {reply.text.partition(' ')[2]}")
+            kind = Occupied if Phrase.ANOTHER_BACKUP.is_in(reply.text) else NotYet
+            raise kind(f"{self.address}: {reply.text.partition(' ')[2]}")
         if reply.text.startswith("ERR unknown command"):
             raise Failed(
                 f"{self.address} is not a Grapevine node of this version. For Redis, use redis-cli --cluster"
                 " backup; grapevine restore accepts its files"
             )
-        raise Failed(f"{self.address}: {reply.text.removeprefix('ERR ')}")
+        raise PrimaryRefuses(self.address, reply)
 
     async def learn(self, *words: str | int, timeout_ms: float = TIMEOUT_MS) -> None:
         """Sends a command that replies with a map, and adds that map to `facts`."""

@@ -3,11 +3,11 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from client.phrases import Phrase
 from gossip.register import ChangeRefused
 from gossip.topology import Topology
 from node.cluster.member_node import ClusterNode
 from node.cluster.settings import ClusterSettings
-from node.recorders.audit_log import MADE_ANYWAY
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,4 +28,4 @@ class NamespaceVoters:
     async def change(self, edit: Callable[[str], str]) -> None:
         outcome = await self.settings.change_namespaces(edit)
         if outcome.refusal is not None:
-            raise ChangeRefused(f"{MADE_ANYWAY}, but {outcome.refusal.reason}")
+            raise ChangeRefused(f"{Phrase.MADE_ANYWAY}, but {outcome.refusal.reason}")

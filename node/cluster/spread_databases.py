@@ -20,12 +20,12 @@ import trio
 
 from client.call import connect
 from client.connection import NoAnswer
+from client.phrases import Phrase
 from gossip.settings_register import CHANGING_ROW, Settings
 from node.cluster.time_limits import CHECK_MS
 from node.config.config import SetError
 from node.databases import SETTING, layout_of, memcached_conflict, used_places
 from node.engine.data.database_layout import DatabaseLayout, Place
-from node.kinds.change import UNDER_WAY
 from node.network.endpoints import member_address
 
 if TYPE_CHECKING:
@@ -66,7 +66,7 @@ def objection(session: Session, config: Config, text: str) -> str:
     keyspace = session.engine.keyspace
     new = layout_of(config, text)
     if session.engine.database_layout.reserved is not None:
-        return f"{UNDER_WAY}: try again when that has finished"
+        return f"{Phrase.KIND_CHANGING}: try again when that has finished"
     if reason := memcached_conflict(config, new):
         return reason
     if any(map(keyspace.size, range(keyspace.shown_count, keyspace.database_count))):
@@ -78,7 +78,7 @@ def objection(session: Session, config: Config, text: str) -> str:
 
 def _recipe(used: int, old: DatabaseLayout, new: DatabaseLayout) -> str:
     """It names all databases that change, because other shards may have their keys."""
-    problem = f"database {used} has keys, which the change would hide"
+    problem = f"database {used} {Phrase.HAS_KEYS}, which the change would hide"
     changing = old.spread ^ new.spread
     if used not in changing:
         return f"{problem}: their stored names begin with {{dbN}}:. Move or delete them first"
@@ -132,7 +132,7 @@ async def _objection_of(member: MemberView, revision: int, text: str | None, *, 
                             pass
                         case [int(), bytes(said)]:
                             reason = said.decode(errors="replace").replace("this member", where)
-                            if not (may_lag and "has keys" in reason):
+                            if not (may_lag and Phrase.HAS_KEYS.is_in(said)):
                                 break
                         case other:
                             raise NoAnswer(f"it answers {other!r:.100}")

@@ -7,6 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from client.login import MEMBER_USER
+from client.phrases import Phrase
 from client.resp import as_bytes
 from node.acl.rules import RuleError
 from node.cluster.spread_databases import objection, wanted_text
@@ -20,7 +21,6 @@ from node.context import node_of, process_of
 from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.requests.authorization import forbids_like
 from node.engine.requests.reply import CommandError, Reply
-from node.recorders.audit_log import MADE_ANYWAY
 
 if TYPE_CHECKING:
     from node.cluster.settings import ClusterSettings, Outcome
@@ -85,7 +85,7 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
         return _known_users(session, rest)
     if word == b"objection" and len(rest) <= 1:
         return _objection(session, shown(rest[0]) if rest else None)
-    raise CommandError(f"ERR GRAPEVINE CONFIG takes {USAGE}")
+    raise CommandError(f"{Phrase.CONFIG_USAGE} {USAGE}")
 
 
 def _refusals(session: Session, reasons: Mapping[str, str]) -> Reply:
@@ -174,7 +174,7 @@ def _start(session: Session, decide: Callable[[], Awaitable[Outcome]]) -> Reply:
             raise set_error(error) from None
         if outcome.refusal is not None:
             raise CommandError(
-                f"ERR {MADE_ANYWAY}, but {outcome.refusal.reason}. Correct that member, or"
+                f"ERR {Phrase.MADE_ANYWAY}, but {outcome.refusal.reason}. Correct that member, or"
                 f" change {outcome.refusal.parameter} back"
             )
         return {address.encode(): why.encode() for address, why in sorted(outcome.unconfirmed.items())}

@@ -9,6 +9,7 @@ import secrets
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from client.phrases import Phrase
 from gossip.slots import SLOT_COUNT
 from node.cluster.replies import is_hidden, leads
 from node.command_table import command
@@ -19,7 +20,6 @@ from node.engine.commands.keys import propagate_deletions
 from node.engine.data.hidden_databases import SERVED
 from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.requests.reply import OK, CommandError, Reply
-from node.kinds.change import UNDER_WAY
 from node.slot_databases import shift_slots, slot_size, used_databases
 from node.slots.inherited_marks import imports_slot
 from node.slots.move_rules import check_databases
@@ -226,7 +226,7 @@ def flush_slot(session: Session, args: list[bytes]) -> Reply:
     if len(args) == 4 and args[3].lower() not in (b"async", b"sync"):
         raise CommandError(SYNTAX_ERROR)
     if role is not None and session.engine.changing_databases:
-        raise CommandError(f"TRYAGAIN {UNDER_WAY}")
+        raise CommandError(f"TRYAGAIN {Phrase.KIND_CHANGING}")
     if role is not None and slot in role.migrations.leaving():
         raise CommandError(f"TRYAGAIN Slot {slot} is being given to another shard: the voters are asked")
     engine = session.engine

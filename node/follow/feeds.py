@@ -10,12 +10,12 @@ import logging
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from client.phrases import Phrase
 from node.engine.data.rdb import SnapshotError
 from node.engine.data.snapshot import SnapshotBusy
 from node.engine.requests.call import SessionKind
 from node.engine.requests.reply import CommandError
 from node.follow.frames import FRAME_BYTES, FrameWriter
-from node.kinds.change import UNDER_WAY
 from node.namespaces.manager import resend_namespaces
 from node.replication.actions import Position
 from node.replication.capabilities import GRAPEVINE
@@ -58,7 +58,7 @@ class Feeds:
         if not self._manager.serving:
             raise CommandError("TRYAGAIN this node does not lead its shard just now")
         if session.engine.database_layout.reserved is not None:
-            raise CommandError(f"TRYAGAIN {UNDER_WAY}")
+            raise CommandError(f"TRYAGAIN {Phrase.KIND_CHANGING}")
         if session.receives_stream or len(self._feeds) >= FEEDS_MAX:
             raise CommandError(f"ERR a connection carries one feed, and a node at most {FEEDS_MAX}")
         if name in self._feeds:

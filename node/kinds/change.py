@@ -22,12 +22,12 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Final
 
+from client.phrases import Phrase
 from gossip.register import ChangeRefused
 from gossip.settings_register import KIND_ROW, Settings
 from node.engine.data.database_layout import Place
 
 SINCE: Final = (0, 10)
-UNDER_WAY: Final = "a database is changing its kind"
 
 
 class Stage(StrEnum):
@@ -99,7 +99,7 @@ class KindChange:
         """The row after a step of this attempt. Raises ChangeRefused if the present row forbids the step."""
         if step is Step.BEGIN:
             if present is not None:
-                raise ChangeRefused(UNDER_WAY)
+                raise ChangeRefused(Phrase.KIND_CHANGING.value)
             return replace(self, stage=Stage.HOLDING)
         if present is None or present.name != self.name:
             raise ChangeRefused("the change has ended")

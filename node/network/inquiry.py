@@ -10,6 +10,7 @@ import trio
 
 from client.call import connect
 from client.connection import NoAnswer
+from client.phrases import Phrase
 from client.resp import ErrorReply
 from client.settings import as_dict
 from node.network.endpoints import member_address
@@ -65,7 +66,9 @@ async def _answer_of(member: MemberView, words: Sequence[str], revision: int, ti
                         await trio.sleep(POLL_S)
                     case [int(), *refused]:
                         return as_dict(refused)
-                    case ErrorReply(text=text) if "unknown subcommand" in text or "CONFIG takes" in text:
+                    case ErrorReply(text=text) if "unknown subcommand" in text or Phrase.CONFIG_USAGE.is_in(
+                        text
+                    ):
                         return OLDER
                     case other:
                         raise NoAnswer(f"it answers {other!r:.100}")

@@ -18,6 +18,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from client.phrases import Phrase
 from node.engine.requests.audited import CompiledHandler, running_client
 from node.engine.requests.authorization import selected_database
 from node.engine.requests.reply import OUTCOME_NOTE, ROUTER_NAME, CommandError, Failure, Reply
@@ -40,8 +41,6 @@ UNCONFIRMED: Final = "unconfirmed"
 REFUSED: Final = "refused"
 # After any other error, such as a timeout, the change may have happened.
 _REFUSALS: Final = (b"ERR", b"NOPERM", b"NOAUTH", b"CLIENT_ERROR")
-MADE_ANYWAY: Final = "the cluster has made the change"
-"""An ERR with this beginning is no refusal."""
 _PLAIN: Final = re.compile(rb"[!#-<>-\[\]-~]+")  # no blank, quote, equals sign or backslash
 _UNPRINTABLE: Final = re.compile(rb"[^ !#-\[\]-~]")
 
@@ -84,7 +83,7 @@ def result_of(error: bytes | None) -> str:
     """The result of a command with this error text, or without an error. Empty for a redirection."""
     if error is None:
         return "ok"
-    if error.startswith(f"ERR {MADE_ANYWAY}".encode()):
+    if error.startswith(f"ERR {Phrase.MADE_ANYWAY}".encode()):
         return UNCONFIRMED
     return "" if error.startswith(b"MOVED") else REFUSED if error.startswith(_REFUSALS) else UNCONFIRMED
 

@@ -17,6 +17,7 @@ from gossip.timer_alignment import IDLE_BEAT_MS, on_beat
 from node import shard_state
 from node.engine.data.rdb import Decoder, SnapshotError
 from node.engine.requests.engine import Engine
+from node.engine.requests.reply import CLOSED_BY_PEER
 from node.engine.requests.session import Session
 from node.network.tcp_health import LOST_RETRANSMISSIONS
 from node.replication.actions import (
@@ -174,7 +175,7 @@ class Replicator:
             self.stop()
             return True
         text = session.close_reason
-        if text in ("", "closed by the client"):  # the pump calls any peer a client
+        if text in ("", CLOSED_BY_PEER):  # the pump calls any peer a client
             text = "it closed the connection"
         self._carry_out(self.link.broken(Cause.RESET, f"ended the stream: {text}", self._clock_ms()))
         return True

@@ -14,9 +14,9 @@ from __future__ import annotations
 from collections.abc import Container, Iterable
 from typing import Final
 
+from client.phrases import Phrase
 from gossip.topology import ShardView
 from node.engine.requests.reply import CommandError
-from node.kinds.change import UNDER_WAY
 from node.slot_databases import spread_count
 from node.slots.slot_host import SlotHost
 
@@ -68,7 +68,7 @@ def check_import(
     if not _is_settled_primary(node):
         raise CommandError(NOT_NOW)
     if node.engine.database_layout.reserved is not None:
-        raise CommandError(f"TRYAGAIN {UNDER_WAY}")
+        raise CommandError(f"TRYAGAIN {Phrase.KIND_CHANGING}")
     if why := node.why_not_keeping:
         raise CommandError(f"TRYAGAIN this node cannot keep more slots: {why}")
     _check_replicas(node)

@@ -26,6 +26,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Final
 
+from client.phrases import Phrase
 from client.resp import encode_command
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import SLOTS_REGISTER, ShardView, shard_register
@@ -243,7 +244,7 @@ class SlotExport:
                 while rest and sum(map(len, piece)) + len(rest[0]) <= PIECE_BYTES:
                     piece.append(rest.pop(0))
                 answer = await self._send_request(b"STATE", kind, *piece)
-                if kind == EVAL_SCRIPTS and answer.startswith(b"-ERR this node does not know"):
+                if kind == EVAL_SCRIPTS and Phrase.UNKNOWN_STATE.is_in(answer):
                     break
                 if not answer.startswith(b"+"):
                     raise MigrationAborted(

@@ -16,7 +16,7 @@ from client.errors import Failed, NotYet
 from client.topology import parse_fields
 from gossip.slots import SLOT_COUNT
 from node.backups.dump_label import DumpLabel, Position
-from node.backups.primaries import Primary, take_moment
+from node.backups.primaries import Primary, PrimaryRefuses, take_moment
 from node.backups.redis_file import ShardReader, check_undivided, position_of
 from node.backups.saved_layout import Aux
 from node.persistence.manager import IN_PROGRESS
@@ -175,8 +175,8 @@ async def begin_save(node: Primary) -> None:
     while True:
         try:
             await node.ask("BGSAVE")
-        except Failed as error:
-            if not str(error).endswith(IN_PROGRESS.removeprefix("ERR ")):
+        except PrimaryRefuses as error:
+            if error.reply.text != IN_PROGRESS:  # Redis's reply, which has no code
                 raise
             await _until_save_ends(node)
         else:

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
+from client.phrases import Phrase
 from node.context import process_of
 from node.engine.requests.reply import CommandError
 from node.recorders.audit_log import REFUSED, UNCONFIRMED, result_of
-from router.proxy.config_set import FAILED_HALFWAY
 from router.proxy.node_connections import LoginRefused
 
 if TYPE_CHECKING:
@@ -31,7 +31,7 @@ async def audited(
         reply = await run()
         result = result_of(reply.lstrip(b"-") if reply.startswith((b"-", b"CLIENT_ERROR")) else None)
     except CommandError as error:
-        if not error.failure.text.startswith(FAILED_HALFWAY.encode()):
+        if not error.failure.text.startswith(Phrase.SET_HALFWAY.encode()):
             result = result_of(error.failure.text)
         raise
     except LoginRefused:

@@ -14,6 +14,7 @@ import trio
 
 from client.call import Refused
 from client.login import Login, acting_as
+from client.phrases import Phrase
 from client.resp import as_bytes
 from client.settings import config_set, set_at_process
 from gossip.register import ChangeRefused, NoMajority
@@ -41,7 +42,6 @@ if TYPE_CHECKING:
 NOT_FOR_PROXIES: Final = ("rename-command", "rename-commands", "tls-auth-clients-user")
 # The cluster cannot store these, but on the primaries alone they would be of no use.
 _FOR_EVERY_PROCESS: Final = frozenset({"masteruser", "masterauth", "cluster-allow"})
-FAILED_HALFWAY: Final = "ERR CONFIG SET changed the primaries, but"
 
 
 async def objection(router: ProcessContext, words: Sequence[bytes]) -> bytes:
@@ -90,11 +90,11 @@ async def follow(router: ProcessContext, identity: Identity, words: Sequence[byt
                 raise refusal
     except SetError as error:
         raise CommandError(
-            f"{FAILED_HALFWAY} not all members (possibly related to argument '{error.parameter}')"
+            f"{Phrase.SET_HALFWAY} not all members (possibly related to argument '{error.parameter}')"
             f" - {error.reason}"
         ) from None
     except (ChangeRefused, NoMajority) as error:
-        raise CommandError(f"{FAILED_HALFWAY} a failover may undo that: {error}") from None
+        raise CommandError(f"{Phrase.SET_HALFWAY} a failover may undo that: {error}") from None
 
 
 def sets_databases(words: Sequence[bytes]) -> bool:

@@ -18,7 +18,7 @@ from node.commands.arguments import shown
 from node.context import ProcessContext
 from node.engine.data.database_layout import DatabaseLayout
 from node.engine.proxy.forwarding import Client
-from node.engine.requests.reply import POLL_NAME, CommandError, Reply, Verbatim
+from node.engine.requests.reply import CONNECTING_MARK, POLL_NAME, CommandError, Reply, Verbatim
 from node.engine.requests.steps import SharedSteps, Steps, in_slices
 from node.monitoring.info import LOCAL, collect, format_sections, section_names
 from node.network.endpoints import info_for
@@ -30,7 +30,6 @@ from router.proxy.loading import LoadingWatch
 from router.proxy.node_connections import (
     NodeConnections,
 )
-from router.proxy.refusals import CONNECTING
 from router.proxy.request import Request, run_here
 from router.proxy.retries import Broken, Retries, gather
 from router.proxy.server_config import followed_conf
@@ -48,7 +47,7 @@ OUTAGES: Final = (b"-CLUSTERDOWN ", b"-BUSY ", b"-ERR the node ")  # the last: i
 
 def _is_outage(reply: bytes) -> bool:
     """Whether this is an error about the node's state, and not about the request or its user."""
-    return reply.startswith(OUTAGES) or (reply.startswith(b"-") and CONNECTING.encode() in reply)
+    return reply.startswith(OUTAGES) or (reply.startswith(b"-") and CONNECTING_MARK.encode() in reply)
 
 
 class _Question(NamedTuple):

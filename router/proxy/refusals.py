@@ -7,6 +7,7 @@ import time
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
+from node.engine.requests.reply import CONNECTING_MARK
 from router.time_limits import REFUSAL_LASTS_MS, REFUSAL_OVER_MS
 
 if TYPE_CHECKING:
@@ -17,7 +18,6 @@ log = logging.getLogger("grapevine.router")
 LOG_INTERVAL_S: Final = 60
 # What a node says to a connection that it closes at once.
 AT_ACCEPT: Final = (b"-ERR max number of clients", b"-DENIED Your address ")
-CONNECTING: Final = "connecting to node"  # in every error for a lasting refusal
 NO_DESCRIPTOR: Final = "ERR max number of clients reached: the router is at its limit on open files"
 NO_HANDSHAKE: Final = "ERR {}. The node may be at maxclients, or refuse the router's address or certificate"
 
@@ -42,7 +42,7 @@ class Refusals:
         if now_ms - first_ms < REFUSAL_LASTS_MS:
             return None
         self._count += 1
-        self._last = f"{reason} ({CONNECTING} {address})"
+        self._last = f"{reason} ({CONNECTING_MARK} {address})"
         self._last_s = int(time.time())
         if abs(self._last_s - self._logged_s) >= LOG_INTERVAL_S:
             self._logged_s = self._last_s

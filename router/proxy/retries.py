@@ -26,6 +26,7 @@ from node.commands import find_command
 from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT
 from node.engine.proxy.forwarding import Client
 from node.engine.proxy.pipeline import OUTCOME_UNKNOWN, after_loss
+from node.engine.requests.reply import LEASE_ENDED_MARK
 from node.network.boundary import boundary
 from router.proxy.attempts import WRITES_ELSEWHERE, Attempts, timed_out
 from router.proxy.node_connections import BROKEN, LoginRefused, NodeConnections, send_and_wait, serving
@@ -55,7 +56,7 @@ CACHING: Final = b"*3\r\n$6\r\nCLIENT\r\n$7\r\nCACHING\r\n"  # Client.lead
 # While a slot moves key by key, each request for it may have another node. So they are resent one at a time.
 ONE_AT_A_TIME: Final = (b"-ASK ", b"-TRYAGAIN An earlier request ", b"-TRYAGAIN Multiple keys ")
 UNCONFIRMED: Final = b"-TRYAGAIN not answered: "  # a read that ran, and whose reply the node has dropped
-NO_LEASE: Final = b"-CLUSTERDOWN The primary's lease has ended"
+NO_LEASE: Final = b"-" + LEASE_ENDED_MARK
 IN_FLIGHT_MAX: Final = 64  # of `gather`
 
 T = TypeVar("T")

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 import trio
 
 from client.connection import NoAnswer
+from client.phrases import Phrase
 from client.resp import ErrorReply
 from client.resp import Reply as Parsed
 from client.topology import Address
@@ -45,7 +46,6 @@ GREET_AGAIN_S: Final = 1.0
 CONNECTIONS_MAX: Final = 4  # to each sibling, so that a long CLIENT LIST delays no invalidation
 # A client's id is its router's own port, followed by this many bits. JavaScript's numbers hold 53.
 ID_BITS: Final = 37
-STRANGER: Final = "ERR this router does not share that port"
 
 Answer: TypeAlias = "Callable[[Session, list[bytes]], Reply]"
 
@@ -259,7 +259,7 @@ class SiblingLinks:
         if session.user.limited and session.user.name != session.engine.members_user:
             raise CommandError("NOPERM only an unrestricted user or masteruser can speak as a router")
         if integer(words[0]) != self.shared_port or not self.is_at_own_port(session):
-            raise CommandError(STRANGER)
+            raise CommandError(Phrase.NO_SIBLING.value)
         has_verb = len(words) >= 2 and words[1] in self.answers
         if not has_verb or not session.may_block:
             raise CommandError(SYNTAX_ERROR)
@@ -278,7 +278,7 @@ def raise_if_silent(outcomes: Iterable[Parsed | Silent]) -> None:
 
 def _is_of_stranger(reply: ErrorReply) -> bool:
     """Whether the other process shares other ports, or none."""
-    return reply.text == STRANGER or reply.text.startswith("ERR unknown subcommand")
+    return Phrase.NO_SIBLING.is_in(reply.text) or reply.text.startswith("ERR unknown subcommand")
 
 
 async def _refuses_connections(address: Address) -> bool:

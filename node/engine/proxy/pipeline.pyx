@@ -40,7 +40,7 @@ from node.engine.sockets.poller cimport EPOLLIN
 from node.engine.sockets.pump cimport Pump
 
 from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT
-from node.engine.requests.reply import UNBLOCK_NOTE
+from node.engine.requests.reply import CONNECTING_MARK, UNBLOCK_NOTE
 
 cdef enum:
     REPLIES_BYTES_MAX = 16 * 1024 * 1024  # the limit on the estimated size of one client's outstanding replies
@@ -60,7 +60,7 @@ cdef bytes DROPPED = b"-ERR the reply exceeds client-output-buffer-limit\r\n"
 cdef tuple DENIALS = (
     b"-BUSY ", b"-CLUSTERDOWN ", b"-EXECABORT ", b"-MISCONF ", b"-NOAUTH ", b"-NOPERM ", b"-NOREPLICAS ", b"-OOM ", b"-WRONGPASS ",
 )
-cdef bytes NO_CONNECTION = b" (connecting to node "  # in such an error of router/proxy/refusals.py, whatever its code
+cdef bytes NO_CONNECTION = f" ({CONNECTING_MARK} ".encode()  # see router/proxy/refusals.py
 cdef bytes MAY_HAVE_RUN = b" (whether an earlier attempt was executed is unknown)\r\n"
 
 

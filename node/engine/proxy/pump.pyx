@@ -39,6 +39,7 @@ from node.engine.sockets.pump cimport Pump
 
 from node.engine.proxy.departures import PRIMARY_FAILED
 from node.engine.requests.rate_limits import is_dead_flood
+from node.engine.requests.reply import CLOSED_BY_PEER, RESET_BY_PEER
 
 cdef enum:
     DISMISSAL_MS = 1000  # how long a dismissed client's requests may take
@@ -239,7 +240,7 @@ cdef class ProxyPump(Pump):
             return 0
         self._read_rest(client)
         if not self.departures.add(client):
-            self.close(client, "closed by the client")
+            self.close(client, CLOSED_BY_PEER)
         return 0
 
     cdef int _after(self, Session session) except -1:
@@ -293,7 +294,7 @@ cdef class ProxyPump(Pump):
 
     def close(self, Session session not None, str reason="", bytes last_output=None):
         """Like Pump.close, but while the router drains, `on_hang_up` takes over the socket."""
-        if reason == "connection reset" and self._outlives(session):
+        if reason == RESET_BY_PEER and self._outlives(session):
             return
         if isinstance(session, Backend) and (<Backend> session).first != (<Backend> session).next:
             reset_at_close(session.fd)  # its requests are resent or given up, so they must not arrive later

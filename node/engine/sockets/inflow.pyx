@@ -31,6 +31,7 @@ from node.engine.sockets.ticks cimport CLOCK_BOOTTIME, clock_us, processor_ticks
 from node.engine.sockets.tls cimport TLS_RECORD_BYTES, tls_receive, tls_unread
 
 from node.engine.requests.rate_limits import is_dead_flood
+from node.engine.requests.reply import CLOSED_BY_PEER, RESET_BY_PEER
 
 
 cdef extern from "sys/socket.h" nogil:
@@ -77,7 +78,7 @@ cdef int _continue_steps(Inflow inflow, Session session) except -1:
     if progress.halted:
         return session.wait_for_halt()
     if session in inflow._leaving and inflow.engine.monotonic_ms - max(session.active_ms, inflow.engine.halt_ended_ms) > ABANDONED_MS:
-        inflow.close(session, "closed by the client")
+        inflow.close(session, CLOSED_BY_PEER)
     if not session.stalled and session.fd >= 0:
         session.take_step()
         count_work(session, began_ticks, processor_ticks())
@@ -211,7 +212,7 @@ cdef inline bint _is_within_argument(Session session) except -1:
 cdef int _end_input(Inflow inflow, Session session, bint is_broken) except -1:
     if not is_broken and inflow._leaves(session):
         return inflow._after(session)
-    inflow.close(session, why_broken(session) if is_broken else "closed by the client")
+    inflow.close(session, why_broken(session) if is_broken else CLOSED_BY_PEER)
     return 0
 
 
@@ -385,7 +386,7 @@ cdef class Inflow(Outflow):
 
         A client that sends and closes is reset by its first reply. Redis would have run all its requests by then.
         """
-        if reason != "connection reset" or not self._outlives(session):
+        if reason != RESET_BY_PEER or not self._outlives(session):
             Outflow.close(self, session, reason, last_output)
 
     def drop_closed_clients(self, str reason):

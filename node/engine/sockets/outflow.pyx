@@ -37,7 +37,7 @@ from node.engine.sockets.tls cimport EPROTO, TLS_RECORD_BYTES, tls_problem, tls_
 
 from node.engine.data.accounts import trim_malloc
 from node.engine.memory.buf import set_memory_scarce
-from node.engine.requests.reply import ROUTER_NAME
+from node.engine.requests.reply import CLOSED_BY_PEER, RESET_BY_PEER, ROUTER_NAME
 
 
 cdef extern from "sys/socket.h" nogil:
@@ -114,7 +114,7 @@ cdef str _unread(Py_ssize_t unread_bytes):
 cdef str why_broken(Session session):
     if session.tls != NULL and errno == EPROTO:
         return f"no TLS connection came about, or it broke: {tls_problem()}"
-    return "connection reset"
+    return RESET_BY_PEER
 
 
 # Compacting copies the unsent bytes in one piece. So a large rest waits until it is a small part of the buffer.
@@ -287,7 +287,7 @@ cdef class Outflow(Connections):
             session.on_drained(session)
         self._go_on(session)
         if self._leaving and session in self._leaving and not session.in_ready and not outlasts_close(session):
-            self.close(session, "closed by the client")
+            self.close(session, CLOSED_BY_PEER)
         return 0
 
     cdef ssize_t _send_pieces(self, Session session, Py_ssize_t limit_bytes, Py_ssize_t budget_bytes) noexcept:
@@ -604,7 +604,7 @@ cdef class Outflow(Connections):
                 if errno == EAGAIN:
                     self._want(session, EPOLLIN | EPOLLOUT)
                     return 0
-                self.close(session, "connection reset")
+                self.close(session, RESET_BY_PEER)
                 return 0
             session.feed_offset += <uint64_t> sent
             engine.counters.socket_writes += 1

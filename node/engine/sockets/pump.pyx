@@ -59,6 +59,7 @@ from node.engine.sockets.ticks cimport CLOCK_BOOTTIME, CLOCK_MONOTONIC, CLOCK_RE
 from node.engine.sockets.tunnels cimport TUNNEL_TAG, Tunnels
 
 from node.engine.requests.rate_limits import BACKLOG_FULL, beyond_backlog
+from node.engine.requests.reply import RESET_BY_PEER
 
 
 cdef extern from "sys/ioctl.h" nogil:
@@ -602,7 +603,7 @@ cdef class Pump(Inflow):
         if events & EPOLLIN:
             self._readable(session)
         elif events & (EPOLLERR | EPOLLHUP):
-            self.close(session, "connection reset")
+            self.close(session, RESET_BY_PEER)
         if events & EPOLLOUT and session.fd >= 0:
             self._after(session)
             self._queue_replies(session)
@@ -634,7 +635,7 @@ cdef class Pump(Inflow):
         if result < 0 and errno == EAGAIN:
             return False
         if result <= 0:
-            self.close(session, why_broken(session) if result < 0 else "connection reset")
+            self.close(session, why_broken(session) if result < 0 else RESET_BY_PEER)
             return False
         try:
             certificate = tls_peer_certificate(session.tls)

@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+from client.errors import Obstacle, Reason
 from client.inspection.app_hosts import app_host_warnings, servers_among, without_silent_app_routers
 from client.inspection.discovery import explain_missing_tls
 from client.topology import Address
@@ -30,7 +31,9 @@ def test_no_operation_waits_for_one_that_has_answered():
 def test_status_at_the_plain_port_does_not_advise_another_port_of_the_loopback():
     info = {"grapevine_local_port": "6379", "listener2": "name=tls,bind=10.0.0.9,port=6380"}
     view = replace(node_views(NODES)[0], address=Address("127.0.0.1", 6379), info=info)
-    assert "Use -u rediss://MACHINE:6380 --cacert" in explain_missing_tls(view, dict.fromkeys(NODES, "reset"))
+    assert "Use -u rediss://MACHINE:6380 --cacert" in explain_missing_tls(
+        view, dict.fromkeys(NODES, Reason("reset", Obstacle.CLOSED))
+    )
 
 
 def test_it_is_named_until_gossip_declares_it_dead():

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from client.errors import Obstacle, Reason
 from client.inspection import discovery
 from client.inspection.cluster_view import build_rows, slot_text
 from client.inspection.health import find_troubles
@@ -85,7 +86,7 @@ def test_slots_of_a_slow_member_are_served_until_the_others_miss_it() -> None:
     def troubles(reason: str, other: NodeView) -> str:
         return find_troubles({A: other, B: reason})[0]
 
-    slow = f"{B} did not answer within 2000 ms"
+    slow = Reason(f"{B} did not answer within 2000 ms", Obstacle.TIMEOUT)
     lines = [
         replace(each, flags=each.flags | {"fail"}) if each.address == B else each for each in view(A).lines
     ]
@@ -103,7 +104,9 @@ def test_a_busy_member_gets_a_second_try(monkeypatch) -> None:
 def test_a_silent_member_wraps_no_row_at_80_columns(monkeypatch, capsys) -> None:
     monkeypatch.setenv("COLUMNS", "80")
     monkeypatch.setenv("FORCE_COLOR", "1")
-    rows = build_rows({A: view(A), B: view(B), C: f"{C} did not answer within 2000 ms"})
+    rows = build_rows(
+        {A: view(A), B: view(B), C: Reason(f"{C} did not answer within 2000 ms", Obstacle.TIMEOUT)}
+    )
     Screen().table([replace(row, pid=4_000_000, node=f"router-1{row.node[-4:]}") for row in rows])
     lines = [line for line in re.sub(r"\x1b.*?m", "", capsys.readouterr().out).splitlines() if line.strip()]
     assert (len(lines), max(map(len, lines)) <= 80) == (2 + len(rows) + 1, True), lines

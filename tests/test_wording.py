@@ -1,0 +1,78 @@
+"""No decision depends on the wording of our own messages. Use a type or a code; see client/phrases.py."""
+
+import re
+
+import pytest
+
+from client.phrases import Phrase
+from node.engine.requests.reply import LEASE_ENDED_MARK
+from tests.support.import_graph import ROOT
+
+PACKAGES = ("client", "console", "deploy", "gossip", "manage", "node", "router")
+WORDS = r"""[bf]?"([^"]*[A-Za-z'] [a-z][^"]*| [a-z]+ )\""""
+DECISIONS = [
+    re.compile(each)
+    for each in (
+        rf"{WORDS} (?:not )?in ",
+        rf"(?:[=!]= |swith\(\(?){WORDS}",
+        r'"([a-z]+)" (?:not )?in (?:str\(|(?:reason|refusal|failure|why|reply\.text)\b)',
+        r"([A-Z_]+) (?:not )?in str\(",
+        r"(str\(error\))(?:\.(?:starts|ends)with| [=!]= )",
+    )
+]
+# Redis and memcached have fixed these, and give them no code of their own.
+FOREIGN = (
+    "unknown command", "unknown subcommand", "Unknown node", "Unknown option", "syntax error", "wrong number",
+    "in progress", "'type' command", "NOPERM User default", "to run the", "without any password configured",
+    "max number of clients", "SERVER_ERROR out of memory", "replication",
+)  # fmt: skip
+
+
+def decides_by_wording(line: str) -> bool:
+    compares = " in " in line or "swith(" in line or "== " in line or "!= " in line
+    if not (compares and ('"' in line or "str(" in line)) or line.lstrip().startswith(("#", '"""')):
+        return False
+
+    matches = (match for pattern in DECISIONS for match in pattern.finditer(line))
+    found = [match[1] for match in matches if line.count('"', 0, match.start()) % 2 == 0]
+    return any(not any(each in words for each in FOREIGN) for words in found)
+
+
+def test_nothing_is_decided_by_our_own_wording() -> None:
+    files = [
+        each for name in PACKAGES for each in (ROOT / name).rglob("*.py*") if each.suffix in (".py", ".pyx")
+    ]
+    lines = ((file, line) for file in files for line in file.read_text().splitlines())
+
+    assert len(files) > 500
+    assert [f"{file}: {line.strip()}" for file, line in lines if decides_by_wording(line)] == []
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        'if "has keys" in reason:',
+        'return " within " in view',
+        'if "expired" not in reason:',
+        "if ANOTHER_BACKUP in str(error):",
+        "if not str(error).endswith(IN_PROGRESS):",
+        'if answer.startswith(b"-ERR this node does not know"):',
+        'if reason == "connection reset":',
+    ],
+)
+def test_each_form_of_such_a_decision_is_found(line: str) -> None:
+    assert decides_by_wording(line)
+
+
+def test_the_phrases_stay_as_released_members_have_them() -> None:
+    assert LEASE_ENDED_MARK == b"CLUSTERDOWN The primary's lease has ended"
+    assert list(Phrase) == [
+        "another backup is under way here",
+        "a database is changing its kind",
+        "has keys",
+        "ERR this node does not know",
+        "ERR GRAPEVINE CONFIG takes",
+        "the cluster has made the change",
+        "ERR CONFIG SET changed the primaries, but",
+        "ERR this router does not share that port",
+    ]
