@@ -6,7 +6,7 @@ KB_MAX: Final = 10_000  # a larger multiple of 1024 is an accident, as with `2g`
 
 
 def size(count_bytes: float) -> str:
-    """`3.2 MB`."""
+    """`3.2 MB`, in the units of `maxmemory`: 1 MB is `1mb`, or 1024 KB."""
     for unit in ("B", "KB", "MB", "GB"):
         if count_bytes < 1000:
             return (
@@ -14,7 +14,7 @@ def size(count_bytes: float) -> str:
                 if unit == "B" or count_bytes >= 100
                 else f"{count_bytes:.1f} {unit}"
             )
-        count_bytes /= 1000
+        count_bytes /= 1024
     return f"{count_bytes:.1f} TB"
 
 

@@ -18,7 +18,7 @@ from node.commands.syntax import parse
 from node.config.config_file import split_bytes
 
 ANSWER_MS: Final = 5_000
-REPLY_BYTES_MAX: Final = 16_000_000  # a router holds the reply, at several times this size
+REPLY_BYTES_MAX: Final = 16 << 20  # a router holds the reply, at several times this size
 
 
 class CannotRun(Exception):

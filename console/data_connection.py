@@ -18,7 +18,7 @@ from console.actions import primaries
 from console.authentication import HttpRefusal, Json
 from gossip.slots import slot_of
 
-RECEIVED_BYTES_MAX: Final = 4_000_000  # over one connection, which serves one HTTP request
+RECEIVED_BYTES_MAX: Final = 4 << 20  # over one connection, which serves one HTTP request
 DATABASES_MAX: Final = 1 << 31
 
 Words: TypeAlias = Sequence[bytes | str | int]

@@ -115,7 +115,7 @@ const many = (count, what) => `${count} ${what}${count === 1 ? "" : "s"}`;
 function size(bytes) {
   const units = ["B", "KB", "MB", "GB", "TB"];
   let at = 0;
-  for (; bytes >= 1000 && at < 4; at++) bytes /= 1000;
+  for (; bytes >= 1000 && at < 4; at++) bytes /= 1024; // as in maxmemory
   return `${at && bytes < 100 ? bytes.toFixed(1) : Math.round(bytes)} ${units[at]}`;
 }
 

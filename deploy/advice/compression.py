@@ -29,7 +29,7 @@ UNKNOWN_MISSES_MAX: Final = 0.01  # of all reads, in a namespace that would grow
 OBSTACLES: Final = {
     "other-type.bytes": "types other than strings, hashes and JSON",
     "too-small.bytes": "values below 128 bytes",
-    "too-large.bytes": "values above 1 MiB or hashes of more than 1,000 fields",
+    "too-large.bytes": "values above 1 MB or hashes of more than 1,000 fields",
     "field-ttl.bytes": "hashes with field TTLs",
     "indexed.bytes": "search indexes and their keys",
     "incompressible.bytes": "values that hardly shrink, such as compressed or encrypted ones",

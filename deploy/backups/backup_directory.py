@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from client.errors import Failed
+from client.units import size
 from deploy.backups.backup_files import keys_in
 from node.backups.manifest import MANIFEST, Manifest
 from node.backups.object_store import ObjectStore
@@ -126,7 +127,7 @@ def describe_backup(manifest: Manifest, place: Location, key_file: str) -> str:
     count = len(manifest.shards)
     return (
         f"{place}: {manifest.keys} keys of {count} shard{'s' * (count != 1)} at {when}, "
-        f"{manifest.bytes / 1e6:.1f} MB"
+        f"{size(manifest.bytes)}"
         + (
             f"\nencrypted with the key in {key_file}: you need this key to restore the backup"
             if key_file

@@ -13,6 +13,7 @@ from client.errors import Failed
 from client.inspection.discovery import discover, explain_no_answer
 from client.inspection.node_view import NodeView
 from client.topology import Address
+from client.units import size
 from deploy.backups.backup_directory import check_place, describe_backup, open_target
 from deploy.backups.backup_files import keys_in
 from deploy.backups.nodes_key import find_key_file
@@ -45,10 +46,6 @@ async def find_kept(address: Address) -> Inventory:
     return found
 
 
-def size_text(count_bytes: int) -> str:
-    return f"{count_bytes / 1e6:.1f} MB"
-
-
 def copy(
     address: Address,
     name: str,
@@ -66,9 +63,7 @@ def copy(
     try:
         if dry_run:
             check_place(directory)
-            reporter.note(
-                f"would copy {size_text(trio.run(_whole, address, name).manifest.bytes)} to {directory}"
-            )
+            reporter.note(f"would copy {size(trio.run(_whole, address, name).manifest.bytes)} to {directory}")
             return 0
         if key_file is None:
             key_file = find_key_file(address)

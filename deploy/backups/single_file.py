@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from client.errors import Failed
+from client.units import size
 from node.backups.primaries import Primary
 from node.backups.receiver import fresh_file
 from node.backups.redis_file import describe_left_out, merge, readers_of
@@ -63,7 +64,7 @@ async def receive_file(path: Path, files: Files, reporter: Reporter, primaries: 
 
     async def write(piece: bytes) -> None:
         await trio.to_thread.run_sync(file.write, [piece])
-        reporter.progress(f"saving: {file.written_bytes / 1e6:.0f} MB", min(1.0, count_keys() / total_keys))
+        reporter.progress(f"saving: {size(file.written_bytes)}", min(1.0, count_keys() / total_keys))
 
     async with fresh_file(files, path) as file:
         await merge(shards, write)
@@ -72,7 +73,7 @@ async def receive_file(path: Path, files: Files, reporter: Reporter, primaries: 
 
     if warning := describe_left_out(shards):
         reporter.note(f"warning: {warning}")
-    summary = f"{path}: {count_keys()} keys in Redis's form, {file.written_bytes / 1e6:.1f} MB"
+    summary = f"{path}: {count_keys()} keys in Redis's form, {size(file.written_bytes)}"
     if files.key_name:
         summary += f"\nencrypted with key {files.key_name}: Redis needs a file made with --no-encryption"
     return summary

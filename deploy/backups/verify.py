@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 from client.errors import Failed
+from client.units import size
 from deploy.backups.backup_directory import unreachable_warnings
 from deploy.backups.backup_files import BackupSource, SnapshotFile
 from deploy.backups.decoding import check_key_count, decode
@@ -62,7 +63,7 @@ def read_source(source: BackupSource, reporter: Reporter, skip_types: Sequence[s
         check_key_count(part, keys)
         functions = f", {len(found.functions)} function libraries" if found.functions else ""
         reporter.note(
-            f"{part.path.name}: {keys} keys{functions}, {part.size_bytes / 1e6:.1f} MB, RDB {found.version}"
+            f"{part.path.name}: {keys} keys{functions}, {size(part.size_bytes)}, RDB {found.version}"
         )
         for what in found.left_out:
             reporter.note(f"  would be left out: {what}")

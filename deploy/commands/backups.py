@@ -12,8 +12,9 @@ import trio
 
 from client.errors import Failed
 from client.topology import Address
+from client.units import size
 from deploy.access_options import add_access
-from deploy.backups.kept_backups import copy, find_kept, find_stored, parameter_at, size_text
+from deploy.backups.kept_backups import copy, find_kept, find_stored, parameter_at
 from deploy.commands.backup_options import add_encryption, chosen_key_file, location
 from deploy.commands.common_options import BadOptions
 from deploy.commands.target import any_member
@@ -105,9 +106,7 @@ def listing(address: Address, screen: Screen, *, as_json: bool) -> int:
         manifest = kept.manifest
         when = _moment(manifest.time_ms)
         state = f"missing: the part on {lost}" if lost else "whole"
-        rows.append(
-            (name, when, str(len(manifest.shards)), str(manifest.keys), size_text(manifest.bytes), state)
-        )
+        rows.append((name, when, str(len(manifest.shards)), str(manifest.keys), size(manifest.bytes), state))
     screen.rows(COLUMNS, rows)
     return 0
 
@@ -147,7 +146,7 @@ def _row(backup: ListedBackup) -> tuple[str, ...]:
         backup.url.name or str(backup.url),
         _moment(backup.time_ms),
         *counts,
-        size_text(backup.size_bytes),
+        size(backup.size_bytes),
         state,
     )
 

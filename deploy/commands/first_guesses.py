@@ -43,6 +43,7 @@ MEANT_OPTIONS: Final = (
         "--replicas",
         "write --replicas N, or copy a server with grapevine follow",
     ),
+    (("--requirepass",), "--exec", "write --set requirepass=PASSWORD to change it, or -a PASSWORD to log in"),
     (("--requirepass", "--auth", "--askpass"), "-a", "to log in, write -a PASSWORD, or set REDISCLI_AUTH"),
     (("-n",), "--db", "write --db N"),
     (("-p",), "--port", "write --port P"),

@@ -1,17 +1,16 @@
 """The output that needs no terminal. A launcher that writes to a log saves the megabytes of rich with it."""
 
+import shlex
 import sys
 import time
 from collections.abc import Sequence
 from contextlib import suppress
-from pathlib import Path
 from typing import Final, TextIO
 
 from client.inspection.cluster_view import Row
 from client.inspection.finding import Finding
-from client.ports import BUS_OFFSET
+from deploy.commands.common_options import DIRECTORY
 from deploy.local.access.client_options import ClientOptions
-from deploy.local.plan import at_host
 
 # Without a terminal, progress is printed at most this often. An unchanged line is repeated less often.
 PLAIN_PROGRESS_S: Final = 1.0
@@ -24,7 +23,7 @@ class PlainScreen:
     def __init__(self) -> None:
         self.asks = False
         self.farewell = ""  # the line after the table of a cluster that has become ready
-        self.directory: Path | None = None  # that cluster's
+        self.directory = DIRECTORY  # that cluster's
         self._plain_at = -PLAIN_PROGRESS_S
         self._plain_text = ""
 
@@ -41,21 +40,15 @@ class PlainScreen:
     def ready(self, rows: Sequence[Row], hints: Sequence[str], *, plain: bool = False) -> None:
         self.quiet()
         self.table(rows, plain=plain)
-        entry = next((row for row in rows if row.role == "router"), rows[0])
-        host, _, port = entry.address.rpartition(":")
-        needs = ClientOptions()
-        if self.directory is not None:
-            needs = ClientOptions.of(self.directory)
-            for line in needs.exports(self.directory):
-                if not any(hint.split()[0] == line.split()[0] for hint in hints):  # the launcher knows better
-                    self.note(line)
+
+        labels = {hint.split()[0] for hint in hints}
+        for line in ClientOptions.of(self.directory).exports(self.directory):
+            if line.split()[0] not in labels:  # the launcher knows better
+                self.note(line)
         for line in hints:
             self.note(line)
-        if entry.role == "node":  # a memcached node: the console needs its Redis port
-            port = str(int(port) + BUS_OFFSET)
-        where = at_host(host).replace("-h", "--host")
-        access = f"--dir {self.directory}" if needs.is_owners else f"{where}--port {port}{needs.shell}"
-        self.note(f"browser  grapevine console {access}")
+
+        self.note(f"browser  grapevine console --dir {shlex.quote(str(self.directory))}")
         self.note(self.farewell)
 
     def failed(self, text: str) -> None:

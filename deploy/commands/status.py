@@ -229,4 +229,4 @@ def _tiering(views: Iterable[NodeView]) -> str:
     stored, capacity = (
         sum(each.number(f"tiering_{name}_bytes") for each in primaries) for name in ("stored", "capacity")
     )
-    return f"values on disk: {stored / 1e6:,.0f} of {capacity / 1e6:,.0f} MB" if primaries else ""
+    return f"values on disk: {size(stored)} of {size(capacity)}" if primaries else ""

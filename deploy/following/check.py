@@ -238,7 +238,7 @@ def _capacity(cluster: Layout, source: Layout, footprints: Mapping[int, Footprin
             is_certain = their_bytes * part > room_bytes or need_bytes > COPY_FACTOR_MAX * room_bytes
             yield Finding(
                 f"{node.address} would get about {size(need_bytes)}, and its {limit} is"
-                f" {node.data_bytes_max / 1e6:.0f} MB: raise it, or add shards",
+                f" {size(node.data_bytes_max)}: raise it, or add shards",
                 name="memory",
                 blocks=is_certain or evicts_more(source, node),
                 only_switch=not is_certain,

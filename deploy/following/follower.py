@@ -16,6 +16,7 @@ from client.errors import Failed
 from client.follow_status import FollowStatus, LinkStatus, parse_status
 from client.resp import Reply
 from client.topology import Address
+from client.units import size
 from deploy.following.side import Layout, for_each
 
 RETRY_S: Final = 15.0  # long enough for a failover
@@ -57,7 +58,7 @@ class FollowProgress:
             return f"in sync: {keys} keys, {lag}{f' and at most {lag_ms} ms' if lag_ms >= 0 else ''} behind"
         return "; ".join(self.errors) or (
             f"copying: {sum(each.slots_streaming for each in shards)} slots in sync,"
-            f" {sum(link.sync_bytes for link in self.links) / 1e6:.0f} MB received"
+            f" {size(sum(link.sync_bytes for link in self.links))} received"
         )
 
     def losses(self) -> Iterator[str]:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from client.errors import Failed
+from client.units import size
 from deploy.following.follower import FollowProgress, read_progress
 from deploy.following.side import Side, survey
 
@@ -33,7 +34,7 @@ def show_progress(progress: FollowProgress, reporter: InteractiveReporter) -> No
             (
                 str(address), link.address, link.slots, link.state,
                 *(str(lag) if lag >= 0 else "?" for lag in (link.lag_bytes, link.lag_ms)),
-                str(link.full_syncs), f"{link.wire_bytes / 1e6:.1f} MB" + " compressed" * link.compressed,
+                str(link.full_syncs), f"{size(link.wire_bytes)}" + " compressed" * link.compressed,
             )
             for address, shard in progress.shards.items()
             for link in shard.links

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import shlex
 from typing import TYPE_CHECKING
 
 from client.ports import LOCAL_HOST
 from deploy.local.access.client_options import ClientOptions
-from deploy.local.access.password import shared_config
+from deploy.local.access.password import password_file, shared_config
 from deploy.local.access.tls_files import read_drop_in_tls
 from deploy.local.access.tls_lines import ca_of_server
 from deploy.local.drop_in import is_drop_in
@@ -17,9 +18,14 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 
-def hints_of(plan: ClusterPlan) -> tuple[str, ...]:
+def hints_of(plan: ClusterPlan, needs: ClientOptions) -> tuple[str, ...]:
     """Example commands that connect to the cluster, for a shell and for Python."""
-    needs = ClientOptions.of(plan.directory)
+    if needs.user or (needs.password and not password_file(plan.directory).exists()):
+        return ("password export REDISCLI_AUTH=PASSWORD", *_examples(plan, needs))
+    return _examples(plan, needs)
+
+
+def _examples(plan: ClusterPlan, needs: ClientOptions) -> tuple[str, ...]:
     if plan.engine == MEMCACHED:
         return memcached_hints(plan)
     if plan.endpoints is not None and plan.plain:
@@ -34,13 +40,15 @@ def hints_of(plan: ClusterPlan) -> tuple[str, ...]:
 def _with_owners_tls(plan: ClusterPlan, needs: ClientOptions, plain_port: int) -> Iterator[str]:
     config = shared_config(plan.directory, plan.settings)
     if ca := ca_of_server(config):
-        yield f"TLS      export SSL_CERT_FILE={ca}"
+        yield f"TLS      export SSL_CERT_FILE={shlex.quote(ca)}"
     yield from _of_cluster(plan, needs._replace(certificate=config.text("tls-auth-clients") == "yes"))
     yield f"         clients that check names need a host that {config.text('tls-cert-file')} names"
 
     if plain_port:
         entry = plan.router_address(plain_port)
-        yield f"no TLS   redis-cli {at_host(entry.host)}-p {entry.port}   (any client: redis://{entry})"
+        plain = needs._replace(tls=False)
+        shell = f"{at_host(entry.host)}-p {entry.port}{plain.shell}"
+        yield f"no TLS   redis-cli {shell}   (any client: {plain.url(entry)})"
 
 
 def _of_sentinel_port(plan: ClusterPlan, needs: ClientOptions) -> Iterator[str]:
@@ -59,12 +67,12 @@ def _of_cluster(plan: ClusterPlan, needs: ClientOptions) -> Iterator[str]:
         where = f'"{entry.host}:{plan.memcached_port}"'
         yield f"memcache {pymemcache('pymemcache.Client', where, plan)}"
     if plan.router_port and plan.carries:
-        yield f"shell    redis-cli {shell}   (any client: redis{'s' * needs.tls}://{entry})"
+        yield f"shell    redis-cli {shell}   (any client: {needs.url(entry)})"
         yield f"Python   {needs.imports}import redis; r = redis.Redis({options})"
         yield from _of_sentinel_port(plan, needs)
     else:
         if plan.proxy_port:
-            plain = f"redis{'s' * needs.tls}://{entry.host}:{plan.proxy_port}"
+            plain = needs.url(entry._replace(port=plan.proxy_port))
             to_proxy = f"{at_host(entry.host)}-p {plan.proxy_port}{needs.shell}"
             yield f"plain    redis-cli {to_proxy}   (any client: {plain})"
         yield f"shell    redis-cli -c {shell}"

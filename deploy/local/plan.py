@@ -131,7 +131,7 @@ def sentinel_hint(address: Address, needs: ClientOptions, name: str = "mymaster"
     if needs.tls:
         certificate = ', "ssl_certfile": "CLIENT.crt", "ssl_keyfile": "CLIENT.key"' * needs.certificate
         arguments += f', sentinel_kwargs={{"ssl": True{certificate}}}'
-    return f'         or Sentinel({arguments}).master_for("{name}")'
+    return f'         or redis.Sentinel({arguments}).master_for("{name}")'
 
 
 def _endpoint_settings(endpoints: EndpointPorts) -> tuple[str, ...]:

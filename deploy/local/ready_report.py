@@ -12,6 +12,7 @@ from client.inspection.node_view import NodeView
 from client.ports import LOCAL_HOST
 from client.settings import settings_at
 from client.topology import Address, parse_address
+from deploy.local.access.client_options import ClientOptions
 from deploy.local.access.password import shared_config
 from deploy.local.hints import hints_of
 from deploy.local.launched import Launched
@@ -39,7 +40,7 @@ async def report_data(cluster: Launched, member: Address) -> None:
         cluster.reporter.note(describe_data([*config.shared(), *map("=".join, settings.items())]))
 
 
-def report_ready(
+async def report_ready(
     cluster: Launched, seen: Mapping[Address, NodeView | str], first_hints: Sequence[str] = ()
 ) -> None:
     """Prints the settings that do harm, the members, and how clients connect."""
@@ -52,7 +53,12 @@ def report_ready(
         rows = [memcached_row(row) for row in rows]
 
     ports = tuple(port for port in cluster.plan.node_ports if cluster.plan.address_of(port) in seen)
-    hints = (*first_hints, *hints_of(replace(cluster.plan, ports=ports)))
+    needs = ClientOptions.of(cluster.plan.directory)
+    answering = [at for at in map(cluster.plan.address_of, ports) if not isinstance(seen[at], str)]
+    if answering and not independent:
+        needs = await needs.checked_at(answering[0])
+
+    hints = (*first_hints, *hints_of(replace(cluster.plan, ports=ports), needs))
     if host := _announced_host(cluster):
         rows = [replace(row, address=str(parse_address(row.address)._replace(host=host))) for row in rows]
         hints = (*hints, f"remote   clients on other machines use {host} in place of {LOCAL_HOST}")

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from client.inspection.namespace_usage import node_usage
 from client.inspection.node_view import NodeView
 from client.topology import Address, NodeLine
+from client.units import size
 from deploy.local.formation import Command
 from gossip.shape import COPIES_MAX, Shape
 from node.slots import shape_planner
@@ -151,7 +152,7 @@ def shortages(
         held_bytes = change[target] + (model.data_bytes if target in by_id else 0)
         if change[target] > 0 and 0 < rooms[target] < held_bytes:
             policy = model.info.get("maxmemory_policy", "")
-            outcome = f"it will evict about {_megabytes(held_bytes - rooms[target])}"
+            outcome = f"it will evict about {size(held_bytes - rooms[target])}"
             if policy == "noeviction":
                 outcome = "it will refuse slots, and writes"
             elif policy.startswith("volatile-"):
@@ -161,7 +162,7 @@ def shortages(
             ):
                 outcome += ", or refuse slots and writes if too many keys are in namespaces with EVICT no"
             found.append(
-                f"about {_megabytes(held_bytes)} do not fit into the {_megabytes(rooms[target])} of"
+                f"about {size(held_bytes)} do not fit into the {size(rooms[target])} of"
                 f" {names.get(target, 'a new node')}, so {outcome}"
             )
 
@@ -170,15 +171,11 @@ def shortages(
             if namespace_change[target, name] > 0 and 0 < usage.maxmemory < held_bytes:
                 evicts = usage.evict and model.info.get("maxmemory_policy") != "noeviction"
                 found.append(
-                    f"about {_megabytes(held_bytes)} of namespace '{name}' do not fit into its quota of"
-                    f" {_megabytes(usage.maxmemory)} on {names.get(target, 'a new node')}, so it will"
+                    f"about {size(held_bytes)} of namespace '{name}' do not fit into its quota of"
+                    f" {size(usage.maxmemory)} on {names.get(target, 'a new node')}, so it will"
                     f" {'evict the rest' if evicts else 'refuse writes'}"
                 )
     return found
-
-
-def _megabytes(size_bytes: int) -> str:
-    return f"{max(size_bytes / (1 << 20), 0.1):,.1f} MB"
 
 
 def next_step(

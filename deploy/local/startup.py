@@ -123,7 +123,7 @@ class Startup:
                 f"the cluster is supervised again, but is still waiting for {forming.waiting_for}"
             )
             cluster.handle(LifeEvent.READY)
-            report_ready(cluster, forming.seen)
+            await report_ready(cluster, forming.seen)
             self._has_reported = True
             if not cluster.record.formed:
                 await self._finish_first_start()
@@ -204,7 +204,7 @@ class Startup:
             await report_data(cluster, next(iter(members)))
             for text in forming.warnings():
                 cluster.reporter.note(f"warning: {text}")
-        report_ready(cluster, members, hints)
+        await report_ready(cluster, members, hints)
         self._has_reported = True
 
     async def _start_processes(self, children: Sequence[Child]) -> None:

@@ -93,7 +93,7 @@ class _Rebalance:
             return
         check_copies(missed_replicas(views.values(), moves))
         crowding = await check_moves(views.values(), nodes, moves)
-        show_moves(self._reporter, nodes, moves, views)
+        await show_moves(self._reporter, nodes, moves, views)
         if warning := await room_warning(nodes, moves, views.values()) or crowding:
             self._reporter.note(warning)
             if not await is_accepted(self._reporter, (), stop, has_warned=True):
@@ -163,22 +163,27 @@ def _has_new_replica(seen: Collection[NodeView | str]) -> bool:
     )
 
 
-def show_moves(
+async def show_moves(
     reporter: InteractiveReporter,
     nodes: Sequence[PlannedNode],
     moves: Sequence[Move],
     views: Mapping[Address, NodeView],
 ) -> None:
-    """Prints the planned moves, with an estimate of their keys."""
+    """Prints the planned moves. Their keys are counted by slot, because a whole database is in one."""
+    sources = {move.source for move in moves}
+    try:
+        keys = await slot_weights([at for at, view in views.items() if view.id in sources], MEASURES["keys"])
+    except Failed as error:  # the user may lack the right, and the moves do not need it
+        reporter.note(f"cannot count the keys that move: {error}")
+        keys = []
+
     names = {node.id: node.name for node in nodes}
-    owned = {node.id: len(node.slots) for node in nodes}
-    keys = {view.id: view.keys for view in views.values()}
     rows = []
     for move in moves:
         ranges = slot_ranges(move.slots)
         ranges_text = slot_text(ranges[:RANGES_SHOWN]) + (" ..." if len(ranges) > RANGES_SHOWN else "")
-        about = keys.get(move.source, 0) * len(move.slots) // max(1, owned[move.source])
-        rows.append((names[move.source], names[move.target], str(len(move.slots)), str(about), ranges_text))
+        about = f"{sum(keys[slot] for slot in move.slots):.0f}" if keys else "?"
+        rows.append((names[move.source], names[move.target], str(len(move.slots)), about, ranges_text))
     reporter.rows(("from", "to", "slots", "keys (about)", "which"), rows)
 
 

@@ -126,7 +126,7 @@ async def scale_until(
                 there.shards if shards is None else shards, there.replicas if replicas is None else replicas
             )
             found = await forecast(record.plan(directory), record, shape)
-            _foretell(found, shape, reporter)
+            await _foretell(found, shape, reporter)
             if found is not None:
                 if found.lacks_room and shape.shards < there.shards and not may_evict:
                     raise Failed("the shards stay, because fewer have no room for the data")
@@ -245,14 +245,14 @@ async def _see(plan: ClusterPlan) -> dict[Address, NodeView]:
     return await see(plan.address_of(await answering_port(plan)), needs_slots=False, needs_all=False)
 
 
-def _foretell(found: Forecast | None, shape: Shape, reporter: InteractiveReporter) -> None:
+async def _foretell(found: Forecast | None, shape: Shape, reporter: InteractiveReporter) -> None:
     """Shows what will be done."""
     if found is None:
         reporter.note(f"there are {shape} already")
         return
     reporter.note(found.text)
     if found.moves:
-        show_moves(reporter, found.nodes, found.moves, found.views)
+        await show_moves(reporter, found.nodes, found.moves, found.views)
 
 
 def _numbers(shape: Shape) -> tuple[int, int]:

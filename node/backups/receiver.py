@@ -11,6 +11,7 @@ from typing import Final, Protocol, TypeAlias
 import trio
 
 from client.errors import Failed, NotYet
+from client.units import size
 from node.backups.manifest import Manifest, ShardFile
 from node.backups.primaries import Primary, first_failure, manifest_of
 from node.engine.memory.crc64 import crc64
@@ -159,5 +160,5 @@ class Receiver:
         piece = await read_piece(primary)
         self._done_bytes += len(piece)
         part = min(1.0, self._done_bytes / self._total_bytes)
-        self._progress(f"saving: {self._done_bytes / 1e6:.0f} MB", part)
+        self._progress(f"saving: {size(self._done_bytes)}", part)
         return piece

@@ -9,7 +9,15 @@ import pytest
 
 from client.errors import Failed, NotYet
 from client.resp import ErrorReply
-from node.backups.primaries import Primary, close_all, first_failure, manifest_of, open_all, take_moment
+from node.backups.primaries import (
+    Primary,
+    PrimaryRefuses,
+    close_all,
+    first_failure,
+    manifest_of,
+    open_all,
+    take_moment,
+)
 from tests.support.in_process import HANG_UP, start_scripted
 
 
@@ -47,7 +55,7 @@ async def test_all_hold_their_writes_before_any_begins(nursery):
         ({"slots": "98-16383"}, NotYet, "slot 98 has two primaries"),
         (ErrorReply("LOADING not just now"), NotYet, ": not just now"),
         (HANG_UP, NotYet, "127.0.0.1"),
-        (ErrorReply("ERR never"), Failed, ": never"),
+        (ErrorReply("ERR never"), PrimaryRefuses, ": never"),
         (ErrorReply("ERR unknown command"), Failed, "is not a Grapevine node"),
         ("OK", Failed, "answers BACKUP"),
         (["slots"], Failed, "answers BACKUP"),

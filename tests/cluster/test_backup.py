@@ -142,8 +142,9 @@ def test_a_running_cluster_is_filled_or_as_empty_as_before(source: LocalCluster,
         port = str(cluster.port)
         failed = grapevine("restore", "--port", port, "--from", str(damaged))
         assert failed.returncode == 1
-        assert "shard-2.rdb" in failed.stderr
-        assert failed.stderr.count("\n") == 1
+        target, complaint = failed.stderr.splitlines()
+        assert target.endswith(f":{port}")
+        assert "shard-2.rdb" in complaint
         nodes = [cluster.node(address.port) for address in cluster.primaries()]
         wait_until(lambda: [_size(node) for node in nodes] == [0, 0], "they are empty and serve")
         done = grapevine("restore", "--port", port, "--from", str(tmp_path / "saved"))

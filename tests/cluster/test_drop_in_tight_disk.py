@@ -113,7 +113,7 @@ def test_an_upgrade_without_room_stops_before_it_changes_anything(server, tmp_pa
     pids = server.field("process_id")
 
     ballast = leave(server, 4)
-    assert "has 4.2 MB of space. Nothing was restarted" in said(server, "restart", status=1)
+    assert "has 4.0 MB of space. Nothing was restarted" in said(server, "restart", status=1)
     assert server.field("process_id") == pids
     assert server.ask("SET a 1") is True
 

@@ -61,7 +61,7 @@ def test_a_cache_whose_clients_speak_tls(tmp_path: Path) -> None:
     try:
         assert started.returncode == 0, started.stdout + started.stderr
         assert "tls_context=" in started.stdout
-        assert f"grapevine console --port {port + BUS_OFFSET} --tls" in started.stdout
+        assert "grapevine console --dir " in started.stdout
         trusted = ssl.create_default_context(cafile=tmp_path / "tls" / "ca.crt")
         cache = Client(("localhost", port), tls_context=trusted, timeout=30)
         big = os.urandom(1_000_000)

@@ -611,7 +611,7 @@ def test_teams_see_what_their_memory_buys_and_make_a_namespace(
         share(client)
         client.mset({f"shop:cart:{number}": "x" * 500 for number in range(500)})
         page.wait("#health", "Namespace jobs may not evict")
-        page.wait("#forecast", "With 33.6 MB in place of 16.8 MB")
+        page.wait("#forecast", "With 32.0 MB in place of 16.0 MB")
         page.colours("light")
         page.resize(390, 844)
         page.resize(1180, 760)

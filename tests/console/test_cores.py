@@ -92,7 +92,7 @@ def test_large_values_are_cut() -> None:
     assert len(format_reply(b"x" * 5_000_000)) < REPLY_CHARS_MAX + 100
     assert format_reply(b"x" * 5_000_000).endswith("... (5,000,000 bytes)")
     assert len(format_reply([b"x" * 100] * 100_000)) < 3 * REPLY_CHARS_MAX
-    assert (size(999), size(1_500), size(2.5e9), size(3e15)) == ("999 B", "1.5 KB", "2.5 GB", "3000.0 TB")
+    assert (size(999), size(1_500), size(2.5e9), size(3e15)) == ("999 B", "1.5 KB", "2.3 GB", "2728.5 TB")
 
 
 # -- the command box

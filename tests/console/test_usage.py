@@ -77,7 +77,7 @@ def test_all_views_agree_with_namespace_stats(cluster):
 def test_all_views_agree_on_the_forecast(cluster):
     advice = json.loads(output("advise", "--json", "--target", "0.4", port=cluster.router_port))
     said = " ".join(advice["sentences"])
-    assert "With 33.6 MB in place of 16.8 MB" in said
+    assert "With 32.0 MB in place of 16.0 MB" in said
     assert "of the misses are deleted keys: memory will not help." in said
     assert "`pages` is at its quota of 1.0 MB" in said
     assert "`thumbs` holds" in said
@@ -94,8 +94,8 @@ def test_a_stand_alone_node_gets_advice_once_it_is_read():
         assert output("advise", port=node.port).startswith("Too few reads")
         share(client)
         text = output("advise", "--target", "99%", port=node.port)
-        assert "No memory up to 33.6 MB" in text
-        assert "now 8.4 MB" in " ".join(text.split())
+        assert "No memory up to 32.0 MB" in text
+        assert "now 8.0 MB" in " ".join(text.split())
 
 
 def test_the_console_has_only_the_rights_of_its_user(cluster):

@@ -76,7 +76,7 @@ def cluster(first, second=None):
         ),
         (
             figures(hitratio_thumbs=line(figures((), never_read_bytes=600_000_000))),
-            "`thumbs` holds 1.2 GB that was never read.",
+            "`thumbs` holds 1.1 GB that was never read.",
         ),
     ],
 )

@@ -51,7 +51,7 @@ def test_the_first_line_is_the_verdict(monkeypatch, capsys, silent, info, verdic
     ("typed", "shown"),
     [
         *((each, each) for each in ("100kb", "16mb", "1536mb", "20000mb", "2gb")),
-        *(("1024mb", "1gb"), ("2g", "2.0 GB"), ("4000000", "4.0 MB"), ("512", "512 B")),
+        *(("1024mb", "1gb"), ("2g", "1.9 GB"), ("4000000", "3.8 MB"), ("512", "512 B")),
     ],
 )
 def test_a_limit_is_shown_as_it_was_set(typed, shown):

@@ -180,7 +180,7 @@ def test_the_check_names_what_would_not_work(new, shared, follow, tmp_path):
         client.config_set("maxmemory", "1gb", target_nodes="all")
         expected = ["lacks: FOREIGN.SET", "module foreign", "RENAME", "database 20", "PSYNC"]
         assert "--replace discards" in said
-        expected += ["has 1 keys", "is 10 MB"]
+        expected += ["has 1 keys", "is 10.0 MB"]
         assert "VADD" not in said
         assert "vectorset" not in said
         assert [each for each in expected if each not in said] == []

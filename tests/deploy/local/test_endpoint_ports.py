@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from client.topology import EndpointPorts
+from deploy.local.access.client_options import ClientOptions
 from deploy.local.hints import hints_of
 from deploy.local.plan import ENDPOINT_PARAMETERS, PlanError, last_settings, node_arguments
 from deploy.local.wanted_cluster import UpOptions, resolve
@@ -21,7 +22,7 @@ def test_printed_ports_are_those_that_the_router_opens(tmp_path: Path, name: str
     assert settings[name] == str(port)
     opened = EndpointPorts(*(int(settings[each]) for each in ENDPOINT_PARAMETERS))
     assert plan.endpoints == opened
-    printed = "\n".join(hints_of(plan))
+    printed = "\n".join(hints_of(plan, ClientOptions.of(plan.directory)))
     for each in opened.ports():
         assert (f" {each}" in printed) == (each != 0)
 

@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from deploy.local.access.client_options import ClientOptions
 from deploy.local.hints import hints_of
 from deploy.local.plan import ClusterPlan, PlanError, describe_data, node_arguments
 from gossip.slots import SLOT_COUNT
@@ -156,7 +157,7 @@ def test_up_shows_whether_data_is_persisted(settings: tuple[str, ...], told: str
 
 def test_hints_name_what_the_router_understands() -> None:
     def hints(**more: object) -> str:
-        return "\n".join(hints_of(replace(plan(3, 1, 7000, 6379), **more)))  # type: ignore[arg-type]
+        return "\n".join(hints_of(replace(plan(3, 1, 7000, 6379), **more), ClientOptions()))  # type: ignore[arg-type]
 
     assert "redis-cli -c -p 6379" in hints()
     carried = hints(settings=("router-mode=redirect", "router-mode=proxy"), memcached_port=11211)
