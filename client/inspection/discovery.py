@@ -124,7 +124,7 @@ def explain_no_answer(address: Address, reason: str) -> str:
     """The error message for an unreachable cluster, with a hint about passwords or TLS."""
     text = f"no member of a cluster answers on {address} ({reason})"
     if "NOAUTH" in reason or "WRONGPASS" in reason:
-        text += f". Set {PASSWORD_VARIABLE} to its password, as for redis-cli"
+        text += f". Set {PASSWORD_VARIABLE} to its password, as for redis-cli. A named user also needs --user"
     elif _may_want_tls(reason):
         text += ". If it uses TLS, add --tls --cacert FILE"
     elif obstacle_of(reason) is Obstacle.UNTRUSTED:

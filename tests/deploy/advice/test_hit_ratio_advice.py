@@ -12,7 +12,7 @@ from node.monitoring.hit_ratio import CURVE, REASONS
 from tests.support.views import node_views
 
 A, B, C, D = ADDRESSES = [Address(f"10.0.0.{host}", 7000) for host in range(1, 5)]  # C copies A, D copies B
-GB = 10**9
+GB = 1 << 30
 FLAT = (0.78,) * 5
 
 
@@ -109,7 +109,7 @@ def test_less_memory_is_not_advised_against_an_exact_counter(cause):
     ("target", "size_bytes", "said"),
     [
         (0.84, 8 * GB, "8.0 GB (4.0 GB for each shard) reaches 84%, and 4.0 GB does not."),
-        (0.5, GB, "1.0 GB (500 MB for each shard) reaches 50%."),
+        (0.5, GB, "1.0 GB (512 MB for each shard) reaches 50%."),
         (0.95, None, "No memory up to 16.0 GB, the largest simulated size, reaches 95%: the best is 84.5%."),
     ],
 )

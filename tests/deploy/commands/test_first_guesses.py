@@ -70,7 +70,8 @@ def test_a_guess_gets_its_hint_without_the_password(line, hint, capsys):
 
 def test_every_parameter_as_an_option_of_up_gets_a_hint(capsys):
     own = dict(command_parsers(PARSER))["up"]
-    for name in (each.name for each in EFFECTIVE_PARAMETERS if not own.has_option(f"--{each.name}")):
+    names = {each.name for each in EFFECTIVE_PARAMETERS if not own.has_option(f"--{each.name}")}
+    for name in names - {"zone"}:  # it abbreviates --zones
         assert status_of(f"up --{name} 1") == 2
         assert ": write --" in capsys.readouterr().err, name
 

@@ -85,6 +85,18 @@ def check_console(shell, printed):
             console.terminate()
 
 
+def check_hints_for_tls(shell, port):
+    line = f"grapevine status -h 127.0.0.1 -p {port}"
+    for hint, option in (
+        ("add --tls", "--tls"),
+        ("Pass the CA", "--cacert .cluster/tls/ca.crt"),
+        ("requires a client certificate", "--cert node.crt --key node.key"),
+    ):
+        assert hint in shell.run(line, status=1)
+        line += f" {option}"
+    shell.run(line)
+
+
 @pytest.mark.parametrize("access", ACCESS)
 def test_the_lines_of_a_ready_cluster_work(access, tmp_path):
     options, lines = ACCESS[access]
@@ -98,14 +110,16 @@ def test_the_lines_of_a_ready_cluster_work(access, tmp_path):
         password = tmp_path / "my cache/password"
         printed = printed.replace("PASSWORD", password.read_text().strip() if password.exists() else "secret")
         if access == "certificates":
-            write_certificate(tmp_path / ".cluster", tmp_path / "client", ["app"])
-            printed = printed.replace("CLIENT.", "client/node.")
+            write_certificate(tmp_path / ".cluster", tmp_path, ["app"])
+            printed = printed.replace("CLIENT.", "node.")
+            check_hints_for_tls(shell, re.search(r"-c -p (\d+)", printed)[1])
 
         assert ("--router-port moves them" in printed) == ("--drop-in" in options)
         check_clients(shell, printed.replace("USER", "app"))
         check_console(shell, printed)
         if "--dir" not in options:
-            assert f"target: the cluster in {tmp_path}/.cluster" in shell.run("grapevine backup a.rdb")
+            said = shell.run("grapevine backup a.rdb" + " --user app" * ("USER" in printed))
+            assert f"target: the cluster in {tmp_path}/.cluster" in said
     finally:
         shell.run(re.search(r"stop it +(.*)", printed)[1])
 
