@@ -195,7 +195,7 @@ def failure_obstacle(error: Exception) -> Obstacle:
             return Obstacle.UNTRUSTED
         case ssl.SSLError(reason="TLSV13_ALERT_CERTIFICATE_REQUIRED"):
             return Obstacle.NEEDS_CERTIFICATE
-        case ssl.SSLEOFError() | ConnectionResetError():
+        case ssl.SSLEOFError() | ConnectionResetError() | BrokenPipeError():
             return Obstacle.CLOSED
         case ConnectionRefusedError():
             return Obstacle.REFUSED

@@ -131,4 +131,6 @@ def explain_no_answer(address: Address, reason: str) -> str:
         text += ". Pass the CA that signed it: --cacert FILE"
     elif obstacle_of(reason) is Obstacle.NEEDS_CERTIFICATE:
         text += ". It requires a client certificate: --cert FILE --key FILE"
+    elif obstacle_of(reason) is Obstacle.CLOSED:  # the reset can overtake the alert that says so
+        text += ". If it requires a client certificate, add --cert FILE --key FILE"
     return text

@@ -24,6 +24,7 @@ from deploy.local.access.own_login import keep_login
 from deploy.local.access.plain_port import past_plain_port
 from deploy.local.member_to_ask import member_to_ask
 from deploy.local.ports import cluster_directory, is_here
+from deploy.local.record import RecordError, existing_record
 from deploy.local.report import TARGET_MARK
 
 
@@ -152,7 +153,8 @@ def _keep_given_login(options: argparse.Namespace) -> None:
 
 
 def _announced(directory: Path) -> Path:
-    if _holds_cluster(directory):  # otherwise the command's refusal names it
+    with suppress(RecordError):  # the command reports that, and names the directory
+        existing_record(directory)
         _announce(directory, None)
     return directory.absolute()
 
