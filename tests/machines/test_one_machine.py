@@ -199,7 +199,7 @@ def test_backups_in_a_store(local, tmp_path):
         local.fill()
         with station.losing_no_write():
             assert "whole" in station.succeeds(backup, listing)
-        station.run("grapevine down && mkdir new && cp .cluster/password new")
+        station.run("grapevine down && mv .cluster old && mkdir new && cp old/password new")
         with station.serving(new, READY):
             local.check_keys()
             station.run("grapevine backup --to files")
