@@ -8,6 +8,7 @@ import pytest
 from cryptography import x509
 
 from client.errors import Failed
+from client.login import Login
 from client.ports import free_ports
 from client.topology import Address
 from deploy.cli import main
@@ -81,7 +82,9 @@ def test_scaling_gives_up_on_a_node_that_cannot_be_forgotten(tmp_path, capsys, m
     with running_cluster(tmp_path, shards=1, replicas=1, secured=False) as cluster:
         cluster.node(cluster.port).execute_command("ACL", "SETUSER", "default", "-cluster|forget")
         monkeypatch.setattr("deploy.operations.scale_local.STALL_TIMEOUT_S", 8)
-        assert main(["scale", "--replicas", "0", "--dir", str(tmp_path)]) == 1
+        monkeypatch.setattr("deploy.local.access.own_login._keeps_login", False)  # --user sets both
+        monkeypatch.setattr("client.login._present", Login())
+        assert main(["scale", "--replicas", "0", "--dir", str(tmp_path), "--user", "default"]) == 1
         assert "NOPERM" in capsys.readouterr().err
 
 
