@@ -16,6 +16,11 @@ cdef class GraphLoader:
     cdef Py_ssize_t piece
     cdef int phase
     cdef Buf known  # a Known for each saved id
+    cdef Buf lost  # a LostLink for each missing end of a saved link
+    cdef uint32_t unvisited_count  # the first so many of them may belong to holes that are still open
+    cdef uint32_t layer  # of the hole that is being closed
+    cdef Buf hole  # the saved ids of its missing vectors that are still to visit
+    cdef Buf rim  # the saved ids of the vectors around it that are still to link
     cdef int64_t saved_count
     cdef int64_t found_count
 

@@ -4,13 +4,16 @@
 
 Links are mutual, so a vector lists only those to lower ids. Saving takes many steps, and keys change meanwhile and after the snapshot.
 So the saved graph is only advice: a vector gets its links if its key has a vector with the same checksum, and the others are linked
-as new ones are. If more than a tenth have no such key, the rest might not be connected, and nothing is used.
+as new ones are. If more than a tenth have no such key, nothing is used.
+
+Missing vectors that were linked with each other leave one hole, which may cut the graph in two. So the loader walks through each hole,
+and links the vectors on its rim as a removal would have.
 
 Any bytes are safe to load. Wrong links can only make a search miss neighbours.
 """
 
 cimport cython
-from libc.stdint cimport uint8_t, uint64_t
+from libc.stdint cimport int32_t, uint8_t, uint64_t
 from libc.string cimport memcpy, memset
 
 from node.engine.data.keyspace cimport Keyspace
@@ -31,13 +34,14 @@ from node.engine.vectors.graph cimport (
     vector_node,
     vector_stored,
 )
-from node.engine.vectors.index cimport vector_add_stored, vector_load_link, vector_remove
+from node.engine.vectors.index cimport vector_add_stored, vector_close_hole, vector_load_link, vector_remove
 
 cdef enum:
-    FINDING, LINKING_BASE, LINKING_UPPER, DONE
+    FINDING, LINKING_BASE, LINKING_UPPER, CLOSING_HOLES
 
 cdef enum:
     IDS_PER_PIECE = 4096
+    RIM_IDS_MAX = 32  # a longer rim is linked in parts
     # Estimated costs
     FIND_NS = 1500
     LINK_NS = 150
@@ -51,6 +55,13 @@ cdef struct Head:
 cdef struct Known:
     uint32_t id  # ours. All bits are set for a vector that was not found
     uint32_t checksum
+    int32_t first_lost  # the list of its lost links, as a position in `lost`; -1 ends it
+
+cdef struct LostLink:
+    uint32_t missing_id
+    uint32_t other_id
+    uint32_t layer
+    int32_t next
 
 
 cdef uint32_t _checksum(const VectorIndex *vectors, const VectorNode *node) noexcept:
@@ -97,18 +108,29 @@ cdef inline const uint8_t *_take(Span *rest, int64_t len_bytes) noexcept:
     return rest.at - len_bytes
 
 
+# Extends `known` to this id. 0: the id is implausible, and would take too much memory.
+cdef bint _make_known(GraphLoader self, const VectorIndex *vectors, uint32_t saved_id) except -1:
+    cdef Py_ssize_t more_bytes = (<Py_ssize_t> saved_id + 1) * <Py_ssize_t> sizeof(Known) - self.known.used_bytes
+    if saved_id > 8 * <uint64_t> vectors.count + 65536:
+        return False
+    if more_bytes > 0:
+        buf_reserve(&self.known, more_bytes)
+        memset(self.known.data + self.known.used_bytes, 255, more_bytes)
+        self.known.used_bytes += more_bytes
+    return True
+
+
 # Notes our id for a saved vector, and gives the vector its saved layers.
 cdef int _find(GraphLoader self, const Head *head, Span key) except -1:
     cdef VectorIndex *vectors = self.documents.columns[self.field].vectors
     cdef Document *document = self.documents.find(key)
     cdef Span section = record_section(NULL if document == NULL else document.record, self.field)
-    cdef Py_ssize_t more_bytes = (<Py_ssize_t> head.id + 1) * <Py_ssize_t> sizeof(Known) - self.known.used_bytes
     cdef VectorHandle handle
     cdef VectorNode *node
     cdef StoredVector stored
     cdef uint32_t id
     self.saved_count += 1
-    if section.len_bytes == 0 or head.id > 8 * <uint64_t> vectors.count + 65536:  # the id decides the size of `known`
+    if section.len_bytes == 0 or not _make_known(self, vectors, head.id):
         return 0
     handle = section_vector(section)
     node = vector_find(vectors, handle.id)
@@ -122,11 +144,7 @@ cdef int _find(GraphLoader self, const Head *head, Span key) except -1:
         vector_remove(vectors, handle.id)
         handle.id = id
         memcpy(<uint8_t *> section.at, &handle, sizeof(VectorHandle))
-    if more_bytes > 0:
-        buf_reserve(&self.known, more_bytes)
-        memset(self.known.data + self.known.used_bytes, 255, more_bytes)
-        self.known.used_bytes += more_bytes
-    (<Known *> self.known.data)[head.id] = Known(handle.id, head.checksum)
+    (<Known *> self.known.data)[head.id] = Known(handle.id, head.checksum, -1)
     self.found_count += 1
     return 0
 
@@ -146,11 +164,35 @@ cdef uint32_t _our_id(GraphLoader self, const VectorIndex *vectors, uint32_t sav
     return known.id
 
 
+cdef int _note_lost(GraphLoader self, const VectorIndex *vectors, uint32_t missing_id, uint32_t other_id, uint32_t layer) except -1:
+    if not _make_known(self, vectors, max(missing_id, other_id)):
+        return 0
+    cdef Known *missing = <Known *> self.known.data + missing_id
+    cdef LostLink link = LostLink(missing_id, other_id, layer, missing.first_lost)
+    buf_append(&self.lost, &link, sizeof(LostLink))
+    missing.first_lost = self.unvisited_count
+    self.unvisited_count += 1
+    return 0
+
+
+cdef int _load_links(GraphLoader self, VectorIndex *vectors, uint32_t saved_id, const uint8_t *links, uint32_t count, uint32_t layer) except -1:
+    cdef uint32_t at, saved_other, other, id = _our_id(self, vectors, saved_id, layer)
+    for at in range(count):
+        memcpy(&saved_other, links + 4 * <size_t> at, 4)
+        other = _our_id(self, vectors, saved_other, layer)
+        vector_load_link(vectors, id, other, layer)
+        if id == VECTOR_NONE:
+            _note_lost(self, vectors, saved_id, saved_other, layer)
+        if other == VECTOR_NONE:
+            _note_lost(self, vectors, saved_other, saved_id, layer)
+    return 0
+
+
 # 0: the piece is damaged.
 cdef bint _load_piece(GraphLoader self, Span rest, int64_t *budget_ns) except -1:
     cdef VectorIndex *vectors = self.documents.columns[self.field].vectors
     cdef const uint8_t *at
-    cdef uint32_t layer, count, link, other, id
+    cdef uint32_t layer, count
     cdef Head head
     while rest.len_bytes > 0:
         at = _take(&rest, sizeof(Head))
@@ -172,11 +214,69 @@ cdef bint _load_piece(GraphLoader self, Span rest, int64_t *budget_ns) except -1
             at = _take(&rest, 4 * <int64_t> count)
             if at == NULL:
                 return False
-            id = _our_id(self, vectors, head.id, layer) if self.phase == (LINKING_UPPER if layer else LINKING_BASE) else VECTOR_NONE
-            for link in range(0 if id == VECTOR_NONE else count):
-                memcpy(&other, at + 4 * <size_t> link, 4)
-                vector_load_link(vectors, id, _our_id(self, vectors, other, layer), layer)
-                budget_ns[0] -= LINK_NS
+            if self.phase == (LINKING_UPPER if layer else LINKING_BASE):
+                _load_links(self, vectors, head.id, at, count, layer)
+                budget_ns[0] -= LINK_NS * <int64_t> count
+    return True
+
+
+cdef void _link_rim(GraphLoader self, VectorIndex *vectors, int64_t *budget_ns) noexcept:
+    cdef uint32_t ids[RIM_IDS_MAX]
+    cdef uint32_t at, count = <uint32_t> (self.rim.used_bytes // 4)
+    for at in range(count):
+        ids[at] = _our_id(self, vectors, (<uint32_t *> self.rim.data)[at], self.layer)
+    vector_close_hole(vectors, ids, count, self.layer, budget_ns)
+    self.rim.used_bytes = 0
+
+
+cdef int _add_to_rim(GraphLoader self, VectorIndex *vectors, uint32_t saved_id, int64_t *budget_ns) except -1:
+    cdef Py_ssize_t at
+    for at in range(self.rim.used_bytes // 4):
+        if (<uint32_t *> self.rim.data)[at] == saved_id:
+            return 0
+    buf_append(&self.rim, &saved_id, 4)
+    if self.rim.used_bytes == 4 * RIM_IDS_MAX:
+        _link_rim(self, vectors, budget_ns)
+        buf_append(&self.rim, &saved_id, 4)  # it connects this part with the next
+    return 0
+
+
+# Follows a missing vector's links in the hole's layer. They leave its list, so a second visit finds none.
+cdef int _visit(GraphLoader self, VectorIndex *vectors, uint32_t missing_id, int64_t *budget_ns) except -1:
+    cdef int32_t *place = &(<Known *> self.known.data)[missing_id].first_lost
+    cdef LostLink *link
+    while place[0] >= 0:
+        link = <LostLink *> self.lost.data + place[0]
+        budget_ns[0] -= LINK_NS
+        if link.layer != self.layer:
+            place = &link.next
+            continue
+        place[0] = link.next
+        if _our_id(self, vectors, link.other_id, self.layer) == VECTOR_NONE:
+            buf_append(&self.hole, &link.other_id, 4)
+        else:
+            _add_to_rim(self, vectors, link.other_id, budget_ns)
+    return 0
+
+
+# 1: call it again.
+cdef bint _close_holes(GraphLoader self, int64_t *budget_ns) except -1:
+    cdef VectorIndex *vectors = self.documents.columns[self.field].vectors
+    cdef LostLink link
+    while budget_ns[0] > 0:
+        budget_ns[0] -= LINK_NS
+        if self.hole.used_bytes > 0:
+            self.hole.used_bytes -= 4
+            _visit(self, vectors, (<uint32_t *> (self.hole.data + self.hole.used_bytes))[0], budget_ns)
+        elif self.rim.used_bytes > 0:
+            _link_rim(self, vectors, budget_ns)
+        elif self.unvisited_count > 0:
+            self.unvisited_count -= 1
+            link = (<LostLink *> self.lost.data)[self.unvisited_count]
+            self.layer = link.layer
+            _visit(self, vectors, link.missing_id, budget_ns)
+        else:
+            return False
     return True
 
 
@@ -211,6 +311,9 @@ cdef class GraphLoader:
 
     def __dealloc__(self):
         buf_free(&self.known)
+        buf_free(&self.lost)
+        buf_free(&self.hole)
+        buf_free(&self.rim)
 
     cdef bint load_some(self, Documents documents, int64_t *budget_ns) except -1:
         cdef HeldPiece piece
@@ -218,7 +321,7 @@ cdef class GraphLoader:
             self.documents = documents
         if self.documents is not documents:  # the database was flushed or replaced
             return False
-        while self.phase != DONE:
+        while self.phase != CLOSING_HOLES:
             if budget_ns[0] <= 0:
                 return True
             if self.piece == len(self.pieces):
@@ -232,4 +335,4 @@ cdef class GraphLoader:
             if self.phase == LINKING_UPPER:
                 self.pieces[self.piece] = None
             self.piece += 1
-        return False
+        return _close_holes(self, budget_ns)

@@ -49,3 +49,5 @@ cdef uint32_t vector_add_stored(VectorIndex *index, const StoredVector *stored, 
 # Restores a saved link in both directions. A link in layer 0 takes both vectors off the queue. Any arguments are safe:
 # it returns False for a link that exists, is impossible or has no room.
 cdef bint vector_load_link(VectorIndex *index, uint32_t a, uint32_t b, uint32_t layer) noexcept nogil
+# Links vectors whose saved neighbours are missing with each other, as a removal does. Any ids are safe. It overwrites them.
+cdef void vector_close_hole(VectorIndex *index, uint32_t *ids, uint32_t count, uint32_t layer, int64_t *budget_ns) noexcept nogil

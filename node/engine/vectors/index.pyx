@@ -16,7 +16,7 @@ from node.engine.vectors.graph cimport (
     vector_level, vector_links, vector_node, vector_stored,
 )
 from node.engine.vectors.kernels cimport encoded_bytes, kernel_for, vector_decode, vector_encode
-from node.engine.vectors.links cimport add_link, dequeue, detach, enqueue, is_linked, join_backlog, link_some, stop_linking
+from node.engine.vectors.links cimport add_link, dequeue, detach, enqueue, is_linked, join_backlog, link_neighbours, link_some, stop_linking
 from node.engine.vectors.search cimport VectorSearch
 
 cdef enum:
@@ -349,6 +349,17 @@ cdef bint vector_load_link(VectorIndex *index, uint32_t a, uint32_t b, uint32_t 
         offer_entry(index, a)
         offer_entry(index, b)
     return True
+
+
+cdef void vector_close_hole(VectorIndex *index, uint32_t *ids, uint32_t count, uint32_t layer, int64_t *budget_ns) noexcept nogil:
+    cdef uint32_t at, kept = 0
+    for at in range(count):
+        if _reaches(index, ids[at], layer):
+            ids[kept] = ids[at]
+            kept += 1
+    if kept > 0:
+        link_neighbours(index, ids, kept, layer)
+    budget_ns[0] -= <int64_t> kept * kept * index.distance_ns // 4
 
 
 cdef void vector_replace(VectorIndex *index, uint32_t id, const void *floats) noexcept nogil:

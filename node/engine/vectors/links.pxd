@@ -15,5 +15,7 @@ cdef bint is_linked(const VectorIndex *index, uint32_t a, uint32_t b, uint32_t l
 cdef bint add_link(VectorIndex *index, uint32_t a, uint32_t b, uint32_t layer) noexcept nogil
 # Does one small step of linking. The queue must not be empty. False: no memory.
 cdef bint link_some(VectorIndex *index, int64_t *budget_ns) noexcept nogil
+# Links the former neighbours of a vector with each other. There is at least one, and all reach this layer.
+cdef void link_neighbours(VectorIndex *index, const uint32_t *ids, uint32_t count, uint32_t layer) noexcept nogil
 # Takes a vector out of the graph and the queue.
 cdef void detach(VectorIndex *index, uint32_t id) noexcept nogil

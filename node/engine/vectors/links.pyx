@@ -408,8 +408,20 @@ cdef void _repair(VectorIndex *index, const uint32_t *ids, uint32_t count, uint3
             _replace_link(index, &repair, a)
 
 
+cdef void link_neighbours(VectorIndex *index, const uint32_t *ids, uint32_t count, uint32_t layer) noexcept nogil:
+    # Groups overlap by one member, and are smaller if distances are costly.
+    cdef uint32_t i = 0, size = min(max(4 * PIECE_NS // index.distance_ns // count, 2), <uint32_t> GROUP_MAX)
+    while i + 1 < count:
+        _repair(index, ids + i, min(size, count - i), layer)
+        i += size - 1
+    if layer == 0:
+        for i in range(count):
+            if _links(index, ids[i], 0)[0] < min(_links_min(index), index.count - 2):
+                enqueue(index, ids[i])
+
+
 cdef void detach(VectorIndex *index, uint32_t id) noexcept nogil:
-    cdef uint32_t layer, i, count, size
+    cdef uint32_t layer, i, count
     cdef uint32_t *links
     cdef bint was_entry = index.entry == id
     if index.config.m == 0:
@@ -428,13 +440,4 @@ cdef void detach(VectorIndex *index, uint32_t id) noexcept nogil:
             _forget(_links(index, links[1 + i], layer), id)
             if was_entry:
                 offer_entry(index, links[1 + i])
-        # Groups overlap by one member, and are smaller if distances are costly.
-        size = min(max(4 * PIECE_NS // index.distance_ns // count, 2), <uint32_t> GROUP_MAX)
-        i = 0
-        while i + 1 < count:
-            _repair(index, links + 1 + i, min(size, count - i), layer)
-            i += size - 1
-        if layer == 0:
-            for i in range(count):
-                if _links(index, links[1 + i], 0)[0] < min(_links_min(index), index.count - 2):
-                    enqueue(index, links[1 + i])
+        link_neighbours(index, links + 1, count, layer)

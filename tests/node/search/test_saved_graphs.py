@@ -140,3 +140,52 @@ async def test_a_restart_and_a_replica_get_the_graph(nursery, tmp_path, monkeypa
             lambda other=other: len(graph_of(other)) == len(graph_of(node)), "the same links", within_s=15
         )
     assert taken == [graph_of(node)] * 2
+
+
+def linked(points: dict[int, bytes], pieces: list[bytes] | None = None) -> tuple[SearchNode, LocalIndex]:
+    node = SearchNode()
+    dimensions = len(next(iter(points.values()))) // 4
+    options = {"algorithm": "HNSW", "dimensions": dimensions, "metric": "L2", "ef_construction": 40}
+    field = VectorField(identifier=b"v", name=b"v", m=6, **options)
+    schema = Schema(name=b"i", fields=(field,))
+    index = None if pieces else LocalIndex(node.engine, 0, schema)
+    for key, point in points.items():
+        node.run("HSET", key, "v", point)
+    if index is None:
+        index = LocalIndex(node.engine, 0, schema)
+        index.take_graph(0, pieces)
+    work(node)
+    return node, index
+
+
+def recall(index: LocalIndex, points: dict[int, bytes]) -> float:
+    """The share of the keys that a search for their own vector finds, at the default effort."""
+    hits = {
+        key: search(index, Query(None, Knn(0, 1, 10), each, load=())).hits for key, each in points.items()
+    }
+    return sum(found[0][0] == b"%d" % key for key, found in hits.items()) / len(points)
+
+
+SHAPES = {
+    "line": lambda key: pack(key, 0),
+    "band": lambda key: pack(key // 4, key % 4),
+    "cloud": vector,
+}
+
+
+@pytest.mark.parametrize("shape", SHAPES)
+@pytest.mark.parametrize(("stretch", "is_shuffled"), [(4, False), (20, False), (20, True), (100, False)])
+def test_keys_that_are_gone_since_the_save_cost_no_more_recall_than_their_deletion(
+    shape: str, stretch: int, is_shuffled: bool
+) -> None:
+    keys = Random(1).sample(range(1200), 1200) if is_shuffled else range(1200)
+    points = {key: SHAPES[shape](key) for key in keys}
+    kept = {key: point for key, point in points.items() if key // stretch % 12 != 5}
+    node, original = linked(points)
+    pieces = [piece for _, piece in original.graph_pieces()]
+    node.run("DEL", *(points.keys() - kept.keys()))
+    work(node)
+
+    _node, loaded = linked(kept, pieces)
+
+    assert recall(loaded, kept) >= recall(original, kept) - 0.002
