@@ -528,6 +528,7 @@ class Index(Kind):
     ALIASED: Final = Value("finds the right keys, also by its alias")
     SCHEMA: Final = "color TAG text TEXT place VECTOR HNSW 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2"
     NEAREST: Final = 10
+    RECALL_MIN: Final = 0.9
     documents: ClassVar[Document] = Document()
 
     def write(self, rng: Random, item: Item) -> Write:
@@ -568,15 +569,25 @@ class Index(Kind):
         stored = (each.name for each in self.documents.items() if Value(b"red") in model.states[each])
         red = [name.removeprefix(SEARCHED_PREFIX).encode() for name in stored]
         stems = dict(zip(info[::2], info[1::2], strict=True)).get(b"index_version", 1) > 1
-        line = self.points(model)
-        keys = [sorted(found[0][1:]), *(each[1:] for each in found[1:])]
-        wanted = [sorted(red), red if stems else [], line[: self.NEAREST], line[::-1][: self.NEAREST]]
-        for seen, expected in zip(keys, wanted, strict=True):
+        filtered, ranked, *nearest = (each[1:] for each in found)
+        for seen, expected in ((sorted(filtered), sorted(red)), (ranked, red if stems else [])):
             if seen != expected:
                 return Value(f"finds {seen}, not {expected}")
+
+        line = self.points(model)
+        for seen, by_distance in zip(nearest, (line, line[::-1]), strict=True):
+            if not self.are_nearest(seen, by_distance):
+                return Value(f"finds {seen}, not {by_distance[: self.NEAREST]}")
+
         if not isinstance(by_alias, list):
             return self.RIGHT
         return self.ALIASED if sorted(by_alias[1:]) == sorted(red) else Value(f"its alias finds {by_alias}")
+
+    def are_nearest(self, seen: list[bytes], by_distance: list[bytes]) -> bool:
+        """HNSW may miss a neighbour. But it finds enough keys, only existing ones, and in their order."""
+        best = by_distance[: self.NEAREST]
+        is_sound = len(seen) == len(best) and seen == [key for key in by_distance if key in seen]
+        return is_sound and len({*seen} & {*best}) >= self.RECALL_MIN * len(best)
 
     def points(self, model: Model) -> list[bytes]:
         """The keys with a vector, along their line."""

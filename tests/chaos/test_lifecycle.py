@@ -80,8 +80,14 @@ async def test_an_index_is_judged_by_its_ranking_its_neighbours_and_its_alias(nu
     last_red = [write.words for write in writes if b"red" in write.words][-1]
     assert ", not " in (await state_after((*last_red[:-1], "red shoes red shoes"))).data
     assert await state_after(last_red) == index.RIGHT
-    assert ", not " in (await state_after(("DEL", Point().in_order(model)[-1]))).data
+    assert await state_after(("DEL", Point().in_order(model)[-1])) == index.RIGHT
+    assert ", not " in (await state_after(("DEL", Point().in_order(model)[-2]))).data
     connection.abandon()
+
+
+@pytest.mark.parametrize("seen", ["abcdefghi", "bacdefghij", "aabcdefghi", "abcdefghi?", "abcdefghkl"])
+def test_neighbours_must_be_enough_ordered_different_existing_and_near(seen):
+    assert not Index().are_nearest([*map(str.encode, seen)], [*map(str.encode, "abcdefghijkl")])
 
 
 async def region_of_one_node(nursery, directory, program):
