@@ -21,6 +21,13 @@ def _must_fail(item: pytest.Item, mark: pytest.Mark) -> bool:
     return all(case[name] in values for name, values in mark.kwargs.items() if name != "match")
 
 
+def _message(error: Exception) -> str:
+    """Trio's nurseries wrap the error of an async test in groups."""
+    while isinstance(error, ExceptionGroup) and len(error.exceptions) == 1:
+        error = error.exceptions[0]
+    return str(error)
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call(item: pytest.Item):
     marks = list(item.iter_markers("known_failure"))
@@ -31,7 +38,7 @@ def pytest_runtest_call(item: pytest.Item):
         result = yield
     except Exception as error:
         for mark in due or possible:
-            if re.search(mark.kwargs["match"], str(error)):
+            if re.search(mark.kwargs["match"], _message(error)):
                 pytest.xfail(mark.args[0])
         raise
 

@@ -287,6 +287,23 @@ async def test_a_tunnel_that_loses_its_packets_is_avoided_until_it_speaks_again(
     await group.client()
 
 
+@pytest.mark.extended
+@pytest.mark.known_failure("TCP delivers a write after its client has repeated it", match="^it ran 2 times")
+async def test_a_write_that_a_cut_has_caught_does_not_run_after_its_retry(group):
+    group.router.config.set_many([("router-tunnels", "no")])  # so the session has the node's socket
+    first = await group.client(tunnelled=False)
+
+    with dropping_packets(first.session.fd):
+        await first.stream.send_all(encode_command("INCR", "runs"))
+        await first.stream.aclose()
+        second = await group.client(tunnelled=False)
+        assert await second(b"INCR", b"runs") == 1
+
+    await until(lambda: first.session.closing, "the close has reached the node")
+    runs = int(await second(b"GET", b"runs"))
+    assert runs == 1, f"it ran {runs} times"
+
+
 async def test_only_a_direct_connection_to_a_member_becomes_a_tunnel(group, nursery, tmp_path):
     assert "directly" in str(await (await group.client())(b"GRAPEVINE", b"TUNNEL", b"1"))
     assert "wrong number" in (await call(group.address, "GRAPEVINE TUNNEL 1 1")).text
