@@ -94,7 +94,7 @@ class AllPrimaries:
         if name in ("flushall", "flushdb"):
             check_flush(words)
         if "write" in commands_by_name()[name].flags:
-            for slot in links.routes.slots:
+            for slot in links.routes.shard_slots:
                 client.wrote_to(slot)
         if name in WITHIN and links.identity.whole:
             return await self._ask_whole(links, name, words)
@@ -254,7 +254,7 @@ class AllPrimaries:
         self, links: NodeConnections, request: bytes, join: fan_out.Join, first: FirstReply | None = None
     ) -> bytes:
         """Sends the request to all primaries that have not run it, and merges their replies with `join`."""
-        slots = links.routes.slots
+        slots = links.routes.shard_slots
         if not slots:
             return timed_out(0, 0)
 

@@ -228,7 +228,7 @@ class DedicatedConnections:
             links.give_back(backend)
             return b"-ERR %b has gone\r\n" % backend.address.encode() if reply in BROKEN else reply
 
-        replies = await gather([partial(tell, slot) for slot in links.routes.slots])
+        replies = await gather([partial(tell, slot) for slot in links.routes.shard_slots])
         return (join_of(words) or all_succeeded)(replies) if replies else timed_out(0, 0)
 
     async def _wait_at(

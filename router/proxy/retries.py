@@ -122,7 +122,7 @@ class Retries:
             after: the owner's refusal, if it has had them already.
             since_ms: when their timeout began, if not now.
             tried: the replies to a first attempt that was made already.
-            shards_of: `slot` is one of this map's `slots`, and stands for its shard even if it moves away.
+            shards_of: `slot` is in this map's `shard_slots`, and stands for its shard even if it moves away.
         Raises:
             Broken: they must not run twice, and it is unknown whether they were executed. Or they write,
                 and their client has left.

@@ -32,7 +32,8 @@ class SlotOwners:
         slotless: the live nodes whose shard has no slots, or that have no shard.
         unheard: the primaries that gossip suspects, or holds dead.
         with_quorum: the primaries that acknowledge a write only when their replicas have it.
-        shard_ids: for each owner, its shard.
+        shard_ids: the shards with slots, also those whose primary gossip does not know.
+        shard_slots: for each of them, one of its slots.
     """
 
     owners: tuple[Address, ...] = ()
@@ -48,6 +49,7 @@ class SlotOwners:
     unheard: frozenset[Address] = frozenset()
     with_quorum: frozenset[Address] = frozenset()
     shard_ids: tuple[str, ...] = ()
+    shard_slots: tuple[int, ...] = ()
 
     def ranges_of(self, address: Address) -> list[tuple[int, int]]:
         """The first and last slot of each range that this node owns."""
@@ -68,11 +70,11 @@ class SlotOwners:
         return None
 
     def slot_of_same_shard(self, slot: int, earlier: SlotOwners) -> int:
-        """A slot of the shard that `slot` stands for in `earlier.slots`; `slot` if that shard has none."""
+        """A slot of the shard that `slot` stands for in `earlier.shard_slots`; `slot` if it has none."""
         if earlier is self:
             return slot
-        shard_id = earlier.shard_ids[earlier.slots.index(slot)]
-        return self.slots[self.shard_ids.index(shard_id)] if shard_id in self.shard_ids else slot
+        shard_id = earlier.shard_ids[earlier.shard_slots.index(slot)]
+        return self.shard_slots[self.shard_ids.index(shard_id)] if shard_id in self.shard_ids else slot
 
 
 def routes_of(topology: Topology, zone: str, *, helped: bool = False) -> SlotOwners:
@@ -96,6 +98,8 @@ def routes_of(topology: Topology, zone: str, *, helped: bool = False) -> SlotOwn
         best_copies.append(tuple(map(member_address, replicas or live)))
 
     slots = {owner: first for first, _, owner in reversed(ranges)}
+    first_slots = {shard: first for first, _, shard in reversed(topology.ranges())}
+    shard_ids = tuple(sorted(first_slots))
     nodes = [each for each in topology.members.values() if each.kind == "node" and each.usable]
     return SlotOwners(
         tuple(map(member_address, owners.values())),
@@ -111,5 +115,6 @@ def routes_of(topology: Topology, zone: str, *, helped: bool = False) -> SlotOwn
         with_quorum=frozenset(
             member_address(owners[each]) for each in owners if topology.shards[each].quorum
         ),
-        shard_ids=tuple(owners),
+        shard_ids=shard_ids,
+        shard_slots=tuple(first_slots[each] for each in shard_ids),
     )

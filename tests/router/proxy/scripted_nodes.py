@@ -87,11 +87,19 @@ class Cluster:
             )
         self.router.proxy.apply_topology(replace(topology, shards={"s": self._shard}))
 
-    def share(self, ranges, **ports):
-        """Makes a and b two shards. `ranges`: (first slot, last slot, node). `ports`: other addresses."""
+    def share(self, ranges, *, unknown="", **ports):
+        """Makes a and b two shards.
+
+        Args:
+            ranges: (first slot, last slot, node).
+            unknown: a primary that gossip has not told the router of.
+            ports: other addresses.
+        """
         members = {name: {"host": "127.0.0.1", "port": port} for name, port in (self.ports | ports).items()}
         slots = [(first, last, {"a": "s", "b": "t"}[name]) for first, last, name in ranges]
         topology = topology_of({"s": "a", "t": "b"}, slots, voters="a", **members)
+        known = {name: each for name, each in topology.members.items() if name != unknown}
+        topology = replace(topology, members=known)
         redirections_of(topology).install(self.router.engine)
         self.router.proxy.apply_topology(topology)
 

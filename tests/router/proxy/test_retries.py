@@ -203,6 +203,46 @@ async def test_each_primary_gets_a_command_for_all_while_slots_move(cluster, mon
     assert (len(cluster.commands["a"]) - refused, len(cluster.commands["b"])) == (1, 1)
 
 
+HALVES = [(0, 8_000, "a"), (8_001, 16_383, "b")]
+
+
+@pytest.mark.parametrize("line", ["FLUSHALL", "DBSIZE", "FUNCTION FLUSH", "CLIENT UNPAUSE"])
+async def test_a_command_for_all_fails_while_a_shard_has_no_known_primary(cluster, line):
+    cluster.router.config.set_many([("router-timeout-ms", "200")])
+    cluster.share(HALVES, unknown="a")
+    await cluster.send(line)
+    assert "CLUSTERDOWN" in str(await cluster.outcome())
+
+
+async def test_a_command_for_all_waits_until_a_shards_primary_is_known(cluster):
+    cluster.router.config.set_many([("router-timeout-ms", "10000")])
+    cluster.share(HALVES, unknown="a")
+    await cluster.send("DBSIZE")
+    await until(lambda: cluster.received)
+
+    cluster.share(HALVES)
+    assert (await cluster.outcome(), cluster.received) == (2, ["b", "a"])
+
+
+@pytest.mark.known_failure("a command for all primaries does not follow the slots", match="^b was asked [02]")
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [([(0, 16_383, "a")], HALVES), (HALVES, [(0, 16_383, "b")])],
+    ids=["appears", "empties"],
+)
+async def test_keys_are_counted_once_while_a_shard_appears_or_empties(cluster, before, after):
+    cluster.router.config.set_many([("router-timeout-ms", "10000")])
+    cluster.replies["a"] = [b"-LOADING now\r\n"] * 10_000
+    cluster.share(before)
+    await cluster.send("DBSIZE")
+    await until(lambda: len(set(cluster.received)) == len(before))
+
+    cluster.share(after)
+    if after == HALVES:
+        cluster.replies["a"].clear()
+    assert await cluster.outcome() == len(after), f"b was asked {len(cluster.commands['b'])} times"
+
+
 async def test_a_request_waits_for_a_dead_node_for_the_whole_timeout(cluster):
     await cluster.send("GET k")
     await cluster.outcome()
