@@ -3,7 +3,7 @@
 import json
 import sys
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Self
 
@@ -14,7 +14,7 @@ from chaos.hiccups.clients import Client
 from chaos.hiccups.clusters import MACHINES, PEER, Cluster, start_grapevine, start_peer
 from chaos.hiccups.trial import Rows, measure
 from chaos.hiccups.troubles import TROUBLES
-from chaos.hiccups.verdict import ROUTER_TIMEOUT_S, Habit, faults
+from chaos.hiccups.verdict import ROUTER_TIMEOUT_S, Habit, faults, raced_writes
 from chaos.hosts import HUB, bridged, inside
 from chaos.launching import ServerFailed
 from chaos.lifecycle import machine
@@ -77,25 +77,31 @@ async def _compare(plan: Plan, directory: Path, result: Result) -> None:
             _show(table.lines(trouble.title, rows[first.name]))
             for name in tables:
                 tables[name] += table.lines(trouble.title, rows[name])
-            if reasons := _judge(kind, plan.clients, rows):
-                result.worse.append(kind)
-                result.reasons += reasons
+            judge(kind, plan.clients, rows, result)
     finally:
         _show("".join(tables.values()))
 
 
-def _judge(kind: str, clients: Sequence[Client], rows: Rows) -> list[str]:
+def judge(kind: str, clients: Sequence[Client], rows: Rows, result: Result) -> None:
+    """Adds this trouble's faults to the result. A known one is named, and does not fail the run."""
     trouble = TROUBLES[kind]
     is_long = (trouble.lasts_s or 0) > ROUTER_TIMEOUT_S
-    return [
-        f"{kind}, {client.name}, {way}: {fault}"
-        for client in clients
-        for way, row in rows[client.name].items()
-        if way != PEER
-        for fault in faults(
-            row, rows[client.name][PEER], client.habit, trouble.severity, times_out=is_long and way == "proxy"
-        )
-    ]
+    ours = [(client, way, row) for client in clients for way, row in rows[client.name].items() if way != PEER]
+
+    reasons = []
+    for client, way, row in ours:
+        where, judged = f"{kind}, {client.name}, {way}", row
+        if trouble.ends_on_timeout and (raced := raced_writes(row.harm, client.habit, len(MACHINES))):
+            result.reasons.append(f"{where}: known fault: {raced} writes were doubled at the timeout")
+            judged = replace(row, harm=replace(row.harm, doubled=0))
+
+        times_out = is_long and way == "proxy"
+        found = faults(judged, rows[client.name][PEER], client.habit, trouble.severity, times_out=times_out)
+        reasons += [f"{where}: {fault}" for fault in found]
+
+    if reasons:
+        result.worse.append(kind)
+        result.reasons += reasons
 
 
 def _heading(client: Client) -> str:

@@ -3,7 +3,7 @@
 import signal
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final, TypeAlias
 
@@ -46,6 +46,7 @@ class Trouble:
         lasts_s: None for an outage, which lasts until both clusters have replaced the victim.
         machines: those that it strikes. A shard whose primary is on another one is healthy.
         settings: Grapevine's parameters meanwhile.
+        ends_on_timeout: it releases the held writes just as the clients that retry give up on them.
     """
 
     title: str
@@ -54,6 +55,7 @@ class Trouble:
     severity: Severity = Severity.HICCUP
     machines: Sequence[int] = MACHINES
     settings: Mapping[str, str] = field(default_factory=dict)
+    ends_on_timeout: bool = False
 
     def strikes(self, address: Address) -> bool:
         return address.host in map(host, self.machines)
@@ -256,7 +258,13 @@ _LONG: Final = {
     "blip-12": _long("no link between machines for 12 s", _between_machines(), 12),
     # Writes are held for about 0.5 s less than a cut lasts. If that equals a client's timeout, its
     # close races the reply, and chance decides whether a write runs twice.
-    "blip-loaded": _long("no link for 6.5 s, at 2 MB/s a shard", partial(_loaded, _between_machines()), 6.5),
+    "blip-loaded": replace(
+        _long("no link for 5.5 s, at 2 MB/s a shard", partial(_loaded, _between_machines()), 5.5),
+        ends_on_timeout=True,
+    ),
+    "blip-loaded-6.5": _long(
+        "no link for 6.5 s, at 2 MB/s a shard", partial(_loaded, _between_machines()), 6.5
+    ),
     "cut-proxy-7.5": _long(
         "the proxy's machine is cut off 7.5 s", _cut_off(PROXY_MACHINE), 7.5, machines=[PROXY_MACHINE]
     ),

@@ -47,6 +47,14 @@ def faults(ours: Row, peer: Row, habit: Habit, severity: Severity, *, times_out:
     return found
 
 
+def raced_writes(harm: Harm, habit: Habit, shard_count: int) -> int:
+    """The doubled writes that a known fault explains, if a cut ends on the client's timeout.
+
+    The client has one write in flight for each shard, whose reply then races its close.
+    """
+    return harm.doubled if habit is Habit.RETRIES and harm.doubled <= shard_count else 0
+
+
 def _dropped(harm: Harm, habit: Habit, severity: Severity) -> Iterator[str]:
     # A client that has closed with a reply due may send the write again, so a lapsed lease drops it.
     may_drop = habit is Habit.LEAVES and severity is not Severity.STALL

@@ -5,7 +5,9 @@ import math
 import pytest
 
 from chaos.hiccups.cli import build_parser
+from chaos.hiccups.clients import CLIENTS
 from chaos.hiccups.ledger import Course, Failure, Job, Ledger
+from chaos.hiccups.run import PEER, Result, judge
 from chaos.hiccups.table import Harm, Row
 from chaos.hiccups.verdict import Habit, Severity, faults
 from chaos.lifecycle import machine
@@ -55,6 +57,24 @@ def test_the_verdict_depends_on_the_habit_and_the_trouble(habit, severity, ours,
 def test_only_a_failover_may_cost_a_full_sync_and_a_second_of_writes(failovers_s, span_s, count) -> None:
     ours = Row(Harm(lost_writes=9, lost_span_s=span_s), failovers_s, full_syncs=1)
     assert len(faults(ours, Row(Harm(), [], 0), Habit.ONCE, Severity.LONG)) == count
+
+
+@pytest.mark.parametrize(
+    ("kind", "name", "doubled", "is_known"),
+    [
+        ("blip-loaded", "retries", 3, True),
+        ("blip-loaded", "retries", 4, False),
+        ("blip-loaded", "shares", 1, False),
+        ("blip-loaded-6.5", "retries", 1, False),
+    ],
+)
+def test_only_the_race_with_a_timeout_is_a_known_fault(kind, name, doubled, is_known) -> None:
+    rows = {name: {"proxy": Row(Harm(doubled=doubled), [], 0), PEER: Row(Harm(), [], 0)}}
+    result = Result()
+    judge(kind, [each for each in CLIENTS if each.name == name], rows, result)
+
+    [reason] = result.reasons
+    assert ("known fault" in reason, bool(result.worse)) == (is_known, not is_known)
 
 
 def test_the_ledger_compares_its_jobs_with_the_lists() -> None:
@@ -140,7 +160,7 @@ def test_a_pause_beyond_the_timeout_doubles_a_write_on_each_shard_of_the_peer() 
 @pytest.mark.failure_detection
 @needs("valkey-9")
 def test_a_long_cut_doubles_no_write_and_service_goes_on_at_once() -> None:
-    run, figures = compare("--kinds", "blip-3.5,blip-loaded,cut-6")
+    run, figures = compare("--kinds", "blip-3.5,blip-loaded-6.5,cut-6")
 
     assert run.returncode == 0, run.stdout + run.stderr
     assert {each["doubled"] for each in figures} == {"0"}
