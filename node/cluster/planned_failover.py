@@ -31,6 +31,7 @@ from typing import TYPE_CHECKING, Final
 
 from client.resp import encode_command
 from gossip.register import ChangeRefused, NoMajority
+from gossip.slots import SLOT_COUNT
 from gossip.topology import ShardView, shard_register
 from node.cluster.relaying_routers import RelayingRouters
 from node.cluster.shard_register import step_down_change
@@ -246,9 +247,22 @@ class PlannedFailover:
         node.replication.feeder.seal()
         await self._catch_up()
         await node.background_jobs.within(STEP_MS, self._until_confirmed())
-        await node.background_jobs.within(LOG_MS, self._until_logged())
+        await node.background_jobs.within(LOG_MS, self._until_recorded())
         self._drained_ms = node.service.now_ms()
         node.service.release_lease()
+
+    def _has_index_changes(self) -> bool:
+        """Whether we have changed search indexes ahead of the voters, and can still tell them."""
+        search, service = self._node.engine.search, self._node.service
+        if search is None or search.is_settled(range(SLOT_COUNT)):
+            return False
+        return service.can_propose and service.now_ms() < service.lease_valid_until_ms()
+
+    async def _until_recorded(self) -> None:
+        """Waits for our AOF, and for the vote on index changes, which the lease's release would undo."""
+        await self._until_logged()
+        while self._has_index_changes():
+            await self._node.background_jobs.pause(POLL_INTERVAL_MS)
 
     async def _until_confirmed(self) -> None:
         """With `quorum`, waits until all executed writes are committed. Otherwise they would get UNKNOWN."""

@@ -21,7 +21,7 @@ VOTES_MAX: Final = 3
 # router nor a disk that hangs can keep the shard.
 ROUTERS_MS: Final = 1_000  # for all routers to answer, and again for them to empty their primary endpoints
 RECEIVED_MS: Final = 750  # for the requests that have arrived
-LOG_MS: Final = 3_000  # for our AOF
+LOG_MS: Final = 3_000  # for our AOF, and the vote on our changes to search indexes
 
 DISK_MS: Final = 500  # a proposal that outlasts its own timeout by this much is waiting for our disk
 SUCCESSOR_LEADS_MS: Final = 250  # the least that we wait for the successor to lead, before we redirect

@@ -7,7 +7,7 @@ proposes them. So they survive when a stand-alone server or a replication group 
 
 A flush, a transaction and a script cannot wait for a vote. In a whole database they need not, because one
 primary answers all its searches: that primary makes the change at once, and proposes it afterwards. It
-proposes only under its lease, and hands over no slot whose changes the other nodes lack.
+proposes only under its lease, and hands over no slot or shard whose changes the other nodes lack.
 """
 
 from __future__ import annotations
@@ -99,7 +99,7 @@ class ClusterCatalog:
             ChangeRefused, NoMajority: as Service.propose.
         """
         async with self._changing:
-            earlier = self._undecided if self._role.has_lease else {}
+            earlier = self._undecided if self._has_lease else {}
             both = in_register(lambda catalog: change(overlaid(catalog, earlier)), self._indexes.catalog)
             data = await self._service.propose(SEARCH_REGISTER, both)
             self._forget(earlier)
@@ -206,8 +206,15 @@ class ClusterCatalog:
         self._start_proposal()
 
     @property
+    def _has_lease(self) -> bool:
+        """A handover stops serving first, and releases the lease only after our edits are decided."""
+        if self._role.handing_over:
+            return self._service.now_ms() < self._service.lease_valid_until_ms()
+        return self._role.has_lease
+
+    @property
     def _has_edits_to_propose(self) -> bool:
-        return bool(self._undecided) and self._role.has_lease
+        return bool(self._undecided) and self._has_lease
 
     def _start_proposal(self) -> None:
         is_first = not self.revision and self._indexes.catalog and self._role.routes.own_ranges

@@ -330,7 +330,30 @@ async def test_changes_ahead_of_the_voters_keep_their_order_with_the_others(nurs
 
 
 @pytest.mark.extended
-@pytest.mark.known_failure("a failover undoes a change that the voters lack", match="^the index is gone")
+async def test_a_planned_failover_waits_for_the_vote_on_a_transactions_index(nursery, tmp_path) -> None:
+    ours = await start_ours(nursery, tmp_path, 1, replica=True)
+    old, new = (search_service(node.engine).cluster for node in ours.nodes)
+    role = ours.nodes[0].cluster.shard_role
+    assert await pipeline(ours.address, IN_WHOLE, CREATE, "FT.DROPINDEX i") == [b"OK"] * 3
+    await until(lambda: len(role.election.shard.in_sync) == 2)
+    is_settled, polls = old.is_settled, []
+    old.is_settled = lambda slots: polls.append(slots) or is_settled(slots)
+
+    async with old._changing:  # delays the vote
+        assert (await pipeline(ours.address, IN_WHOLE, "MULTI", CREATE, "EXEC"))[-1] == [b"OK"]
+        await run(ours.addresses[1], "CLUSTER FAILOVER")
+        await until(lambda: len(polls) > 10 or new.leads(1), "the handover waits, or is over")
+
+    await until(lambda: new.leads(1), "the failover")
+    assert await pipeline(ours.addresses[1], IN_WHOLE, "FT._LIST") == [b"OK", [b"i"]]
+    await until(lambda: ours.nodes[0].replication.link_up, "the old primary follows")
+    assert ours.nodes[1].replication.feeder.full_sync_count == 0
+
+
+@pytest.mark.extended
+@pytest.mark.known_failure(
+    "a forced failover undoes a change that the voters lack", match="^the index is gone"
+)
 async def test_an_index_of_a_transaction_survives_a_failover_before_its_vote(nursery, tmp_path) -> None:
     ours = await start_ours(nursery, tmp_path, 1, replica=True)
     old, new = (search_service(node.engine).cluster for node in ours.nodes)
