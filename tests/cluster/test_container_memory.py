@@ -181,7 +181,7 @@ def test_a_cluster_that_has_run_in_a_tight_container_starts_again(drop_in):
         drop_in.run("down")
         assert done.returncode == 0, done.stderr
 
-    drop_in.container.limit(128)
+    drop_in.container.limit(112)
     assert "too small" in drop_in.run(drop_in.up, 1)
     drop_in.run(f"{drop_in.up} --set memory-limit=0")
 
