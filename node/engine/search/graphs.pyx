@@ -62,6 +62,7 @@ cdef struct LostLink:
     uint32_t other_id
     uint32_t layer
     int32_t next
+    uint32_t rank  # how many were in the list before it
 
 
 cdef uint32_t _checksum(const VectorIndex *vectors, const VectorNode *node) noexcept:
@@ -168,7 +169,12 @@ cdef int _note_lost(GraphLoader self, const VectorIndex *vectors, uint32_t missi
     if not _make_known(self, vectors, max(missing_id, other_id)):
         return 0
     cdef Known *missing = <Known *> self.known.data + missing_id
-    cdef LostLink link = LostLink(missing_id, other_id, layer, missing.first_lost)
+    cdef LostLink link = LostLink(missing_id, other_id, layer, missing.first_lost, 0)
+    if link.next >= 0:
+        link.rank = (<LostLink *> self.lost.data)[link.next].rank + 1
+    # No vector has room for more links. Each visit walks the list, so damaged bytes must not make it longer.
+    if link.rank >= (VECTOR_LEVEL_MAX + 2) * vectors.config.m:
+        return 0
     buf_append(&self.lost, &link, sizeof(LostLink))
     missing.first_lost = self.unvisited_count
     self.unvisited_count += 1
@@ -256,6 +262,9 @@ cdef int _visit(GraphLoader self, VectorIndex *vectors, uint32_t missing_id, int
             buf_append(&self.hole, &link.other_id, 4)
         else:
             _add_to_rim(self, vectors, link.other_id, budget_ns)
+        if budget_ns[0] <= 0:
+            buf_append(&self.hole, &missing_id, 4)  # the next step follows the rest
+            break
     return 0
 
 

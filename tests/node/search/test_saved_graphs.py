@@ -1,5 +1,6 @@
 """A node that loads a snapshot uses its HNSW graphs, as far as they suit the keys."""
 
+import struct
 from random import Random
 
 import pytest
@@ -89,6 +90,19 @@ def test_keys_that_differ_from_the_saved_graph_are_found_too(changed: int) -> No
     node, index = indexed(numbers)
     index.take_graph(0, saved()[0])
     work(node)
+    check_found(index, numbers)
+
+
+def test_a_missing_vector_with_too_many_links_costs_less_than_linking_anew() -> None:
+    pieces, linking_steps = saved()
+    numbers = {number: number for number in range(COUNT)}
+    node, index = indexed(numbers)
+    head = struct.pack("=4I", COUNT, 0, 1, 0)  # two layers, and no key
+    links = struct.pack("=10001I", 10_000, *(each % COUNT for each in range(10_000)))
+
+    index.take_graph(0, [*pieces, head + links + links])
+
+    assert work(node) < linking_steps
     check_found(index, numbers)
 
 
