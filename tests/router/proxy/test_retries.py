@@ -214,6 +214,17 @@ async def test_a_command_for_all_fails_while_a_shard_has_no_known_primary(cluste
     assert "CLUSTERDOWN" in str(await cluster.outcome())
 
 
+@pytest.mark.parametrize("line", ["PING", "INFO", "CONFIG GET maxmemory", "SLOWLOG LEN"])
+async def test_monitoring_does_not_wait_for_a_shard_without_a_known_primary(cluster, line):
+    cluster.router.config.set_many([("router-timeout-ms", "60000")])
+    cluster.replies["b"] = {"INFO": [b"$0\r\n\r\n"], "CONFIG GET maxmemory": [b"*0\r\n"]}.get(line, [])
+    cluster.share(HALVES, unknown="a")
+    await cluster.send(line)
+    reply = await cluster.outcome()
+    assert reply != CLOSED
+    assert isinstance(reply, bytes | int | list), reply
+
+
 async def test_a_command_for_all_waits_until_a_shards_primary_is_known(cluster):
     cluster.router.config.set_many([("router-timeout-ms", "10000")])
     cluster.share(HALVES, unknown="a")
