@@ -42,7 +42,9 @@ def add_directory(parser: argparse.ArgumentParser) -> None:
 
 def add_common_options(parser: Parser) -> None:
     """Gives each command the common options that it lacks."""
-    parser.set_defaults(dry_run=False, yes=False, password=None, cluster_directory=None)
+    parser.set_defaults(
+        dry_run=False, yes=False, password=None, cluster_directory=None, skips_cluster_here=False
+    )
     for name, each in command_parsers(parser):
         each.keep_abbreviations()
         each.set_defaults(changes=name in CHANGING)

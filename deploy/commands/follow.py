@@ -19,7 +19,7 @@ from client.tls import is_for_members, present_tls, trusting
 from client.topology import Address, BadView, parse_address
 from deploy.access_options import Url, add_access, password_file, url
 from deploy.commands.backup_options import add_skip_types
-from deploy.commands.target import access_directory, named_member, optional_member, target_of
+from deploy.commands.target import access_directory, named_member, target_of
 from deploy.following.bridge import bridge_in
 from deploy.following.side import Side
 from deploy.local.access.password import shared_config
@@ -140,11 +140,9 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
         screen.failed(mistake)
         return 2
 
-    address = (
-        optional_member(options) if action == "check" else named_member(options, only_looks=action == "show")
-    )
-    directory = access_directory(options) if address else None
-    ours = Side((address,) if address else (), present_login(), present_tls(), _ca_of(options, directory))
+    address = named_member(options, only_looks=action in ("show", "check"))
+    directory = access_directory(options)
+    ours = Side((address,), present_login(), present_tls(), _ca_of(options, directory))
     try:
         other, bridge = (
             partial(_other_side, options),

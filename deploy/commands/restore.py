@@ -6,7 +6,6 @@ import argparse
 from datetime import datetime
 from typing import TYPE_CHECKING
 
-from client.topology import Address
 from deploy.access_options import add_access
 from deploy.backups.nodes_key import find_key_file_if_here
 from deploy.backups.restore import (
@@ -16,7 +15,7 @@ from deploy.backups.restore import (
 from deploy.backups.verify import verify
 from deploy.commands.backup_options import add_key_file, add_skip_types, location
 from deploy.commands.common_options import BadOptions, database
-from deploy.commands.target import named_member, optional_member
+from deploy.commands.target import named_member
 from node.backups.restore_order import RestoreOrder
 
 if TYPE_CHECKING:
@@ -74,19 +73,11 @@ def _moment(text: str) -> int:
 
 def run(options: argparse.Namespace, screen: Screen) -> int:
     wish, sources = _wish_of(options), options.sources or options.places
+    address = named_member(options, only_looks=options.verify)
+    keys = str(options.key_file) if options.key_file else find_key_file_if_here(address)
     if options.verify:
-        keys = _key_file(options, optional_member(options))
         return verify(sources, options.until, screen, keys, skip_types=options.skip_types)
-
-    address = named_member(options)
-    keys = _key_file(options, address)
     return restore(address, sources, options.until, screen, keys, wish=wish, accepts=screen.accepts)
-
-
-def _key_file(options: argparse.Namespace, member: Address | None) -> str:
-    if options.key_file:
-        return str(options.key_file)
-    return find_key_file_if_here(member) if member else ""
 
 
 def _wish_of(options: argparse.Namespace) -> RestoreWish:

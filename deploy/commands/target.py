@@ -14,7 +14,8 @@ import trio
 
 from client.inspection.discovery import BUSY_TIMEOUT_MS
 from client.inspection.node_view import NodeView, observe_all
-from client.login import present_login
+from client.login import log_in_as, present_login
+from client.tls import present_tls, speak_tls
 from client.topology import Address
 from deploy.access_options import PASSWORD_WARNING, enter, enter_directory
 from deploy.commands.common_options import DIRECTORY, BadOptions
@@ -33,7 +34,7 @@ def target_of(options: argparse.Namespace) -> Target:
     return choose_target(
         options.cluster_directory,
         has_address=bool(options.url or options.host or options.port),
-        has_cluster_here=_holds_cluster(DIRECTORY),
+        has_cluster_here=not options.skips_cluster_here and _holds_cluster(DIRECTORY),
         manages_processes=COMMANDS[options.command].manages_processes,
     )
 
@@ -50,15 +51,17 @@ def named_member(options: argparse.Namespace, *, only_looks: bool = False) -> Ad
     Args:
         only_looks: with these options, the command neither changes nor copies anything.
     """
-    target, directory = target_of(options), access_directory(options)
-    if directory is None:
-        address = _given_address(options)
+    changes = options.changes and not only_looks
+    if options.cluster_directory is not None:
+        address = _enter_named(options.cluster_directory, options)
+    elif target_of(options).directory is not None:
+        address = _enter_here(options, changes=changes)
     else:
-        address = _enter(directory, options, is_named=target.is_named)
+        address = _given_address(options)
 
-    if options.changes and not only_looks:
-        _announce(target.directory, address)
-    return past_plain_port(address, directory) if options.port or options.url else address
+    if changes:
+        _announce(target_of(options).directory, address)
+    return past_plain_port(address, options.cluster_directory) if options.port or options.url else address
 
 
 def any_member(options: argparse.Namespace, *, only_looks: bool = False) -> Address:
@@ -67,14 +70,6 @@ def any_member(options: argparse.Namespace, *, only_looks: bool = False) -> Addr
     if access_directory(options) is not None or options.url:
         return address
     return _member_to_ask(address, DIRECTORY)
-
-
-def optional_member(options: argparse.Namespace) -> Address | None:
-    """For a check that also works without a cluster: None if the working directory's cannot be asked."""
-    try:
-        return named_member(options, only_looks=True)
-    except _NoClusterHere:
-        return None
 
 
 def local_directory(options: argparse.Namespace) -> Path:
@@ -115,10 +110,6 @@ def keep_typed_password(options: argparse.Namespace) -> None:
     _keep_given_login(options)
 
 
-class _NoClusterHere(BadOptions):
-    """The working directory's cluster is stopped, or its files cannot be used."""
-
-
 def _holds_cluster(directory: Path) -> bool:
     """A start that was refused leaves only a lock and a log. A damaged cluster may lack its record."""
     try:
@@ -129,15 +120,32 @@ def _holds_cluster(directory: Path) -> bool:
         return os.path.lexists(directory)
 
 
-def _enter(directory: Path, options: argparse.Namespace, *, is_named: bool) -> Address:
-    if not is_named and present_login().password:  # only --dir overrides the environment's password
-        keep_login()
+def _enter_named(directory: Path, options: argparse.Namespace) -> Address:
     try:
         return enter_directory(directory, options)
     except ValueError as error:
-        if is_named:
-            raise BadOptions(str(error)) from None
-        raise _NoClusterHere(f"{error}. For another cluster, add --port or --dir") from None
+        raise BadOptions(str(error)) from None
+
+
+def _enter_here(options: argparse.Namespace, *, changes: bool) -> Address:
+    """If the working directory's cluster cannot be used, a command that only looks asks the default port."""
+    login, tls = present_login(), present_tls()
+    if login.password:  # only --dir overrides the environment's password
+        keep_login()
+    try:
+        return enter_directory(DIRECTORY, options)
+    except ValueError as error:
+        if changes:
+            raise BadOptions(f"{error}. For another cluster, add --port or --dir") from None
+        reason = str(error)
+
+    log_in_as(login)  # another cluster must not get this directory's password
+    speak_tls(tls)
+    options.skips_cluster_here = True
+    address = _given_address(options)
+    with suppress(OSError):  # the log's disk may be full
+        print(f"warning: {reason}. Asking {address}, which may be another cluster", file=sys.stderr)
+    return address
 
 
 def _given_address(options: argparse.Namespace) -> Address:

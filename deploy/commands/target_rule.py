@@ -25,7 +25,7 @@ def choose_target(
 
     Args:
         has_cluster_here: DIRECTORY holds a cluster. A stopped or damaged one counts, because whatever
-            answers at its ports is then another cluster.
+            answers at its ports is then another cluster. Only a command that changes nothing skips it.
         manages_processes: the command starts or stops processes, so it never tries the default address.
     """
     if has_address:

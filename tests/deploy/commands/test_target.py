@@ -35,6 +35,10 @@ def reach(*arguments, **_):
     raise Reached(*arguments)
 
 
+def refuse(*_):
+    raise ConnectionRefusedError
+
+
 def words_of(name, more=""):
     return f"{name} {ARGUMENTS.get(name, '')} {more}".split()
 
@@ -71,17 +75,32 @@ def test_an_address_comes_first_then_dir_then_the_working_directory(name):
         assert chosen(address) is None
 
 
-@pytest.mark.parametrize("state", ["stopped", "damaged", "without record"])
-@pytest.mark.parametrize("name", NAMES)
-def test_no_command_tries_the_ports_of_a_cluster_that_does_not_run(name, state, capsys):
+@pytest.fixture(params=["stopped", "damaged", "without record"])
+def state(request):
+    """The working directory has a cluster that cannot be used."""
     make_stopped(HERE)
     (HERE / "node-7000").mkdir()
-    if state == "damaged":
+    (HERE / "password").write_text("stored")
+    if request.param == "damaged":
         (HERE / "cluster.json").write_text("{")
-    elif state == "without record":
+    elif request.param == "without record":
         (HERE / "cluster.json").unlink()
+    return request.param
 
-    status = main(words_of(name, "--yes" * (name in CHANGING)))
+
+@pytest.mark.usefixtures("state")
+@pytest.mark.parametrize("name", sorted(set(NAMES) - CHANGING))
+def test_a_look_goes_on_to_the_default_address_without_the_stored_password(name, capsys):
+    assert target.any_member(PARSER.parse_args(words_of(name))) == Address("127.0.0.1", 7000)
+
+    said = capsys.readouterr()
+    assert (said.out, "Asking 127.0.0.1:7000" in said.err) == ("", True)
+    assert login.present_login() == login.Login()
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_no_change_and_no_dir_tries_the_ports_of_a_cluster_that_does_not_run(name, state, capsys):
+    status = main(words_of(name, "--yes" if name in CHANGING else "--dir .cluster"))
 
     assert status == 1 or (name, state) in (("down", "stopped"), ("enable-cluster", "stopped"))
     assert str(HERE.absolute()) in capsys.readouterr().err
@@ -122,7 +141,8 @@ def test_only_dir_overrides_the_password_of_the_environment(exported, more, used
     assert login.present_login().password == used
 
 
-def test_a_backup_is_verified_beside_a_stopped_cluster():
+def test_a_backup_is_verified_beside_a_stopped_cluster(monkeypatch):
+    monkeypatch.setattr(socket.socket, "connect", refuse)
     make_stopped(HERE)
     Path("a.rdb").write_bytes(b"REDIS0009\xff" + bytes(8))
 
@@ -134,6 +154,7 @@ def test_a_source_is_checked_beside_a_stopped_cluster(monkeypatch):
         return int(cluster is not None)
 
     make_stopped(HERE)
+    monkeypatch.setattr(socket.socket, "connect", refuse)
     monkeypatch.setattr("deploy.operations.following.FollowAction._check", check)
 
     assert main(["follow", "--check", "redis://127.0.0.1:1"]) == 0
