@@ -109,7 +109,7 @@ def _how_to_add(busy: NodeView, routers: Sequence[NodeView]) -> str:
     scale = f"grapevine scale --routers {count + 1}"
     if directory:
         return f"run {scale} --dir {shlex.quote(directory)}"
-    return f"start another one. For a cluster of grapevine up, run {scale} on its machine"
+    return f"start another one. For a cluster of grapevine up, run {scale} --dir DIR on its machine"
 
 
 def _record_in(directory: str) -> ClusterRecord | None:

@@ -5,6 +5,7 @@ import os
 import signal
 import sys
 from collections.abc import Container, Sequence
+from functools import partial
 from importlib import import_module
 from typing import NoReturn
 
@@ -89,6 +90,7 @@ def _on_screen(options: argparse.Namespace) -> int:
     """Runs the command, and always clears the progress line afterwards."""
     # --help and --version do without these.
     from deploy.commands.plain_screen import PlainScreen  # noqa: PLC0415
+    from deploy.commands.suggestions import with_target  # noqa: PLC0415
 
     if options.command == "up" and not os.isatty(1):
         screen = PlainScreen()
@@ -97,6 +99,7 @@ def _on_screen(options: argparse.Namespace) -> int:
 
         screen = Screen()
 
+    screen.with_target = partial(with_target, options)
     screen.asks = not (options.yes or options.dry_run)
     try:
         if options.password is not None:
@@ -105,7 +108,7 @@ def _on_screen(options: argparse.Namespace) -> int:
             keep_typed_password(options)
         return _flushed(import_module(COMMANDS[options.command].module).run(options, screen))
     except BadOptions as error:
-        print(f"grapevine {options.command}: {error}", file=sys.stderr)
+        print(f"grapevine {options.command}: {screen.with_target(str(error))}", file=sys.stderr)
         return error.status
     finally:
         screen.quiet()

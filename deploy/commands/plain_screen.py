@@ -3,7 +3,7 @@
 import shlex
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final, TextIO
 
@@ -22,6 +22,7 @@ class PlainScreen:
 
     def __init__(self) -> None:
         self.asks = False
+        self.with_target: Callable[[str], str] = str  # completes the commands that a message suggests
         self.farewell = ""  # the line after the table of a cluster that has become ready
         self.directory = DIRECTORY  # that cluster's
         self._plain_at = -PLAIN_PROGRESS_S
@@ -35,7 +36,7 @@ class PlainScreen:
             self.note(text)
 
     def note(self, text: str) -> None:
-        _say(text, sys.stdout)
+        _say(self.with_target(text), sys.stdout)
 
     def ready(self, rows: Sequence[Row], hints: Sequence[str], *, plain: bool = False) -> None:
         self.quiet()
@@ -52,11 +53,11 @@ class PlainScreen:
         self.note(self.farewell)
 
     def failed(self, text: str) -> None:
-        _say(f"grapevine: {text}", sys.stderr)
+        _say(f"grapevine: {self.with_target(text)}", sys.stderr)
 
     def warn(self, text: str) -> None:
         """Prints a warning on standard error, so that it cannot get into a script's input."""
-        _say(f"warning: {text}", sys.stderr)
+        _say(f"warning: {self.with_target(text)}", sys.stderr)
 
     def accepts(self, findings: Sequence[Finding]) -> bool:
         """Warns of what a change will do, and then calls `goes_on`."""

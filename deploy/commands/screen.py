@@ -94,15 +94,15 @@ class Screen(PlainScreen):
             self._bar = None
 
     def note(self, text: str) -> None:
-        self._console.say(text, markup=False)
+        self._console.say(self.with_target(text), markup=False)
 
     def failed(self, text: str) -> None:
         self.quiet()
-        self._errors.say(f"[red]grapevine:[/red] {escape(text)}")
+        self._errors.say(f"[red]grapevine:[/red] {escape(self.with_target(text))}")
 
     def warn(self, text: str) -> None:
         """Prints a warning on standard error, so that it cannot get into a script's input."""
-        self._errors.say(f"[yellow]warning:[/yellow] {escape(text)}")
+        self._errors.say(f"[yellow]warning:[/yellow] {escape(self.with_target(text))}")
 
     def quiet(self) -> None:
         """Ends the progress line."""

@@ -61,7 +61,7 @@ def enable_cluster(directory: Path, reporter: Reporter, *, agreed: bool, force: 
     except (Failed, RecordError, ConfigError, OSError) as error:
         reporter.failed(str(error))
         return 1
-    reporter.note(f"this is a cluster with one shard now: grapevine status --port {record.port}")
+    reporter.note("this is a cluster with one shard now: grapevine status")
     return 0
 
 

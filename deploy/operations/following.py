@@ -87,7 +87,6 @@ class FollowAction:
 
     Args:
         action: `show`, `start`, or one of ACTIONS.
-        ours: for `check`, it has no seeds if there is no cluster to ask.
         other: returns the other side. It gets the source's addresses, if the cluster knows them.
         bridge: the replication group through which `back` goes.
     """
@@ -111,7 +110,7 @@ class FollowAction:
 
     async def run(self, stop: trio.Event) -> int:
         """Runs the action. A switch is short, so the first Ctrl-C lets it finish; the second aborts it."""
-        if self._action == "check" and not (self._ours.seeds and await _listens(str(self._ours), CONNECT_S)):
+        if self._action == "check" and not await _listens(str(self._ours), CONNECT_S):
             return await self._check_without_cluster()
         cluster = await survey(self._ours)
         self._ours = replace(self._ours, seeds=(*self._ours.seeds, *(node.address for node in cluster.nodes)))
@@ -380,7 +379,7 @@ class FollowAction:
         if losses:
             self._reporter.note(
                 "the source will take writes if it returns. Keep clients away from it, and run there:"
-                f" grapevine follow redis{'s' * bool(self._ours.tls)}://{self._ours} --replace"
+                f" grapevine follow redis{'s' * bool(self._ours.tls)}://{self._ours} --replace --url SOURCE"
             )
 
 

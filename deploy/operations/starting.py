@@ -643,7 +643,7 @@ def _already_running(directory: Path) -> str:
         )
     return (
         f"a cluster is already running {where} on port {record.port} and up "
-        f"(launcher: process {record.launcher.pid}): see it with grapevine status --port {record.port}, "
+        f"(launcher: process {record.launcher.pid}): see it with grapevine status, "
         f"stop it with grapevine down --dir {directory}"
     )
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import random
+import re
 import resource
 import shutil
 import signal
@@ -186,7 +187,7 @@ def test_automatic_backups_stay_with_their_shards(source: LocalCluster, tmp_path
     part = next(source.directory.glob(f"*/backups/{name}"))
     refused = grapevine("restore", "--verify", "--from", str(part))
     assert refused.returncode == 1
-    assert "grapevine backups --copy" in refused.stderr
+    assert re.search("grapevine backups .*--copy", refused.stderr)
 
 
 @pytest.fixture

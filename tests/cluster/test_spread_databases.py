@@ -228,7 +228,9 @@ def test_the_refusal_says_how_a_database_with_keys_changes_its_kind(cluster):
     plain, change = cluster.proxy_port, "grapevine config set spread-databases 1"
     ask(plain, "MSET a 0 b 0|SELECT 1|MSET a 1 b 1|SELECT 2|SET a 2")
     refusal = " ".join(run(cluster, *change.split()[1:]).stderr.split())
-    for line in refusal.partition("run: ")[2].replace("spread 1", "spread 1 --watch 0").split("; "):
+    for line in (
+        refusal.partition("run: ")[2].replace("database spread", "database spread --watch 0").split("; ")
+    ):
         done = run(cluster, *shlex.split(line)[1:], "--yes")
         assert done.returncode == 0, (line, done.stderr)
     assert last(plain, "RENAME a c|MGET b c") == ["0", "0"]

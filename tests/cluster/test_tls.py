@@ -266,7 +266,7 @@ def test_up_promises_no_guard_that_running_processes_lack(tmp_path: Path) -> Non
         assert not (tmp_path / "tls").exists()
         adopted = grapevine("up", "--detach", "--auth", "--dir", str(tmp_path))
         assert adopted.returncode == 0, adopted.stderr
-        assert "only after grapevine down and up" in " ".join((adopted.stdout + adopted.stderr).split())
+        assert "only after grapevine down --dir" in " ".join((adopted.stdout + adopted.stderr).split())
         assert (tmp_path / "password").exists()
     finally:
         grapevine("down", "--dir", str(tmp_path))

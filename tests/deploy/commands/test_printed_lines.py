@@ -5,6 +5,7 @@ import re
 import shlex
 import subprocess
 import sys
+from contextlib import ExitStack
 from pathlib import Path
 from urllib.request import urlopen
 
@@ -138,3 +139,18 @@ def test_a_plan_moves_a_whole_database_in_one_piece(tmp_path):
     counts = [int(each) for each in re.findall(r"a new node +\d+ +(\d+)", plan)]
     assert sum(counts) > 0
     assert [each % 100 for each in counts] == [0, 0]
+
+
+def test_pasted_advice_changes_the_cluster_that_it_is_about(tmp_path):
+    shell = Shell(tmp_path)
+    up = "grapevine up --detach --shards 1 --replicas 0 --no-router --port 0"
+    with ExitStack() as stack:
+        for way in ("", "--dir 'my cache'"):
+            port = re.search(r"-c -p (\d+)", shell.run(f"{up} {way}"))[1]
+            stack.callback(shell.run, f"grapevine down {way}")
+
+        for way in ("--dir 'my cache'", f"-u redis://127.0.0.1:{port}"):
+            advice = re.search("(grapevine .*) defines one", shell.run(f"grapevine namespace list {way}"))
+            shell.run(advice[1])
+            shell.run(f"grapevine namespace delete NAME --yes {way}")
+        assert "no namespaces" in shell.run("grapevine namespace list")
