@@ -22,6 +22,7 @@ from client.tls import present_tls
 from client.topology import Address, BadView
 
 BUSY_TIMEOUT_MS: Final = 8_000  # for the second attempt at members that are slow but alive
+OF_ANOTHER_CLUSTER: Final = "a member of another cluster has taken this address"
 
 
 async def discover(
@@ -54,11 +55,25 @@ async def discover(
             found |= await observe_all(alive.intersection(slow), BUSY_TIMEOUT_MS)
         if majority_problem(view.info) is ProblemKind.NO_MAJORITY:
             found |= await _unheard_routers(view, found)
+        found |= strangers_among(found, view)
         found = without_silent_app_routers(found)
         if any(_is_same(view, other) for other in found.values()):
             return view, found
         seen |= found
     return view, seen
+
+
+def strangers_among(others: Views, member: NodeView) -> dict[Address, str]:
+    """The reason for each address at which another cluster answers than that of `member`.
+
+    A node that has come back empty knows nobody either, but it knows of no slots.
+    """
+    known = member.known_ids
+    return {
+        at: f"{at}: {OF_ANOTHER_CLUSTER}"
+        for at, each in ClusterView.of(others).nodes.items()
+        if known and known.isdisjoint(each.known_ids) and any(line.slots for line in each.lines)
+    }
 
 
 async def _unheard_routers(view: NodeView, asked: Views) -> dict[Address, NodeView]:

@@ -19,8 +19,8 @@ import trio
 
 from client.connection import TIMEOUT_MS, NoAnswer
 from client.errors import Failed, NotYet, reason_of
-from client.inspection.discovery import explain_no_answer, first_answering, shards_at
-from client.inspection.node_view import client_map, observe
+from client.inspection.discovery import explain_no_answer, first_answering, shards_at, strangers_among
+from client.inspection.node_view import NodeView, client_map, observe, observe_all
 from client.topology import Address, BadView
 from deploy.backups.backup_directory import check_place, describe_backup, open_target
 from deploy.backups.backup_files import files_with
@@ -125,6 +125,7 @@ class Members:
 
     def __init__(self, named: Address) -> None:
         self.known = [named]
+        self.first_view: NodeView | None = None  # it tells this cluster from another
 
     def learn(self, addresses: Iterable[Address]) -> None:
         """Adds the addresses of more members."""
@@ -154,4 +155,8 @@ async def find_primaries(members: Members) -> list[Primary]:
     addresses = [address] if not view.cluster else list(dict.fromkeys(each.primary for each in ranges))
     if not addresses:
         raise Failed(f"the cluster at {address} has no slots yet")
+
+    members.first_view = members.first_view or view
+    if view.cluster and (taken := strangers_among(await observe_all(addresses), members.first_view)):
+        raise NotYet(min(taken.values()))
     return await open_all(addresses)

@@ -8,6 +8,7 @@ import trio
 from client.inspection.discovery import first_answering
 from client.topology import Address
 from deploy.local.adoption import find_running
+from deploy.local.own_members import first_own
 from deploy.local.record import RecordError, existing_record, read_record
 
 
@@ -35,9 +36,9 @@ def running_member(directory: Path) -> Address:
     record = existing_record(directory)
     plan = record.plan(directory)
     running = find_running(plan, record)
-    if not running:
+    addresses = [plan.address_of(each.port) for each in plan.processes() if each.name in running]
+    member = trio.run(first_own, plan, addresses)  # a node that is starting may find its port taken
+    if member is None:
         start = shlex.join(["grapevine", "up", "--dir", str(directory)])
         raise RecordError(f"the cluster in {directory} is not running: {start} starts it")
-    return trio.run(
-        first_answering, [plan.address_of(each.port) for each in plan.processes() if each.name in running]
-    )
+    return member

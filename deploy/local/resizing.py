@@ -7,13 +7,13 @@ from typing import Final
 
 import trio
 
-from client.inspection.discovery import first_answering
 from deploy.local.child import Child, Spawner
 from deploy.local.forming import FORM_MS
 from deploy.local.launched import Launched
 from deploy.local.life import Stage
 from deploy.local.node_directory import clear_directory, set_aside
 from deploy.local.orderly_stop import end_children
+from deploy.local.own_members import first_own
 from deploy.local.plan import ClusterPlan, ProcessPlan, last_settings
 from deploy.local.record import RecordError, WantedNodes, take_wanted
 from router.dump.kept_copies import prune
@@ -24,7 +24,8 @@ RESIZE: Final = signal.SIGUSR2  # from deploy/operations/scale_local.py
 async def answering_port(plan: ClusterPlan, ports: Sequence[int] = ()) -> int:
     """The first of these nodes, or of all, that answers; the first one if none does."""
     by_address = {plan.address_of(port): port for port in ports or plan.node_ports}
-    return by_address[await first_answering(list(by_address))]
+    addresses = list(by_address)
+    return by_address[await first_own(plan, addresses) or addresses[0]]
 
 
 class Resizing:

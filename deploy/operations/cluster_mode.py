@@ -19,6 +19,7 @@ from client.inspection.node_view import NodeView
 from client.resp import ErrorReply, Reply
 from client.topology import Address, BadView, parse_info
 from deploy.local.launcher import ENABLE_CLUSTER
+from deploy.local.own_members import refuse_neighbours
 from deploy.local.processes import send_signal
 from deploy.local.record import ClusterRecord, RecordError
 from deploy.operations.restart_local import LAUNCHER_S, RollingRestart
@@ -48,6 +49,7 @@ def enable_cluster(directory: Path, reporter: Reporter, *, agreed: bool, force: 
     try:
         rolling = RollingRestart(directory, reporter)
         record = rolling.record
+        trio.run(refuse_neighbours, record.plan(directory))
         trio.run(_refuse_other_databases, record)
         if not force:
             trio.run(_refuse_data_loss, rolling)

@@ -24,7 +24,7 @@ from client.call import connect
 from client.connection import Connection, NoAnswer
 from client.errors import Failed, reason_of
 from client.inspection.databases import enter_database, selection_of
-from client.inspection.discovery import explain_no_answer
+from client.inspection.discovery import OF_ANOTHER_CLUSTER, explain_no_answer
 from client.inspection.node_view import POLLING
 from client.resp import ErrorReply, Reply, encode_command
 from client.topology import Address, BadView, NodeFields, NodeLine, parse_nodes, split_node_line
@@ -129,6 +129,7 @@ class PatternDeletion:
         self._matches: dict[Address, int] = {}
         self._refused: dict[Address, int] = {}
         self._parts: dict[Address, float] = {}  # how far each present primary is swept
+        self._member_ids: set[str] = set()  # a neighbour may take the port of a member that is down
         self._sample_tries = SAMPLE_TRIES_MAX
         self._give_up_s = math.inf  # set by the first disturbance after some progress
 
@@ -206,7 +207,7 @@ class PatternDeletion:
                 raise Failed(explain_no_answer(seed, reason_of(error))) from None
             if self._database >= self._database_count:
                 raise Failed(f"{seed} has only {self._database_count} databases: DB index is out of range")
-            self._seeds, self._parts = [seed], {}
+            self._seeds, self._parts, self._member_ids = [seed], {}, set()
         self._parts = dict.fromkeys(self._parts, 0.0)
         self._give_up_s = math.inf
         while True:
@@ -233,10 +234,12 @@ class PatternDeletion:
             hello = await _hello(node)
             _, reply = await node.pipeline([POLLING, encode_command("CLUSTER", "NODES")])
         if isinstance(reply, ErrorReply) and reply.code in _FINAL_ERRORS and hello[b"mode"] == b"standalone":
+            self._recognize(seed, set())
             if hello[b"role"] != b"master":
                 raise Failed(f"{seed} is a replica: use the address of its primary")
             return [_Primary(seed, hidden=reply.code == "NOPERM")]
         lines = parse_nodes(_accepted(seed, reply), seed)
+        self._recognize(seed, {line.id for line in lines})
         leading = [line for line in lines if line.slots or ("master" in line.flags and not line.failed)]
         followed = [line.primary_id for line in lines if not line.failed]
         self._replicas = {line.address: followed.count(line.id) for line in leading}
@@ -250,7 +253,7 @@ class PatternDeletion:
         primaries: list[_Primary] = []
 
         async def describe(primary: _Primary) -> None:
-            primaries.append(await _describe(primary.address))
+            primaries.append(await _describe(primary.address, self._member_ids))
 
         await _for_each([_Primary(line.address) for line in leading], describe)
         owned = sorted(slot for each in primaries for slot in each.slots)
@@ -259,6 +262,12 @@ class PatternDeletion:
         return sorted(
             (each for each in primaries if each.slots or each.moving), key=lambda each: each.address
         )
+
+    def _recognize(self, seed: Address, listed_ids: set[str]) -> None:
+        """Learns the members that a seed lists. Raises _Disturbed if earlier seeds listed none of them."""
+        if self._member_ids and self._member_ids.isdisjoint(listed_ids):
+            raise _Disturbed(f"{seed}: {OF_ANOTHER_CLUSTER}")
+        self._member_ids |= listed_ids
 
     @asynccontextmanager
     async def _open(self, primary: _Primary) -> AsyncIterator[tuple[Connection, bytes]]:
@@ -369,9 +378,11 @@ async def _for_each(primaries: Iterable[_Primary], work: Callable[[_Primary], Aw
         raise errors[0]
 
 
-async def _describe(address: Address) -> _Primary:
+async def _describe(address: Address, member_ids: set[str]) -> _Primary:
     async with connect(address) as node:
         hello, (own, fields) = await _hello(node), await _own_line(node)
+    if own.slots and own.id not in member_ids:
+        raise _Disturbed(f"{address}: {OF_ANOTHER_CLUSTER}")
     if own.slots and hello[b"role"] != b"master":
         raise _Disturbed(f"{address} does not serve its slots")
     moving = frozenset(map(int, fields.moving))

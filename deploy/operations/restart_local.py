@@ -35,6 +35,7 @@ from deploy.local.access.user_edits import UserEdits
 from deploy.local.adoption import Adopted
 from deploy.local.child import log_path
 from deploy.local.interrupts import until_interrupted
+from deploy.local.own_members import refuse_neighbours
 from deploy.local.owner.rolling_edits import RollingEdits
 from deploy.local.plan import MEMCACHED, OWN_TO_EACH, PlanError, ProcessPlan, last_settings
 from deploy.local.ports import SHARED_PARAMETERS, PortTaken, check_shared_ports
@@ -109,6 +110,7 @@ def restart(
             kept = edits.without_deleted(rolling.record.settings, reporter.note)
             wanted = _merged(kept, edits.lines, settings, reporter)
             shared_config(directory, wanted)  # a wrong value is refused before all waiting
+            trio.run(refuse_neighbours, rolling.record.plan(directory))
             trio.run(rolling.find_user_edits, wanted, edits.lines, settings)
             trio.run(rolling.refuse_taken_ports, wanted)
             trio.run(partial(rolling.check_room, wanted, force=force))

@@ -38,6 +38,7 @@ from deploy.local.access.password import shared_config
 from deploy.local.access.tls_files import ca_file
 from deploy.local.formation import Command
 from deploy.local.interrupts import until_interrupted
+from deploy.local.own_members import refuse_neighbours
 from deploy.local.plan import MEMCACHED, PORT_MAX, ClusterPlan, ProcessPlan, last_settings
 from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import (
@@ -120,6 +121,7 @@ async def scale_until(
         record = scalable(directory)
         Shape(1 if shards is None else shards, replicas or 0)  # refuses impossible numbers at once
         enter_own(directory, record.settings)
+        await refuse_neighbours(record.plan(directory))
         with scaling_alone(directory):
             there = shape_of((await _see(record.plan(directory))).values(), shards, record.replicas)
             shape = Shape(

@@ -22,6 +22,7 @@ from client.text import many
 from client.topology import Address, parse_address
 from deploy.local.access.own_login import enter_own
 from deploy.local.child import log_path
+from deploy.local.own_members import refuse_neighbours
 from deploy.local.own_ports import candidate_ports, own_ports_for, router_count
 from deploy.local.plan import ClusterPlan, PlanError, check_router_count
 from deploy.local.ports import PortTaken
@@ -61,6 +62,7 @@ async def _scale(directory: Path, count: int, reporter: Reporter, dry_run: bool)
     _check_launcher(directory, record, restarts=restarts)
     enter_own(directory, record.settings)
     plan = record.plan(directory)
+    await refuse_neighbours(plan)
     node = plan.address_of(await answering_port(plan))
     if count > before:
         await _check_versions(node)
