@@ -1,18 +1,15 @@
 """The lines that the commands print work as they stand, once the words in capitals are filled in."""
 
-import os
 import re
 import shlex
-import subprocess
-import sys
 from contextlib import ExitStack
-from pathlib import Path
 from urllib.request import urlopen
 
 import pytest
 
 from client.ports import free_port
 from deploy.local.access.certificates import write_certificate
+from tests.deploy.commands.shell import Shell
 from tests.support.certificates import Authority
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended, pytest.mark.oracle]
@@ -34,27 +31,6 @@ ACCESS = {
     "drop-in": ("--drop-in --port {}", ["port {}", "requirepass secret"]),
     "drop-in-tls": ("--drop-in --port {}", [*OWN_TLS, *USERS]),
 }
-
-
-class Shell:
-    """A user's terminal, which remembers the exports."""
-
-    def __init__(self, folder):
-        self.folder = folder
-        self.exports = [f"export PATH={shlex.quote(str(Path(sys.executable).parent))}:$PATH"]
-
-    def start(self, line):
-        script = "\n".join(["set -e", *self.exports, f"exec {line}"])
-        return subprocess.Popen(
-            ["bash", "-c", script], cwd=self.folder, env=os.environ | {"DISPLAY": "", "WAYLAND_DISPLAY": ""},
-            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
-        )  # fmt: skip
-
-    def run(self, line, status=0):
-        with self.start(line) as process:
-            output = process.communicate()[0]
-        assert process.returncode == status, f"{line}\n{output}"
-        return output
 
 
 def with_ports(text):

@@ -6,7 +6,7 @@ import pytest
 
 from deploy.commands.suggestions import with_target
 from deploy.commands.target import target_of
-from tests.deploy.commands.test_target import NAMES, PARSER, words_of
+from tests.deploy.commands.command_lines import NAMES, PARSER, words_of
 
 
 def said(line, text):

@@ -10,7 +10,7 @@ from redis import Redis
 from deploy.local.adoption import Adopted
 from deploy.local.processes import send_signal
 from deploy.local.record import existing_record
-from tests.deploy.commands.test_printed_lines import Shell
+from tests.deploy.commands.shell import Shell
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended]
 

@@ -8,22 +8,13 @@ import pytest
 from client import login
 from client.topology import Address
 from deploy.commands import target
-from deploy.commands.main import build_parser, main
+from deploy.commands.main import main
 from deploy.commands.table import CHANGING, COMMANDS, TALKING
 from deploy.local import member_to_ask
 from deploy.local.access import own_login
 from deploy.local.record import ClusterRecord, write_record
-from node.config.argument_parser import command_parsers
+from tests.deploy.commands.command_lines import NAMES, PARSER, WITHOUT_TARGET, words_of
 
-WITHOUT_TARGET = {"up", "setup", "completion", "node", "router", "pod", "manage", "chaos", "bench"}
-PARSER = build_parser()
-NAMES = [name for name, _ in command_parsers(PARSER) if name not in WITHOUT_TARGET]
-ARGUMENTS = {
-    "config set": "hz 5", "config get": "hz", "config reset": "hz", "namespace set": "a --prefix a:",
-    "namespace delete": "a", "database spread": "1", "database whole": "1", "drain": "127.0.0.9",
-    "remove": "127.0.0.9", "delete": "--match *", "disconnect": "--client-user app", "backup": "a.rdb",
-    "backups": "--copy a --to b", "restore": "a.rdb", "follow": "--promote", "scale": "--shards 2",
-}  # fmt: skip
 HERE = Path(".cluster")
 
 
@@ -37,10 +28,6 @@ def reach(*arguments, **_):
 
 def refuse(*_):
     raise ConnectionRefusedError
-
-
-def words_of(name, more=""):
-    return f"{name} {ARGUMENTS.get(name, '')} {more}".split()
 
 
 def make_stopped(directory):
