@@ -75,7 +75,8 @@ it. In this state (`returning`) it hands over to an in-sync replica that has mor
 none, the most complete copy in the shard leads in a new epoch, whether it was in sync or not. While no
 reachable member has data and another member is unreachable, the shard waits, at most for
 `missing_copy_timeout_ms`. With `quorum` it waits without a limit for every member of the in-sync set, because
-that member may have acknowledged writes.
+that member may have acknowledged writes. A member that has changed its shard no longer counts. In a shard
+without slots, neither does one that has left the cluster.
 
 Data loaded from disk is called *stored* until it has caught up with a primary, or its owner leads. It may be
 older than the lost memory, so it counts only if no member of the in-sync set kept its memory. Then the
@@ -759,9 +760,18 @@ class Election:
         self.shard = event.shard
         members = self._topology.members
         others = [member_id for member_id in self.shard.in_sync if member_id != self.member_id]
-        there = [members[other] for other in others if other in members and members[other].usable]
         deadline_ms = self._returned_ms + self.policy.return_wait_ms
         late = event.now_ms >= deadline_ms
+
+        # The set may name members that have gone elsewhere, and whose offsets are those of other shards.
+        # That is usual after scaling in, so a shard without slots first lets gossip correct our state file.
+        if late:
+            others = [other for other in others if not self._has_given_up_copy(members.get(other))]
+        elif self.slotless and others:
+            self.wake_ms = deadline_ms
+            return
+        known = [members[other] for other in others if other in members]
+        there = [member for member in known if member.usable and member.shard_id == self.shard.id]
 
         # The offset of stored data from an older epoch is not comparable: that history may have forked.
         enough = self.copy.stored[1] if self.copy.stored[0] == self.shard.epoch else -1
@@ -821,6 +831,12 @@ class Election:
         else:
             soon_ms = min(event.now_ms + self.policy.return_poll_ms, deadline_ms)
             self.wake_ms = event.now_ms + self.policy.turn_ms if late else soon_ms
+
+    def _has_given_up_copy(self, member: MemberView | None) -> bool:
+        """Whether a member of the in-sync set is no longer worth waiting for. None: it is not listed."""
+        if member is None or member.status == "left":
+            return self.slotless
+        return member.shard_id != self.shard.id and (self.slotless or member.epoch_seen > 0)
 
     def _copies_outside(self) -> dict[str, tuple[int, int] | None]:
         """The (epoch, offset) of each shard member outside the in-sync set; None if not reported yet."""

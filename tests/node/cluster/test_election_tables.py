@@ -65,6 +65,7 @@ def first_proposal(election, shard, *members):
 
 
 STORED = {"stored": (2, 50)}
+MOVED, LEFT = memory(99) | {"shard_id": "other"}, {"status": "left"}
 
 
 @pytest.mark.parametrize(
@@ -82,6 +83,15 @@ STORED = {"stored": (2, 50)}
         ({"missing_copy_timeout_ms": 3_000}, QUORUM, DEAD, EMPTY, None),
         ({"slotless": True}, {}, DEAD, EMPTY, (P, LATE_MS)),
         ({"slotless": True}, ALONE, DEAD, DEAD, (P, 0)),
+        ({"slotless": True}, QUORUM, MOVED, MOVED | DEAD, (P, LATE_MS)),
+        ({"slotless": True}, QUORUM, LEFT, EMPTY, (P, LATE_MS)),
+        ({"slotless": True}, QUORUM | {"in_sync": (P, X)}, EMPTY, EMPTY, (P, LATE_MS)),
+        ({"slotless": True}, QUORUM, DEAD, EMPTY, None),
+        ({"slotless": True}, QUORUM, MOVED, memory(5), (R, LATE_MS)),
+        ({}, QUORUM, MOVED, memory(5), (R, 0)),
+        (STORED, QUORUM, MOVED, EMPTY, (P, LATE_MS)),
+        (STORED, QUORUM, MOVED | {"epoch_seen": 0}, EMPTY, None),
+        (STORED, QUORUM, LEFT, EMPTY, None),
         (STORED, {}, memory(50), disk(50), (P, 0)),
         (STORED, {}, memory(51), EMPTY, (Q, 0)),
         (STORED, {}, disk(99, epoch=1), disk(51), (R, 0)),
