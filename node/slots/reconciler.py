@@ -20,8 +20,8 @@ from typing import Final
 
 from gossip.pacing import pause_ms
 from gossip.register import ChangeRefused, NoMajority
-from gossip.shape import SHAPE_REGISTER, Shape, Wish, settling
-from gossip.slots import slot_ranges
+from gossip.shape import SHAPE_REGISTER, Wish, settling
+from gossip.slots import SLOT_COUNT, slot_ranges
 from gossip.topology import SLOTS_REGISTER, ShardView, Topology
 from node.engine.requests.reply import CommandError
 from node.slot_databases import filled_slots, used_databases
@@ -53,11 +53,14 @@ class NodeTask:
             to `whom`), 'settle' (record that the shape is reached) or 'unsettle' (record that it no longer
             is). 'repair' is a 'follow' that only keeps copies apart, and 'swap' is one that completes it
             without a wanted shape.
+        slots_max: with 'give', the most slots that `whom` may own afterwards. Another source may still act
+            on an earlier plan, and the two together must not overfill it.
     """
 
     what: str
     whom: str = ""
     slots: tuple[int, ...] = ()
+    slots_max: int = SLOT_COUNT
 
 
 def moves_in_turn(step: ShapeStep) -> Sequence[Move]:
@@ -88,10 +91,19 @@ def task_of(me: str, topology: Topology, wish: Wish) -> NodeTask | None:
         return NodeTask("settle" if step.done else "unsettle") if speaker.id == me else None
     for move in moves_in_turn(step):
         if move.source == me:
-            return NodeTask("give", move.target, move.slots[:TOGETHER])
+            return NodeTask(
+                "give", move.target, move.slots[:TOGETHER], _share_of(move.target, step, topology)
+            )
     if step.repair is not None and step.repair[0] == me:
         return NodeTask("repair", step.repair[1])
     return None
+
+
+def _share_of(target: str, step: ShapeStep, topology: Topology) -> int:
+    """The target's slots after all moves, and one more: a later plan may give it an odd slot."""
+    shard = topology.shard_led_by(target)
+    owned = sum(last + 1 - first for first, last in topology.ranges_of(shard.id)) if shard else 0
+    return owned + sum(len(move.slots) for move in step.moves if move.target == target) + 1
 
 
 class Reconciler:
@@ -178,7 +190,7 @@ class Reconciler:
                 await self._check_copy()
                 await self._join(line.whom)
             elif line.what == "give":
-                await self._give(line, wish.shape)
+                await self._give(line, wish)
             elif line.what == "hand-over":
                 shard = node.election.shard
                 log.info("%s: handing shard %s over to %s", why, shard.id, line.whom)
@@ -214,19 +226,21 @@ class Reconciler:
                 " --cluster fix brings them there"
             )
 
-    async def _give(self, line: NodeTask, shape: Shape) -> None:
+    async def _give(self, line: NodeTask, planned_for: Wish) -> None:
         node, name = self._node, f"{self._rng.getrandbits(160):040x}"
         try:
-            self._migrations.begin([(name, tuple(slot_ranges(line.slots)), line.whom)])
+            (export,) = self._migrations.begin([(name, tuple(slot_ranges(line.slots)), line.whom)])
         except CommandError:  # a tool is moving the slots by hand
             await node.background_jobs.pause(REFUSED_MS)
             raise
-        export = next(each for each in self._migrations.history if each.name == name)
+        export.target_slots_max = line.slots_max
+
         while export.active:
             await node.background_jobs.pause(POLL_INTERVAL_MS)
             wish = node.topology.wish
-            if wish is None or wish.shape != shape:
-                self._migrations.cancel(name)
+            if wish is None or wish.shape != planned_for.shape or set(wish.spare) - set(planned_for.spare):
+                self._migrations.cancel(name)  # other shards may be the ones that stay now
+
         if export.state != "success":
             await node.background_jobs.pause(RETRY_INTERVAL_MS)
         elif (wish := node.topology.wish) is not None:  # notify the next sources, as gossip is slow now

@@ -29,6 +29,7 @@ from typing import TYPE_CHECKING, Final
 from client.phrases import Phrase
 from client.resp import encode_command
 from gossip.register import ChangeRefused, NoMajority
+from gossip.slots import SLOT_COUNT
 from gossip.topology import SLOTS_REGISTER, ShardView, shard_register
 from node.engine.data.rdb import SnapshotError
 from node.engine.data.snapshot import SnapshotBusy
@@ -119,6 +120,7 @@ class SlotExport:
         self.message = ""
         self.begun_ms = self.changed_ms = self.heard_ms = node.engine.now_ms
         self.held_ms = 0
+        self.target_slots_max = SLOT_COUNT  # the move fails if the target would own more
         self._node = node
         self._turn = turn
         self.has_turn = False
@@ -398,7 +400,7 @@ class SlotExport:
         del node.replication.throttling.moves[self]  # the target reads nothing during the votes
         self._check()
         mark = f"{self.name} {self._target_shard} {write_ranges(self.ranges)}"
-        change = handover(self._slots, shard.id, self._target_shard, self._may_give)
+        change = handover(self._slots, shard.id, self._target_shard, self._may_give, self.target_slots_max)
         began_ms = 0
 
         async def hold() -> None:

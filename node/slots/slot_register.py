@@ -13,6 +13,7 @@ from typing import Final
 
 from gossip.membership import Membership
 from gossip.register import Change, ChangeRefused, NoMajority
+from gossip.slots import SLOT_COUNT
 from gossip.topology import (
     SLOTS_REGISTER,
     ShardView,
@@ -105,12 +106,19 @@ def transfers(wanted: Mapping[int, tuple[str, str]]) -> Change:
     return _edited(edit)
 
 
-def handover(slots: Iterable[int], source: str, target: str, may: Callable[[], bool]) -> Change:
+def handover(
+    slots: Iterable[int],
+    source: str,
+    target: str,
+    may: Callable[[], bool],
+    target_slots_max: int = SLOT_COUNT,
+) -> Change:
     """Many slots move from one shard to another, all or none.
 
     Args:
         may: returns whether the source may still give the slots away. Every attempt calls it, because a retry
             may come long after the first attempt.
+        target_slots_max: the most slots that the target may own afterwards. Others may be giving it some too.
     """
     wanted = tuple(slots)
 
@@ -119,8 +127,13 @@ def handover(slots: Iterable[int], source: str, target: str, may: Callable[[], b
             if owners[slot] not in (source, target):
                 owner, expected = owners[slot] or "none", source or "none"
                 raise ChangeRefused(f"Slot {slot} is owned by shard {owner} by now, not by {expected}")
-        if any(owners[slot] == source for slot in wanted) and not may():
+
+        moving = sum(owners[slot] == source for slot in wanted)
+        if moving and not may():
             raise ChangeRefused("this node does not lead the slots' shard any more")
+        if moving and owners.count(target) + moving > target_slots_max and source != target:
+            raise ChangeRefused(f"shard {target} has got other slots meanwhile, and would exceed its share")
+
         for slot in wanted:
             owners[slot] = target
 

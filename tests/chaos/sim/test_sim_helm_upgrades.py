@@ -11,8 +11,6 @@ FIRST_SEEDS = {"count-pods": 5, "no-machine": 2}  # the seeds before them only t
 
 
 @pytest.mark.parametrize("seed", seeds(3))
-@pytest.mark.known_failure("old volumes leave scaling stuck", match="to change role", seed=[101, 151312])
-@pytest.mark.known_failure("scaling in overfills a shard", match="slots, and room for", seed=[107])
 def test_upgrades_lose_nothing_and_leave_copies_apart(seed: int) -> None:
     release = HelmUpgrades(seed)
     release.run()

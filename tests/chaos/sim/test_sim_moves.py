@@ -15,10 +15,12 @@ from chaos.sim.process import Process
 from chaos.sim.resharding import Resharding
 from client.resp import encode_command
 from gossip.register import RegisterError
-from gossip.shape import SHAPE_REGISTER, Shape, wanting
+from gossip.shape import SHAPE_REGISTER, Shape, sparing, wanting
+from gossip.slots import SLOT_COUNT
 from node.cluster import manual_failover
 from node.engine.requests.reply import CommandError
 from node.engine.requests.session import Session
+from node.slots.slot_export import SlotExport, slots_in
 from node.snapshots.slot_marks import IMPORTING, MIGRATING, STABLE
 from tests.chaos.sim.scenes import process_of
 
@@ -238,3 +240,34 @@ def test_a_fix_that_began_in_a_cut_does_not_keep_its_slot_open() -> None:
         return slot not in holder.node.cluster.routes.importing
 
     scene.until(is_fixed)
+
+
+def test_scaling_in_overfills_no_shard_if_another_one_has_to_go_after_all() -> None:
+    """Pods mark themselves as spare one by one, and each mark can change which shards stay."""
+    scene = Scene(1, reshaping=True)
+    leaders = [scene.leader(shard) for shard in scene.cluster.shards]
+
+    def exports() -> list[SlotExport]:
+        return [
+            move
+            for each in leaders
+            for move in each.node.cluster.migrations.history
+            if isinstance(move, SlotExport)
+        ]
+
+    leaders[0].ask(SHAPE_REGISTER, wanting(Shape(2, 1)))
+    scene.until(lambda: bool(exports()))
+    assert exports()[0].target_slots_max == SLOT_COUNT // 2 + 1
+
+    topology = leaders[0].topology
+    ending = topology.shard_led_by(exports()[0].target_id)
+    assert ending is not None
+    for member_id in ending.in_sync:
+        leaders[0].ask(SHAPE_REGISTER, sparing(member_id, topology.members))
+
+    def has_ended() -> bool:
+        ranges_of = scene.cluster.newest_topology().ranges_of
+        assert all(len(slots_in(ranges_of(each))) <= SLOT_COUNT // 2 + 1 for each in scene.cluster.shards)
+        return not ranges_of(ending.id)
+
+    scene.until(has_ended)

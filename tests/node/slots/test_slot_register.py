@@ -10,6 +10,7 @@ from gossip.votes import Plain
 from node.slots.slot_register import (
     assignment,
     founding,
+    handover,
     in_sync_set,
     new_epoch,
     nomination,
@@ -99,3 +100,11 @@ def test_an_in_sync_set_keeps_the_nomination() -> None:
     nominated = ShardView("a", P, (P, Q), 3, Q)
     decided = ShardView.from_data("a", in_sync_set(P, SHARD, (P,))(nominated.to_data()))
     assert decided.successor == Q
+
+
+def test_two_handovers_together_do_not_exceed_the_share_of_their_target() -> None:
+    first, second = handover([0, 1], "a", "c", lambda: True, 3), handover([20, 21], "b", "c", lambda: True, 3)
+    assert first(first(MAP)) == ((0, 1, "c"), (2, 9, "a"), (20, 29, "b"))
+    assert handover([20], "b", "c", lambda: True, 3)(first(MAP)) != first(MAP)
+    with pytest.raises(ChangeRefused, match="exceed its share"):
+        second(first(MAP))
