@@ -302,17 +302,18 @@ def _ranked(shard: ShardView, nodes: Iterable[SurvivorReport]) -> list[SurvivorR
 
 
 def _missing(shard: ShardView, leader: SurvivorReport, survivors: Survivors) -> str:
+    """It never rules out a loss: the lost majority may have changed the shard, unknown to all survivors."""
     copy = copy_of(leader)
     if copy.offset < 0:
         return "unknown: the copy has no history" if copy.keys else "all its keys: the survivors are empty"
     if _has_all_acknowledged(shard, leader):
-        return "no acknowledged write"
+        return "nothing known: this copy was last seen in sync"
     if copy.from_disk:
         return "writes that had not reached this node's disk"
     if copy.epoch < shard.epoch:
         return f"all writes after epoch {copy.epoch}"
     if leader.id == shard.primary:
-        return "nothing: this is the primary"
+        return "nothing known: this is the last known primary"
     if leader.id not in shard.in_sync:
         return "the writes since this replica fell out of sync"
     records = (record for each in survivors.members for record in each.records)

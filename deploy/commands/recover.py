@@ -86,6 +86,7 @@ def _show(plan: RecoveryPlan, screen: Screen) -> None:
     screen.note(f"lost:      {', '.join(sorted(map(address_of, survivors.lost))) or 'none'}")
     rows = [_row(number, each) for number, each in enumerate(plan.shards, 1) if each.ranges]
     screen.rows(("shard", "slots", "new primary", "keys", "copies", "may be missing"), rows)
+    screen.note("Even acknowledged writes may be missing, if the lost members went on without the survivors.")
     screen.note(
         "The lost members can never return with their data. If they are only cut off, they may still be"
         " serving clients, and those writes are missing too: stop them first if you can."

@@ -67,7 +67,7 @@ QUORUM = replace(S, quorum=True)
 @pytest.mark.parametrize(
     ("copies", "leader", "missing"),
     [
-        ([report(A), report(C)], A, "nothing: this is the primary"),
+        ([report(A), report(C)], A, "nothing known: this is the last known primary"),
         ([report(B), report(C, offset=101)], C, "nothing known"),
         ([report(B), report(C, epoch=4, offset=999)], B, "nothing known"),
         ([report(A, from_disk=True, offset=90), report(C)], C, "nothing known"),
@@ -75,9 +75,9 @@ QUORUM = replace(S, quorum=True)
         ([report(A, epoch=0, offset=-1, keys=0), report(C, epoch=4)], C, "all writes after epoch 4"),
         ([report(C, epoch=0, offset=-1, keys=0)], C, "all its keys"),
         ([report(C, shard=replace(S, in_sync=(A,)))], C, "the writes since this replica fell out"),
-        ([report(B, shard=replace(QUORUM, in_sync=(A, B)), epoch=4), report(C)], B, "no acknowledged"),
+        ([report(B, shard=replace(QUORUM, in_sync=(A, B)), epoch=4), report(C)], B, "seen in sync"),
         ([report(C, shard=QUORUM, from_disk=True)], C, "writes that had not reached"),
-        ([report(C, shard=replace(QUORUM, synced=True), from_disk=True)], C, "no acknowledged"),
+        ([report(C, shard=replace(QUORUM, synced=True), from_disk=True)], C, "seen in sync"),
         ([replace(report(C), records=(record(C), record(A, offset=130)))], C, "at least 30 bytes"),
     ],
 )  # fmt: skip

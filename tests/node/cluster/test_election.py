@@ -673,4 +673,4 @@ def test_a_recovery_is_no_handover() -> None:
     waited, recovered = election.take_ended()
     assert (waited.outcome, recovered.old_primary) == ("ended by a recovery", P)
     assert "grapevine recover" in recovered.reason
-    assert recovered.lost.startswith("nothing known; ")
+    assert "acknowledged ones too" in recovered.lost
