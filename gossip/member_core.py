@@ -488,6 +488,10 @@ class MemberCore:
         self.detector.stopping = stopping
         self.roll_call = RollCall(self.id, self.config, now_ms) if stopping else None
 
+    def is_stopping(self, member_id: str) -> bool:
+        """Whether another member has said that its process is about to exit."""
+        return member_id in self._stopping.among(self.topology.members, self._now_ms)
+
     @property
     def lease_wanted(self) -> bool:
         """Whether we ask for leases when the register names us primary."""

@@ -106,11 +106,11 @@ class Departure:
             await self._pause(POLL_INTERVAL_MS)
 
     async def _until_voted(self, role: ShardRole) -> None:
-        """Waits while a vote may still make us the primary of an epoch that the other replicas miss."""
-        while _other_copies(role, role.election.shard.primary):
+        """Waits while a vote may still make us the primary of an epoch that the other copies miss."""
+        while _staying_copies(role):
             shard = role.topology.shards.get(role.election.shard.id, role.election.shard)
             is_named = role.id in (shard.successor, shard.primary) and role.election.follows
-            if not (is_named or role.election.state is ElectionState.STANDING):
+            if not (is_named or role.election.forced or role.election.state is ElectionState.STANDING):
                 return
             await self._pause(POLL_INTERVAL_MS)
 
@@ -118,7 +118,7 @@ class Departure:
         """Right after a promotion, waits for a replica. Only a copy of our epoch can be elected after us."""
         record = next((each for each in reversed(role.election.failover_records) if each.won), None)
         while record is not None and role.service.now_ms() < record.decided_ms + FOLLOW_MS:
-            others = _other_copies(role, record.old_primary)
+            others = _staying_copies(role)
             online = {each.member_id for each in self._heirs() if each.stage is SyncStage.ONLINE}
             if not others or others & online:
                 return
@@ -243,13 +243,12 @@ class Departure:
                 log.warning("replica %s has not confirmed the last %d bytes", where, lacks)
 
 
-def _other_copies(role: ShardRole, predecessor: str) -> set[str]:
-    """The running replicas that could lead our shard, apart from us and the primary that is leaving."""
-    replicas = role.topology.replicas_of(role.election.shard.id)
-    return {each.id for each in replicas if each.status == "alive" and each.promotable} - {
-        role.id,
-        predecessor,
-    }
+def _staying_copies(role: ShardRole) -> set[str]:
+    """The other members that could lead our shard and do not stop. A primary that hands over may be one."""
+    shard_id = role.election.shard.id
+    copies = (role.topology.primary_of(shard_id), *role.topology.replicas_of(shard_id))
+    running = {each.id for each in copies if each and each.status == "alive" and each.promotable}
+    return {each for each in running - {role.id} if not role.service.core.is_stopping(each)}
 
 
 async def hand_over(shard_role: ShardRole) -> None:
