@@ -12,6 +12,7 @@ Where a scenario says so, each client also has keys of its own, which it writes 
 
 from __future__ import annotations
 
+from dataclasses import replace
 from random import Random
 from typing import TYPE_CHECKING, Final
 
@@ -28,6 +29,7 @@ if TYPE_CHECKING:
 Address = tuple[str, int]
 
 REST_MS: Final = (10, 80)
+STEADY_REST_MS: Final = (40, 60)
 OWN_KEYS: Final = 3
 OWN_SHARE: Final = 0.5
 """The share of a client's operations that use its own keys, if it has any."""
@@ -52,6 +54,8 @@ class Client:
         number: identifies the client.
         options: its workload, and the delays and errors that it tolerates.
     """
+
+    read_share = 0.5
 
     def __init__(self, cluster: Cluster, number: int, keys: tuple[Key, ...], options: Options) -> None:
         self._cluster, self._keys, self._rest_ms = cluster, keys, options.rest_ms
@@ -93,7 +97,7 @@ class Client:
         rng = self._rng
         own = bool(self._own) and rng.random() < OWN_SHARE
         self._key = key = rng.choice(self._own if own else self._keys)
-        if rng.random() < 0.5:
+        if rng.random() < self.read_share:
             self._request, kind, value = encode_command(self._read, key.name), "read", None
         elif key.kind == "register":
             self._writes += 1
@@ -276,6 +280,21 @@ class Client:
             else:
                 self._sent_on = (host, int(port))
         self._again()
+
+
+class SteadyWriter(Client):
+    """Only writes, to one key, and tries the nodes in turn. So a gap in its shard's writes is not chance."""
+
+    read_share = 0.0
+
+    def __init__(self, cluster: Cluster, number: int, key: Key, options: Options) -> None:
+        super().__init__(cluster, number, (key,), replace(options, rest_ms=STEADY_REST_MS, lasts_ms=(0, 0)))
+        self._turn = 0
+
+    def _anybody(self) -> Address:
+        addresses = self._cluster.client_addresses()
+        self._turn += 1
+        return addresses[self._turn % len(addresses)]
 
 
 def own_key(like: Key, number: int) -> Key:

@@ -17,7 +17,7 @@ from chaos.sim.checkers.owners import one_owner
 from chaos.sim.checkers.serving import OneServing
 from chaos.sim.checkers.terms import MovingKeys, Term, Terms
 from chaos.sim.checkers.write_gaps import WriteGaps
-from chaos.sim.clients import Client
+from chaos.sim.clients import Client, SteadyWriter
 from chaos.sim.clock import Clock
 from chaos.sim.disk import DataDisk
 from chaos.sim.events import Events
@@ -25,7 +25,7 @@ from chaos.sim.histories import Histories, Key, Leadership
 from chaos.sim.network import OUTSIDE, Network
 from chaos.sim.operator import Operator
 from chaos.sim.process import CLUSTER_ID, Process
-from chaos.sim.scenario import Options
+from chaos.sim.scenario import ANY_NUMBER, Options
 from chaos.sim.streams import End, Streams
 from chaos.sim.tags import TagClient
 from gossip.member_core import VOTES
@@ -557,7 +557,7 @@ class Cluster:
     # -- clients ---------------------------------------------------------------------------------------------
 
     def start_clients(self, options: Options) -> None:
-        """Starts the scenario's number of clients."""
+        """Starts the scenario's number of clients, and a writer for each shard if gaps are checked."""
         self.foreign_keys |= bool(options.lasts_ms[1]) or options.tagged
         self.write_gaps.begin(self.shards, options.write_gap_ms_max, self.events.now_ms)
         if options.deletes:
@@ -566,6 +566,9 @@ class Cluster:
         else:
             kind = TagClient if options.tagged else Client
             self._clients += [kind(self, number, self.keys, options) for number in range(options.clients)]
+        if options.write_gap_ms_max != ANY_NUMBER:
+            for key in {key.shard: key for key in self.keys}.values():
+                self._clients.append(SteadyWriter(self, len(self._clients), key, options))
         for client in self._clients:
             client.start()
 

@@ -21,6 +21,8 @@ from chaos.sim.network import Network, Weather
 from chaos.sim.process import Process
 from chaos.sim.run import DRAIN_MS
 from chaos.sim.scenario import draw_from
+from node.cluster.election import ElectionState
+from node.cluster.manual_failover import fail_over
 from node.lifecycle.graceful_shutdown import Departure
 
 ROUTINES: Final = ("fewer-routers", "drain", "wrong-image", "rollout", "all-but-one-copy", "rollback")
@@ -30,6 +32,9 @@ SPREADS_MS: Final = (0, 5, 400, 1_500)  # between the first signal and the last
 STOP_MS: Final = 4_000  # enough for a primary whose successor stops too; no roll call may time out
 AWAY_MS: Final = 2_500  # outlasts every lease
 WRITE_GAP_MS: Final = 900  # less than a lease: no routine may wait for one to expire
+OVERDUE_MS: Final = (
+    500  # write-quorum-timeout-ms: with `quorum`, writes also wait for a copy that has stopped
+)
 RETURN_MS: Final = 15_000
 POLL_INTERVAL_MS: Final = 20
 
@@ -39,11 +44,17 @@ class Rollouts:
 
     Args:
         shape: as in SHAPES; None lets the seed choose.
+        durability: the value of `write-durability`. A copy that is left alone may acknowledge writes.
         keeps_votes: plants a bug: members stop without a roll call.
     """
 
     def __init__(
-        self, seed: int, shape: tuple[int, int, int] | None = None, *, keeps_votes: bool = False
+        self,
+        seed: int,
+        shape: tuple[int, int, int] | None = None,
+        *,
+        durability: str = "async",
+        keeps_votes: bool = False,
     ) -> None:
         self.events = Events(f"rollouts {seed}")
         self._rng = rng = self.events.rng("routines")
@@ -52,7 +63,17 @@ class Rollouts:
         nodes = shards * (1 + replicas)
         network = Network(self.events, Weather(rng.choice(((1, 3), (1, 10))), loss=rng.choice((0, 0.02))))
         self._network = network
-        self.cluster = Cluster(self.events, network, nodes=nodes, shards=shards, voters=1, routers=routers)
+        self.cluster = Cluster(
+            self.events,
+            network,
+            nodes=nodes,
+            shards=shards,
+            voters=1,
+            routers=routers,
+            durability=durability,
+            settings=("write-quorum=1",),
+            checked_as="async",
+        )
         self._nodes, self._routers = self.cluster.machines[:nodes], self.cluster.machines[nodes:]
         self._copies = [self._nodes[number::shards] for number in range(shards)]
         self._start_all()
@@ -76,22 +97,64 @@ class Rollouts:
     def stop_primary_and_successor(self, delay_ms: int) -> None:
         """The first shard's primary stops, and its successor `delay_ms` after the nomination."""
         self._start_clients()
-        copies = {each.process.id: each.process for each in self._copies[0] if each.process}
-        (primary,) = (each for each in copies.values() if each.leadership)
+        primary, *replicas = self._first_shard()
         duties = primary.node.cluster.duties
 
         primary.later(0, partial(self._terminate, primary))
         self._wait("a nomination", lambda: duties.successor != "", STOP_MS, poll_interval_ms=1)
-        successor = copies[duties.successor]
+        (successor,) = (each for each in replicas if each.id == duties.successor)
         successor.later(delay_ms, partial(self._terminate, successor))
 
+        self._check_service_without(successor)
+
+    def stop_invited_successor(self, delay_ms: int) -> None:
+        """A replica of the first shard gets CLUSTER FAILOVER, and stops `delay_ms` into the handover."""
+        self._start_clients()
+        primary, successor, *_ = self._first_shard()
+
+        successor.later(
+            0, partial(successor.node.jobs.start_own, partial(fail_over, successor.node.cluster, ""))
+        )
+        self._wait("a handover", lambda: primary.node.cluster.handing_over, STOP_MS, poll_interval_ms=1)
+        successor.later(delay_ms, partial(self._terminate, successor))
+
+        self._check_service_without(successor)
+
+    def stop_candidate(self, delay_ms: int) -> None:
+        """The first shard's primary is killed, and a replica stops `delay_ms` into its campaign."""
+        primary, *replicas = self._first_shard()
+
+        def standing() -> list[Process]:
+            return [each for each in replicas if each.node.cluster.election.state is ElectionState.STANDING]
+
+        # The primary began as the only voter, so it is needed until the replicas know that this has changed.
+        self._wait(
+            "the voters", lambda: not any(each.topology.voter_set.joining for each in replicas), STOP_MS
+        )
+        self.cluster.kill(primary.machine)
+        self._wait("a campaign", lambda: bool(standing()), STOP_MS, poll_interval_ms=1)
+        self._start_clients()
+        candidate = standing()[0]
+        candidate.later(delay_ms, partial(self._terminate, candidate))
+
+        self._check_service_without(candidate)
+
+    def _first_shard(self) -> list[Process]:
+        """Its processes, with the primary first."""
+        return sorted(
+            (each.process for each in self._copies[0] if each.process), key=lambda each: not each.leadership
+        )
+
+    def _check_service_without(self, stopping: Process) -> None:
+        self._wait("the exit", lambda: not stopping.alive, STOP_MS)
         self.events.run_until(self.events.now_ms + AWAY_MS)
         self._check_clients()
 
     def _start_clients(self) -> None:
-        scenario = {"safety_ms": 1, "liveness_ms": 1, "clients": {"count": 3, "rest_ms": [10, 30]}}
+        gap_ms = WRITE_GAP_MS + (0 if self.cluster.durability == "async" else OVERDUE_MS)
+        clients = {"count": 3, "rest_ms": [10, 30], "write_gap_ms_max": gap_ms}
+        scenario = {"safety_ms": 1, "liveness_ms": 1, "clients": clients}
         self.cluster.start_clients(draw_from("rollouts", scenario, self.events.rng("options")))
-        self.cluster.write_gaps.allowed_ms = WRITE_GAP_MS
 
     def _check_clients(self) -> None:
         cluster = self.cluster

@@ -24,11 +24,26 @@ def test_another_replica_takes_over_if_the_successor_stops_before_the_vote(delay
     Rollouts(1, (1, 2, 2)).stop_primary_and_successor(delay_ms)
 
 
+@pytest.mark.parametrize("delay_ms", [6, 18])
+def test_a_successor_that_stops_gives_the_shard_back_to_a_primary_that_stays(delay_ms) -> None:
+    Rollouts(1, (1, 1, 3)).stop_invited_successor(delay_ms)
+
+
 @pytest.mark.long
-@pytest.mark.parametrize("seed", seeds(3))
-def test_the_successor_may_stop_at_any_moment(seed) -> None:
-    for delay_ms in (*range(seed % 4, 80, 4), 100, 130, 160):
-        Rollouts(seed, (1, 2, 2)).stop_primary_and_successor(delay_ms)
+@pytest.mark.parametrize(
+    ("seed", "durability"), list(zip(seeds(3), ("async", "quorum", "async"), strict=True))
+)
+@pytest.mark.parametrize(
+    ("routine", "shape", "window_ms"),
+    [
+        (Rollouts.stop_primary_and_successor, (1, 2, 2), 80),
+        (Rollouts.stop_invited_successor, (1, 1, 3), 32),
+        (Rollouts.stop_candidate, (1, 2, 2), 40),
+    ],
+)
+def test_the_successor_may_stop_at_any_moment(routine, shape, window_ms, seed, durability) -> None:
+    for delay_ms in (*range(seed % 4, window_ms, 4), 100, 130, 160):
+        routine(Rollouts(seed, shape, durability=durability), delay_ms)
 
 
 @pytest.mark.extended
@@ -45,7 +60,6 @@ def test_a_part_of_a_stopped_cluster_returns(routine, routers) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", seeds(4))
-@pytest.mark.known_failure("no client writes to the shard", match="^write-gap", seed=[4, 17, 20, 10889049])
 def test_series_of_routines(seed: int) -> None:
     rollouts = Rollouts(seed)
     rollouts.run()
