@@ -32,7 +32,10 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_itemcollected(item: pytest.Function) -> None:
-    imported = [getattr(item.module, each.__name__, None) is each for each in (seeds.seeds, seeds.one_seed)]
+    imported = [
+        getattr(item.module, each.__name__, None) is each
+        for each in (seeds.seeds, seeds.one_seed, seeds.timed_seeds)
+    ]
     if is_hypothesis_test(item.function) or any(imported):
         item.add_marker("seeded")
 

@@ -11,3 +11,8 @@ def seeds(count: int, first: int = 0) -> range:
 def one_seed(usual: int) -> int:
     """`usual` without `--seed`, and another seed with it."""
     return offset + usual
+
+
+def timed_seeds(count: int) -> list[tuple[int, bool]]:
+    """The usual seeds and the new ones, each with whether it is usual. Only those must keep a time bound."""
+    return [(seed, seed < count) for seed in sorted({*range(count), *seeds(count)})]

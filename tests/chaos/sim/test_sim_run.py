@@ -11,9 +11,10 @@ from chaos.cli import main
 from chaos.sim.campaign import Found, Record, run_batch, table
 from chaos.sim.run import BUGS, PLANTED, Outcome, options_of, run
 from chaos.sim.scenario import names
-from tests.support.seeds import one_seed
+from tests.support.seeds import seeds
 
 SAFETY_MS = 10_000
+ACKNOWLEDGED_FLOOR = 50
 
 
 def outcome(scenario: str, seed: int, *bugs: str) -> Outcome:
@@ -26,11 +27,17 @@ def outcome(scenario: str, seed: int, *bugs: str) -> Outcome:
     [pytest.param(name, marks=[pytest.mark.long] * (at % 5 > 0)) for at, name in enumerate(names())],
 )
 def test_no_invariant_breaks_under_faults(scenario: str) -> None:
-    seed = one_seed(1)
-    found = outcome(scenario, seed)
-    assert found.violation == "", f"seed {seed}: {found.violation}"
-    assert found.acknowledged > 25 or seed != 1  # another seed's faults may leave the clients little time
-    assert 0 <= found.converged_ms <= options_of(scenario, seed).liveness_ms
+    """One seed's faults may leave the clients little time, so further seeds run until enough is written."""
+    acknowledged = 0
+    for seed in seeds(3, first=1):
+        found = outcome(scenario, seed)
+        assert found.violation == "", f"seed {seed}: {found.violation}"
+        assert 0 <= found.converged_ms <= options_of(scenario, seed).liveness_ms
+
+        acknowledged += found.acknowledged
+        if acknowledged > ACKNOWLEDGED_FLOOR:
+            break
+    assert acknowledged > ACKNOWLEDGED_FLOOR
 
 
 @pytest.mark.extended
@@ -123,11 +130,11 @@ def test_a_campaign_counts_and_goes_on_where_it_ended(
 ) -> None:
     record = tmp_path / "record.json"
     words = ["sim", "campaign", "--scenario", "row-10-long-pause", "--safety-ms", "500", "--code", "x"]
-    for seeds in (1, 3):
-        assert main([*words, "--record", str(record), "--seeds", str(seeds)]) == 0
+    for count in (1, 3):
+        assert main([*words, "--record", str(record), "--seeds", str(count)]) == 0
         (row,) = Record(record).rows
-        assert (row.scenario, row.code, row.seeds, row.violations) == ("row-10-long-pause", "x", seeds, [])
-        assert capsys.readouterr().out.splitlines()[2].startswith(f"| `row-10-long-pause` | {seeds} | 0 |")
+        assert (row.scenario, row.code, row.seeds, row.violations) == ("row-10-long-pause", "x", count, [])
+        assert capsys.readouterr().out.splitlines()[2].startswith(f"| `row-10-long-pause` | {count} | 0 |")
 
 
 @pytest.mark.slow
