@@ -566,7 +566,7 @@ class Cluster:
         else:
             kind = TagClient if options.tagged else Client
             self._clients += [kind(self, number, self.keys, options) for number in range(options.clients)]
-        if options.write_gap_ms_max != ANY_NUMBER:
+        if options.clients and options.write_gap_ms_max != ANY_NUMBER:
             for key in {key.shard: key for key in self.keys}.values():
                 self._clients.append(SteadyWriter(self, len(self._clients), key, options))
         for client in self._clients:
