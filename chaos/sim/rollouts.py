@@ -164,10 +164,10 @@ class Rollouts:
         if cluster.terms.lost:
             raise Violation(f"routine: {cluster.terms.lost} acknowledged writes are lost")
 
-    def stop_and_start_all(self) -> None:
-        """The whole cluster stops quickly, and comes back with the voters that it had."""
+    def stop_and_start_all(self, limit_ms: int = STOP_MS) -> None:
+        """The whole cluster stops within the limit, and comes back with the voters that it had."""
         voters = self.cluster.voters()
-        self._stop(self.cluster.machines, 100)
+        self._stop(self.cluster.machines, 100, limit_ms)
         self.cluster.terms.excused |= set(self.cluster.shards)  # no node saves its data
         self._start_all()
         if self.cluster.voters() != voters:
@@ -238,12 +238,12 @@ class Rollouts:
             "all-but-one-copy": [[*other_copies, *routers]],
         }[routine]
 
-    def _stop(self, machines: list[Machine], spread_ms: int) -> None:
+    def _stop(self, machines: list[Machine], spread_ms: int, limit_ms: int = STOP_MS) -> None:
         for process in self.cluster.processes():
             if process.machine in machines:
                 signal = partial(self._terminate, process)
                 process.later(self._rng.randint(0, spread_ms), signal)
-        self._wait("the exits", lambda: all(each.process is None for each in machines), spread_ms + STOP_MS)
+        self._wait("the exits", lambda: all(each.process is None for each in machines), spread_ms + limit_ms)
 
     def _terminate(self, process: Process) -> None:
         node = process.node

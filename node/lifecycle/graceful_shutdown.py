@@ -310,7 +310,7 @@ class _GivingAway:
         """Nominates the next successor if needed. Returns False when no candidate is left."""
         if self._shard_role.handing_over:  # a promoted successor has closed its link, so check the topology
             successor = self._shard_role.topology.members.get(self._shard_role.duties.successor)
-            return successor is not None and successor.usable
+            return successor is not None and successor.usable and not self._has_stopped_last(successor)
         copies = self._copies(shard)
         if self._asking or self._shard_role.duties.successor in copies:
             return bool(copies)  # in a full shutdown, the replicas and the voters are all gone
@@ -326,6 +326,11 @@ class _GivingAway:
             )
         coming = copies.keys() - self._tried  # just caught up, and about to enter the in-sync set
         return self._asking or bool(coming)
+
+    def _has_stopped_last(self, successor: MemberView) -> bool:
+        """Whether it has exited, and no copy stays. With the voters gone, gossip is slow to call it dead."""
+        has_exited = successor.status == "suspect" and self._shard_role.service.core.is_stopping(successor.id)
+        return has_exited and not _staying_copies(self._shard_role)
 
     def _copies(self, shard: ShardView) -> dict[str, int]:
         """The acknowledged offset of each online replica that could take over, by member id."""

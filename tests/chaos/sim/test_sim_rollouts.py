@@ -29,6 +29,10 @@ def test_a_successor_that_stops_gives_the_shard_back_to_a_primary_that_stays(del
     Rollouts(1, (1, 1, 3)).stop_invited_successor(delay_ms)
 
 
+def test_a_whole_cluster_stops_quickly_if_the_voters_exit_during_a_handover() -> None:
+    Rollouts(10, (1, 2, 2)).stop_and_start_all(limit_ms=1_000)
+
+
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("seed", "durability"), list(zip(seeds(3), ("async", "quorum", "async"), strict=True))
