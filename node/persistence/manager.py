@@ -60,6 +60,9 @@ if TYPE_CHECKING:
 log = logging.getLogger("grapevine.persistence")
 
 BUSY_RETRY_MS: Final = 100
+# Behind a proxy, fewer and longer steps cost a client less, because each also costs passes of the event loop.
+PROXIED_STEP_US: Final = 300
+PROXIED_STEP_SHARE: Final = 0.1
 FLUSHALL_MS: Final = 1_000  # how long the reply to FLUSHALL waits for the new snapshot file
 IN_PROGRESS: Final = "ERR Background save already in progress"
 IN_PIECES: Final = "ERR this node has only a part of its data just now: the file would lose the rest"
@@ -868,6 +871,7 @@ class Persistence(DataFiles):
             self._engine.effects.activate()
 
         settings, position = self._replication.settings, self._replication.stream_position
+        is_proxied = self._config.flag("router-hide-cluster")
         return PacedSnapshot(
             self._engine,
             {
@@ -880,10 +884,10 @@ class Persistence(DataFiles):
             packed=self._config.flag("rdbcompression"),
             summed=self._config.flag("rdbchecksum"),
             graphs=True,
-            step_us=settings.step_us,
-            step_share=settings.step_share,
+            step_us=PROXIED_STEP_US if is_proxied else settings.step_us,
+            step_share=PROXIED_STEP_SHARE if is_proxied else settings.step_share,
             # Through a proxy, even a client that sends back to back looks like a light load.
-            hurries_when_light=not self._config.flag("router-hide-cluster"),
+            hurries_when_light=not is_proxied,
             clock_ms=self._clock_ms,
             work_us=self._work_us,
         )
