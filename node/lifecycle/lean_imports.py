@@ -1,7 +1,7 @@
 """Frees the docstrings and the functions' annotations of each module that a server imports.
 
-They take megabytes of a small container, and no server reads them. They go module by module, so that the next
-import uses their memory. `python -OO` would also drop the assertions, and needs bytecode files of its own.
+They take megabytes of a small container, and no server reads them. They go module by module, so that the
+next import uses their memory. `python -OO` would also drop the assertions, and needs its own bytecode.
 """
 
 import sys

@@ -126,4 +126,4 @@ def is_added_over_routers(name: str) -> bool:
 
 def fields_with(rule: Rule) -> Iterator[str]:
     """The fields of INFO that this rule names, without its patterns."""
-    return (name for name in INFO[rule].split() if "*" not in name)
+    return (name for name in INFO[rule].split() if not {"*", "#"} & set(name))

@@ -147,7 +147,7 @@ def test_a_quota_can_be_why_compression_would_not_pay():
     [
         (900, lambda at: [b"RPUSH", record(at)], "types other than"),
         (9_000, lambda _: [b"SET", bytes(100)], "values below 128 bytes"),
-        (1, lambda _: [b"SET", bytes(1_200_000)], "values above 1 MiB"),
+        (1, lambda _: [b"SET", bytes(1_200_000)], "values above 1 MB"),
         (
             900,
             lambda at: [b"HSETEX", b"EX", b"99", b"FIELDS", b"1", b"f", record(at)],
