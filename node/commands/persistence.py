@@ -26,7 +26,7 @@ def save_beside(session: Session, args: list[bytes]) -> Reply:
         return Status(b"Background saving cancelled")
     if len(args) > 2 or (len(args) == 2 and args[1].lower() != b"schedule"):
         raise CommandError(SYNTAX_ERROR)
-    node_of(session).persistence.save_beside()
+    node_of(session).persistence.save_on_request()
     return Status(b"Background saving started")
 
 

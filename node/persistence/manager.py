@@ -63,6 +63,7 @@ BUSY_RETRY_MS: Final = 100
 # Behind a proxy, fewer and longer steps cost a client less, because each also costs passes of the event loop.
 PROXIED_STEP_US: Final = 300
 PROXIED_STEP_SHARE: Final = 0.1
+AWAITED_PRESSURE: Final = 0.3  # steps then get about two thirds of the time
 FLUSHALL_MS: Final = 1_000  # how long the reply to FLUSHALL waits for the new snapshot file
 IN_PROGRESS: Final = "ERR Background save already in progress"
 IN_PIECES: Final = "ERR this node has only a part of its data just now: the file would lose the rest"
@@ -95,6 +96,7 @@ class _Save:
     hurry: bool  # no client is served any more, so the snapshot need not be paced
     wanted: bool = True
     snapshot: PacedSnapshot | None = None
+    is_awaited: bool = False  # by SAVE, a stop or a slot move
     later: _Moment | None = None  # the save begins again with this one
     source: Path | None = None  # another node's file, which is linked if it still fits
 
@@ -299,6 +301,7 @@ class Persistence(DataFiles):
         if saved is not None and saved.id == self._replication.history.id and saved.offset >= offset:
             return True
         if self._save is not None:
+            self._note_awaited()
             return False
         if not self._status.good and self._tried_offset == offset:
             return True  # `stop-writes-on-bgsave-error` decides whether a primary takes slots then
@@ -381,6 +384,7 @@ class Persistence(DataFiles):
     def save(self, session: Session) -> Reply:
         """SAVE: replies when the file is complete. Other clients are served meanwhile."""
         save = self._begin()
+        save.is_awaited = True
 
         async def job() -> Reply:
             trouble = await self._write(save)
@@ -392,8 +396,16 @@ class Persistence(DataFiles):
             self._save = None
             raise
 
+    def save_on_request(self) -> None:
+        """BGSAVE. Raises as `save_beside`."""
+        try:
+            self.save_beside()
+        finally:
+            if self._is_drop_in:  # a stop sends this and waits; a client's save comes as BACKUP BEGIN SAVE
+                self._note_awaited()
+
     def save_beside(self) -> None:
-        """BGSAVE.
+        """Begins a save in the background.
 
         Raises:
             CommandError: a save is already running, or the data in memory is incomplete.
@@ -838,8 +850,7 @@ class Persistence(DataFiles):
                     files=self._files,
                     blocking=self._blocking,
                     pause=self._jobs.pause,
-                    # The clients of a database that changes its kind wait for this file.
-                    pressure=lambda: float(save.hurry or bool(self._engine.changing_databases)),
+                    pressure=lambda: self._pressure(save),
                     wanted=lambda: save.wanted and save.later is None and outdatings == self._outdatings,
                     sync_often=self._config.flag("rdb-save-incremental-fsync"),
                 )
@@ -852,6 +863,17 @@ class Persistence(DataFiles):
         if (outdatings, moment.due_ms) == (self._outdatings, self._save_due_ms):
             self._save_due_ms = None
         return f"saved {snapshot.entry_count} keys, {size_bytes} bytes,"
+
+    def _note_awaited(self) -> None:
+        if self._save is not None:
+            self._save.is_awaited = True
+
+    def _pressure(self, save: _Save) -> float:
+        """See Throttle.rest_ms. Behind a proxy, only a routine save may take its time."""
+        if save.hurry or self._engine.changing_databases:  # that database's clients wait for the file
+            return 1.0
+        is_awaited = save.is_awaited or self.is_save_due or self._replication.ending
+        return AWAITED_PRESSURE if is_awaited and self._config.flag("router-hide-cluster") else 0.0
 
     def _moment_of(self, snapshot: PacedSnapshot) -> _Moment:
         self._discounted = 0
@@ -871,7 +893,10 @@ class Persistence(DataFiles):
             self._engine.effects.activate()
 
         settings, position = self._replication.settings, self._replication.stream_position
-        is_proxied = self._config.flag("router-hide-cluster")
+        is_routine = (
+            self.log.has_all or not self.log.on
+        )  # writes and slot moves may wait for a log's first base
+        is_gentle = is_routine and self._config.flag("router-hide-cluster")
         return PacedSnapshot(
             self._engine,
             {
@@ -884,10 +909,10 @@ class Persistence(DataFiles):
             packed=self._config.flag("rdbcompression"),
             summed=self._config.flag("rdbchecksum"),
             graphs=True,
-            step_us=PROXIED_STEP_US if is_proxied else settings.step_us,
-            step_share=PROXIED_STEP_SHARE if is_proxied else settings.step_share,
+            step_us=PROXIED_STEP_US if is_gentle else settings.step_us,
+            step_share=PROXIED_STEP_SHARE if is_gentle else settings.step_share,
             # Through a proxy, even a client that sends back to back looks like a light load.
-            hurries_when_light=not is_proxied,
+            hurries_when_light=not is_gentle,
             clock_ms=self._clock_ms,
             work_us=self._work_us,
         )
