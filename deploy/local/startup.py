@@ -77,7 +77,8 @@ class Startup:
         try:
             await forming.run()
             if forming.waiting_for and self._confirm is not None and self._cluster.plan.engine != MEMCACHED:
-                await self._confirm(list(forming.seen))  # it must not serve without the given password
+                # It must not serve without the given password.
+                await self._confirm(list(forming.members or forming.seen))
             await self._conclude(forming, is_taken_over=True)
         except Failed as error:
             self._cluster.fail(str(error))
