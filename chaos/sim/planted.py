@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from gossip.shape import Shape, Wish
+from gossip.shape import Wish
 from gossip.topology import SLOTS_REGISTER, Topology
 from node.cluster.election import ElectionState
 from node.cluster.serving import Held, Serving
@@ -85,16 +85,16 @@ class _KeepsArrived(SlotImports):
 class _EndsEarly(Reconciler):
     """Planted: a shard releases its slots before another shard has them."""
 
-    async def _give(self, line: NodeTask, shape: Shape) -> None:
-        del shape
+    async def _give(self, line: NodeTask, planned_for: Wish) -> None:
+        del planned_for
         await self._node.service.propose(SLOTS_REGISTER, release(line.slots, self._node.election.shard.id))
 
 
 class _GivesBare(Reconciler):
     """Planted: slots move to their new shards without their keys."""
 
-    async def _give(self, line: NodeTask, shape: Shape) -> None:
-        del shape
+    async def _give(self, line: NodeTask, planned_for: Wish) -> None:
+        del planned_for
         source, target = self._node.election.shard.id, self._node.topology.shard_led_by(line.whom)
         if target is not None:
             moves = dict.fromkeys(line.slots, (source, target.id))

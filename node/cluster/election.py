@@ -75,8 +75,8 @@ it. In this state (`returning`) it hands over to an in-sync replica that has mor
 none, the most complete copy in the shard leads in a new epoch, whether it was in sync or not. While no
 reachable member has data and another member is unreachable, the shard waits, at most for
 `missing_copy_timeout_ms`. With `quorum` it waits without a limit for every member of the in-sync set, because
-that member may have acknowledged writes. A member that has changed its shard no longer counts. In a shard
-without slots, neither does one that has left the cluster.
+that member may have acknowledged writes. A shard without slots does not wait for a member that has changed
+its shard or left the cluster.
 
 Data loaded from disk is called *stored* until it has caught up with a primary, or its owner leads. It may be
 older than the lost memory, so it counts only if no member of the in-sync set kept its memory. Then the
@@ -834,9 +834,10 @@ class Election:
 
     def _has_given_up_copy(self, member: MemberView | None) -> bool:
         """Whether a member of the in-sync set is no longer worth waiting for. None: it is not listed."""
-        if member is None or member.status == "left":
-            return self.slotless
-        return member.shard_id != self.shard.id and (self.slotless or member.epoch_seen > 0)
+        # Gossip may be behind on a member's shard, so a shard with slots does not stake its data on that.
+        return self.slotless and (
+            member is None or member.status == "left" or member.shard_id != self.shard.id
+        )
 
     def _copies_outside(self) -> dict[str, tuple[int, int] | None]:
         """The (epoch, offset) of each shard member outside the in-sync set; None if not reported yet."""

@@ -219,8 +219,11 @@ class Reconciler:
             raise CommandError("this replica may have the last copy of its shard")
         shard, keyspace = node.election.shard, node.engine.keyspace
         if shard.primary and not node.topology.ranges_of(shard.id) and used_databases(keyspace):
-            slots = some([str(slot) for slot in filled_slots(keyspace)])
             await node.background_jobs.pause(REFUSED_MS)
+            if node.election.is_returning or not used_databases(keyspace):
+                raise CommandError(f"shard {shard.id} had not sorted out its old keys yet")
+
+            slots = some([str(slot) for slot in filled_slots(keyspace)])
             raise CommandError(
                 f"shard {shard.id} still has keys of slots {slots}, which other shards own: redis-cli"
                 " --cluster fix brings them there"

@@ -89,7 +89,7 @@ MOVED, LEFT = memory(99) | {"shard_id": "other"}, {"status": "left"}
         ({"slotless": True}, QUORUM, DEAD, EMPTY, None),
         ({"slotless": True}, QUORUM, MOVED, memory(5), (R, LATE_MS)),
         ({}, QUORUM, MOVED, memory(5), (R, 0)),
-        (STORED, QUORUM, MOVED, EMPTY, (P, LATE_MS)),
+        (STORED, QUORUM, MOVED, EMPTY, None),
         (STORED, QUORUM, MOVED | {"epoch_seen": 0}, EMPTY, None),
         (STORED, QUORUM, LEFT, EMPTY, None),
         (STORED, {}, memory(50), disk(50), (P, 0)),
