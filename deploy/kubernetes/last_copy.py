@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import logging
 import math
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -26,7 +25,6 @@ from deploy.kubernetes.events import Record
 from deploy.kubernetes.removal import Removal
 from deploy.kubernetes.stateful_set import StatefulSet
 from deploy.operations.stopping import saves_data
-from node.engine.requests.reply import CommandError
 from node.lifecycle.graceful_shutdown import hand_over
 from node.server import Node
 
@@ -120,9 +118,7 @@ class LastCopy:
 
     async def _wait(self, deadline_s: float) -> None:
         """Waits until another member has the shard."""
-        if self._node.config.text("save"):  # a drain may grant less than the grace period
-            with suppress(CommandError):  # it is saving already
-                self._node.persistence.save_beside()
+        self._node.persistence.save_soon()  # a drain may grant less than the grace period
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._report, deadline_s)
             while not await self._pass_on():  # noqa: ASYNC110 - replication has no event for this

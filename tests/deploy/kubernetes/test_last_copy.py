@@ -55,7 +55,7 @@ class World:
         vars(self).update(changes)
         self.config = Config.load(None, [f"dir={directory}", *self.settings])
         self.cluster = self.election = self.health = self.persistence = self.shard_role = self
-        self.files, self.save_at_end, self.save_beside, self.loaded = Files(), Mock(), Mock(), trio.Event()
+        self.files, self.save_at_end, self.save_soon, self.loaded = Files(), Mock(), Mock(), trio.Event()
         self.loaded.set()
         self.info_sections = {
             "replication": lambda: [
