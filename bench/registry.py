@@ -63,7 +63,7 @@ BENCHMARKS: Final = {
     ),
     "messages": _section("pub/sub, client tracking and blocking commands", 60, sections.message_rates),
     "pauses": _section(
-        "saves and full syncs of a node, and a drop-in beside routine work", 750, sections.save_pauses
+        "saves and full syncs of a node, and a drop-in beside routine work", 1380, sections.save_pauses
     ),
     "storm": _section("a million keys expire in one second", 60, sections.expiry_storm),
     "memory": _section("resident bytes per entry", 110, sections.bytes_per_entry, "bench.memory"),

@@ -22,7 +22,7 @@ from tests.support.peers import SYSTEM, needs
 
 def test_every_section_has_a_part_of_the_page() -> None:
     assert [name for name, _, _ in results_page.PARTS] == [*SECTIONS]
-    assert sum(section.about_s for section in DEFAULT_SECTIONS.values()) <= 3_600
+    assert sum(section.about_s for section in DEFAULT_SECTIONS.values()) <= 4_200
 
 
 def test_the_list_is_redis_benchmarks() -> None:
