@@ -69,9 +69,12 @@ async def convert_node_files(
     shard_count: int,
     *,
     do_nodes_run: bool = True,
+    is_counted: bool = False,
 ) -> list[str]:
     """Replaces the dump of the cluster in `directory` with the data in `found`. Returns notes for the owner.
 
+    Args:
+        is_counted: `rdb_saves` grows, once the dump is in its place.
     Raises:
         Failed, OSError: the old dump stays.
     """
@@ -82,7 +85,7 @@ async def convert_node_files(
 
     oldest_s = min((each.stamp.mtime_ns // 1_000_000_000 for each in latest), default=0)
     after = replace(record, node_files=stamps_of(found), is_outdated=False, loading="")
-    after = replace(after, saved_s=max(record.saved_s, oldest_s))
+    after = replace(after, saved_s=max(record.saved_s, oldest_s), saves=record.saves + is_counted)
 
     path, position = record.path(directory), latest_position(found)
     before = await with_later_dump(directory, record, files, position)

@@ -154,8 +154,9 @@ class DumpWriter:
     async def _convert(self, record: DumpRecord) -> None:
         found = await find_node_files(self.directory, record.name, self._files)
         shard_count = max(1, len(primary_addresses(self._router)))
-        record = replace(record, saves=record.saves + 1)
-        _warn(await convert_node_files(self.directory, record, found, self._files, shard_count))
+        _warn(
+            await convert_node_files(self.directory, record, found, self._files, shard_count, is_counted=True)
+        )
 
     def _can_save_together(self) -> bool:
         """Whether all nodes save into our directory, and know BACKUP BEGIN SAVE."""
