@@ -20,13 +20,16 @@ def save(session: Session, _args: list[bytes]) -> Reply:
 
 
 def save_beside(session: Session, args: list[bytes]) -> Reply:
-    """BGSAVE [SCHEDULE | CANCEL]: answers at once."""
+    """BGSAVE [SCHEDULE | CANCEL]: answers at once. Our tools add BGSAVE HURRY if they wait for it."""
+    if len(args) == 2 and args[1].lower() == b"hurry":
+        node_of(session).persistence.hurry_save()
+        return Status(b"OK")
     if len(args) == 2 and args[1].lower() == b"cancel":
         node_of(session).persistence.cancel_save()
         return Status(b"Background saving cancelled")
     if len(args) > 2 or (len(args) == 2 and args[1].lower() != b"schedule"):
         raise CommandError(SYNTAX_ERROR)
-    node_of(session).persistence.save_on_request()
+    node_of(session).persistence.save_beside()
     return Status(b"Background saving started")
 
 

@@ -301,7 +301,7 @@ class Persistence(DataFiles):
         if saved is not None and saved.id == self._replication.history.id and saved.offset >= offset:
             return True
         if self._save is not None:
-            self._note_awaited()
+            self.hurry_save()
             return False
         if not self._status.good and self._tried_offset == offset:
             return True  # `stop-writes-on-bgsave-error` decides whether a primary takes slots then
@@ -396,16 +396,8 @@ class Persistence(DataFiles):
             self._save = None
             raise
 
-    def save_on_request(self) -> None:
-        """BGSAVE. Raises as `save_beside`."""
-        try:
-            self.save_beside()
-        finally:
-            if self._is_drop_in:  # a stop sends this and waits; a client's save comes as BACKUP BEGIN SAVE
-                self._note_awaited()
-
     def save_beside(self) -> None:
-        """Begins a save in the background.
+        """BGSAVE.
 
         Raises:
             CommandError: a save is already running, or the data in memory is incomplete.
@@ -416,6 +408,11 @@ class Persistence(DataFiles):
             await self._write(save)
 
         self._jobs.start_own(job, urgent=True)
+
+    def hurry_save(self) -> None:
+        """Somebody waits for the running save, if there is one, so it may take more of the time."""
+        if self._save is not None:
+            self._save.is_awaited = True
 
     def save_this_moment(self) -> PacedSnapshot:
         """Like `save_beside`, but takes the snapshot at once. A running save begins again with it.
@@ -863,10 +860,6 @@ class Persistence(DataFiles):
         if (outdatings, moment.due_ms) == (self._outdatings, self._save_due_ms):
             self._save_due_ms = None
         return f"saved {snapshot.entry_count} keys, {size_bytes} bytes,"
-
-    def _note_awaited(self) -> None:
-        if self._save is not None:
-            self._save.is_awaited = True
 
     def _pressure(self, save: _Save) -> float:
         """See Throttle.rest_ms. Behind a proxy, only a routine save may take its time."""
