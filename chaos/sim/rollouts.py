@@ -112,9 +112,10 @@ class Rollouts:
         self._start_clients()
         primary, successor, *_ = self._first_shard()
 
-        successor.later(
-            0, partial(successor.node.jobs.start_own, partial(fail_over, successor.node.cluster, ""))
-        )
+        def invite() -> None:
+            successor.node.jobs.start_own(partial(fail_over, successor.node.cluster, ""))
+
+        successor.later(0, invite)
         self._wait("a handover", lambda: primary.node.cluster.handing_over, STOP_MS, poll_interval_ms=1)
         successor.later(delay_ms, partial(self._terminate, successor))
 

@@ -27,6 +27,9 @@ class Leadership(Protocol):
     @property
     def leads(self) -> bool: ...
 
+    @property
+    def is_returning(self) -> bool: ...
+
 
 class SlotHost(Caller, Protocol):
     """A node that may own slots."""

@@ -7,7 +7,7 @@ If that command came from a proxy, the handler then tells the proxy, which keeps
 That comes last, because TLS may allocate.
 """
 
-from cpython.bytes cimport PyBytes_AS_STRING
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from cpython.dict cimport PyDict_Next
 from cpython.object cimport PyObject
 from libc.errno cimport EAGAIN, EINTR, errno
@@ -248,7 +248,7 @@ cdef void _send_crash_notice(Session session) noexcept:
         session.advance(sent)
         session.boundary_bytes -= sent
 
-    pieces[0] = span_of(PyBytes_AS_STRING(crash_notice), len(crash_notice))
+    pieces[0] = span_of(PyBytes_AS_STRING(crash_notice), PyBytes_GET_SIZE(crash_notice))
     if _send_some(session, pieces, 1) > 0:
         _await_socket(session, POLLRDHUP)  # our exit could reset the connection before the router has read
 
