@@ -10,6 +10,7 @@ from typing import Final
 
 from client.call import connect
 from client.connection import NoAnswer
+from client.inspection.discovery import strangers_among
 from client.inspection.failover_history import ElectionReport, parse_accounts
 from client.inspection.node_view import POLLING, QUESTIONS, NodeView, Views, observe_all
 from client.resp import ErrorReply, Reply, encode_command
@@ -145,6 +146,8 @@ async def observe_cluster(seeds: Sequence[Address]) -> dict[Address, NodeView | 
         if each != seed
     ]
     views = await observe_members(others)
+    views |= strangers_among(views, first)
+
     # Others may know the one that we asked first by another address.
     twice = any(
         isinstance(each, NodeView) and each.info.get("run_id") == first.info.get("run_id")

@@ -15,6 +15,7 @@ from typing import Final
 import trio
 
 from client.errors import Failed
+from client.inspection.discovery import strangers_among
 from client.inspection.node_view import NodeView, Views
 from client.login import Login, acting_as, present_login
 from client.topology import Address
@@ -56,11 +57,19 @@ class RunningCluster:
     def __init__(self, seeds: Sequence[Address]) -> None:
         self._seeds = seeds
         self._spare_seeds: list[Address] = []
+        self._last_member: NodeView | None = None
 
     async def observe(self) -> Views:
         found = await observe_cluster(self._seeds)
         if all(isinstance(each, str) and not _REFUSED.search(each) for each in found.values()):
             found |= await observe_cluster(self._spare_seeds)
+        elif self._last_member is not None and strangers_among(found, self._last_member):
+            # Another cluster has the seed's port. Stay with ours for as long as it answers.
+            ours = await observe_cluster(self._spare_seeds)
+            found = ours if any(isinstance(each, NodeView) for each in ours.values()) else found
+
+        answered = (each for each in found.values() if isinstance(each, NodeView))
+        self._last_member = next(answered, self._last_member)
         others = [at for at, each in found.items() if isinstance(each, NodeView) and at not in self._seeds]
         self._spare_seeds = others[:SPARE_SEEDS] or self._spare_seeds
         return found

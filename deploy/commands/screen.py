@@ -62,6 +62,7 @@ class Screen(PlainScreen):
             self._show_part(text, part)
         elif self._console.is_terminal:
             self._end_bar()
+            text = self.with_target(text)
             if self._status is None:
                 self._status = self._console.status(escape(text))
                 self._status.start()

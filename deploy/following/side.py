@@ -14,6 +14,7 @@ from client.call import Refused, call_ok, connect
 from client.connection import TIMEOUT_MS, NoAnswer
 from client.errors import Failed
 from client.inspection.databases import held_by, layout_of
+from client.inspection.discovery import strangers_among
 from client.inspection.node_view import NodeView, Views, observe_all
 from client.login import Login, acting_as
 from client.resp import Reply, encode_command
@@ -174,6 +175,8 @@ async def survey(side: Side, *, ascend: bool = True) -> Layout:
     views = await side.observe(
         (line.address for line in entry.lines) if entry.cluster else _replicas_of(entry)
     )
+    views = {**views, **strangers_among(views, entry)}
+
     nodes = [view for view in views.values() if isinstance(view, NodeView)]
     silent = tuple(view for view in views.values() if isinstance(view, str))
     owners = sorted((node for node in nodes if node.owned), key=lambda node: node.owned)

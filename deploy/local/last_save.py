@@ -15,6 +15,7 @@ from client.inspection.node_view import NodeView, observe_all
 from client.save_request import save_now
 from client.settings import settings_at
 from deploy.local.access.password import shared_config
+from deploy.local.own_members import own_views
 from deploy.local.plan import MEMCACHED, ClusterPlan, ProcessPlan
 from deploy.operations.rolling import parameters
 from deploy.operations.stopping import Unsaved, find_unsaved, finds_data_again, saves_at_stop
@@ -59,9 +60,7 @@ class LastSave:
 
         views: list[NodeView] = []
         with trio.move_on_after(ASK_MS / 1000 * 1.5):
-            views = [
-                each for each in (await observe_all(nodes, ASK_MS)).values() if isinstance(each, NodeView)
-            ]
+            views = own_views(plan, await observe_all(nodes, ASK_MS))
 
         with trio.move_on_after(ASK_MS / 1000), suppress(Failed):  # else the configuration decides
             if then is not None and views:

@@ -1,6 +1,6 @@
 """Tells a local cluster's processes from a neighbour that has taken the port of one that is down."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from client.errors import Failed
@@ -17,6 +17,11 @@ async def refuse_neighbours(plan: ClusterPlan) -> None:
     for address, view in (await observe_all(map(plan.address_of, plan.node_ports))).items():
         if _is_neighbour(plan, view):
             raise Failed(f"{address}: {OF_ANOTHER_CLUSTER}. Stop that cluster, so that our node can start")
+
+
+def own_views(plan: ClusterPlan, views: Mapping[Address, NodeView | str]) -> list[NodeView]:
+    """Those that have answered, without the neighbours."""
+    return [each for each in views.values() if isinstance(each, NodeView) and not _is_neighbour(plan, each)]
 
 
 async def first_own(plan: ClusterPlan, addresses: Sequence[Address]) -> Address | None:

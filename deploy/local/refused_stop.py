@@ -17,7 +17,8 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager, suppre
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from client.inspection.node_view import NodeView, observe_all
+from client.inspection.node_view import observe_all
+from deploy.local.own_members import own_views
 from deploy.local.upkeep import FULL_BYTES
 from deploy.operations.stopping import fails_last_snapshot
 from router.dump.room import free_bytes_at
@@ -44,12 +45,12 @@ async def find_unable_primary(
     """
     doubts_all = doubts_all or _is_full(plan.directory)
     names = {plan.address_of(each.port): each.name for each in plan.nodes()}
-    for address, view in (await observe_all(names, ASK_MS)).items():
-        if not isinstance(view, NodeView) or not view.owned:
+    for view in own_views(plan, await observe_all(names, ASK_MS)):
+        if not view.owned:
             continue
         is_doubted = doubts_all or view.info.get("rdb_last_bgsave_status") == "err"
-        if is_doubted and await fails_last_snapshot(address, shutdown):
-            return names[address]
+        if is_doubted and await fails_last_snapshot(view.address, shutdown):
+            return names[view.address]
     return ""
 
 

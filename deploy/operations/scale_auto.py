@@ -18,6 +18,7 @@ from client.errors import Failed
 from client.inspection.node_view import NodeView, observe_all
 from deploy.local.access.own_login import enter_own
 from deploy.local.interrupts import until_interrupted
+from deploy.local.own_members import own_views
 from deploy.local.record import RecordError
 from deploy.operations.autoscaling import Autoscaler, Bounds, Decision, ScalingPolicy
 from deploy.operations.scale_local import scalable, scale_until
@@ -136,7 +137,7 @@ class _Keeper:
         """The primary of each shard with slots; None for one that does not answer."""
         plan = scalable(self._directory).plan(self._directory)
         seen = await observe_all([plan.address_of(port) for port in plan.node_ports])
-        views = {view.id: view for view in seen.values() if isinstance(view, NodeView)}
+        views = {view.id: view for view in own_views(plan, seen)}
         newest = max(views.values(), key=lambda view: view.slots_served, default=None)
         if newest is None:
             return [None]

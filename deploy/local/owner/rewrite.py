@@ -11,10 +11,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from client.errors import Failed
-from client.inspection.node_view import NodeView, observe_all
+from client.inspection.node_view import observe_all
 from client.settings import settings_at, values_at
 from deploy.local.access.user_edits import record_rewrite
 from deploy.local.access.users import config_of_members, users_at, users_in
+from deploy.local.own_members import own_views
 from deploy.local.shared_settings import USER, by_key, key_of, settings_of, with_changes
 from node.config.config import REWRITE_MARK, Config, ConfigError
 from node.config.config_file import ConfigFile, UnreadableFile
@@ -38,8 +39,8 @@ async def rewrite_conf(plan: ClusterPlan) -> tuple[str, ...]:
 
 
 async def _rewrite(plan: ClusterPlan, record: ConfRecord) -> tuple[str, ...]:
-    views = (await observe_all(list(map(plan.address_of, plan.node_ports)))).values()
-    primary = next((each for each in views if isinstance(each, NodeView) and each.owned), None)
+    views = own_views(plan, await observe_all(list(map(plan.address_of, plan.node_ports))))
+    primary = next((each for each in views if each.owned), None)
     if primary is None:
         raise Failed("no primary answers")
 

@@ -41,4 +41,7 @@ def test_no_command_takes_the_neighbour_for_a_member(tmp_path):
                 command.kill()
             assert has_noticed, words
 
+        neighbour.config_set("save", "3600 1")
+        shell.run("grapevine down -a secret")
+        assert neighbour.info("persistence")["rdb_saves"] == 0
         assert neighbour.get("b") == b"1"
