@@ -91,7 +91,8 @@ def test_edits_lose_neither_data_nor_the_password(server):
 
     server.port = server.ports[3]
     said = server.restart("hz 25", "dbfilename other.rdb")
-    for words in ("requirepass stays", "config reset hz", "config reset timeout", "user bob is removed"):
+    reset = f"config reset --dir {server.home}"
+    for words in ("requirepass stays", f"{reset} hz", f"{reset} timeout", "user bob is removed"):
         assert words in said
     assert "NOAUTH" in server.ask("GET a")
     assert "WRONGPASS" in server.ask("AUTH bob b")
