@@ -220,9 +220,11 @@ def latencystats_lines(list commands not None, list percents not None, double ti
 cpdef double percentile_us(list classes, double percent, double ticks_per_us) except -1:
     """The latency at this percentile of `Command.latencies`, to within an eighth; 0.0 if no call was timed."""
     cdef uint64_t bound = 0, calls, total = 0, seen = 0
-    for bound, calls in classes:
-        total += calls
-    for bound, calls in classes:
+    for each in classes:
+        total += <uint64_t> each[1]
+
+    for each in classes:
+        bound, calls = each
         seen += calls
         if seen >= total * percent / 100:
             break

@@ -181,7 +181,9 @@ cdef int _note_lost(GraphLoader self, const VectorIndex *vectors, uint32_t missi
     return 0
 
 
-cdef int _load_links(GraphLoader self, VectorIndex *vectors, uint32_t saved_id, const uint8_t *links, uint32_t count, uint32_t layer) except -1:
+cdef int _load_links(
+    GraphLoader self, VectorIndex *vectors, uint32_t saved_id, const uint8_t *links, uint32_t count, uint32_t layer
+) except -1:
     cdef uint32_t at, saved_other, other, id = _our_id(self, vectors, saved_id, layer)
     for at in range(count):
         memcpy(&saved_other, links + 4 * <size_t> at, 4)
