@@ -264,6 +264,7 @@ class Client:
 
     def _refusal(self, reply: bytes) -> None:
         if reply.startswith(b"-UNKNOWN"):
+            self._cluster.unknown_replies.append(reply)
             self._unknown()
             return
         if not reply.startswith(REFUSALS):

@@ -160,6 +160,7 @@ class Cluster:
         self.invalidations = Invalidations()
         self.shards = tuple(f"s{number}" for number in range(shards))
         self.failed_over = 0
+        self.unknown_replies: list[bytes] = []
         self.value_bytes_min = 0
         """During an overload, clients pad their values to this size."""
         self.disturbed_ms = 0

@@ -32,9 +32,7 @@ SPREADS_MS: Final = (0, 5, 400, 1_500)  # between the first signal and the last
 STOP_MS: Final = 4_000  # enough for a primary whose successor stops too; no roll call may time out
 AWAY_MS: Final = 2_500  # outlasts every lease
 WRITE_GAP_MS: Final = 900  # less than a lease: no routine may wait for one to expire
-OVERDUE_MS: Final = (
-    500  # write-quorum-timeout-ms: with `quorum`, writes also wait for a copy that has stopped
-)
+OVERDUE_MS: Final = 500  # write-quorum-timeout-ms, for which writes wait for a copy that has stopped
 RETURN_MS: Final = 15_000
 POLL_INTERVAL_MS: Final = 20
 
@@ -59,6 +57,7 @@ class Rollouts:
         self.events = Events(f"rollouts {seed}")
         self._rng = rng = self.events.rng("routines")
         self._keeps_votes = keeps_votes
+
         shards, replicas, routers = shape or rng.choice(SHAPES)
         nodes = shards * (1 + replicas)
         network = Network(self.events, Weather(rng.choice(((1, 3), (1, 10))), loss=rng.choice((0, 0.02))))
@@ -74,7 +73,9 @@ class Rollouts:
             settings=("write-quorum=1",),
             checked_as="async",
         )
-        self._nodes, self._routers = self.cluster.machines[:nodes], self.cluster.machines[nodes:]
+
+        self._nodes = self.cluster.machines[:nodes]
+        self._routers = self.cluster.machines[nodes:]
         self._copies = [self._nodes[number::shards] for number in range(shards)]
         self._start_all()
 
@@ -98,14 +99,56 @@ class Rollouts:
         """The first shard's primary stops, and its successor `delay_ms` after the nomination."""
         self._start_clients()
         primary, *replicas = self._first_shard()
-        duties = primary.node.cluster.duties
-
-        primary.later(0, partial(self._terminate, primary))
-        self._wait("a nomination", lambda: duties.successor != "", STOP_MS, poll_interval_ms=1)
-        (successor,) = (each for each in replicas if each.id == duties.successor)
+        successor = self._stop_until_nominated(primary, replicas)
         successor.later(delay_ms, partial(self._terminate, successor))
 
         self._check_service_without(successor)
+
+    def stop_primary_and_bystander(self, delay_ms: int) -> None:
+        """The first shard's primary stops. After `delay_ms`, its other replica stops, dies or freezes."""
+        self._start_clients()
+        primary, *replicas = self._first_shard()
+        successor = self._stop_until_nominated(primary, replicas)
+        (bystander,) = (each for each in replicas if each is not successor)
+
+        faults = (
+            partial(self._terminate, bystander),
+            partial(self.cluster.kill, bystander.machine),
+            partial(self.cluster.pause, bystander.machine),
+        )
+        bystander.later(delay_ms, faults[delay_ms % len(faults)])
+
+        self._check_service_without(primary)
+
+    def stop_replica_then_primary(self, delay_ms: int) -> None:
+        """A replica of the first shard stops, and its primary `delay_ms` later."""
+        self._start_clients()
+        primary, replica, *_ = self._first_shard()
+
+        replica.later(0, partial(self._terminate, replica))
+        primary.later(delay_ms, partial(self._terminate, primary))
+
+        self._check_service_without(primary)
+
+    def stop_both_copies(self, delay_ms: int) -> None:
+        """The first shard's only replica stops, and its primary `delay_ms` later. No reply may stay held."""
+        self._start_clients()
+        primary, replica = self._first_shard()
+        gate = primary.node.engine.gate
+
+        replica.later(0, partial(self._terminate, replica))
+        primary.later(delay_ms, partial(self._terminate, primary))
+        self._wait("the exit", lambda: not primary.alive, STOP_MS)
+
+        if not gate.settled:
+            raise Violation("routine: the primary has exited with writes that have run and have no reply")
+
+    def _stop_until_nominated(self, primary: Process, replicas: list[Process]) -> Process:
+        """Signals the primary, and returns the successor as soon as it is chosen."""
+        duties = primary.node.cluster.duties
+        primary.later(0, partial(self._terminate, primary))
+        self._wait("a nomination", lambda: duties.successor != "", STOP_MS, poll_interval_ms=1)
+        return next(each for each in replicas if each.id == duties.successor)
 
     def stop_invited_successor(self, delay_ms: int) -> None:
         """A replica of the first shard gets CLUSTER FAILOVER, and stops `delay_ms` into the handover."""
@@ -164,6 +207,8 @@ class Rollouts:
         cluster.check_histories()
         if cluster.terms.lost:
             raise Violation(f"routine: {cluster.terms.lost} acknowledged writes are lost")
+        if cluster.unknown_replies:  # a pop would have lost its job
+            raise Violation(f"routine: a write has run, and got {cluster.unknown_replies[0]!r}")
 
     def stop_and_start_all(self, limit_ms: int = STOP_MS) -> None:
         """The whole cluster stops within the limit, and comes back with the voters that it had."""

@@ -118,6 +118,22 @@ class Durability:
         return self._in_sync.fallen_behind
 
     @property
+    def in_sync_count(self) -> int:
+        """The size of the decided set, which gossip may not show yet; 0 unless we lead."""
+        return len(self._shard.in_sync)
+
+    @property
+    def awaits_removal(self) -> bool:
+        """As `InSync.awaits_removal`; False unless we lead."""
+        return self._in_sync is not None and self._in_sync.awaits_removal
+
+    @property
+    def expects_commit(self) -> bool:
+        """Whether writes have run that are not committed, and enough copies are left to confirm them."""
+        gate = self._engine.gate
+        return gate.closed and not gate.settled and self.write_refusal is None
+
+    @property
     def tick_ms(self) -> int | None:
         """The time within which a primary should call `tick` again; None if the idle beat is enough."""
         gate = self._engine.gate

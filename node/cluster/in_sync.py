@@ -289,6 +289,11 @@ class InSync:
         return (self.member_id, *sorted(staying))
 
     @property
+    def awaits_removal(self) -> bool:
+        """Whether commits wait for a replica that the next decided set will leave out."""
+        return self.quorum and not self._proposed.union(self.decided).issubset(self.wanted)
+
+    @property
     def fallen_behind(self) -> frozenset[str]:
         """The overdue members that had kept up earlier in this epoch."""
         return frozenset(

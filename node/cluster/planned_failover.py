@@ -15,6 +15,9 @@ same way, and then sends the successor CLUSTER FAILOVER FORCE RELEASED.
 A slow successor is waited for, and one that has disconnected or is dead by gossip is not. Once the lease is
 released, a vote without an outcome is repeated: writes that we took meanwhile would be lost if it had won.
 
+With `quorum`, a write that has run must be committed before the lease is released, or its client gets UNKNOWN.
+If another replica fails to confirm it, the attempt ends, and starts again once that one is out of the set.
+
 A failover waits for a long request, like every task. Another long request could then outlast its time
 limits, so the failover holds its clients from the start if the node has just run one.
 
@@ -66,6 +69,10 @@ class NotReady(Exception):
     """The successor cannot take over now, or this node may not hand over. Nothing has changed."""
 
 
+class SetOutdated(Exception):
+    """A replica must leave the in-sync set before the last writes can be committed."""
+
+
 class PlannedFailover:
     """One attempt to hand `shard` over to its nominated successor.
 
@@ -108,6 +115,8 @@ class PlannedFailover:
             self._notify_replicas()
             self._on_decided(decided)
             self._log(decided_ms)
+        except SetOutdated:
+            log.info("shard %s: handing over starts again without an overdue replica", self._shard.id)
         except NotReady as error:
             if self._paused_ms or self._halted_ms == self._node.engine.halted_ms:
                 await self._withdraw(str(error))
@@ -238,7 +247,7 @@ class PlannedFailover:
         leaves the set, if enough members remain.
         """
         node = self._node
-        return not node.replication.ending or len(self._shard.in_sync) <= node.durability.copies_min
+        return not node.replication.ending or node.durability.in_sync_count <= node.durability.copies_min
 
     async def _let_go(self) -> None:
         """Pauses clients, waits until the successor has the last writes, and releases our lease."""
@@ -266,10 +275,15 @@ class PlannedFailover:
 
     async def _until_confirmed(self) -> None:
         """With `quorum`, waits until all executed writes are committed. Otherwise they would get UNKNOWN."""
-        gate = self._node.engine.gate
-        replicas = [each for each in self._shard.in_sync if each != self._node.id]
-        while gate.closed and not gate.settled and all(map(self._is_there, replicas)):
-            await self._node.background_jobs.pause(POLL_INTERVAL_MS)
+        node = self._node
+        while node.durability.expects_commit:
+            if not self._is_there(self._successor):
+                raise NotReady("it has disconnected, or does not answer")
+            if node.durability.awaits_removal:
+                if node.service.can_propose:
+                    raise SetOutdated
+                return
+            await node.background_jobs.pause(POLL_INTERVAL_MS)
 
     async def _until_logged(self) -> None:
         """Waits for the replies that lack only our own AOF, which would get UNKNOWN too."""

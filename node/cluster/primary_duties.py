@@ -72,7 +72,7 @@ class PrimaryDuties:
             return
 
         shard = self._election.shard
-        if self.successor and is_ready and not self._hands_over:
+        if self.successor and is_ready and not self._hands_over and not self._removes_first:
             failover = PlannedFailover(
                 self._node,
                 replace(shard, successor=self.successor),
@@ -89,6 +89,11 @@ class PrimaryDuties:
             self._changing_set = self._node.background_jobs.start_own(lambda: self._change_in_sync(shard))
         elif not self._hands_over and (why := self._why_pass_on(shard, now_ms)):
             self._pass_on(shard, now_ms, why)
+
+    @property
+    def _removes_first(self) -> bool:
+        """Whether held replies wait for a smaller in-sync set. A handover would end them with UNKNOWN."""
+        return self._node.durability.awaits_removal and self._service.can_propose
 
     def _awaits_joining(self, now_ms: int) -> bool:
         """Whether the successor may still enter the in-sync set, as after a failover or a pause."""
@@ -189,7 +194,7 @@ class PrimaryDuties:
         self._chosen = ("", 0)
         self._joins_until_ms = 0
         self._service.lease_wanted = True
-        self._tending_until_ms = self._service.now_ms() + TEND_PAUSE_MS
+        self._tending_until_ms = 0 if self._removes_first else self._service.now_ms() + TEND_PAUSE_MS
         self._next_handover_ms = self._service.now_ms() + pause_ms
         self._role.observe()
         self._node.serving.serve_or_not()

@@ -235,12 +235,17 @@ class Departure:
         source, offset = self._feeder.source, self._replication.offset
         try:
             await self._pass_writes_on()
-            while source.behind(offset):
+            while source.behind(offset) or self._owes_replies():
                 await self._pause(POLL_INTERVAL_MS)
         finally:
             for replica in source.behind(offset):
                 where, lacks = f"{replica.address}:{replica.port}", offset - replica.ack_offset
                 log.warning("replica %s has not confirmed the last %d bytes", where, lacks)
+
+    def _owes_replies(self) -> bool:
+        """With `quorum`: whether a client waits for a write that can still be committed."""
+        role = self._shard_role
+        return role is not None and role.durability.expects_commit and self._engine.gate.waiting_count > 0
 
 
 def _staying_copies(role: ShardRole) -> set[str]:

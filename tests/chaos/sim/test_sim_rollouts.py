@@ -29,6 +29,29 @@ def test_a_successor_that_stops_gives_the_shard_back_to_a_primary_that_stays(del
     Rollouts(1, (1, 1, 3)).stop_invited_successor(delay_ms)
 
 
+@pytest.mark.parametrize(
+    ("routine", "shape", "delay_ms"),
+    [
+        (Rollouts.stop_primary_and_successor, (1, 2, 2), 15),
+        (Rollouts.stop_replica_then_primary, (1, 2, 2), 200),
+        (Rollouts.stop_both_copies, (1, 1, 3), 200),
+    ],
+)
+def test_a_primary_that_stops_answers_the_writes_that_wait_for_a_lost_replica(
+    routine, shape, delay_ms
+) -> None:
+    routine(Rollouts(1, shape, durability="quorum"), delay_ms)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", seeds(2))
+def test_a_replica_may_be_lost_at_any_moment_of_a_handover_with_quorum(seed) -> None:
+    for delay_ms in range(seed % 4, 60, 4):
+        Rollouts(seed, (1, 2, 2), durability="quorum").stop_primary_and_bystander(delay_ms)
+    for delay_ms in (0, 10, 100, 450, 550, 650):
+        Rollouts(seed, (1, 2, 2), durability="quorum").stop_replica_then_primary(delay_ms)
+
+
 def test_a_whole_cluster_stops_quickly_if_the_voters_exit_during_a_handover() -> None:
     Rollouts(10, (1, 2, 2)).stop_and_start_all(limit_ms=1_000)
 
@@ -60,6 +83,12 @@ def test_nodes_and_routers_roll_out_and_back_side_by_side() -> None:
 @pytest.mark.parametrize("routine", [Rollouts.return_last_node, Rollouts.return_without_last_router])
 def test_a_part_of_a_stopped_cluster_returns(routine, routers) -> None:
     routine(Rollouts(1, (1, 1, routers)))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", seeds(2))
+def test_routines_answer_every_write_with_quorum(seed: int) -> None:
+    Rollouts(seed, (1, 2, 2), durability="quorum").run(["all-but-one-copy", "drain", "rollout"])
 
 
 @pytest.mark.long
